@@ -1,0 +1,1 @@
+"""The running account with each partner: postings, periods and statements, without I/O."""

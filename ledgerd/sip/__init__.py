@@ -1,0 +1,1 @@
+"""From SIP messages to calls, without I/O."""
