@@ -21,10 +21,10 @@ from ledgerd.api.record_intake import IncomingRecord, Outcome, RecordIntake, Sto
 from ledgerd.cdr.platforms.base import decode_json
 from ledgerd.cdr.platforms.json_text import has_object_per_line, split_json_objects
 from ledgerd.cdr.platforms.kamailio import KamailioAdapter
-from ledgerd.cdr.tables.encodings import decode_file
 from ledgerd.http.errors import Overloaded, SomeRecordsRefused, problem_of, status_of
 from ledgerd.http.json_responses import json_response, problem_response
 from ledgerd.runtime.logs import log_refusal
+from ledgerd.tables.encodings import decode_file
 
 WHOLE_BODY_BYTES_MAX: Final = 4 * 1024 * 1024
 """Larger bodies are parsed one document at a time, because the whole body would take ten times its size when decoded.

@@ -47,7 +47,7 @@ from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.record_quality import add_quality, add_signal_levels
 from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector, round_times
 from ledgerd.cdr.streaming_session_records import make_streaming_session_record
-from ledgerd.cdr.tables.cell_values import mask_text
+from ledgerd.tables.cell_values import mask_text
 
 EXTRA_PACKETS_MAX: Final = 2
 CLOCK_FAST_PPM_MAX: Final = 200

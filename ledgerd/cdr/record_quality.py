@@ -35,7 +35,7 @@ from ledgerd.cdr.platforms.implausible_figures import (
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
 from ledgerd.cdr.platforms.rtpengine_formulas import METHODS as _RTPENGINE
 from ledgerd.cdr.platforms.rtpengine_formulas import is_listening_quality, likely_formulas
-from ledgerd.cdr.tables.cell_values import mask_text
+from ledgerd.tables.cell_values import mask_text
 
 _NO_CARBON: Final = RuleContext(frozenset())
 _check_quality: Final = voice_quality.MODULE.compile_check(voice_quality.MODULE.defaults, _NO_CARBON)

@@ -18,7 +18,7 @@ from ledgerd.cdr.platforms.json_documents import JsonDocumentReader
 from ledgerd.cdr.platforms.json_text import has_object_per_line
 from ledgerd.cdr.platforms.masked_errors import mask_values
 from ledgerd.cdr.platforms.table_header import open_table
-from ledgerd.cdr.tables.encodings import Encoding, detect_encoding
+from ledgerd.tables.encodings import Encoding, detect_encoding
 
 PIECE_DOCUMENTS: Final = 100
 """The most documents in a chunk of a text that is read as a whole."""

@@ -23,7 +23,7 @@ from ledgerd.agent.spool.writer import SpoolWriter
 from ledgerd.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter, FoundDocument
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, encode_call
 from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector
-from ledgerd.cdr.tables.encodings import BYTE_ORDER_MARK, decode_file
+from ledgerd.tables.encodings import BYTE_ORDER_MARK, decode_file
 
 TURN_RECORDS: Final = 50
 """The most documents of a post that is processed at once, without a task of its own."""

@@ -15,7 +15,7 @@ from ledger.errors import ConfigError, EncodingError, LedgerError
 from ledgerd.agent.intake.document_reader import gunzip_body, read_documents
 from ledgerd.agent.intake.intake import check_post_without_cdrs, describe_fault, validate_document
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
-from ledgerd.cdr.tables.encodings import decode_file
+from ledgerd.tables.encodings import decode_file
 
 SCHEMA_BYTES: Final = 5
 """Length of the prefix that serializers with a schema registry write: a zero byte, and a schema id of 4 bytes."""

@@ -17,7 +17,7 @@ from ledgerd.cdr.databases.known_tables import KnownTable, identify_table, known
 from ledgerd.cdr.databases.session import Row, Session
 from ledgerd.cdr.platforms.mapping import CdrMapping
 from ledgerd.cdr.platforms.mapping_adapter import read_mapping
-from ledgerd.cdr.tables.column_names import normalize_name
+from ledgerd.tables.column_names import normalize_name
 
 PAGE_ROWS: Final = 1000
 COUNT_MAX: Final = 100_000

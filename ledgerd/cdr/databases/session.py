@@ -14,9 +14,9 @@ from typing import Any, Final
 
 from ledger.errors import ConfigError, LedgerError
 from ledgerd.cdr.databases.address import DatabaseAddress
-from ledgerd.cdr.tables.encodings import decode_lenient
 from ledgerd.client.tls import incomplete_certificate_hint, make_tls_context
 from ledgerd.runtime.keyfile import read_small_file
+from ledgerd.tables.encodings import decode_lenient
 
 CONNECT_S: Final = 10
 ANSWER_S: Final = 60

@@ -51,9 +51,9 @@ from ledgerd.cdr.platforms.local_times import CallTimes, choose_times, parse_tim
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading, has_mos_or_inputs
 from ledgerd.cdr.platforms.row_documents import read_row, split_json_lines
 from ledgerd.cdr.platforms.table_format import ASTERISK, asterisk_table
-from ledgerd.cdr.tables.cell_values import clean_cell, parse_identifier, parse_party
-from ledgerd.cdr.tables.dates import DateOrder, ParsedTime
-from ledgerd.cdr.tables.durations import parse_duration_ms
+from ledgerd.tables.cell_values import clean_cell, parse_identifier, parse_party
+from ledgerd.tables.dates import DateOrder, ParsedTime
+from ledgerd.tables.durations import parse_duration_ms
 
 NAME: Final = "asterisk"
 JSON_NAME: Final = "asterisk-json"

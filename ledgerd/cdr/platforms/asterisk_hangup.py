@@ -14,7 +14,7 @@ from ledger.cdr import ReleasedBy
 from ledger.errors import FieldError
 from ledgerd.cdr.platforms.fields import Values
 from ledgerd.cdr.platforms.hangup_causes import TIMER_EXPIRED, parse_sip_status, released_by_code, sip_of_cause
-from ledgerd.cdr.tables.cell_values import clean_cell
+from ledgerd.tables.cell_values import clean_cell
 
 SIP_AND_CAUSE: Final[Mapping[str, tuple[int, int]]] = {
     "ANSWERED": (200, 16), "NO ANSWER": (480, 19), "BUSY": (486, 17), "CONGESTION": (503, 34), "CANCEL": (487, 0),

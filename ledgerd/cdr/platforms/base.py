@@ -16,7 +16,7 @@ from ledger.errors import EncodingError, FieldError, LedgerError
 from ledgerd.cdr.platforms.masked_errors import mask_values
 from ledgerd.cdr.platforms.parsed_calls import Source
 from ledgerd.cdr.platforms.table_format import TableFormat
-from ledgerd.cdr.tables.csv_rows import ROW_BYTES_MAX
+from ledgerd.tables.csv_rows import ROW_BYTES_MAX
 
 JSON: Final = "application/json"
 ANY_TYPES: Final = frozenset({"", "text/plain", "application/octet-stream", "application/x-www-form-urlencoded"})

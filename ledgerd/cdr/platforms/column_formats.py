@@ -17,10 +17,10 @@ from typing import Any, Final
 from ledger.errors import EncodingError
 from ledgerd.cdr.platforms.mapping import COUNTERS, CdrMapping, TimeSource
 from ledgerd.cdr.platforms.named_row import column_keys
-from ledgerd.cdr.tables.cell_values import clean_cell
-from ledgerd.cdr.tables.column_names import normalize_name
-from ledgerd.cdr.tables.dates import DateOrder, date_order_of_format
-from ledgerd.cdr.tables.durations import is_day_fraction, may_be_day_fraction
+from ledgerd.tables.cell_values import clean_cell
+from ledgerd.tables.column_names import normalize_name
+from ledgerd.tables.dates import DateOrder, date_order_of_format
+from ledgerd.tables.durations import is_day_fraction, may_be_day_fraction
 
 ORDER: Final = "*dates"
 """The field that is added to a row with the order of day and month. No platform has a column with this name, nor with

@@ -50,7 +50,7 @@ from ledgerd.cdr.platforms.parsed_calls import (
 )
 from ledgerd.cdr.platforms.row_documents import check_width
 from ledgerd.cdr.platforms.table_format import CUCM_CDR, CUCM_CMR
-from ledgerd.cdr.tables.cell_values import clean_cell, parse_number, parse_party
+from ledgerd.tables.cell_values import clean_cell, parse_number, parse_party
 
 SECONDS_MAX: Final = TIME_MS_MAX // 1000
 

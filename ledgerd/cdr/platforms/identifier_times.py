@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from ledger.errors import FieldError
 from ledgerd.cdr.platforms.local_times import possible_times
-from ledgerd.cdr.tables.dates import DateOrder
+from ledgerd.tables.dates import DateOrder
 
 NEAR_MS: Final = 450_000
 """Half of the smallest difference between two time zones. If a row's time is this near to its identifier's, the

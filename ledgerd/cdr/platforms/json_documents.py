@@ -18,7 +18,7 @@ from ledgerd.cdr.platforms.json_text import (
     split_json_objects,
 )
 from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter
-from ledgerd.cdr.tables.encodings import decode_lenient
+from ledgerd.tables.encodings import decode_lenient
 
 DEPTH_MAX: Final = 2
 """How many levels of objects are searched for calls."""

@@ -18,8 +18,8 @@ from zoneinfo import ZoneInfo
 
 from ledger.errors import ConfigError, FieldError
 from ledgerd.cdr.platforms.base import TIME_MS_MAX, decimal_seconds_to_ms
-from ledgerd.cdr.tables.cell_values import mask_text
-from ledgerd.cdr.tables.dates import DateOrder, ParsedTime, date_order_of_format, normalize_date, parse_date
+from ledgerd.tables.cell_values import mask_text
+from ledgerd.tables.dates import DateOrder, ParsedTime, date_order_of_format, normalize_date, parse_date
 
 _SECONDS: Final = re.compile(r"[0-9]{9,10}(?:\.[0-9]{1,9})?", re.ASCII)
 _USUAL_FORMS: Final = {"%Y-%m-%d %H:%M:%S": "-", "%Y/%m/%d %H:%M:%S": "/"}

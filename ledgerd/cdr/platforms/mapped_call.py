@@ -21,7 +21,7 @@ from ledgerd.cdr.platforms.mapped_values import RowValues
 from ledgerd.cdr.platforms.mapping import COUNTERS, INTEGERS, CdrMapping, ColumnSource, QualitySource, QuantitySource
 from ledgerd.cdr.platforms.named_row import decode_exact
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading, has_mos_or_inputs
-from ledgerd.cdr.tables.cell_values import normalize_word
+from ledgerd.tables.cell_values import normalize_word
 
 MOS_MILLI_MIN: Final = 1000
 R_MILLI_MAX: Final = 148_000

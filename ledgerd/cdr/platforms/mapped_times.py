@@ -20,7 +20,7 @@ from ledgerd.cdr.platforms.identifier_times import (
 from ledgerd.cdr.platforms.local_times import EPOCH, CallTimes, choose_times, parse_time_in_format, refine_times
 from ledgerd.cdr.platforms.mapped_values import RowValues
 from ledgerd.cdr.platforms.mapping import CLOCKS, SPANS, TIMES, CdrMapping, ColumnSource, QuantitySource, TimeSource
-from ledgerd.cdr.tables.dates import DateOrder, ParsedTime, parse_date
+from ledgerd.tables.dates import DateOrder, ParsedTime, parse_date
 
 SKIPPED: Final = "a local time of it was skipped by its clock: read with the offset before the change"
 INEXACT: Final = "its times are not exact to the second: a spreadsheet has saved them so"

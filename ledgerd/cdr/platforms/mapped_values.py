@@ -19,7 +19,7 @@ from ledgerd.cdr.platforms.fields import NO_FIGURE, UNSET
 from ledgerd.cdr.platforms.hangup_causes import parse_sip_status
 from ledgerd.cdr.platforms.mapping import INTEGERS, PERCENT, CdrMapping, ColumnSource, QuantitySource
 from ledgerd.cdr.platforms.named_row import ExactNumber, NamedRow
-from ledgerd.cdr.tables.cell_values import (
+from ledgerd.tables.cell_values import (
     check_spreadsheet_error,
     clean_cell,
     mask_text,
@@ -28,7 +28,7 @@ from ledgerd.cdr.tables.cell_values import (
     parse_number,
     parse_party,
 )
-from ledgerd.cdr.tables.durations import parse_duration_ms
+from ledgerd.tables.durations import parse_duration_ms
 
 NANO: Final = 10**9
 NULL: Final = UNSET | {"NULL", r"\N"}

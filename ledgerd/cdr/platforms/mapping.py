@@ -30,9 +30,9 @@ from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.cdr.platforms.named_row import column_keys
 from ledgerd.cdr.platforms.table_format import TableFormat
 from ledgerd.cdr.platforms.toml_tables import TomlTables, parse_toml
-from ledgerd.cdr.tables.cell_values import normalize_word
-from ledgerd.cdr.tables.column_names import normalize_name
-from ledgerd.cdr.tables.encodings import ENCODINGS
+from ledgerd.tables.cell_values import normalize_word
+from ledgerd.tables.column_names import normalize_name
+from ledgerd.tables.encodings import ENCODINGS
 
 TEXTS: Final = ("call_id", "from_tag", "to_tag", "caller", "callee", "source_address", "codec", "group")
 INTEGERS: Final[Mapping[str, int]] = {

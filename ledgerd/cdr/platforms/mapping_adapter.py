@@ -40,7 +40,7 @@ from ledgerd.cdr.platforms.row_documents import (
 )
 from ledgerd.cdr.platforms.table_format import RequiredColumns, TableFormat
 from ledgerd.cdr.platforms.toml_tables import toml_text
-from ledgerd.cdr.tables.column_names import normalize_name
+from ledgerd.tables.column_names import normalize_name
 
 CSV_TYPES: Final = frozenset({"text/csv", "text/plain"})
 MAPPED_JSON_TYPES: Final = frozenset({"application/json", "application/x-ndjson", "application/jsonl", "text/plain"})

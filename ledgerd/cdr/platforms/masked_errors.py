@@ -13,7 +13,7 @@ import re
 from typing import Final, TypeVar
 
 from ledger.errors import EncodingError
-from ledgerd.cdr.tables.cell_values import mask_text
+from ledgerd.tables.cell_values import mask_text
 
 _OWN_WORDS: Final = re.compile(
     r"""-?[0-9]{1,6} | [0-9]+\ (?:bytes|characters|octets|ms)   # measured or computed, not quoted

@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from ledgerd.cdr.platforms.base import decode_if_json
-from ledgerd.cdr.tables.column_names import normalize_name, remove_name_separators
+from ledgerd.tables.column_names import normalize_name, remove_name_separators
 
 
 class ExactNumber(str):

@@ -16,7 +16,7 @@ import msgspec
 from ledger.errors import EncodingError, FieldError
 from ledgerd.cdr.platforms.base import check_document_count, check_document_size, split_json
 from ledgerd.cdr.platforms.fields import decode_utf8
-from ledgerd.cdr.tables.encodings import BYTE_ORDER_MARK, decode_lenient
+from ledgerd.tables.encodings import BYTE_ORDER_MARK, decode_lenient
 
 _STRICT: Final = csv.reader((), strict=True).dialect
 """The CSV dialect that refuses wrong quotes. It is created only once, because that takes as long as reading a short

@@ -46,7 +46,7 @@ from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceStreamingSessio
 from ledgerd.cdr.platforms.player_session import KBPS_MAX, merge_video_versions
 from ledgerd.cdr.platforms.streaming_log_session import SessionCollector, SessionTotals, merge_totals
 from ledgerd.cdr.platforms.streaming_names import audio_codec_of, video_codec_of
-from ledgerd.cdr.tables.encodings import decode_lenient
+from ledgerd.tables.encodings import decode_lenient
 
 
 def may_be_partial_session(call: SourceCall) -> bool:

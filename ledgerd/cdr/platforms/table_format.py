@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, NamedTuple
 
-from ledgerd.cdr.tables.column_names import normalize_name
+from ledgerd.tables.column_names import normalize_name
 
 
 class RequiredColumns(NamedTuple):

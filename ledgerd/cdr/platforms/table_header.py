@@ -12,9 +12,9 @@ from ledger.errors import EncodingError
 from ledgerd.cdr.platforms.row_documents import ONE_LINE
 from ledgerd.cdr.platforms.table_format import TableFormat
 from ledgerd.cdr.platforms.table_rows import MOMENT, TableRowReader
-from ledgerd.cdr.tables.column_names import normalize_name, remove_name_separators
-from ledgerd.cdr.tables.csv_rows import DELIMITERS, ParsedRow, RowFormat, read_row_at, split_row, unwrap_single_cell
-from ledgerd.cdr.tables.encodings import decode_file, decode_lenient
+from ledgerd.tables.column_names import normalize_name, remove_name_separators
+from ledgerd.tables.csv_rows import DELIMITERS, ParsedRow, RowFormat, read_row_at, split_row, unwrap_single_cell
+from ledgerd.tables.encodings import decode_file, decode_lenient
 
 HEAD_LINES_MAX: Final = 100
 """The number of lines at the beginning of a file in which the column names are searched."""

@@ -22,8 +22,8 @@ from ledgerd.cdr.platforms.row_documents import (
     shorten,
 )
 from ledgerd.cdr.platforms.table_format import FILLED_AT_THE_END, AddFormats, TableFormat
-from ledgerd.cdr.tables.column_names import normalize_name, remove_name_separators
-from ledgerd.cdr.tables.csv_rows import (
+from ledgerd.tables.column_names import normalize_name, remove_name_separators
+from ledgerd.tables.csv_rows import (
     ParsedRow,
     QuoteStyle,
     RowFormat,
@@ -33,7 +33,7 @@ from ledgerd.cdr.tables.csv_rows import (
     split_row,
     unwrap_single_cell,
 )
-from ledgerd.cdr.tables.encodings import BYTE_ORDER_MARK, decode_lenient
+from ledgerd.tables.encodings import BYTE_ORDER_MARK, decode_lenient
 
 _TOTAL: Final = re.compile(
     r'[",;|\t ]*(?:(?:grand |sub)?totals?|sum|summe|gesamt|suma|totale|somme|average)\b[^A-Za-z]*\Z',

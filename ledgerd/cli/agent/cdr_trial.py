@@ -29,7 +29,7 @@ from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, merge_key
 from ledgerd.cdr.platforms.row_documents import MISFIT
 from ledgerd.cdr.record_checks import EndsInFuture, check_valid
 from ledgerd.cdr.record_quality import LEFT_OUT_PREFIX
-from ledgerd.cdr.tables.cell_values import mask_text
+from ledgerd.tables.cell_values import mask_text
 
 SALTS: Final = [bytes(32)] * 7
 """Salts for the commitments in tried records. They need not be random, because these records are never published."""

@@ -14,9 +14,9 @@ from ledger.errors import EncodingError, LedgerError
 from ledger.readable_json import to_readable
 from ledgerd.cdr.platforms.masked_errors import mask_values
 from ledgerd.cdr.record_quality import LEFT_OUT_PREFIX
-from ledgerd.cdr.tables.cell_values import mask_text
 from ledgerd.cli.agent.cdr_trial import ConvertedCall, IncompleteCall, RefusedCdr, TrialResult
 from ledgerd.cli.output import escape_unprintable, format_cell, print_line, print_table
+from ledgerd.tables.cell_values import mask_text
 
 KINDS_SHOWN_MAX: Final = 25
 """Maximum number of different problems to print in each section."""

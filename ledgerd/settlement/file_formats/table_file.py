@@ -1,6 +1,6 @@
 """Opens call files and price lists as SQL tables, and finds the line with the column names.
 
-``ledgerd.cdr.tables.files`` reads the file formats: CSV, compressed files and spreadsheets.
+``ledgerd.tables.files`` reads the file formats: CSV, compressed files and spreadsheets.
 """
 
 from __future__ import annotations
@@ -15,8 +15,6 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import ConfigError
-from ledgerd.cdr.tables.csv_rows import DELIMITERS
-from ledgerd.cdr.tables.files import HEAD_BYTES, access_error, extract_tables, find_and_repair_quotes, rewrite_lines
 from ledgerd.settlement.file_formats.column_names import (
     CALL_COLUMNS,
     INVOICE_COLUMNS,
@@ -26,6 +24,8 @@ from ledgerd.settlement.file_formats.column_names import (
     normalize_column_name,
 )
 from ledgerd.settlement.file_formats.headerless_files import guess_cdr_columns, guess_price_columns
+from ledgerd.tables.csv_rows import DELIMITERS
+from ledgerd.tables.files import HEAD_BYTES, access_error, extract_tables, find_and_repair_quotes, rewrite_lines
 
 HEADERLESS_ROWS: Final = 20
 """Number of rows that are examined to recognise a file without column names."""

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ledger.errors import ConfigError
-from ledgerd.cdr.tables.encodings import decode_lenient
+from ledgerd.tables.encodings import decode_lenient
 
 CONFIG_BYTES_MAX: Final = 4 * 1024 * 1024
 

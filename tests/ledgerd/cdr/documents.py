@@ -8,7 +8,7 @@ from ledgerd.agent.intake.document_reader import read_documents
 from ledgerd.cdr.platforms.base import Adapter, check_document_count
 from ledgerd.cdr.platforms.table_format import TableFormat
 from ledgerd.cdr.platforms.table_header import open_table
-from ledgerd.cdr.tables.encodings import decode_file
+from ledgerd.tables.encodings import decode_file
 
 
 def split_documents(adapter: Adapter, body: bytes) -> tuple[list[bytes], bool]:

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from ledger.errors import ConfigError
-from ledgerd.cdr.tables import files, sparse_sheets
-from ledgerd.cdr.tables.files import extract_tables, find_and_repair_quotes
+from ledgerd.tables import files, sparse_sheets
+from ledgerd.tables.files import extract_tables, find_and_repair_quotes
 
 ROWS = "caller,city\n1,K\u00f6ln\n"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ledger.errors import EncodingError
-from ledgerd.cdr.tables.encodings import decode_file, decode_lenient, detect_encoding
+from ledgerd.tables.encodings import decode_file, decode_lenient, detect_encoding
 
 TEXT = "Call;Name\r\nc-1;Jörg €\r\n"
 

@@ -23,9 +23,9 @@ from pathlib import Path
 from typing import IO, Final, cast
 
 from ledger.errors import ConfigError, EncodingError
-from ledgerd.cdr.tables.csv_rows import ROW_LINES_MAX, ParsedRow, RowFormat, join_row, read_row_at
-from ledgerd.cdr.tables.encodings import detect_encoding
-from ledgerd.cdr.tables.sparse_sheets import CHUNK_BYTES, compact_workbook, read_chunks
+from ledgerd.tables.csv_rows import ROW_LINES_MAX, ParsedRow, RowFormat, join_row, read_row_at
+from ledgerd.tables.encodings import detect_encoding
+from ledgerd.tables.sparse_sheets import CHUNK_BYTES, compact_workbook, read_chunks
 
 HEAD_BYTES: Final = 256 * 1024
 UNPACKED_BYTES_MAX: Final = 32 * 1024**3

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from ledgerd.cdr.tables.dates import DAY_S
+from ledgerd.tables.dates import DAY_S
 
 CLOCK_CHARACTERS_MAX: Final = 12
 """Length of ``00:05:36.000``. Longer texts may begin with a date."""

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledgerd.cdr.tables.durations import parse_duration_ms
+from ledgerd.tables.durations import parse_duration_ms
 
 
 @pytest.mark.parametrize(

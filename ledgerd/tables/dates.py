@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Final, Literal, NamedTuple
 
 from ledger.errors import FieldError
-from ledgerd.cdr.tables.cell_values import mask_text
+from ledgerd.tables.cell_values import mask_text
 
 DAY_S: Final = 86_400
 

@@ -11,9 +11,9 @@ import xlsxwriter
 from python_calamine import CalamineWorkbook
 
 from ledger.errors import ConfigError
-from ledgerd.cdr.tables import sparse_sheets
-from ledgerd.cdr.tables.files import extract_tables
-from ledgerd.cdr.tables.sparse_sheets import compact_workbook
+from ledgerd.tables import sparse_sheets
+from ledgerd.tables.files import extract_tables
+from ledgerd.tables.sparse_sheets import compact_workbook
 
 LAST_ROW, LAST_COLUMN = 1_048_575, 16_383
 ROWS = [["caller", "seconds", "note"], *(["+4420", number, f"call {number}"] for number in range(1, 50))]

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from ledgerd.cdr.platforms.row_documents import read_row
 from ledgerd.cdr.platforms.table_format import ASTERISK
-from ledgerd.cdr.tables.csv_rows import (
+from ledgerd.tables.csv_rows import (
     ROW_LINES_MAX,
     ParsedRow,
     QuoteFault,

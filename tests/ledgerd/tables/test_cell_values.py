@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ledger.errors import FieldError
-from ledgerd.cdr.tables.cell_values import clean_cell, normalize_word, parse_identifier, parse_number, parse_party
+from ledgerd.tables.cell_values import clean_cell, normalize_word, parse_identifier, parse_number, parse_party
 
 
 @pytest.mark.parametrize(
