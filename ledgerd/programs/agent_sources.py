@@ -128,6 +128,7 @@ class ConfiguredSources:
             sensitive = settings.profile.sensitive
             journal = CallJournal(
                 settings.spool / f"calls-{source.name}",
+                agent.vault,
                 lambda call: any(
                     map(sensitive.is_listed_party, {call.caller, call.shown, call.callee, call.request_uri})
                 ),

@@ -23,6 +23,7 @@ from ledgerd.audit.receipts.receipt_file import read_member_and_record
 from ledgerd.audit.receipts.revealed_fields import RevealedField, add_revealed_fields, parse_private_fields
 from ledgerd.cli.agent.vault_dead_letters import (
     AgentDeadLetters,
+    UnfinishedCalls,
     describe_dead_letters,
     describe_vault_erasure,
     open_dead_letters,
@@ -201,10 +202,19 @@ def shred(
     with vault.open() as opened:
         letters = open_dead_letters(opened, vault.vault, agent)
         parties = stored_spellings(opened, party, config.region) if party else []
-        if party:
-            _check_has_data(opened, letters, target, parties[0], config.region)
         # Counted first, because this fails while an agent uses the spool.
-        spooled, waiting = letters.count_spooled_cdrs(target), letters.count_incomplete_calls(target, opened)
+        left = UnfinishedCalls(
+            spooled_documents=letters.count_spooled_cdrs(target),
+            waiting_documents=letters.count_incomplete_calls(target, opened),
+            mirrored_calls=letters.count_mirrored_calls(target),
+        )
+        if party and not any(dataclasses.astuple(left)) and not _has_data(opened, letters, target, parties[0]):
+            if not is_dry:
+                # The number may be in a dropped dead letter, for example.
+                letters.purge(now_ms())
+            # A typing error must not look like a deletion.
+            hint = "Nothing was deleted. A person whose data was deleted before is not found either"
+            raise ConfigError(_no_records_message(parties[0], config.region), where="--subject", hint=hint)
         if is_dry:
             done = _combine_erasures(
                 [preview_vault_erasure(opened, each, period, reason, now_ms()) for each in parties or [""]]
@@ -218,7 +228,7 @@ def shred(
         else:
             done = opened.erasure.erase_month(period, reason=reason, now_ms=now_ms())
             report = letters.shred(target, now_ms())
-    print_shredding(done, letters, report, spooled, waiting, is_dry=is_dry, as_json=as_json)
+    print_shredding(done, letters, report, left, is_dry=is_dry, as_json=as_json)
     if party and config.partners and not as_json:
         print_line("the keys of links can still test the number: ledger-settle agreement forget, see docs/privacy.md")
 
@@ -228,14 +238,12 @@ def _combine_erasures(done: Sequence[LoggedErasure]) -> LoggedErasure:
     return dataclasses.replace(done[0], records=sum(one.records for one in done), held=sum(one.held for one in done))
 
 
-def _check_has_data(opened: Vault, letters: AgentDeadLetters, target: ErasureTarget, party: str, region: str) -> None:
-    """Raise ConfigError if nothing is stored about a person, so that a typing error does not look like a deletion."""
+def _has_data(opened: Vault, letters: AgentDeadLetters, target: ErasureTarget, party: str) -> bool:
+    """Return whether the vault or an open dead letter has data of a person."""
     if opened.erasure.has_data_of(party):
-        return
+        return True
     found = letters.find(target)
-    if not (found.shredded or found.held or found.undecided or letters.count_spooled_cdrs(target)):
-        hint = "Nothing was deleted. A person whose data was deleted before is not found either"
-        raise ConfigError(_no_records_message(party, region), where="--subject", hint=hint)
+    return bool(found.shredded or found.held or found.undecided)
 
 
 @app.command()

@@ -5,8 +5,8 @@ Source: docs/privacy.md, "To forget".
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import closing, contextmanager
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
@@ -22,7 +22,9 @@ from ledgerd.agent.dead_letters.erasure import (
     find_letters,
 )
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue
+from ledgerd.agent.intake.call_journal import Cipher, find_journals
 from ledgerd.agent.spool.spool import Spool
+from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cli.agent.vault_options import AgentOptions
 from ledgerd.cli.file_owner import keep_owner
@@ -38,6 +40,16 @@ READ_DOCUMENTS = 1_000
 READ_BYTES = 8 * 1024 * 1024
 LINES_MAX = 50
 """Maximum number of ids that are printed under one heading; ``--json`` prints all."""
+MIRRORED_CALLS_HINT = "start the agent, and shred again when the calls have ended (a day later if a BYE was lost)"
+
+
+@dataclass(frozen=True, slots=True)
+class UnfinishedCalls:
+    """Counts the data of a person or month that has no record yet. Deleting it would lose billable calls."""
+
+    spooled_documents: int
+    waiting_documents: int
+    mirrored_calls: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +59,7 @@ class AgentDeadLetters:
     spool: Path | None
     reader: DocumentParser
     held: ActiveHolds
+    cipher: Cipher
 
     def find(self, target: ErasureTarget) -> ErasureResult:
         """Return the dead letters of a person or month that ``shred`` would delete. Raises StoreError."""
@@ -56,18 +69,27 @@ class AgentDeadLetters:
     def shred(self, target: ErasureTarget, now_ms: int) -> ErasureResult:
         """Delete the dead letters of a person or month, except those under a legal hold. Raises StoreError.
 
-        Also deletes the CDRs in the spool if all of them are delivered.
+        Also deletes processed data, see ``purge``.
         """
-        if self.spool is not None:
-            opened = Spool(self.spool)
-            try:
-                opened.delete_if_processed()
-            finally:
-                opened.close()
+        self.purge(now_ms)
         with self._open_queue() as letters:
             if letters is None:
                 return ErasureResult()
             return erase_letters(letters, self.reader, target, self.held, now_ms=now_ms)
+
+    def purge(self, now_ms: int) -> None:
+        """Delete what the agent has finished with: processed CDRs, ended calls and closed dead letters.
+
+        Raises StoreError.
+        """
+        if self.spool is None:
+            return
+        with self._open_queue() as letters, closing(Spool(self.spool)) as opened:
+            assert letters is not None
+            opened.delete_if_processed()
+            for journal in find_journals(self.spool, self.cipher):
+                journal.compact()
+            letters.erase([], now_ms)
 
     def shred_after_hold(self, now_ms: int) -> list[str]:
         """Delete the dead letters that a legal hold protected until it ended; return their ids. Raises StoreError."""
@@ -95,7 +117,7 @@ class AgentDeadLetters:
                 batch = opened.read(position, count_max=READ_DOCUMENTS, bytes_max=READ_BYTES)
                 documents = [(frame.kind, frame.document, frame.time_ms) for frame in batch.frames]
                 documents += [(0, damage.data, 0) for damage in batch.damages]
-                count += sum(target.match(self.reader.parse(*document)) is not None for document in documents)
+                count += self.count_matches(target, documents)
                 if batch.end == position:
                     return count
                 position = batch.end
@@ -104,7 +126,20 @@ class AgentDeadLetters:
 
     def count_incomplete_calls(self, target: ErasureTarget, vault: Vault) -> int:
         """Return how many CDRs of incomplete calls belong, or may belong, to a person or month. Raises StoreError."""
-        return sum(target.match(self.reader.parse(*one)) is not None for one in PendingDocuments.documents_in(vault))
+        return self.count_matches(target, PendingDocuments.documents_in(vault))
+
+    def count_mirrored_calls(self, target: ErasureTarget, *, include_ended: bool = False) -> int:
+        """Return how many mirrored calls in progress belong to a person or month. Raises StoreError.
+
+        include_ended: also count calls that have ended but are still in a journal.
+        """
+        journals = find_journals(self.spool, self.cipher) if self.spool is not None else []
+        calls = (call for journal in journals for call in journal.documents(include_ended=include_ended))
+        return self.count_matches(target, ((DocumentKind.HEP, *call) for call in calls))
+
+    def count_matches(self, target: ErasureTarget, documents: Iterable[tuple[int, bytes, int]]) -> int:
+        """Return how many documents, given as kind, content and arrival time, match or may match ``target``."""
+        return sum(target.match(self.reader.parse(*document)) is not None for document in documents)
 
     @contextmanager
     def _open_queue(self) -> Iterator[DeadLetterQueue | None]:
@@ -126,15 +161,16 @@ def open_dead_letters(vault: Vault, directory: Path, agent: AgentOptions) -> Age
     agent's configuration.
     """
     config, spool = agent.load(), agent.spool
-    if spool is not None and not _is_spool(spool):
+    if spool is not None and not is_spool(spool):
         raise ConfigError("no spool here", where=f"--spool {spool}", expected="the directory of a ledger-agent")
     places = [spool] if spool is not None else [directory.absolute().parent, *([config.spool] if agent.config else [])]
     reader = DocumentParser(Adapters(config.sources).by_kind, config.region)
     held = ActiveHolds(vault.erasure.holds.active_targets(), vault.erasure.party_hash, config.region)
-    return AgentDeadLetters(next(filter(_is_spool, places), None), reader, held)
+    return AgentDeadLetters(next(filter(is_spool, places), None), reader, held, vault)
 
 
-def _is_spool(directory: Path) -> bool:
+def is_spool(directory: Path) -> bool:
+    """Return whether a directory is an agent's spool."""
     try:
         with (directory / "FORMAT").open("rb") as file:
             return file.read(FORMAT_BYTES_MAX).decode("ascii", "replace").startswith(SPOOL_FORMAT)
@@ -153,8 +189,7 @@ def print_shredding(
     done: LoggedErasure,
     letters: AgentDeadLetters,
     report: ErasureResult,
-    spooled: int,
-    waiting: int,
+    left: UnfinishedCalls,
     *,
     is_dry: bool,
     as_json: bool,
@@ -163,16 +198,17 @@ def print_shredding(
     if as_json:
         spool = str(letters.spool) if letters.spool is not None else None
         beside = {"spool": spool, "dead_letters": asdict(report)}
-        counts = {"spooled_documents": spooled, "waiting_documents": waiting}
-        print_json({"dry_run": is_dry, **asdict(done), **beside, **counts})
+        print_json({"dry_run": is_dry, **asdict(done), **beside, **asdict(left)})
         return
     for line in (
         describe_vault_erasure(done, is_dry=is_dry),
-        *describe_dead_letters(letters, report, spooled, is_dry=is_dry),
+        *describe_dead_letters(letters, report, left.spooled_documents, is_dry=is_dry),
     ):
         print_line(line)
-    if waiting:
+    if waiting := left.waiting_documents:
         print_line(f"{waiting} in the vault, parts of incomplete calls: shred once more when they are a day old")
+    if left.mirrored_calls:
+        print_line(f"{format_count(left.mirrored_calls, 'mirrored call')} still in progress: {MIRRORED_CALLS_HINT}")
 
 
 def describe_vault_erasure(done: LoggedErasure, *, is_dry: bool = False) -> str:

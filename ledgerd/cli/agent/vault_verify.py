@@ -18,7 +18,8 @@ from ledger.readable_json import to_readable
 from ledger.state.erasures import ErasureNotes
 from ledger.transaction import Transaction
 from ledgerd.agent.dead_letters.erasure import ErasedDataTarget, ErasureTarget
-from ledgerd.cli.agent.vault_dead_letters import AgentDeadLetters, open_dead_letters
+from ledgerd.agent.intake.call_journal import find_journals
+from ledgerd.cli.agent.vault_dead_letters import MIRRORED_CALLS_HINT, AgentDeadLetters, open_dead_letters
 from ledgerd.cli.agent.vault_options import AgentOptions, VaultOptions, read_party
 from ledgerd.cli.options import Json, expand_option_classes
 from ledgerd.cli.output import print_json, print_line
@@ -163,6 +164,10 @@ def _check_agent_cdrs(
         result.open.append("spool, dead letters: not looked at, for none is beside this vault; name it with --spool")
         return
     result.add("spool", letters.count_spooled_cdrs(target, includes_built=True), "document", SHRED_AGAIN_HINT)
+    if find_journals(letters.spool, vault):
+        result.add(
+            "mirrored calls", letters.count_mirrored_calls(target, include_ended=True), "call", MIRRORED_CALLS_HINT
+        )
     report = letters.find(target)
     result.add("dead letters", len(report.shredded), "letter", SHRED_AGAIN_HINT)
     if report.held:

@@ -9,7 +9,7 @@ import json
 import socket
 import struct
 import zlib
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from ipaddress import ip_network
 from pathlib import Path
 
@@ -30,6 +30,7 @@ from ledgerd.agent.intake.sip_messages import parse_message
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.vault.vault import Vault
 from tests.ledgerd.agent.intake.mirror_kit import DESK, PHONE, PROXY, START_MS, Mirror
 from tests.waiting import until
 
@@ -86,9 +87,15 @@ def store() -> Store:
 
 
 @pytest.fixture
-async def receiver(store: Store, tmp_path: Path) -> AsyncIterator[HepReceiver]:
+def vault(tmp_path: Path) -> Iterator[Vault]:
+    with contextlib.closing(Vault(tmp_path / "vault", bytes(32))) as opened:
+        yield opened
+
+
+@pytest.fixture
+async def receiver(store: Store, tmp_path: Path, vault: Vault) -> AsyncIterator[HepReceiver]:
     settings = HepSettings("hep", "127.0.0.1", 0, LOOPBACK)
-    opened = HepReceiver(settings, ADAPTERS["hep"], store.keep, CallJournal(tmp_path / "calls"))
+    opened = HepReceiver(settings, ADAPTERS["hep"], store.keep, CallJournal(tmp_path / "calls", vault))
     await opened.poll()
     yield opened
     await opened.close()
@@ -203,7 +210,7 @@ async def test_connection_without_the_key_ends(store: Store, monkeypatch: pytest
 
 @pytest.mark.parametrize("is_killed", [False, True], ids=["stopped", "killed"])
 async def test_call_in_progress_outlives_a_restart(
-    receiver: HepReceiver, store: Store, tmp_path: Path, is_killed: bool
+    receiver: HepReceiver, store: Store, tmp_path: Path, vault: Vault, is_killed: bool
 ) -> None:
     """And those that have a CDR get no other."""
     sent = packets()
@@ -216,7 +223,7 @@ async def test_call_in_progress_outlives_a_restart(
     if not is_killed:
         await receiver.close()
     settings = HepSettings("hep", "127.0.0.1", 0, LOOPBACK)
-    later = HepReceiver(settings, ADAPTERS["hep"], store.keep, CallJournal(tmp_path / "calls"))
+    later = HepReceiver(settings, ADAPTERS["hep"], store.keep, CallJournal(tmp_path / "calls", vault))
     pass_time(later, 3)
     await later.poll()
     assert later.counters.waiting == 1
@@ -346,8 +353,8 @@ def test_stream_of_hep_2_is_split_by_the_length_of_its_messages() -> None:
         split_stream(b"GET / HTTP/1.1\r\n", found.append)
 
 
-def test_journal_is_plain_json(tmp_path: Path) -> None:
+def test_plain_journal_of_release_1_0_is_read(tmp_path: Path, vault: Vault) -> None:
     """A call that was being written when the agent was killed is left out."""
     path = tmp_path / "calls"
     path.write_text(json.dumps(base64.b64encode(b"z9hG4bK1 z9hG4bK2").decode()) + '\n["cut off"')
-    assert CallJournal(path).read() == ([], [b"z9hG4bK1", b"z9hG4bK2"])
+    assert CallJournal(path, vault).read() == ([], [b"z9hG4bK1", b"z9hG4bK2"])
