@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from ledgerd.settlement.clock_offset import ClockOffset, measure_offset_of_unmatched_calls
-from ledgerd.settlement.file_formats.phone_numbers import LAST_DIGITS
+from ledgerd.tables.phone_numbers import LAST_DIGITS
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -44,10 +44,10 @@ from ledgerd.backup.backup_file import FORMAT, BackupInfo, BackupReader, BackupW
 from ledgerd.client import genesis as client
 from ledgerd.client.errors import InvalidReceipt, WrongArgument
 from ledgerd.client.receipt import check_receipt
+from ledgerd.settlement.comparison.call_columns import CALL_COLUMNS
 from ledgerd.settlement.documents.claims import Award, SignedAward
-from ledgerd.settlement.file_formats.column_names import CALL_COLUMNS
-from ledgerd.settlement.file_formats.table_file import open_table
 from ledgerd.settlement.ledger.arbitration import decode_award, encode_award
+from ledgerd.tables.table_file import open_table
 from ledgerd.vault.compression import compress, decompress
 from ledgerd.vault.key_lines import WRAPPED_BYTES, chunks_in, encode_line
 from tests.fuzzing.target import Target

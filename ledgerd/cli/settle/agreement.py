@@ -17,8 +17,8 @@ import typer
 from ledgerd.cli.command_groups import CommandGroup
 from ledgerd.cli.file_owner import keep_owner
 from ledgerd.cli.options import Json, Nodes, Token, TokenFile, expand_option_classes
-from ledgerd.cli.settle.file_options import parse_holiday
 from ledgerd.settlement.periods import EPOCH, format_day
+from ledgerd.settlement.reading.choices import parse_holiday
 
 if TYPE_CHECKING:
     from collections.abc import Callable

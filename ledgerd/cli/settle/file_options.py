@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from datetime import date
 from json import dumps
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Annotated, Any
@@ -16,9 +15,8 @@ from ledger.errors import ConfigError
 
 if TYPE_CHECKING:
     from ledgerd.cdr.databases.address import DatabaseAddress
-    from ledgerd.settlement.comparison.call_file import CallFileOptions
-    from ledgerd.settlement.comparison.call_file_pricing import ComparisonOptions
-    from ledgerd.settlement.comparison.report import Table
+    from ledgerd.settlement.reading.choices import Choices
+    from ledgerd.settlement.reading.report import Report
 
 
 def column_names_option(file: str) -> Any:
@@ -63,36 +61,16 @@ class FileOptions:
         ),
     ] = 0
 
-    def to_comparison_options(self) -> ComparisonOptions:
-        """Return the options for a comparison. Raises ConfigError."""
-        from ledgerd.settlement.comparison.call_file_pricing import ComparisonOptions
+    def to_choices(self, **more: Any) -> Choices:
+        """Return the options as choices. more: the fields for a command's own options. Raises ConfigError."""
+        from ledgerd.settlement.reading.choices import Choices, option_name
 
-        both = parse_column_names(self.columns, "--columns")
-        ours = both | parse_column_names(self.ours_columns, "--ours-columns")
-        theirs = both | parse_column_names(self.theirs_columns, "--theirs-columns")
-        return ComparisonOptions(
-            ours=self._call_file_options(ours, self.timezone),
-            theirs=self._call_file_options(theirs, self.theirs_timezone or self.timezone),
-            price_columns=parse_column_names(self.price_columns, "--price-columns"),
-            currency=self.currency,
-            talk_ms=_seconds_to_ms(self.talk_tolerance, "--talk-tolerance"),
-            near_ms=_seconds_to_ms(self.time_tolerance, "--time-tolerance"),
-            holidays=tuple(map(parse_holiday, self.holiday or ())),
-            memory_mib=self.memory_mib,
-        )
-
-    def _call_file_options(self, columns: dict[str, str], timezone: str) -> CallFileOptions:
-        from ledgerd.cdr.platforms.local_times import parse_zone
-        from ledgerd.settlement.comparison.call_file import CallFileOptions
-        from ledgerd.settlement.file_formats.time_formats import ORDERS
-
-        if self.dates and self.dates not in ORDERS:
-            raise ConfigError("no such order", where="--dates", expected=" or ".join(ORDERS), actual=self.dates)
-        digits = self.country.removeprefix("+")
-        if digits and not (digits.isascii() and digits.isdecimal() and len(digits) <= 3):
-            raise ConfigError("not a country code", where="--country", expected="44", actual=self.country)
-        zone = str(parse_zone(timezone, "--timezone")) if timezone else ""
-        return CallFileOptions(columns, zone, digits, self.dates)
+        values = {name: value for name, value in vars(self).items() if value is not None}
+        for name, value in values.items():
+            if isinstance(value, list):
+                is_columns = name.endswith("columns")
+                values[name] = parse_column_names(value, option_name(name)) if is_columns else tuple(value)
+        return Choices(**values, **more).checked()
 
 
 def prepare_call_files(sources: Sequence[str], period: str, folder: Path, option: str) -> list[Path]:
@@ -131,20 +109,6 @@ def parse_column_names(texts: list[str] | None, option: str) -> dict[str, str]:
             raise ConfigError("not a column", where=option, expected="FACT=COLUMN, as called='B Number'", actual=text)
         found[fact.strip()] = column.strip()
     return found
-
-
-def parse_holiday(text: str) -> str:
-    """Check the day in an option ``--holiday``, such as 2026-12-25, and return it. Raises ConfigError."""
-    try:
-        return date.fromisoformat(text).isoformat()
-    except ValueError:
-        raise ConfigError("not a day", where="--holiday", expected="2026-12-25", actual=text) from None
-
-
-def _seconds_to_ms(seconds: float, option: str) -> int:
-    if not 0 <= seconds <= 86_400:
-        raise ConfigError("no such time", where=option, expected="seconds, 0 to 86400", actual=seconds)
-    return round(seconds * 1000)
 
 
 # -- results ---------------------------------------------------------------------------------------------------------
@@ -202,27 +166,27 @@ def _open_for_replacement(path: Path) -> Iterator[IO[str]]:
         yield file
 
 
-def print_report(files: Sequence[str], about: Sequence[str], notes: Sequence[str], tables: Sequence[Table]) -> None:
-    """Print a report: how the files were read, its summary, notes on possible mistakes, and the tables."""
-    from rich.table import Table as Shown
-    from rich.text import Text as Plain
+def print_report(report: Report) -> None:
+    """Print a report."""
+    from rich.table import Table as RichTable
+    from rich.text import Text
 
     from ledgerd.cli.output import print_line, print_table
+    from ledgerd.settlement.reading.report import Table
 
-    for line in files:
-        print_line(f"Read {line}.")
-    print_line("")
-    for line in about:
-        print_line(line)
-    for note in notes:
-        print_line(f"Note: {note}{'' if note.endswith('?') else '.'}")
-    for table in tables:
-        if not table.rows:
-            continue
+    print_line(report.title)
+    print_line(report.verdict)
+    for section in report.sections():
         print_line("")
-        shown = Shown(box=None, pad_edge=False, title=table.title or None, title_justify="left", title_style="bold")
-        for place, name in enumerate(table.names):
-            shown.add_column(name, justify="left" if place < table.text_columns else "right", overflow="fold")
-        for row in table.rows:
-            shown.add_row(*(Plain(cell if cell.isprintable() else ascii(cell)) for cell in row))
-        print_table(shown)
+        if section[0]:
+            print_line(section[0])
+        if not isinstance(section, Table):
+            for line in section[1]:
+                print_line(f"- {line}")
+            continue
+        table = RichTable(box=None, pad_edge=False)
+        for place, name in enumerate(section.names):
+            table.add_column(Text(name), justify="left" if place < section.text_columns else "right", overflow="fold")
+        for row in section.rows:
+            table.add_row(*(Text(cell if cell.isprintable() else ascii(cell)) for cell in row))
+        print_table(table)

@@ -42,8 +42,9 @@ def invoice(
     """Check a supplier's invoice against our calls: which lines are too high, by how much, and why. Needs no node."""
     from contextlib import closing
 
-    from ledgerd.settlement.comparison.report import PAGE_ROWS, render_tables_html
+    from ledgerd.settlement.comparison.report import PAGE_ROWS
     from ledgerd.settlement.periods import parse_period
+    from ledgerd.settlement.reading.report import Report, render_report_html
     from ledgerd.settlement.supplier_invoices.invoice_check import InvoiceCheck, InvoiceCheckOptions
     from ledgerd.settlement.supplier_invoices.invoice_file import InvoiceOptions
     from ledgerd.settlement.supplier_invoices.report import (
@@ -57,7 +58,7 @@ def invoice(
     )
 
     given = InvoiceCheckOptions(
-        at.to_comparison_options(),
+        at.to_choices(),
         InvoiceOptions(parse_column_names(invoice_columns, "--invoice-columns"), at.dates),
         parse_period(period, "--period") if period else None,
     )
@@ -66,7 +67,9 @@ def invoice(
         reports.write(
             figures=lambda: invoice_json(check),
             write_differences=lambda file: write_differing_lines(check, file),
-            render_page=lambda: render_tables_html(check.title, about, notes, invoice_tables(check, PAGE_ROWS)),
+            render_page=lambda: render_report_html(
+                Report(check.title, about, invoice_tables(check, PAGE_ROWS), notes, ())
+            ),
             write_workbook=lambda path: write_invoice_workbook(check, path),
         )
-        print_report(describe_used_columns(check), [check.title, about], notes, invoice_tables(check))
+        print_report(Report(check.title, about, invoice_tables(check), notes, describe_used_columns(check)))

@@ -79,6 +79,7 @@ def files(
         write_comparison_workbook,
         write_differences_csv,
     )
+    from ledgerd.settlement.reading.report import Report
 
     if not prices:
         idle = {"--price-columns": at.price_columns, "--currency": at.currency, "--holiday": at.holiday}
@@ -89,7 +90,7 @@ def files(
             prepare_call_files(ours, period, Path(folder), "--ours"),
             prepare_call_files(theirs, period, Path(folder), "--theirs"),
             prices or None,
-            at.to_comparison_options(),
+            at.to_choices(),
         ) as comparison,
     ):
         files, notes = describe_files(comparison), comparison_notes(comparison)
@@ -99,8 +100,9 @@ def files(
             render_page=lambda: render_comparison_html(comparison, comparison.title),
             write_workbook=lambda path: write_comparison_workbook(comparison, path),
         )
-        about = [comparison.title, describe_clock_offset(comparison)]
-        print_report(files, about, notes, report_tables(comparison))
+        print_report(
+            Report(comparison.title, describe_clock_offset(comparison), report_tables(comparison), notes, files)
+        )
 
 
 def main() -> None:

@@ -12,11 +12,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.file_formats.column_names import CALL_COLUMNS, find_columns, split_column_name
-from ledgerd.settlement.file_formats.duration_formats import find_duration_formats
-from ledgerd.settlement.file_formats.phone_numbers import NATIONAL, is_phone_number, last_digits_sql, number_sql
-from ledgerd.settlement.file_formats.table_file import Files, open_table
-from ledgerd.settlement.file_formats.time_formats import (
+from ledgerd.settlement.comparison.call_columns import CALL_COLUMNS
+from ledgerd.tables.column_names import find_columns, split_column_name
+from ledgerd.tables.duration_columns import find_duration_formats
+from ledgerd.tables.phone_numbers import NATIONAL, is_phone_number, last_digits_sql, number_sql
+from ledgerd.tables.table_file import Files, open_table
+from ledgerd.tables.time_columns import (
     NO_TIME,
     ZERO_TIME_MS_MAX,
     TimeFormat,

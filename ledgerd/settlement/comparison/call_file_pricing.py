@@ -10,7 +10,6 @@ import shutil
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
@@ -19,8 +18,6 @@ from ledger.errors import ConfigError
 from ledgerd.settlement.call_matching import remove_duplicates
 from ledgerd.settlement.comparison.call_file import CallFile, CallFileOptions
 from ledgerd.settlement.comparison.call_table import CallTable, load_call_table
-from ledgerd.settlement.file_formats.table_file import Files, refuse_long_lines
-from ledgerd.settlement.file_formats.time_formats import AmbiguousDateError, format_utc
 from ledgerd.settlement.prices.price_conditions import (
     CURRENCY_TIME_ZONES,
     HOURS,
@@ -29,6 +26,20 @@ from ledgerd.settlement.prices.price_conditions import (
 )
 from ledgerd.settlement.prices.price_list import PriceList, load_price_list
 from ledgerd.settlement.prices.rating import price_calls
+from ledgerd.settlement.reading.assumptions import Guess, Totals
+from ledgerd.settlement.reading.choices import Choices
+from ledgerd.settlement.reading.reconciliation import (
+    NOT_ANSWERED,
+    OUTSIDE_PERIOD,
+    RATED,
+    REPEATED,
+    UNREADABLE,
+    WITHOUT_RATE,
+    Part,
+    Reconciliation,
+)
+from ledgerd.tables.table_file import Files, refuse_long_lines
+from ledgerd.tables.time_columns import AmbiguousDateError, format_utc
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -39,25 +50,6 @@ MEMORY_MIB: Final = 3_000
 """Default memory limit of DuckDB; half of the machine's memory if that is less."""
 DAYS_TOLERANCE: Final = timedelta(days=2)
 """The days of both files may differ by this much, because of time zones and calls past midnight."""
-
-
-@dataclass(frozen=True, slots=True)
-class ComparisonOptions:
-    """The user's options for reading, comparing and pricing call files."""
-
-    ours: CallFileOptions = field(default_factory=CallFileOptions)
-    theirs: CallFileOptions = field(default_factory=CallFileOptions)
-    price_columns: dict[str, str] = field(default_factory=dict)
-    currency: str = ""
-    talk_ms: int = TALK_MS
-    near_ms: int = 0
-    """Tolerance for the time of a call in both files; 0: chosen from the calls."""
-    holidays: tuple[str, ...] = ()
-    """Days with weekend prices, as 2026-12-25."""
-    memory_mib: int = 0
-    """Memory limit of DuckDB; 0: the default."""
-    has_details: bool = False
-    """Also store the price a minute and the billed seconds of each call."""
 
 
 class PricedFiles:
@@ -73,16 +65,22 @@ class PricedFiles:
     """
 
     def __init__(
-        self, files: Mapping[str, tuple[Files, CallFileOptions]], price_list: Files | None, options: ComparisonOptions
+        self, files: Mapping[str, Files], price_list: Files | None, choices: Choices, *, has_details: bool = False
     ) -> None:
-        """Read and price the calls of each side. Raises ConfigError that names the file, column or line."""
+        """Read and price the calls of each side. Raises ConfigError that names the file, column or line.
+
+        has_details: also store each call's rate, billed seconds and whole caller number.
+        """
         import duckdb
 
+        self.choices, self._has_details = choices.checked(), has_details
+        self.country = self.choices.country
+        self._outside = dict.fromkeys(files, Part(OUTSIDE_PERIOD, 0, 0))
         self._folder = Path(tempfile.mkdtemp(prefix="ledger-settle-"))
         self.db: DuckDBPyConnection = duckdb.connect()
         try:
             with refuse_long_lines():
-                self._load_and_price(files, price_list, options)
+                self._load_and_price(files, price_list, self.choices)
         except duckdb.OutOfMemoryException as error:
             self.close()
             raise ConfigError("not enough memory", where="--memory-mib", actual=error, hint="Allow more") from None
@@ -95,9 +93,7 @@ class PricedFiles:
             self.close()
             raise
 
-    def _load_and_price(
-        self, files: Mapping[str, tuple[Files, CallFileOptions]], price_list: Files | None, options: ComparisonOptions
-    ) -> None:
+    def _load_and_price(self, files: Mapping[str, Files], price_list: Files | None, options: Choices) -> None:
         self.db.execute(f"""SET memory_limit = '{options.memory_mib or _default_memory_mib()}MiB'; SET TimeZone = 'UTC';
             SET threads = {os.cpu_count() or 1}; SET temp_directory = '{self._folder}/spill'""")
         opened = self._open_call_files(files)
@@ -111,40 +107,38 @@ class PricedFiles:
                     self.new_temporary_folder("price_list"),
                     columns=options.price_columns,
                     currency=options.currency,
-                    dates=options.ours.dates,
+                    dates=options.dates,
                     time_range=opened["ours"].time_range,
                 )
         self.has_callers = not set(self.price_list.conditions) <= set(HOURS)
         self.sides: dict[str, CallTable] = {}
         for name, file in opened.items():
             with name_option_in_hints(f"--{name}-columns"):
-                self.sides[name] = load_call_table(self.db, file, has_callers=self.has_callers)
+                self.sides[name] = load_call_table(self.db, file, has_callers=self.has_callers or self._has_details)
         self._prepare_calls(options)
-        zone = options.ours.timezone or CURRENCY_TIME_ZONES.get(self.price_list.currency, "UTC")
-        self.conditions = PriceListConditions(
-            self.price_list.conditions, self.price_list.region, zone, options.holidays
-        )
+        zone = options.timezone or CURRENCY_TIME_ZONES.get(self.price_list.currency, "UTC")
+        self.conditions = PriceListConditions(self.price_list.conditions, self.price_list.region, zone, options.holiday)
         condition = condition_name_sql(self.db, self.conditions)
         self.calls_by_condition = {
-            name: price_calls(self.db, name, self.price_list, condition, has_details=options.has_details)
+            name: price_calls(self.db, name, self.price_list, condition, has_details=self._has_details)
             for name in self.sides
         }
 
     def _choose_columns(self, opened: Mapping[str, CallFile]) -> None:
         """Choose between several possible columns for the same value. By default, the most likely ones are kept."""
 
-    def _prepare_calls(self, _options: ComparisonOptions) -> None:
+    def _prepare_calls(self, _options: Choices) -> None:
         """Remove repeated rows before the calls are priced. Subclasses may also correct the calls."""
         for name in self.sides:
             remove_duplicates(self.db, name)
 
-    def _open_call_files(self, files: Mapping[str, tuple[Files, CallFileOptions]]) -> dict[str, CallFile]:
+    def _open_call_files(self, files: Mapping[str, Files]) -> dict[str, CallFile]:
         """Open the call files. If the dates of one are ambiguous, the days of the other file show how to read them."""
         found: dict[str, CallFile] = {}
         ambiguous: AmbiguousDateError | None = None
-        for name, (file, options) in files.items():
+        for name, file in files.items():
             try:
-                found[name] = self._open_call_file(name, file, options)
+                found[name] = self._open_call_file(name, file, self.choices.dates)
             except AmbiguousDateError as error:
                 if ambiguous is not None:
                     raise
@@ -155,14 +149,51 @@ class PricedFiles:
             order = ambiguous.find_date_order(first - DAYS_TOLERANCE, last + DAYS_TOLERANCE)
             if not order:
                 raise ambiguous
-            ((name, (file, options)),) = ((name, one) for name, one in files.items() if name != known)
-            found[name] = self._open_call_file(name, file, replace(options, dates=order))
+            ((name, file),) = ((name, one) for name, one in files.items() if name != known)
+            found[name] = self._open_call_file(name, file, order)
         return {name: found[name] for name in files}
 
-    def _open_call_file(self, name: str, file: Files, options: CallFileOptions) -> CallFile:
+    def _open_call_file(self, name: str, file: Files, dates: str) -> CallFile:
         """Open one carrier's call file. name: ``ours`` or ``theirs``."""
+        own = self.choices.for_side(name)
+        options = CallFileOptions(dict(own.columns), own.timezone, self.choices.country, dates)
         with name_option_in_hints(f"--{name}-columns"):
             return CallFile(self.db, name, file, self.new_temporary_folder(name), options)
+
+    def restrict_to_period(self, start_ms: int, end_ms: int) -> None:
+        """Leave out the calls that were answered, or else began, before ``start_ms`` or from ``end_ms`` on."""
+        for name in self.sides:
+            outside = f"coalesce(answer_ms, start_ms) NOT BETWEEN {start_ms} AND {end_ms - 1}"
+            sums = f"SELECT count(*), coalesce(sum((talk_ms + 999) // 1000), 0) FROM {name} WHERE {outside}"
+            self._outside[name] = Part(OUTSIDE_PERIOD, *self.first_row(sums))
+            self.db.execute(f"DELETE FROM {name}_price WHERE row IN (SELECT row FROM {name} WHERE {outside})")
+            self.db.execute(f"DELETE FROM {name} WHERE {outside}")
+
+    def reconciliations(self) -> list[Reconciliation]:
+        """Return what became of the rows of each call file."""
+        found = []
+        for name, side in self.sides.items():
+            sums = "SELECT count(*), coalesce(sum((talk_ms + 999) // 1000), 0) FROM"
+            priced = f"SELECT count(*), coalesce(sum(seconds), 0) FROM {name}_price WHERE price"
+            parts = (
+                Part(RATED, *self.first_row(f"{priced} IS NOT NULL")),
+                Part(NOT_ANSWERED, *self.first_row(f"{sums} {name} WHERE answer_ms IS NULL")),
+                self._outside[name],
+                Part(REPEATED, *self.first_row(f"{sums} {name}_twice")),
+                Part(UNREADABLE, sum(side.unread.values()), 0),
+                Part(WITHOUT_RATE, *self.first_row(f"{priced} IS NULL")),
+            )
+            found.append(Reconciliation(Path(side.sheet.name).name, side.rows, parts))
+        return found
+
+    def guesses(self) -> list[Guess]:
+        """Return the choices between plausible readings that were made."""
+        return list(self.price_list.guesses)
+
+    def totals(self) -> Totals:
+        """Return the results that a guess may move."""
+        query = "SELECT coalesce(sum(price), 0) FROM ours_price"
+        return Totals({"our amount": self.first_row(query)[0]}, self.price_list.currency)
 
     def new_temporary_folder(self, name: str) -> Path:
         """Return a new folder for temporary files."""
@@ -190,6 +221,11 @@ class PricedFiles:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+def rate_calls(ours: Files, price_list: Files, choices: Choices) -> PricedFiles:
+    """Read and rate our calls alone, with each call's rate and billed seconds. Close the result. Raises ConfigError."""
+    return PricedFiles({"ours": ours}, price_list, choices, has_details=True)
 
 
 @contextmanager

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
     from ledgerd.settlement.comparison.call_file import CallFile
-    from ledgerd.settlement.file_formats.table_file import TableFile
+    from ledgerd.tables.table_file import TableFile
 
 HOUR_MS: Final = 3_600_000
 """A call that ends up to an hour before its answer, or lasts an hour too long, includes the end or begin of summer

@@ -20,17 +20,18 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from ledger.errors import ConfigError
 from ledgerd.settlement.call_matching import difference_reason_sql, match_calls, remove_remaining_duplicates
 from ledgerd.settlement.clock_offset import measure_clock_offset
-from ledgerd.settlement.comparison.call_file_pricing import ComparisonOptions, PricedFiles
+from ledgerd.settlement.comparison.call_file_pricing import PricedFiles
 from ledgerd.settlement.comparison.call_table import remove_unmatched_direction
 from ledgerd.settlement.comparison.column_choice import choose_ambiguous_columns
 from ledgerd.settlement.comparison.number_correction import IS_SAME_NUMBER, complete_called_numbers, drop_row_counters
-from ledgerd.settlement.file_formats.table_file import Files, as_file_list
-from ledgerd.settlement.file_formats.time_formats import format_utc
 from ledgerd.settlement.money import format_total
 from ledgerd.settlement.prices.price_conditions import FALLBACK_CONDITIONS
+from ledgerd.settlement.reading.choices import Choices
+from ledgerd.tables.table_file import Files, as_file_list
+from ledgerd.tables.time_columns import format_utc
 
 if TYPE_CHECKING:
-    from ledgerd.settlement.comparison.call_file import CallFile, CallFileOptions
+    from ledgerd.settlement.comparison.call_file import CallFile
 
 BY_MINUTE_MS: Final = 90_000
 """Tolerance for the time of a call in both files if one of them has no seconds."""
@@ -117,28 +118,31 @@ class Comparison(PricedFiles):
     """
 
     def __init__(
-        self, ours: Files, theirs: Files, price_list: Files | None = None, options: ComparisonOptions | None = None
+        self,
+        ours: Files,
+        theirs: Files,
+        price_list: Files | None = None,
+        choices: Choices | None = None,
+        *,
+        has_details: bool = False,
     ) -> None:
         """Read, match and price the calls. Raises ConfigError that names the file, column or line."""
         _check_two_files(ours, theirs)
-        given = options or ComparisonOptions()
-        super().__init__({"ours": (ours, given.ours), "theirs": (theirs, given.theirs)}, price_list, given)
+        super().__init__({"ours": ours, "theirs": theirs}, price_list, choices or Choices(), has_details=has_details)
 
-    def _load_and_price(
-        self, files: Mapping[str, tuple[Files, CallFileOptions]], price_list: Files | None, options: ComparisonOptions
-    ) -> None:
+    def _load_and_price(self, files: Mapping[str, Files], price_list: Files | None, options: Choices) -> None:
         super()._load_and_price(files, price_list, options)
         self._create_difference_table(_reason_sql(options, "a.is_timed_out OR b.is_timed_out"))
 
     def _choose_columns(self, opened: Mapping[str, CallFile]) -> None:
         choose_ambiguous_columns(self.db, opened["ours"], opened["theirs"])
 
-    def _prepare_calls(self, options: ComparisonOptions) -> None:
+    def _prepare_calls(self, options: Choices) -> None:
         """Match the calls, and correct the numbers of each file with the help of the other one."""
         drop_row_counters(self.db, *self.sides)
         super()._prepare_calls(options)
-        self.clocks = measure_clock_offset(self.db, "ours", "theirs", options.near_ms)
-        if not options.near_ms and any(side.is_by_minute for side in self.sides.values()):
+        self.clocks = measure_clock_offset(self.db, "ours", "theirs", round(options.time_tolerance * 1000))
+        if not options.time_tolerance and any(side.is_by_minute for side in self.sides.values()):
             near_ms = max(self.clocks.near_ms, BY_MINUTE_MS)
             self.clocks = replace(self.clocks, near_ms=near_ms, far_ms=max(self.clocks.far_ms, near_ms))
         match_calls(self.db, "ours", "theirs", self.clocks, _reason_sql(options))
@@ -266,9 +270,9 @@ class Comparison(PricedFiles):
                 yield CallDifference(outcome, why, format_utc(start_ms), str(number), *rest)
 
 
-def _reason_sql(options: ComparisonOptions, is_timed_out: str = "FALSE") -> str:
+def _reason_sql(options: Choices, is_timed_out: str = "FALSE") -> str:
     """Return SQL for the reason why two paired calls differ; null if they agree within the user's tolerance."""
-    return difference_reason_sql(options.talk_ms, IS_SAME_NUMBER, is_timed_out)
+    return difference_reason_sql(round(options.talk_tolerance * 1000), IS_SAME_NUMBER, is_timed_out)
 
 
 def _check_two_files(ours: Files, theirs: Files) -> None:

@@ -6,9 +6,9 @@ import filecmp
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from ledgerd.settlement.file_formats.time_formats import format_utc
 from ledgerd.settlement.money import format_price
 from ledgerd.settlement.prices.price_conditions import describe_condition, describe_conditions
+from ledgerd.tables.time_columns import format_utc
 
 if TYPE_CHECKING:
     from ledgerd.settlement.comparison.call_file_pricing import PricedFiles

@@ -6,26 +6,20 @@ Amounts are text with all decimals, or numbers in the workbook. Text from the fi
 from __future__ import annotations
 
 import csv
-import html
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from decimal import Decimal
 from pathlib import Path
-from typing import IO, Final, NamedTuple
+from typing import IO, Final
 
 from ledgerd.settlement.comparison.comparison import CallDifference, Comparison, OutcomeTotals
 from ledgerd.settlement.comparison.notes import comparison_notes
 from ledgerd.settlement.money import CALL_PLACES, format_price, format_total
+from ledgerd.settlement.reading.report import Report, Table, render_report_html
 from ledgerd.settlement.workbooks import MONEY, TEXT_STAYS_TEXT, write_sheet
 
 SHOWN_ROWS: Final = 12
 PAGE_ROWS: Final = 24
 """Number of destinations, and of calls, that the page shows on a screen."""
-PRINTED_ROWS: Final = 30
-"""Number of destinations and calls that fit on a printed sheet without notes."""
-NOTE_ROWS: Final = 2
-"""Number of rows that a note takes on a printed sheet."""
-WORD_CHARACTERS_MAX: Final = 32
-"""Cells with more characters than this may be broken into several lines."""
 SHEET_ROWS_MAX: Final = 1_000_000
 """An Excel sheet has 1,048,576 rows."""
 
@@ -46,15 +40,6 @@ DESTINATION_COLUMNS: Final = (
     "difference",
 )  # fmt: skip
 _FORMULA: Final = ("=", "+", "-", "@", "\t", "\r")
-
-
-class Table(NamedTuple):
-    """A table of text. The first ``text_columns`` columns are left-aligned."""
-
-    title: str
-    names: Sequence[str]
-    rows: Sequence[Sequence[str]]
-    text_columns: int = 1
 
 
 def describe_clock_offset(comparison: Comparison) -> str:
@@ -193,58 +178,10 @@ def _decimal_amount(units: int | None) -> Decimal | None:
     return None if units is None else Decimal(units).scaleb(-CALL_PLACES)
 
 
-_STYLE: Final = """
-body { font: 10pt/1.45 system-ui, sans-serif; color: #1a1a1a; max-width: 24cm; margin: 1.5cm auto; padding: 0 .5cm }
-h1 { font-size: 15pt; margin: 0 0 .2em } h2 { font-size: 11pt; margin: 1.6em 0 .4em } p { margin: .2em 0 }
-table { border-collapse: collapse; width: 100%; margin-top: .8em; font-variant-numeric: tabular-nums }
-th, td { text-align: right; padding: .18em .5em; border-bottom: 1px solid #ddd; vertical-align: top }
-th { font-weight: 600; border-bottom-color: #888 } .word, .text { text-align: left } .word { white-space: nowrap }
-.notes { color: #7a3b00 }
-@media (max-width: 640px) { body { margin: .5cm auto } table { display: block; overflow-x: auto } }
-@page { size: A4; margin: 1.2cm }
-@media print { body { margin: 0; max-width: none; font-size: 7.5pt } }
-@media print { h1 { font-size: 12pt } h2 { margin-top: 1em } table { margin-top: .5em } tr { break-inside: avoid } }
-@media print { .more { display: none } }
-"""
-
-
 def render_comparison_html(comparison: Comparison, title: str) -> str:
     """Return the comparison as an HTML page."""
     notes, tables = comparison_notes(comparison), report_tables(comparison, PAGE_ROWS)
-    return render_tables_html(title, describe_clock_offset(comparison), notes, tables)
-
-
-def render_tables_html(title: str, clock_note: str, notes: Sequence[str], tables: Sequence[Table]) -> str:
-    """Return tables as an HTML page. On paper it is one sheet: further rows are only on the screen."""
-    escape: Callable[[str], str] = html.escape
-    parts = [
-        "<!doctype html><html lang=en><meta charset=utf-8><meta name=viewport content='width=device-width'>",
-        f"<title>{escape(title)}</title><style>{_STYLE}</style><h1>{escape(title)}</h1>",
-        f"<p>{escape(clock_note)}</p>",
-        *(f"<p class=notes>{escape(note)}</p>" for note in notes),
-    ]
-    rows_left, lists = max(PRINTED_ROWS - NOTE_ROWS * len(notes), 0), [table for table in tables if table.title]
-    for table in tables:
-        # Tables with a title share the sheet: each gets a third of the rows that are left, and the last one the rest.
-        printed = len(table.rows) if not table.title else rows_left if table is lists[-1] else rows_left // 3
-        rows_left -= min(printed, len(table.rows)) if table.title else 0
-        parts += [f"<h2>{escape(table.title)}</h2>" if table.title else "", "<table><thead>"]
-        parts += [_html_table_row(table.names, table.text_columns, "th"), "</thead><tbody>"]
-        parts += [
-            _html_table_row(row, table.text_columns, "td", is_more=at >= printed) for at, row in enumerate(table.rows)
-        ]
-        parts.append("</tbody></table>")
-    return "".join(parts) + "</html>\n"
-
-
-def _html_table_row(cells: Sequence[str], text_columns: int, tag: str, *, is_more: bool = False) -> str:
-    # Short cells stay on one line, sentences are broken.
-    kinds = ((" class=word" if len(cell) <= WORD_CHARACTERS_MAX else " class=text") for cell in cells)
-    marked = (
-        f"<{tag}{kind if place < text_columns else ''}>{html.escape(cell)}"
-        for place, (cell, kind) in enumerate(zip(cells, kinds, strict=True))
-    )
-    return f"<tr{' class=more' if is_more else ''}>{''.join(marked)}"
+    return render_report_html(Report(title, describe_clock_offset(comparison), tables, notes, ()))
 
 
 def write_comparison_workbook(comparison: Comparison, path: Path) -> None:

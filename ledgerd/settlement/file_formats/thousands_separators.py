@@ -5,43 +5,17 @@ The other cells of the column decide. If they do not, the user is asked.
 
 from __future__ import annotations
 
-import re
 from collections import Counter
-from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import ConfigError
+from ledgerd.tables.amounts import LONG_DIGITS, thousands_pattern
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
 SEPARATORS: Final = (",", " ")
 """Thousands separators that also separate the prefixes of a list."""
-LONG_DIGITS: Final = 4
-"""In a column with thousands separators, all numbers with at least this many digits have them."""
-_PLAIN: Final = re.compile(r"[0-9]+")
-
-
-def thousands_pattern(separator: str) -> str:
-    """Return the regular expression for an integer with a thousands separator."""
-    return rf"[0-9]{{1,3}}({re.escape(separator)}[0-9]{{3}})+"
-
-
-def is_thousands_separator(numbers: Sequence[str], separator: str) -> bool:
-    """Return whether ``separator`` is the thousands separator of a column of amounts, and not the decimal separator.
-
-    That is certain if all numbers with the separator have groups of three digits, and all other numbers are whole and
-    below 1,000.
-    """
-    grouped = re.compile(thousands_pattern(separator))
-    marked = [text for text in numbers if separator in text]
-    others = [text for text in numbers if separator not in text]
-    return (
-        bool(marked)
-        and all(grouped.fullmatch(text) for text in marked)
-        and all(_PLAIN.fullmatch(text) and len(text) < LONG_DIGITS for text in others)
-        and any(int(text) for text in others)
-    )
 
 
 def single_prefix_pattern(db: DuckDBPyConnection, column: str, where: str, *, is_international: bool) -> str:

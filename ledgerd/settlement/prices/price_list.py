@@ -23,13 +23,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.file_formats.column_names import CURRENCY, PRICE_COLUMNS, find_columns, split_column_name
-from ledgerd.settlement.file_formats.table_file import Files, TableFile, as_file_list, open_table
+from ledgerd.settlement.file_formats.column_names import PRICE_COLUMNS
 from ledgerd.settlement.prices.price_conditions import ORIGIN, find_eea_or_europe
 from ledgerd.settlement.prices.price_list_reader import PriceListReader
+from ledgerd.tables.amounts import CURRENCY
+from ledgerd.tables.column_names import find_columns, split_column_name
+from ledgerd.tables.table_file import Files, TableFile, as_file_list, open_table
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
+
+    from ledgerd.settlement.reading.assumptions import Guess
 
 ROWS_NAMED_MAX: Final = 5
 """Number of lines that an error message names."""
@@ -62,6 +66,8 @@ class PriceList:
     conditions: tuple[str, ...] = ()
     region: str = ""
     has_more_terms: bool = False
+    guesses: tuple[Guess, ...] = ()
+    is_by_lrn: bool = False
 
 
 def load_price_list(

@@ -13,10 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledger.partner_references import DAY_MS
-from ledgerd.settlement.file_formats.amounts import CURRENCY_SIGNS
-from ledgerd.settlement.file_formats.column_names import normalize_column_name, split_column_name
 from ledgerd.settlement.file_formats.thousands_separators import single_prefix_pattern
-from ledgerd.settlement.file_formats.time_formats import MONTH_FIRST, NO_TIME, AmbiguousDateError, mixed_time_sql
 from ledgerd.settlement.money import RATE_PLACES
 from ledgerd.settlement.prices.price_conditions import (
     CALLERS_FROM,
@@ -25,11 +22,14 @@ from ledgerd.settlement.prices.price_conditions import (
     FALLBACK_CONDITIONS,
     country_code_sql,
 )
+from ledgerd.tables.amounts import CURRENCY_SIGNS
+from ledgerd.tables.column_names import normalize_column_name, split_column_name
+from ledgerd.tables.time_columns import MONTH_FIRST, NO_TIME, AmbiguousDateError, mixed_time_sql
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-    from ledgerd.settlement.file_formats.table_file import TableFile
+    from ledgerd.tables.table_file import TableFile
 
 FOR_EVER_MS: Final = 2**62
 DATES_MAX: Final = 10_000

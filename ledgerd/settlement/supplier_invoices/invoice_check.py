@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import date
 from decimal import Decimal
 from itertools import product
@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledgerd.runtime.count_format import format_count
-from ledgerd.settlement.comparison.call_file_pricing import ComparisonOptions, PricedFiles, name_option_in_hints
+from ledgerd.settlement.comparison.call_file_pricing import PricedFiles, name_option_in_hints
 from ledgerd.settlement.comparison.comparison import Comparison
-from ledgerd.settlement.file_formats.table_file import Files, TableFile, refuse_long_lines
 from ledgerd.settlement.prices.price_conditions import country_code_sql, local_time_sql
 from ledgerd.settlement.prices.price_list_reader import PriceListReader
+from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.supplier_invoices.explanation import (
     COMMON_BILLING_STEPS,
     CallSums,
@@ -32,6 +32,7 @@ from ledgerd.settlement.supplier_invoices.explanation import (
 )
 from ledgerd.settlement.supplier_invoices.invoice_file import CALLS, TOTAL, InvoiceFile, InvoiceLine, InvoiceOptions
 from ledgerd.settlement.supplier_invoices.line_groups import CallGroup, LineGroup, group_lines
+from ledgerd.tables.table_file import Files, TableFile, refuse_long_lines
 
 if TYPE_CHECKING:
     from ledgerd.settlement.comparison.call_file import CallFile
@@ -64,7 +65,7 @@ _CALL_REASONS: Final = {
 class InvoiceCheckOptions:
     """The user's options for checking an invoice."""
 
-    calls: ComparisonOptions = field(default_factory=ComparisonOptions)
+    calls: Choices = field(default_factory=Choices)
     invoice: InvoiceOptions = field(default_factory=InvoiceOptions)
     period: tuple[date, date] | None = None
     """First and last day of the calls on the invoice; None: the period that the invoice names."""
@@ -99,10 +100,10 @@ class OwnCalls(PricedFiles):
     If the unit of the talk time is uncertain, the unit is chosen that fits the invoiced minutes best.
     """
 
-    def __init__(self, ours: Files, price_list: Files, options: ComparisonOptions, invoice: InvoiceFile) -> None:
+    def __init__(self, ours: Files, price_list: Files, options: Choices, invoice: InvoiceFile) -> None:
         """Read and price the calls. Raises ConfigError."""
         self._invoice = invoice
-        super().__init__({"ours": (ours, options.ours)}, price_list, options)
+        super().__init__({"ours": ours}, price_list, options, has_details=True)
 
     def _choose_columns(self, opened: Mapping[str, CallFile]) -> None:
         file, minutes = opened["ours"], self._invoice.minutes
@@ -141,19 +142,19 @@ class InvoiceCheck:
         """Read the files and compare them. Raises ConfigError that names the file, column or line."""
         import duckdb
 
-        calls = replace(options.calls, has_details=True)
+        calls = options.calls
         with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder, duckdb.connect() as db:
             db.execute("SET TimeZone = 'UTC'")
             with refuse_long_lines(), name_option_in_hints("--invoice-columns"):
                 self.invoice = InvoiceFile(db, invoice, Path(folder), options.invoice)
             self.files = (
-                Comparison(ours, theirs, price_list, calls)
+                Comparison(ours, theirs, price_list, calls, has_details=True)
                 if theirs
                 else OwnCalls(ours, price_list, calls, self.invoice)
             )
             try:
                 self.period = options.period or self.invoice.period
-                self._zone = calls.theirs.timezone or "UTC"
+                self._zone = calls.for_side("theirs").timezone or "UTC"
                 self.days = self._call_days()
                 self._compare(self._read_prefixes())
             except BaseException:

@@ -16,15 +16,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.file_formats.amounts import detect_decimal_separator, find_currency, read_amount
-from ledgerd.settlement.file_formats.column_names import INVOICE_COLUMNS, find_columns, normalize_column_name
-from ledgerd.settlement.file_formats.duration_formats import UNIT_MS, DurationFormat, find_duration_formats
-from ledgerd.settlement.file_formats.phone_numbers import is_phone_number
-from ledgerd.settlement.file_formats.table_file import Files, TableFile, open_table
-from ledgerd.settlement.file_formats.time_formats import AmbiguousDateError, mixed_time_sql
+from ledgerd.settlement.file_formats.column_names import INVOICE_COLUMNS
 from ledgerd.settlement.money import CALL_PLACES, RATE_PLACES
 from ledgerd.settlement.prices.price_list_reader import detect_price_unit
 from ledgerd.settlement.supplier_invoices.destination_names import parse_destination_name
+from ledgerd.tables.amounts import detect_decimal_separator, find_currency, read_amount
+from ledgerd.tables.column_names import find_columns, normalize_column_name
+from ledgerd.tables.duration_columns import UNIT_MS, DurationFormat, find_duration_formats
+from ledgerd.tables.phone_numbers import is_phone_number
+from ledgerd.tables.table_file import Files, TableFile, open_table
+from ledgerd.tables.time_columns import AmbiguousDateError, mixed_time_sql
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

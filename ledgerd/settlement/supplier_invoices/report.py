@@ -18,12 +18,12 @@ from ledgerd.settlement.comparison.notes import comparison_notes, describe_files
 from ledgerd.settlement.comparison.report import (
     SHEET_ROWS_MAX,
     SHOWN_ROWS,
-    Table,
     calls_table,
     escape_formula,
     with_plus_sign,
 )
 from ledgerd.settlement.money import CALL_PLACES
+from ledgerd.settlement.reading.report import Table
 from ledgerd.settlement.supplier_invoices.invoice_check import CheckedLines, InvoiceCheck, shorten_list
 from ledgerd.settlement.workbooks import TEXT_STAYS_TEXT, write_sheet
 

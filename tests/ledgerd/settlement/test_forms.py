@@ -12,9 +12,9 @@ import pytest
 import xlsxwriter
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.comparison.call_file import CallFileOptions
-from ledgerd.settlement.comparison.comparison import Comparison, ComparisonOptions
+from ledgerd.settlement.comparison.comparison import Comparison
 from ledgerd.settlement.comparison.notes import comparison_notes
+from ledgerd.settlement.reading.choices import Choices
 
 PLAIN = """start,answer,end,called,call_id
 2026-12-10 10:00:00,2026-12-10 10:00:05,2026-12-10 10:01:05,+442079460001,a1
@@ -69,11 +69,11 @@ FORMS: dict[str, Callable[[str], bytes]] = {
 }
 
 
-def assert_alike(tmp_path: Path, other: Path, options: ComparisonOptions | None = None) -> None:
+def assert_alike(tmp_path: Path, other: Path, options: Choices | None = None) -> None:
     plain = tmp_path / "plain.csv"
     plain.write_text(PLAIN)
     for files in ((plain, other), (other, plain)):
-        with Comparison(*files, options=options) as comparison:
+        with Comparison(*files, choices=options) as comparison:
             assert comparison.summary[:8] == (4, 0, 0, 0, 0, 0, TALK, TALK)
 
 
@@ -163,9 +163,7 @@ def test_local_times_and_national_numbers(tmp_path: Path) -> None:
     for hour in (13, 12, 11, 10):
         text = text.replace(f" {hour}:", f" {hour + 1}:")
     other.write_text(text)
-    assert_alike(
-        tmp_path, other, ComparisonOptions(ours=CallFileOptions(country="44"), theirs=CallFileOptions(country="44"))
-    )
+    assert_alike(tmp_path, other, Choices(country="44"))
 
 
 SWITCHES = {
@@ -259,9 +257,7 @@ def test_a_call_while_summer_time_ends_is_no_hour_longer_than_the_file_says(tmp_
     header = "start,answer,end,duration,called\n"
     ours.write_text(f"{header}2026-10-25 01:59:40,2026-10-25 01:59:50,2026-10-25 02:00:40,50,+442079460001\n")
     theirs.write_text(f"{header}2026-10-25 02:59:40,2026-10-25 02:59:50,2026-10-25 03:00:40,50,+442079460001\n")
-    with Comparison(
-        ours, theirs, options=ComparisonOptions(theirs=CallFileOptions(timezone="Europe/Vienna"))
-    ) as comparison:
+    with Comparison(ours, theirs, choices=Choices(theirs_timezone="Europe/Vienna")) as comparison:
         assert comparison.summary[:8] == (1, 0, 0, 0, 0, 0, 50, 50)
 
 
@@ -322,7 +318,7 @@ def test_columns_whose_names_say_nothing_are_named_by_the_user(tmp_path: Path) -
     columns = {"start": "K1", "answer": "K2", "end": "K3", "called": "K4", "call_id": "K5"}
     plain = tmp_path / "plain.csv"
     plain.write_text(PLAIN)
-    with Comparison(plain, other, options=ComparisonOptions(theirs=CallFileOptions(columns=columns))) as comparison:
+    with Comparison(plain, other, choices=Choices(theirs_columns=columns)) as comparison:
         assert comparison.summary.matched == 4
 
 

@@ -12,9 +12,9 @@ import pytest
 import xlsxwriter
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.comparison.call_file import CallFileOptions
-from ledgerd.settlement.comparison.comparison import Comparison, ComparisonOptions
+from ledgerd.settlement.comparison.comparison import Comparison
 from ledgerd.settlement.comparison.notes import comparison_notes, describe_files
+from ledgerd.settlement.reading.choices import Choices
 
 
 class Call(NamedTuple):
@@ -299,8 +299,8 @@ def test_a_column_that_the_user_names_is_used(tmp_path: Path) -> None:
     )
     (tmp_path / "ours.csv").write_text(text)
     (tmp_path / "theirs.csv").write_text(PLAIN)
-    options = ComparisonOptions(ours=CallFileOptions({"talk": "billed"}))
-    with Comparison(tmp_path / "ours.csv", tmp_path / "theirs.csv", options=options) as comparison:
+    options = Choices(ours_columns={"talk": "billed"})
+    with Comparison(tmp_path / "ours.csv", tmp_path / "theirs.csv", choices=options) as comparison:
         assert comparison.summary.seconds_ours == sum(rounded(talk, 60) for talk in TALKS)
         assert describe_files(comparison)[0].endswith("talk = billed, in seconds; 10 rows")
 

@@ -9,8 +9,9 @@ import pytest
 
 from ledger.errors import ConfigError
 from ledgerd.settlement.comparison.call_file_pricing import PricedFiles
-from ledgerd.settlement.comparison.comparison import Comparison, ComparisonOptions
+from ledgerd.settlement.comparison.comparison import Comparison
 from ledgerd.settlement.comparison.notes import comparison_notes
+from ledgerd.settlement.reading.choices import Choices
 
 UK, GERMANY, NEW_YORK, BUFFALO, TEXAS = "+442079460101", "+493023125102", "+12125550103", "+17165550104", "+12145550105"
 
@@ -18,9 +19,7 @@ Call = tuple[str, str, str]
 """Caller, called number, and when it was answered."""
 
 
-def compare(
-    tmp_path: Path, decks: Sequence[str], calls: Sequence[Call], options: ComparisonOptions | None = None
-) -> Comparison:
+def compare(tmp_path: Path, decks: Sequence[str], calls: Sequence[Call], options: Choices | None = None) -> Comparison:
     """Compare calls of a minute with themselves."""
     rows = [f"{answered},60,{called},{caller}\n" for caller, called, answered in calls]
     for name in ("a", "b"):
@@ -36,8 +35,8 @@ def prices(tmp_path: Path, deck: str, *calls: Call, holidays: tuple[str, ...] = 
     rows = [f"{answered},60,{called},{caller}\n" for caller, called, answered in calls]
     (tmp_path / "a.csv").write_text("answer,duration,called,caller\n" + "".join(rows))
     (tmp_path / "deck.csv").write_text(deck)
-    options = ComparisonOptions(holidays=holidays)
-    with PricedFiles({"ours": (tmp_path / "a.csv", options.ours)}, tmp_path / "deck.csv", options) as priced:
+    options = Choices(holiday=holidays)
+    with PricedFiles({"ours": tmp_path / "a.csv"}, tmp_path / "deck.csv", options) as priced:
         found = priced.db.execute("SELECT price FROM ours_price ORDER BY row").fetchall()
     return [price for (price,) in found]
 
@@ -186,7 +185,7 @@ def test_amounts_that_may_be_cents_are_doubted(tmp_path: Path) -> None:
 
 
 def test_a_column_that_the_user_names_means_nothing_else(tmp_path: Path) -> None:
-    options = ComparisonOptions(price_columns={"fee": "surcharge"})
+    options = Choices(price_columns={"fee": "surcharge"})
     with compare(tmp_path, ["prefix,rate,surcharge\n49,0.02,0.25\n"], [at(TEXAS, GERMANY)], options) as comparison:
         assert comparison.summary.amount_ours == "0.27"
         assert comparison.conditions.names == ()

@@ -8,8 +8,9 @@ import duckdb
 import pytest
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.comparison.call_file_pricing import ComparisonOptions, PricedFiles
+from ledgerd.settlement.comparison.call_file_pricing import PricedFiles
 from ledgerd.settlement.prices.price_list import load_price_list
+from ledgerd.settlement.reading.choices import Choices
 
 DAY = "2026-12-10"
 
@@ -20,8 +21,8 @@ def prices(tmp_path: Path, deck: str, *calls: tuple[str, str, int], currency: st
     (folder / "deck.csv").write_text(deck)
     rows = [f"{DAY}T{time}Z,{seconds},{called}" for called, time, seconds in calls]
     (folder / "a.csv").write_text("answer,duration,called\n" + "\n".join(rows) + "\n")
-    options = ComparisonOptions()
-    with PricedFiles({"ours": (folder / "a.csv", options.ours)}, folder / "deck.csv", options) as priced:
+    options = Choices()
+    with PricedFiles({"ours": folder / "a.csv"}, folder / "deck.csv", options) as priced:
         return priced.db.execute("SELECT price, coalesce(destination, '') FROM ours_price ORDER BY row").fetchall()
 
 

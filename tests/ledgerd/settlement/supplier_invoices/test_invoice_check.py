@@ -11,8 +11,7 @@ from pathlib import Path
 import pytest
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.comparison.call_file import CallFileOptions
-from ledgerd.settlement.comparison.call_file_pricing import ComparisonOptions
+from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.supplier_invoices.invoice_check import InvoiceCheck, InvoiceCheckOptions
 
 NUMBERS = {
@@ -232,7 +231,7 @@ def test_the_unit_of_our_own_calls_comes_from_the_invoice(folder: Path) -> None:
     text = (folder / "ours.csv").read_text().replace(",90,", ",2,").replace("duration", "usage")
     (folder / "ours.csv").write_text(text)
     rows: list[list[object]] = [["Destination", "Calls", "Minutes", "Amount"], ["Germany", 10, 20, "6.00"]]
-    calls = ComparisonOptions(ours=CallFileOptions())
+    calls = Choices()
     assert "Germany" not in reasons_of(folder, write(folder / "invoice.csv", rows), calls=calls)
 
 

@@ -8,8 +8,9 @@ import duckdb
 import pytest
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.file_formats.column_names import INVOICE_COLUMNS, guess_columns
+from ledgerd.settlement.file_formats.column_names import INVOICE_COLUMNS
 from ledgerd.settlement.supplier_invoices.invoice_file import InvoiceFile, InvoiceOptions
+from ledgerd.tables.column_names import guess_columns
 
 TAXES = (
     "VAT 20%", "Sales tax", "Taxes", "GST", "HST 13%", "MwSt. 19%", "USt", "Umsatzsteuer", "TVA 20%", "IVA 21%", "BTW",

@@ -15,15 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.file_formats.column_names import (
-    CALL_COLUMNS,
-    INVOICE_COLUMNS,
-    PRICE_COLUMNS,
-    ColumnVocabulary,
-    guess_columns,
-    normalize_column_name,
-)
-from ledgerd.settlement.file_formats.headerless_files import guess_cdr_columns, guess_price_columns
+from ledgerd.tables.column_names import ColumnVocabulary, guess_columns, normalize_column_name
 from ledgerd.tables.csv_rows import DELIMITERS
 from ledgerd.tables.files import HEAD_BYTES, access_error, extract_tables, find_and_repair_quotes, rewrite_lines
 
@@ -164,7 +156,7 @@ def _open_file(file: Path, vocabulary: ColumnVocabulary, folder: Path, user_colu
             max(refused, key=lambda one: one[1].stat().st_size)[2] if refused else ConfigError("empty", where=str(file))
         )
     # The main sheet is the longest one; but an invoice may have a longer sheet with each call.
-    known = [len(guess_columns(sheet.names, vocabulary)) if vocabulary is INVOICE_COLUMNS else 0 for sheet in found]
+    known = [len(guess_columns(sheet.names, vocabulary)) if vocabulary.prefers_known_columns else 0 for sheet in found]
     main = max(zip(known, found, strict=True), key=lambda one: (one[0], one[1].path.stat().st_size))[1]
     same = [sheet for sheet in found if _has_same_columns(main, sheet)]
     titles = [sheet.title for sheet in found if sheet not in same]
@@ -216,9 +208,9 @@ def _find_header(
 
     The index is -1 if there is no such line, and the cells show what the columns are. Raises ConfigError.
     """
-    if vocabulary is CALL_COLUMNS:
+    if vocabulary.name_columns is not None and vocabulary.what == "call records":
         rows = [_split_cells(line, ",") for line in lines[:HEADERLESS_ROWS] if line.strip()]
-        if names := guess_cdr_columns(rows):
+        if names := vocabulary.name_columns(rows):
             return ",", -1, names
     best: tuple[int, int, str, tuple[str, ...]] = (0, 0, ",", ())
     for at, line in enumerate(lines):
@@ -232,10 +224,10 @@ def _find_header(
             if len(found) > best[0]:
                 best = (len(found), at, delimiter, cells)
     known, at, delimiter, cells = best
-    if vocabulary is PRICE_COLUMNS and known < NAMES_MIN:
+    if vocabulary.name_columns is not None and known < NAMES_MIN:
         for delimiter in DELIMITERS:
             rows = [_split_cells(line, delimiter) for line in lines[:HEADERLESS_ROWS] if line.strip()]
-            if names := guess_price_columns(rows):
+            if names := vocabulary.name_columns(rows):
                 return delimiter, -1, names
     if known < len(vocabulary.needed) and known < NAMES_MIN:
         first = next((line.strip() for line in lines if line.strip()), "nothing")

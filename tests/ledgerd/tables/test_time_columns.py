@@ -5,7 +5,7 @@ from __future__ import annotations
 import duckdb
 import pytest
 
-from ledgerd.settlement.file_formats.time_formats import detect_time_format, mixed_time_sql
+from ledgerd.tables.time_columns import detect_time_format, mixed_time_sql
 
 TEN_O_CLOCK_MS = 1_796_896_800_000
 

@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from statistics import median
 from typing import Final, NamedTuple
 
-from ledgerd.settlement.file_formats.column_names import split_column_name
-from ledgerd.settlement.file_formats.thousands_separators import is_thousands_separator
+from ledgerd.tables.amounts import is_thousands_separator
+from ledgerd.tables.column_names import split_column_name
 
 DECIMAL_SEPARATORS: Final = (",", ".")
 _AMOUNT: Final = re.compile(r"-?[0-9]+(?:[.,][0-9]+)?(?:[eE][+-]?[0-9]+)?|[0-9]{1,3}(?:,[0-9]{3})+(?:\.[0-9]+)?")

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from decimal import Decimal
 from typing import Final
 
-from ledgerd.settlement.file_formats.column_names import CURRENCY
-from ledgerd.settlement.file_formats.thousands_separators import is_thousands_separator
-
+CURRENCY: Final = re.compile(
+    r"(?<![a-z])(USD|EUR|GBP|CHF|JPY|CNY|INR|AUD|CAD|SEK|NOK|DKK|PLN|CZK|HUF|TRY|ZAR|BRL|MXN|AED)(?![a-z])",
+    re.IGNORECASE,
+)
+LONG_DIGITS: Final = 4
+"""In a column with thousands separators, all numbers with at least this many digits have them."""
+_PLAIN: Final = re.compile(r"[0-9]+")
 DIGITS_MAX: Final = 15
 """Largest number of digits of an amount before the decimals. A longer number is an account number or a mistake."""
 CURRENCY_SIGNS: Final = {"€": "EUR", "US$": "USD", "$": "USD", "£": "GBP"}
@@ -17,6 +21,28 @@ _BLANKS: Final = re.compile(r"(?<=[0-9])[\s'\u2019](?=[0-9]{3}(?![0-9]))")
 _NUMBER: Final = re.compile(r"([^0-9.,]*)([0-9]+(?:[.,][0-9]+)*|[.,][0-9]+)([^0-9]*)")
 _AROUND: Final = re.compile(r"[^\W0-9_]{0,4}[-()€$£¥₹%\s]*")
 """Matches the text before or after the number of an amount: a sign, brackets and a currency."""
+
+
+def thousands_pattern(separator: str) -> str:
+    """Return the regular expression for an integer with a thousands separator."""
+    return rf"[0-9]{{1,3}}({re.escape(separator)}[0-9]{{3}})+"
+
+
+def is_thousands_separator(numbers: Sequence[str], separator: str) -> bool:
+    """Return whether ``separator`` is the thousands separator of a column of amounts, and not the decimal separator.
+
+    That is certain if all numbers with the separator have groups of three digits, and all other numbers are whole and
+    below 1,000.
+    """
+    grouped = re.compile(thousands_pattern(separator))
+    marked = [text for text in numbers if separator in text]
+    others = [text for text in numbers if separator not in text]
+    return (
+        bool(marked)
+        and all(grouped.fullmatch(text) for text in marked)
+        and all(_PLAIN.fullmatch(text) and len(text) < LONG_DIGITS for text in others)
+        and any(int(text) for text in others)
+    )
 
 
 def _split_sign(text: str) -> tuple[str, bool]:

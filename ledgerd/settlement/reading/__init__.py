@@ -1,0 +1,1 @@
+"""What every reader of call files, rate decks and invoices shares: choices, guesses and reconciliations."""

@@ -1,0 +1,172 @@
+"""Everything that a user can decide about how files are read, whether by option, in a profile or on a page.
+
+Each field is named after its option. An empty value leaves the decision to the program.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping
+from datetime import date
+from typing import Final, NamedTuple
+
+import msgspec
+
+from ledger.errors import ConfigError
+from ledgerd.cdr.platforms.local_times import parse_zone
+from ledgerd.settlement.periods import parse_period
+
+NONE: Final = "none"
+"""As ``country`` or ``strip_prefix``: take the numbers as they are written."""
+ALLOWED_VALUES: Final[Mapping[str, tuple[str, ...]]] = {
+    "dates": ("day-first", "month-first", "year-first"),
+    "direction": ("outbound", "inbound", "all"),
+    "rate_by": ("lrn", "number"),
+    **dict.fromkeys(
+        ("duration_unit", "theirs_duration_unit"),
+        ("seconds", "minutes", "milliseconds", "centiseconds", "microseconds", "nanoseconds", "hours", "days"),
+    ),
+}
+"""The values of the fields that are a choice from a list."""
+TOLERANCE_S_MAX: Final = 86_400
+
+OptionValue = str | tuple[str, ...] | dict[str, str]
+
+
+class CallFileChoices(NamedTuple):
+    """The choices that apply to one carrier's call file."""
+
+    columns: Mapping[str, str]
+    timezone: str
+    duration_unit: str
+
+
+class Choices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
+    """How to read call files, rate decks and an invoice. docs/settlement.md describes each option."""
+
+    # Column names by field, such as ``called``.
+    columns: dict[str, str] = {}
+    ours_columns: dict[str, str] = {}
+    theirs_columns: dict[str, str] = {}
+    price_columns: dict[str, str] = {}
+    invoice_columns: dict[str, str] = {}
+
+    # Times and durations.
+    timezone: str = ""
+    theirs_timezone: str = ""
+    dates: str = ""
+    duration_unit: str = ""
+    theirs_duration_unit: str = ""
+
+    # Numbers.
+    country: str = ""
+    strip_prefix: tuple[str, ...] = ()
+    rate_by: str = ""
+
+    # Which calls.
+    where: tuple[str, ...] = ()
+    direction: str = ""
+    period: str = ""
+
+    # Rate decks.
+    currency: str = ""
+    holiday: tuple[str, ...] = ()
+    increment: str = ""
+
+    # Matching and resources.
+    talk_tolerance: float = 2.0
+    time_tolerance: float = 0.0
+    memory_mib: int = 0
+
+    def for_side(self, side: str) -> CallFileChoices:
+        """Return the choices for the call file ``ours`` or ``theirs``."""
+        if side == "ours":
+            return CallFileChoices(self.columns | self.ours_columns, self.timezone, self.duration_unit)
+        zone = self.theirs_timezone or self.timezone
+        return CallFileChoices(self.columns | self.theirs_columns, zone, self.theirs_duration_unit)
+
+    def checked(self) -> Choices:
+        """Return the choices in their standard spelling. Raises ConfigError that names the option of an invalid one."""
+        for name, allowed in ALLOWED_VALUES.items():
+            if (value := getattr(self, name)) and value not in allowed:
+                raise ConfigError("invalid value", where=option_name(name), expected=", ".join(allowed), actual=value)
+        for name in ("timezone", "theirs_timezone"):
+            if zone := getattr(self, name):
+                parse_zone(zone, option_name(name))
+        for name in ("talk_tolerance", "time_tolerance"):
+            if not 0 <= (seconds := getattr(self, name)) <= TOLERANCE_S_MAX:
+                expected = f"0 to {TOLERANCE_S_MAX} seconds"
+                raise ConfigError("invalid tolerance", where=option_name(name), expected=expected, actual=seconds)
+        for prefix in self.strip_prefix:
+            if not re.fullmatch(rf"[0-9]{{1,12}}[#*]?|{NONE}", prefix):
+                raise ConfigError("invalid prefix", where="--strip-prefix", expected="digits, e.g. 4401", actual=prefix)
+        for condition in self.where:
+            parse_condition(condition)
+        if self.period:
+            parse_period(self.period, "--period")
+        return msgspec.structs.replace(
+            self, country=_parse_country(self.country), holiday=tuple(map(parse_holiday, self.holiday))
+        )
+
+
+class Condition(NamedTuple):
+    """A ``--where`` option."""
+
+    column: str
+    value: str
+    """May contain ``*`` for any text."""
+    is_negated: bool
+
+
+def parse_condition(text: str) -> Condition:
+    """Parse ``COLUMN=VALUE`` or ``COLUMN!=VALUE``. Raises ConfigError."""
+    column, equals, value = text.partition("=")
+    if not (equals and column.removesuffix("!").strip()):
+        raise ConfigError("invalid condition", where="--where", expected="COLUMN=VALUE, e.g. trunk=alpha", actual=text)
+    return Condition(column.removesuffix("!").strip(), value.strip(), column.endswith("!"))
+
+
+def parse_holiday(text: str) -> str:
+    """Check the day in an option ``--holiday``, such as 2026-12-25, and return it. Raises ConfigError."""
+    try:
+        return date.fromisoformat(text).isoformat()
+    except ValueError:
+        raise ConfigError("not a day", where="--holiday", expected="2026-12-25", actual=text) from None
+
+
+def _parse_country(text: str) -> str:
+    """Return the calling code for ``44``, ``+44`` or ``GB``. Raises ConfigError."""
+    if text in {"", NONE}:
+        return text
+    from phonenumbers import COUNTRY_CODE_TO_REGION_CODE, country_code_for_region
+
+    digits = text.removeprefix("+")
+    code = int(digits) if re.fullmatch("[0-9]{1,3}", digits) else country_code_for_region(text.upper())
+    if code not in COUNTRY_CODE_TO_REGION_CODE:
+        raise ConfigError("unknown country", where="--country", expected="a calling code, e.g. 44", actual=text)
+    return str(code)
+
+
+def option_name(field: str) -> str:
+    """Return the option for a field of ``Choices``: ``--strip-prefix`` for ``strip_prefix``."""
+    return "--" + field.replace("_", "-")
+
+
+def format_options(options: Mapping[str, OptionValue]) -> str:
+    """Return fields of ``Choices`` as they are typed on a command line: ``--country 1``."""
+    words = []
+    for field, value in options.items():
+        values = [f"{key}={name}" for key, name in value.items()] if isinstance(value, dict) else value
+        for text in [values] if isinstance(values, str) else values:
+            words += [option_name(field), shlex.quote(text)]
+    return " ".join(words)
+
+
+def add_options(choices: Choices, options: Mapping[str, OptionValue]) -> Choices:
+    """Return the choices with further options. As on a command line, repeatable options add to the earlier ones."""
+    changes: dict[str, OptionValue] = {}
+    for field, value in options.items():
+        old = getattr(choices, field)
+        changes[field] = old | value if isinstance(value, dict) else old + value if isinstance(value, tuple) else value
+    return msgspec.structs.replace(choices, **changes)
