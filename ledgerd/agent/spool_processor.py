@@ -381,7 +381,9 @@ class SpoolProcessor:
 
     def _select_new_records(self, candidates: Sequence[_CandidateRecord], results: _BatchResults) -> None:
         """Add to ``results`` those candidates that the vault does not have yet, each once."""
-        rows = self._vault.find([candidate.made.entry.record_key for candidate in candidates])
+        keys = [candidate.made.entry.record_key for candidate in candidates]
+        keys += [candidate.made.onward.entry.record_key for candidate in candidates if candidate.made.onward]
+        rows = self._vault.find(keys)
         contents = {key: row.content for key, row in rows.items() if row.tx_id is not None}
         for candidate in candidates:
             made, documents = candidate.made, candidate.documents
@@ -409,6 +411,18 @@ class SpoolProcessor:
             else:
                 results.reject(documents, LATE_LOG if first.kind == DocumentKind.CMCD else OTHER_CONTENT)
                 continue
+            onward = made.onward
+            # A call that was erased, or has grown too old since its first record, gets no second one.
+            if (
+                onward
+                and onward.entry.record_key not in contents
+                and known in {None, entry.content}
+                and not made.refusal
+            ):
+                key = onward.entry.record_key
+                contents[key] = onward.entry.content
+                results.items.append(SignableRecord(onward.data, key, first.kind, _arrival_ms(first)))
+                results.entries.append(onward.entry)
             results.finished += [part.number for part in documents if isinstance(part, PendingDocument)]
 
 

@@ -13,14 +13,16 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from consensus.rows import read_joined_snapshot
+from consensus.rows import read_final_id, read_header, read_joined_snapshot
 from ledger.codec import decode
 from ledger.errors import EncodingError, StoreDamaged
 from ledger.readable_json import to_readable
 from ledger.state.agreements import LETTER_PREFIX
 from ledger.state.disputes import STEP_PREFIX, StepRow
 from ledger.state.erasures import ERASURE_PREFIX, ErasureRow
+from ledger.state.transition import block_time_ms
 from ledger.storage.store import Store
+from ledgerd.api.backend import Backend
 from ledgerd.api.context import CONTEXT
 from ledgerd.api.query_parameters import number_in
 from ledgerd.http.json_responses import json_response
@@ -51,7 +53,17 @@ async def _rows_response(request: web.Request, name: str, prefix: bytes, read_ro
     first = min(number_in(request, "from", 0), height + 1)
     member_id = request.query.get("member_id")
     rows, is_more = await asyncio.to_thread(find_rows, node.store, prefix, read_row, member_id, first, count)
+    if prefix == LETTER_PREFIX:
+        await asyncio.to_thread(_add_block_times, node, rows)
     return json_response({"final_height": height, name: rows, "is_more": is_more})
+
+
+def _add_block_times(node: Backend, rows: list[dict[str, Any]]) -> None:
+    """Add ``time_ms`` to each row: the time of its block, None if this node lacks the block's header."""
+    for row in rows:
+        block_id = read_final_id(node.store, row["height"])
+        header = None if block_id is None else read_header(node.store, block_id)
+        row["time_ms"] = None if header is None else block_time_ms(node.genesis, header.header.slot)
 
 
 def find_rows(

@@ -1,7 +1,7 @@
 """Recognizes which carrier a call came from or went to, and adds references by which that carrier finds its record.
 
 Platforms identify the other carrier by its address, a trunk, a gateway or an account. A partner is therefore configured
-by fields of the platform's own CDRs.
+by fields of the platform's own CDRs. A transit call has a partner at each end.
 
 Source: docs/agent.md, "Calls with partners".
 """
@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from fnmatch import translate
 from functools import lru_cache
@@ -37,6 +37,15 @@ from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 ADDRESS_FIELD: Final = "address"
 """The key for IP addresses in a table ``[partners.MEMBER]``. All other keys are fields of the platform's CDRs."""
+INCOMING: Final = "incoming"
+OUTGOING: Final = "outgoing"
+"""With INCOMING, the names of subtables whose fields identify a partner at one end of a call only."""
+_USUAL_DIRECTIONS: Final = {
+    **dict.fromkeys(("channel", "origDeviceName", "src_ip"), INCOMING),
+    **dict.fromkeys(("dstchannel", "destDeviceName", "dst_ip"), OUTGOING),
+}
+"""The end of a call that well-known fields of Asterisk, CUCM, Kamailio and OpenSIPS describe."""
+_TRANSIT_SEPARATOR: Final = ">"
 _MEMBER: Final = re.compile(r"[a-z0-9-]{1,32}", re.ASCII)
 ADDRESSES_MAX: Final = 4_096
 TRUNK_CHARACTERS_MAX: Final = 100
@@ -51,13 +60,32 @@ callers can choose, quotes and angle brackets are escaped, so they cannot imitat
 _SENT_TO: Final = re.compile(r'"dst_ip"\s*:\s*"([0-9A-Fa-f.:]+)"', re.ASCII)
 
 
+class PartnerField(NamedTuple):
+    """A field of the platform's CDR that identifies a partner."""
+
+    path: tuple[str, ...]
+    pattern: re.Pattern[str]
+    direction: str
+    """INCOMING or OUTGOING if the field is configured for one direction only; otherwise empty."""
+
+
+class CallPartners(NamedTuple):
+    """The partners of a call."""
+
+    first: str = ""
+    """The partner at the other end; for a transit call, the one that it came from. Empty if there is none."""
+    onward: str = ""
+    """The partner that a transit call went to; empty for other calls."""
+    is_ambiguous: bool = False
+    """A second partner matches, but the configuration does not say which end each of them is at."""
+
+
 class Partner(NamedTuple):
     """The addresses and CDR fields by which calls with another carrier are recognized."""
 
     member_id: str
     networks: tuple[IPv4Network | IPv6Network, ...]
-    fields: tuple[tuple[tuple[str, ...], re.Pattern[str]], ...]
-    """The path to a field of the platform's CDR, and the pattern that its value must match."""
+    fields: tuple[PartnerField, ...]
 
 
 def parse_partners(tables: Mapping[str, Mapping[str, Any]]) -> tuple[Partner, ...]:
@@ -70,13 +98,17 @@ def _parse_partner(name: str, table: Mapping[str, Any], where: str) -> Partner:
         raise ConfigError("not the name of a member", where=where, expected="as the chain has it: ledgerctl members")
     networks, found = [], []
     for way, value in table.items():
-        texts = value if isinstance(value, list) else [value]
-        if not texts or not all(isinstance(text, str) and text for text in texts):
-            raise ConfigError("not a text or several", where=f"{where}.{way}", actual=value)
-        if way != ADDRESS_FIELD:
-            found += [(tuple(way.split(".")), re.compile(translate(text))) for text in texts]
+        if way in {INCOMING, OUTGOING} and isinstance(value, Mapping):
+            if ADDRESS_FIELD in value:
+                hint = f"Move it to [{where}]: the CDR shows which end an address is at"
+                raise ConfigError("an address has no direction", where=f"{where}.{way}.{ADDRESS_FIELD}", hint=hint)
+            for key, patterns in value.items():
+                found += _parse_fields(key, patterns, way, f"{where}.{way}.{key}")
             continue
-        for text in texts:
+        if way != ADDRESS_FIELD:
+            found += _parse_fields(way, value, "", f"{where}.{way}")
+            continue
+        for text in _parse_strings(value, f"{where}.{way}"):
             try:
                 networks.append(ip_network(text))
             except ValueError:
@@ -87,6 +119,18 @@ def _parse_partner(name: str, table: Mapping[str, Any], where: str) -> Partner:
             "nothing by which its calls are recognised", where=where, expected="address, or a CDR's field"
         )
     return Partner(name, tuple(networks), tuple(found))
+
+
+def _parse_fields(name: str, value: Any, direction: str, where: str) -> list[PartnerField]:
+    path = tuple(name.split("."))
+    return [PartnerField(path, re.compile(translate(text)), direction) for text in _parse_strings(value, where)]
+
+
+def _parse_strings(value: Any, where: str) -> list[str]:
+    texts = value if isinstance(value, list) else [value]
+    if not texts or not all(isinstance(text, str) and text for text in texts):
+        raise ConfigError("must be a string or a list of strings", where=where, actual=value)
+    return texts
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,13 +149,39 @@ class PartnerReferences:
     """The partner of each address, cached, because most calls come from a few addresses."""
 
     def partner_of(self, call: SourceCall) -> str:
-        """Return the member id of the partner at the other end of a call; empty if that carrier is not a partner."""
-        found = call.partner or self.partner_at(call.source_address)
-        if not found and (sent_to := _SENT_TO.search(call.raw)):
-            found = self.partner_at(sent_to[1])
-        if found or not any(each.fields for each in self.partners):
-            return found
-        return _partner_by_fields(self.partners, call.raw)
+        """Return the value for ``SourceCall.partner``: the call's partner, or ``FROM>TO`` for a transit call."""
+        return _TRANSIT_SEPARATOR.join(filter(None, self.partners_of(call)[:2]))
+
+    def partners_of(self, call: SourceCall) -> CallPartners:
+        """Return the partners at the ends of a call."""
+        if call.partner:
+            first, _, onward = call.partner.partition(_TRANSIT_SEPARATOR)
+            return CallPartners(first, onward)
+        return self.find_partners(call.source_address, call.raw)
+
+    def find_partners(self, address: str, raw: str) -> CallPartners:
+        """Return the partners at the ends of a call. address: the IP address that it came from. raw: the CDR."""
+        source = self.partner_at(address)
+        if source and len(self.partners) == 1:
+            return CallPartners(source)
+        target = self.partner_at(sent_to[1]) if (sent_to := _SENT_TO.search(raw)) else ""
+        if source and target:
+            return CallPartners(source, "" if target == source else target)
+        if (target and len(self.partners) == 1) or not any(each.fields for each in self.partners):
+            return CallPartners(source or target)
+        return _partners_by_fields(self.partners, raw, source, target)
+
+    def is_from_partner(self, member_id: str, address: str, raw: str) -> bool:
+        """Return whether the CDR shows that a call came from a partner, whatever the leg of its record."""
+        if self.partner_at(address) == member_id:
+            return True
+        partner = next((each for each in self.partners if each.member_id == member_id), None)
+        if partner is None or not partner.fields:
+            return False
+        first, onward, _ = self.find_partners(address, raw)
+        if onward:
+            return first == member_id
+        return any(match.direction == INCOMING for match, _ in _matching_fields(partner, parse_json_or_xml_cdr(raw)))
 
     def partner_at(self, address: str) -> str:
         """Return the member id of the partner that an IP address belongs to; empty if there is none."""
@@ -130,7 +200,8 @@ class PartnerReferences:
         partner = next((each for each in self.partners if each.member_id == member_id), None)
         if partner is None:
             return ""
-        named = _matching_field_value(partner, parse_json_or_xml_cdr(raw)) if partner.fields else ""
+        matches = _matching_fields(partner, parse_json_or_xml_cdr(raw) if partner.fields else None)
+        named = next((value for _, value in matches), "")
         return (named or (address if self.partner_at(address) == member_id else ""))[:TRUNK_CHARACTERS_MAX]
 
     def add_references(
@@ -148,7 +219,7 @@ class PartnerReferences:
         """
         groups: dict[tuple[str, int], list[int]] = {}
         for place, call in enumerate(calls):
-            if member_id := self.partner_of(call):
+            if member_id := self.partners_of(call).first:
                 groups.setdefault((member_id, call.setup_ms // DAY_MS), []).append(place)
         made: dict[int, bytes] = {}
         for (member_id, day), places in groups.items():
@@ -205,21 +276,41 @@ def _partner_by_address(partners: tuple[Partner, ...], text: str) -> str:
     return next((each.member_id for each in partners if any(address in network for network in each.networks)), "")
 
 
-def _partner_by_fields(partners: Sequence[Partner], raw: str) -> str:
-    """Return the member id of the partner whose configured CDR fields match a CDR; empty if there is none."""
+def _partners_by_fields(partners: Sequence[Partner], raw: str, source: str, target: str) -> CallPartners:
+    """Return the partners of a call by the fields of its CDR.
+
+    source, target: the partners whose addresses the call came from and went to; empty if there is none.
+    """
     document = parse_json_or_xml_cdr(raw)
-    return next((each.member_id for each in partners if _matching_field_value(each, document) is not None), "")
+    # A field holds one trunk, so it names one partner: the first that matches.
+    matches: dict[tuple[str, ...], tuple[str, PartnerField]] = {}
+    for partner in partners:
+        for match, _ in _matching_fields(partner, document):
+            matches.setdefault(match.path, (partner.member_id, match))
+    first = source or target or next((name for name, _ in matches.values()), "")
+    ends: dict[str, list[str]] = {INCOMING: [source] if source else [], OUTGOING: [target] if target else [], "": []}
+    for name, match in matches.values():
+        direction = match.direction or _USUAL_DIRECTIONS.get(match.path[-1], "")
+        # A pattern that matches anything is a default for calls without another partner, not a second end.
+        if direction or not match.pattern.match("") or name == first:
+            ends[direction].append(name)
+    source, target = (next(iter(ends[direction]), "") for direction in (INCOMING, OUTGOING))
+    others = [name for name in dict.fromkeys(ends[""]) if name not in {source, target}]
+    if len(others) == 1 and bool(source) != bool(target):
+        source, target = source or others[0], target or others[0]
+    if source and target and source != target:
+        return CallPartners(source, target)
+    return CallPartners(first, "", is_ambiguous=len(others) > 1)
 
 
-def _matching_field_value(partner: Partner, document: Any) -> str | None:
-    """Return the value of the CDR field that identifies a partner, None if no field matches."""
-    for way, pattern in partner.fields:
+def _matching_fields(partner: Partner, document: Any) -> Iterator[tuple[PartnerField, str]]:
+    """Yield each field that identifies a partner in a CDR, with its value."""
+    for configured in partner.fields:
         here = document
-        for name in way:
+        for name in configured.path:
             if isinstance(here, list):
                 # A list of FreeSWITCH's call flows, of which the first is the latest.
                 here = here[0] if here else None
             here = here.get(name) if isinstance(here, Mapping) else None
-        if isinstance(here, str | int) and pattern.match(str(here)):
-            return str(here)
-    return None
+        if isinstance(here, str | int) and configured.pattern.match(str(here)):
+            yield configured, str(here)

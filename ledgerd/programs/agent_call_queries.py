@@ -19,16 +19,17 @@ from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.http.messages import Head, KnownToken, Reply, TokenCheck, check_query
 from ledgerd.runtime.keyfile import Token
-from ledgerd.vault.call_destinations import find_destinations, parse_query
+from ledgerd.vault.call_destinations import find_destinations, find_parties, parse_query
 
 READING_ROLE: Final = "private"
 FIND_PATH: Final = b"/v1/records/find"
 CALLED_PATH: Final = b"/v1/records/called"
+PARTIES_PATH: Final = b"/v1/records/parties"
 _NO_PARTNERS: Final = PartnerReferences((), ())
 
 
 class AgentHttpApiWithQueries(AgentHttpApi):
-    """The HTTP endpoints of an agent, with two more: to search calls, and to get the destinations of given calls."""
+    """The HTTP endpoints of an agent, and those that search calls or return their destinations and numbers."""
 
     def __init__(
         self, agent: Agent, tokens: Sequence[Token], watches: Sequence[Watch], profile: CarrierProfile
@@ -40,6 +41,7 @@ class AgentHttpApiWithQueries(AgentHttpApi):
         self._answers: dict[bytes, Callable[[bytes], bytes]] = {
             FIND_PATH: self._search,
             CALLED_PATH: self._find_destinations,
+            PARTIES_PATH: lambda body: msgspec.json.encode(find_parties(self._vault, body)),
         }
 
     def set_tokens(self, tokens: Sequence[KnownToken]) -> None:

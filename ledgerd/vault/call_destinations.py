@@ -1,8 +1,9 @@
-"""Tells ``ledger-settle`` the destinations of a carrier's calls with a partner, without full phone numbers.
+"""Tells ``ledger-settle`` the destinations of a carrier's calls with a partner.
 
 For each call, ``ledger-settle`` gets the first digits of the called number, as many as a price list needs, and keyed
 hashes of the number and the minute. By these hashes it finds the partner's record of the same call, even if the clocks
-of the two carriers differ.
+of the two carriers differ. Full numbers are returned only for a single call, whose page a user with the role private
+has opened.
 
 Source: docs/agent.md, "Where calls went".
 """
@@ -56,7 +57,7 @@ class CallDestination(msgspec.Struct, frozen=True):
     minutes: str
     """Keyed hashes of number and minute, for each minute in which the call may have begun by the partner's clock."""
     source: str
-    """``partner`` if the call came from one of the partner's addresses, otherwise empty."""
+    """``partner`` if the CDR shows that the call came from the partner, otherwise empty."""
     trunk: str = ""
     """The interconnect with the partner that the call used; empty if the CDR does not say it."""
 
@@ -65,6 +66,33 @@ class CallDestinations(msgspec.Struct, frozen=True):
     """The destinations, in the order of the request; null for a call that this vault does not have."""
 
     calls: list[CallDestination | None]
+
+
+class PartiesQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A request for the numbers and the Call-ID of one call."""
+
+    record_key: Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z")]
+
+
+class CallParties(msgspec.Struct, frozen=True):
+    """The numbers and the Call-ID of a call. A field is null if it was erased."""
+
+    caller: str | None
+    callee: str | None
+    call_id: str | None
+
+
+def find_parties(vault: Vault, body: bytes) -> CallParties | None:
+    """Answer a ``PartiesQuery``; None if this vault does not have the call. Raises FieldError, StoreError."""
+    try:
+        query = msgspec.json.decode(body, type=PartiesQuery)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise FieldError(f"invalid request: {error}", where="body") from None
+    view = vault.private_view(bytes.fromhex(query.record_key))
+    if view is None:
+        return None
+    fields = (view.fields.get(name) for name in CallParties.__struct_fields__)
+    return CallParties(*(None if field is None else field.value.decode("utf-8", "replace") for field in fields))
 
 
 def parse_query(body: bytes) -> DestinationQuery:
@@ -98,9 +126,9 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
             continue
         number = view.fields["callee"].value.decode("utf-8", "surrogatepass")
         address = view.fields["addresses"].value.decode("utf-8", "replace") if "addresses" in view.fields else ""
-        source = "partner" if linking.partner_at(address) == query.member_id else ""
-        called = _destination_of(number, setup_ms, source, query, key_of)
         raw = view.fields["raw"].value.decode("utf-8", "replace") if "raw" in view.fields else ""
+        source = "partner" if linking.is_from_partner(query.member_id, address, raw) else ""
+        called = _destination_of(number, setup_ms, source, query, key_of)
         found.append(replace(called, trunk=linking.partner_trunk_of(query.member_id, address, raw)))
     return CallDestinations(found)
 

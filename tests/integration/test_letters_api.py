@@ -68,4 +68,5 @@ async def test_what_is_in_one_block_is_never_parted(api: Api) -> None:
 
 async def test_who_has_written_to_whom(api: Api) -> None:
     _, found = await api.get("/v1/letters")
-    assert found["letters"] == [{"tx_id": OTHER.hex(), "height": 2, "sender": "alfa", "addressee": "bravo"}]
+    letter = {"tx_id": OTHER.hex(), "height": 2, "sender": "alfa", "addressee": "bravo"}
+    assert found["letters"] == [letter | {"time_ms": None}]

@@ -44,6 +44,8 @@ class BuiltRecord(msgspec.Struct, array_like=True, tag=3, gc=False):
     refusal: str = ""
     """Says why the call is too old to be recorded; empty if it can be recorded. The document of a call that is too old
     becomes a dead letter, unless the ledger already has the record."""
+    onward: BuiltRecord | None = None
+    """The second record of a transit call, for the partner that it went to."""
 
 
 BuildResult = RejectedDocument | PostponedDocument | BuiltRecord

@@ -1,6 +1,7 @@
 """Builds the records of ordinary Kamailio CDRs in bulk: it takes a third of the time of ``RecordBuilder``.
 
-Unusual CDRs, and those that ``ledgerd.cdr.kamailio_records`` does not support, are left to ``RecordBuilder``.
+Unusual CDRs, transit calls, and CDRs that ``ledgerd.cdr.kamailio_records`` does not support are left to
+``RecordBuilder``.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from ledger.rules.record_flags import flags_of
 from ledgerd.agent.building.build_results import BuiltRecord, content_hash_input, national_number_warning
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.kamailio_records import DraftRecords, make_drafter
-from ledgerd.cdr.partner_references import LINKS_SINCE_VERSION
+from ledgerd.cdr.partner_references import LINKS_SINCE_VERSION, PartnerReferences
 from ledgerd.cdr.platforms import kamailio
 from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.kamailio import KamailioAdapter
@@ -61,6 +62,10 @@ class KamailioRecordBuilder:
         encoded record, and its result is None.
         """
         drafts = self._make(list(documents)) if self._make is not None else []
+        if self._linking is not None and len(self._linking.partners) > 1:
+            drafts = [
+                None if draft is None or _has_two_partners(self._linking, draft[0]) else draft for draft in drafts
+            ]
         found = [draft for draft in drafts if draft is not None]
         if not found:
             return [], [None] * len(documents)
@@ -105,6 +110,11 @@ class KamailioRecordBuilder:
             for data, entry, draft in zip(datas, entries, found, strict=True)
         )
         return datas, [None if draft is None else next(made) for draft in drafts]
+
+
+def _has_two_partners(linking: PartnerReferences, private: list[bytes]) -> bool:
+    _, onward, is_ambiguous = linking.find_partners(private[5].decode(), private[6].decode())
+    return bool(onward) or is_ambiguous
 
 
 def _flag_names(data: bytes) -> list[str]:

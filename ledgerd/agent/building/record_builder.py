@@ -33,6 +33,7 @@ from ledgerd.agent.building.build_results import (
 from ledgerd.agent.building.call_assembly import JoinTimeouts, document_role
 from ledgerd.agent.building.kamailio_record_builder import KamailioRecordBuilder
 from ledgerd.agent.building.pending_documents import DocumentRole, PendingDocument
+from ledgerd.agent.building.transit_calls import split_transit_call
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.builder import CarrierProfile, encoded_private_fields, fit_protocol_version, make_record
 from ledgerd.cdr.partner_references import LINKS_SINCE_VERSION
@@ -175,8 +176,9 @@ class RecordBuilder:
     def _build_one(self, call: tuple[SourceCall, SourceCall], now_ms: int) -> BuildResult:
         chain = self._chain
         try:
-            (record,), (made,) = self._draft([call])
-            check_valid(record, rules=chain.rules, parameters=chain.parameters, now_ms=now_ms)
+            records, (made,) = self._draft([call])
+            for record in records:
+                check_valid(record, rules=chain.rules, parameters=chain.parameters, now_ms=now_ms)
         except EndsInFuture as error:
             return PostponedDocument(encode(list(merge_key(call[0]))), DocumentRole.WHOLE, error.due_ms)
         except TooLate as error:
@@ -188,11 +190,33 @@ class RecordBuilder:
     def _draft(self, calls: Sequence[tuple[SourceCall, SourceCall]]) -> tuple[list[CallRecord], list[BuiltRecord]]:
         """Return the records of calls and their build results, not yet checked against the rules.
 
-        Each step is done for all calls before the next step, which takes a third less time than one call after the
-        other. Raises LedgerError if a record cannot be built.
+        A transit call has two records and one result. Raises LedgerError if a record cannot be built.
         """
-        calls = [self._without_parties(call) if call[0].is_sensitive else call for call in calls]
-        names, profiles = self._names, [self._profile_of(call) for call, _ in calls]
+        legs = [self._without_parties(call) if call[0].is_sensitive else call for call in calls]
+        profiles = [self._profile_of(call) for call, _ in legs]
+        linking, transit_places = self._profile.linking, list[int]()
+        if linking is not None and len(linking.partners) > 1 and self._chain.rules.version >= LINKS_SINCE_VERSION:
+            for place, (call, bare) in enumerate(legs[:]):
+                first, onward = split_transit_call(call, linking, profiles[place].leg)
+                legs[place] = first, bare
+                if onward is not None and call.stream is None:
+                    transit_places.append(place)
+                    legs.append((onward, bare))
+                    profiles.append(replace(profiles[place], energy=None))
+        records, made = self._draft_legs(legs, profiles)
+        for place, onward_record in zip(transit_places, made[len(calls) :], strict=True):
+            made[place].onward = onward_record
+        return records, made[: len(calls)]
+
+    def _draft_legs(
+        self, calls: Sequence[tuple[SourceCall, SourceCall]], profiles: Sequence[CarrierProfile]
+    ) -> tuple[list[CallRecord], list[BuiltRecord]]:
+        """Return one record and one build result for each call.
+
+        Each step is done for all calls before the next step, which takes a third less time than one call after the
+        other.
+        """
+        names = self._names
         values = [
             encoded_private_fields(call, profile.region) for (call, _), profile in zip(calls, profiles, strict=True)
         ]

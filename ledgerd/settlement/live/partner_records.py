@@ -64,6 +64,8 @@ class RecordToMatch(NamedTuple):
     """A timer ended the answered call, because its BYE was lost."""
     is_stream: bool = False
     """A streaming session, which never names a partner."""
+    transit_key: int | None = None
+    """Equal in our two records of a transit call; None in the partner's records."""
 
 
 class BlockRecords(NamedTuple):
@@ -163,6 +165,7 @@ def _make_record(
         tokens.origin,
         *_mos_of(record.quality),
         is_timed_out=record.answer_ms > 0 and record.q850_cause == TIMER_EXPIRED,
+        transit_key=short_token(record.call_commitment) if is_ours else None,
     )
 
 

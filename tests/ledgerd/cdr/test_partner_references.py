@@ -267,7 +267,8 @@ def test_a_field_within_the_document_and_one_that_is_a_number() -> None:
         ("Bora", {"address": "192.0.2.1"}, "not the name of a member"),
         ("bora", {"address": "sbc.example"}, "partners.bora.address: not an address"),
         ("bora", {}, "nothing by which its calls"),
-        ("bora", {"gateway": 5}, "partners.bora.gateway: not a text"),
+        ("bora", {"gateway": 5}, "partners.bora.gateway: must be a string"),
+        ("bora", {"incoming": {"address": "192.0.2.1"}}, "an address has no direction"),
     ],
 )
 def test_a_table_that_says_nothing_is_refused(name: str, table: dict[str, Any], message: str) -> None:

@@ -19,7 +19,7 @@ from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.registry import Adapters
-from ledgerd.vault.call_destinations import find_destinations, parse_query
+from ledgerd.vault.call_destinations import find_destinations, find_parties, parse_query
 from ledgerd.vault.vault import Vault
 from tests.ledgerd.agent.agent_kit import GENESIS, NOW_MS, SECRET, cdr
 from tests.ledgerd.cdr.test_partner_references import linking
@@ -80,6 +80,16 @@ def test_a_number_is_known_by_its_prefix_and_tokens(tmp_path: Path) -> None:
     longest = find_destinations(vault, own, parse_query(question(calls=calls[:1], digits=10))).calls[0]
     assert longest is not None
     assert len(longest.prefix) <= len(number) - 1 - 4
+    vault.close()
+
+
+def test_numbers_and_call_id_of_one_call(tmp_path: Path) -> None:
+    vault = Vault(tmp_path / "vault", SECRET)
+    ((key, _),) = keep_calls(vault, linking("bora", {"address": "192.0.2.1"}), cdr(1, to=TO, call_id="a@b"))
+    parties, unknown = (find_parties(vault, json.dumps({"record_key": each}).encode()) for each in (key, "00" * 16))
+    assert (parties.callee, parties.call_id, unknown) == ("+33123456789", "a@b", None)
+    with pytest.raises(FieldError):
+        find_parties(vault, b'{"record_key": "xy"}')
     vault.close()
 
 

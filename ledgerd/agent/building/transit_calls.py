@@ -1,0 +1,45 @@
+"""Splits a transit call into its two legs, because a record can have only one partner reference.
+
+The first record is the same as for any other call, and refers to the partner that the call came from. The second, the
+onward record, refers to the partner that it went to.
+
+Source: docs/transit.md.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from ledger.cdr import Leg
+from ledgerd.cdr.partner_references import PartnerReferences
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+
+AMBIGUOUS_PARTNERS: Final = "the call matches two partners and is linked only to the first: set incoming and outgoing"
+
+
+def split_transit_call(call: SourceCall, linking: PartnerReferences, leg: Leg) -> tuple[SourceCall, SourceCall | None]:
+    """Return a call with its partner, and its onward leg; None unless it is a transit call.
+
+    leg: the leg of the call's first record.
+    """
+    first, onward, is_ambiguous = linking.partners_of(call)
+    if is_ambiguous:
+        return replace(call, partner=first, notes=(*call.notes, AMBIGUOUS_PARTNERS)), None
+    if not onward:
+        return replace(call, partner=first) if first else call, None
+    # Media figures are only in the first record, so that totals count them once.
+    onward_leg = replace(
+        call,
+        partner=onward,
+        # Another leg gives another record key. It is never TERMINATING, which settlement treats as incoming.
+        leg=Leg.ORIGINATING if leg is Leg.TRANSIT else Leg.TRANSIT,
+        caller_packets=None,
+        caller_octets=None,
+        callee_packets=None,
+        callee_octets=None,
+        qualities=(),
+        levels=None,
+    )
+    return replace(call, partner=first), onward_leg
