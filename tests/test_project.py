@@ -130,8 +130,11 @@ def test_the_independent_reading_imports_nothing_of_the_project() -> None:
 
 def test_no_script_of_the_explorer_imports_itself_by_way_of_others() -> None:
     """import-linter holds the same of Python; imports made on demand count here as there."""
-    scripts = {path.name: path.read_text() for path in (ROOT / "ledgerd" / "explorer").glob("*.js")}
-    imports = {name: set(re.findall(r'(?:from |import\()"\./([^"]+)"', text)) for name, text in scripts.items()}
+    scripts = {path.resolve(): path.read_text() for path in (ROOT / "ledgerd" / "explorer").rglob("*.js")}
+    imports = {
+        path: {(path.parent / name).resolve() for name in re.findall(r'(?:from |import\()"(\.\.?/[^"]+)"', text)}
+        for path, text in scripts.items()
+    }
     # Raises CycleError naming them.
     in_order = TopologicalSorter(imports).static_order()
     assert sorted(in_order) == sorted(scripts)

@@ -57,13 +57,14 @@ class PageFile(NamedTuple):
 
 @cache
 def page_files() -> dict[str, PageFile]:
-    """Return the files of the explorer's web page by name."""
-    files = {}
-    for entry in importlib.resources.files("ledgerd").joinpath("explorer").iterdir():
-        content_type = CONTENT_TYPES.get("." + entry.name.rpartition(".")[2])
-        if content_type is not None and entry.is_file():
-            body = entry.read_bytes()
-            files[entry.name] = PageFile(body, content_type, sha256(body).hexdigest()[:32])
+    """Return the files of the explorer's web page by path, such as ``settlement/review.js``."""
+    root, files = importlib.resources.files("ledgerd").joinpath("explorer"), {}
+    for prefix, directory in [("", root), *((f"{entry.name}/", entry) for entry in root.iterdir() if entry.is_dir())]:
+        for entry in directory.iterdir():
+            content_type = CONTENT_TYPES.get("." + entry.name.rpartition(".")[2])
+            if content_type is not None and entry.is_file():
+                body = entry.read_bytes()
+                files[prefix + entry.name] = PageFile(body, content_type, sha256(body).hexdigest()[:32])
     return files
 
 
@@ -80,6 +81,11 @@ async def get_customers_page(request: web.Request) -> web.Response:
 async def get_file(request: web.Request) -> web.Response:
     """Return a file of the web page. Raises NotFound."""
     return _file_response(request, request.match_info["file"])
+
+
+async def get_settlement_file(request: web.Request) -> web.Response:
+    """Return a file of the settlement pages. Raises NotFound."""
+    return _file_response(request, f"settlement/{request.match_info['file']}")
 
 
 def _file_response(request: web.Request, name: str) -> web.Response:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from hashlib import sha256
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from aiohttp import hdrs, web
@@ -36,6 +36,14 @@ class BodyMemory:
 BODY_MEMORY: web.AppKey[BodyMemory] = web.AppKey("bodies", BodyMemory)
 
 
+class Bearer(NamedTuple):
+    """The name, the roles (including implied ones) and the expiry of a valid token."""
+
+    name: str
+    roles: frozenset[str]
+    ends_ms: int
+
+
 class Tokens:
     """The valid API tokens, by their SHA-256."""
 
@@ -47,11 +55,17 @@ class Tokens:
     def set_tokens(self, tokens: Sequence[Token]) -> None:
         """Replace the valid tokens."""
         self._tokens = [
-            (token.sha256.lower().encode(), with_included_roles(token.roles), token.ends_ms) for token in tokens
+            (token.sha256.lower().encode(), Bearer(token.name, with_included_roles(token.roles), token.ends_ms))
+            for token in tokens
         ]
 
     def roles_of(self, request: web.Request) -> frozenset[str] | None:
-        """Return the roles of the request's token, including implied ones; None without a token.
+        """Return the roles of the request's token, including implied ones; None without a token."""
+        bearer = self._bearer_of(request)
+        return None if bearer is None else bearer.roles
+
+    def _bearer_of(self, request: web.Request) -> Bearer | None:
+        """Return the request's token; None without one.
 
         Raises Unauthorized for an unknown or expired token. How long this takes reveals nothing about valid tokens.
         """
@@ -62,23 +76,24 @@ class Tokens:
         if scheme.lower() != "bearer" or not text or len(text) > TOKEN_CHARACTERS_MAX:
             raise Unauthorized("not a bearer token", where="Authorization", expected="Bearer TOKEN")
         digest = sha256(text.strip().encode("utf-8", "surrogateescape")).hexdigest().encode()
-        found: tuple[frozenset[str], int] | None = None
-        for known, roles, ends_ms in self._tokens:
+        found: Bearer | None = None
+        for known, bearer in self._tokens:
             if hmac.compare_digest(known, digest):
-                found = roles, ends_ms
+                found = bearer
         if found is None:
             raise Unauthorized("the token is not known here", where="Authorization")
-        if 0 < found[1] <= self._now_ms():
+        if 0 < found.ends_ms <= self._now_ms():
             raise Unauthorized("the token has ended", where="Authorization", hint="Ask who gave it to you for another")
-        return found[0]
+        return found
 
-    def require(self, request: web.Request, role: str) -> None:
-        """Raise Unauthorized without a valid token, Forbidden if it lacks ``role``."""
-        roles = self.roles_of(request)
-        if roles is None:
+    def require(self, request: web.Request, role: str) -> Bearer:
+        """Return the request's token. Raises Unauthorized without a valid one, Forbidden if it lacks ``role``."""
+        bearer = self._bearer_of(request)
+        if bearer is None:
             raise Unauthorized("this needs a token", where="Authorization", expected=f"Bearer TOKEN with role {role}")
-        if role not in roles:
+        if role not in bearer.roles:
             raise Forbidden("the token lacks the role", where="Authorization", expected=f"role {role}")
+        return bearer
 
 
 def host_check_middleware(hosts: Collection[str]) -> Middleware:

@@ -275,7 +275,7 @@ async def test_the_page_and_its_files_come_with_the_policy(api):
             assert response.headers["X-Content-Type-Options"] == "nosniff"
             assert response.headers["Referrer-Policy"] == "no-referrer"
             body, etag = await response.read(), response.headers["ETag"]
-        assert body == page_files()[address.rpartition("/")[2] or "index.html"].body
+        assert body == page_files()[address.partition("/explorer/")[2] or "index.html"].body
         async with api.client.get(address, headers={"If-None-Match": f'"x", W/{etag}'}) as response:
             assert (response.status, await response.read()) == (304, b"")
 
