@@ -44,7 +44,7 @@ def test_tables_and_files(day: tuple[Path, dict[str, object]], tmp_path: Path) -
     found = json.loads(outputs["json"].read_text())
     assert {name: found[name] for name in truth} == truth
     assert len(found["read"]) == 3
-    assert done.stdout.startswith(f"Read {found['read'][0]}.\n")
+    assert found["read"][0] in done.stdout
 
     rows = list(csv.DictReader(differences.read_text().splitlines()))
     names = ("differs", "only_ours", "only_theirs")
