@@ -138,7 +138,7 @@ class DisputeHolds:
         """Return the callers, callees, months and calls that are under a hold."""
         with self._files.lock, self._files.converted_errors():
             targets = self._files.db.execute("SELECT kind, what FROM hold_target").fetchall()
-            query = f"SELECT {COLUMNS_SQL} FROM record AS r WHERE number = ?"
+            query = f"SELECT {COLUMNS_SQL} FROM record AS r WHERE number = ?"  # noqa: S608 - names only
             numbers = [self._files.record_number(what) for kind, what in targets if kind == "record"]
             rows = [row for number in numbers for row in self._files.db.execute(query, (number,))]
             calls = [party_hashes_in(self._files, StoredRecord(*row)) for row in rows]
@@ -150,7 +150,7 @@ class DisputeHolds:
 
     def is_held(self, record_key: bytes) -> bool:
         """Return whether a record is under a hold."""
-        query = f"SELECT {IS_HELD_SQL} FROM record AS r WHERE r.number = ?"
+        query = f"SELECT {IS_HELD_SQL} FROM record AS r WHERE r.number = ?"  # noqa: S608 - names only
         with self._files.lock, self._files.converted_errors():
             fill_held_key_names(self._files)
             row = self._files.db.execute(query, (self._files.record_number(record_key),)).fetchone()
@@ -164,7 +164,7 @@ class DisputeHolds:
         The erasure has removed the link between such records and their parties, so all of them are decrypted and
         compared.
         """
-        query = f"SELECT {COLUMNS_SQL} FROM record AS r WHERE number IN (SELECT number FROM kept_back)"
+        query = f"SELECT {COLUMNS_SQL} FROM record AS r WHERE number IN (SELECT number FROM kept_back)"  # noqa: S608 - names only
         records = [StoredRecord(*row) for row in self._files.db.execute(query).fetchall()]
         return [one.record_key for one in records if not set(subjects).isdisjoint(party_hashes_in(self._files, one))]
 

@@ -119,7 +119,7 @@ class VaultEraser:
     def preview_erasure(self, *, party: str = "", period: str = "") -> tuple[int, int]:
         """Return how many records would be erased now, and how many more only after the release of a hold."""
         query = f"""SELECT COUNT(*), COALESCE(SUM({IS_HELD_SQL}), 0) FROM record AS r
-            WHERE r.number IN (SELECT number FROM chosen) AND {HAS_PRIVATE_DATA_SQL}"""
+            WHERE r.number IN (SELECT number FROM chosen) AND {HAS_PRIVATE_DATA_SQL}"""  # noqa: S608 - names only
         with self._files.lock, self._files.converted_errors():
             fill_held_key_names(self._files)
             names = self._files.key_names_of(self.party_hash(party), is_exact=True) if party else []
@@ -135,12 +135,12 @@ class VaultEraser:
     def logged_erasures(self) -> list[LoggedErasure]:
         """Return all erasures in the log, the oldest first."""
         with self._files.lock, self._files.converted_errors():
-            rows = self._files.db.execute(f"SELECT {_SHREDDING} FROM shredding ORDER BY number")
+            rows = self._files.db.execute(f"SELECT {_SHREDDING} FROM shredding ORDER BY number")  # noqa: S608 - names only
             return [_logged_erasure(row) for row in rows]
 
     def erasures_by_number(self, numbers: Iterable[int | None]) -> dict[int | None, LoggedErasure]:
         """Return erasures by their numbers. Needs the vault's lock."""
-        query = f"SELECT {_SHREDDING} FROM shredding WHERE number = ?"
+        query = f"SELECT {_SHREDDING} FROM shredding WHERE number = ?"  # noqa: S608 - names only
         rows = [self._files.db.execute(query, (number,)).fetchone() for number in numbers if number is not None]
         return {BY_REQUEST: _REQUESTED} | {row[0]: _logged_erasure(row) for row in rows if row is not None}
 
@@ -232,12 +232,12 @@ class VaultEraser:
         # Records that were replaced or erased since need no hold any more.
         db.execute(
             f"""DELETE FROM kept_back WHERE NOT EXISTS
-            (SELECT 1 FROM record AS r WHERE r.number = kept_back.number AND {HAS_PRIVATE_DATA_SQL})"""
+            (SELECT 1 FROM record AS r WHERE r.number = kept_back.number AND {HAS_PRIVATE_DATA_SQL})"""  # noqa: S608 - names only
         )
         # Then the records whose hold was released since. They count as erased at that time, not at the request.
         query = f"""SELECT DISTINCT s.number, s.kind, max(s.time_ms, coalesce((SELECT max(released_ms) FROM hold), 0))
             FROM shredding AS s JOIN kept_back AS k ON k.shredding = s.number JOIN record AS r ON r.number = k.number
-            WHERE NOT {IS_HELD_SQL} ORDER BY s.number"""
+            WHERE NOT {IS_HELD_SQL} ORDER BY s.number"""  # noqa: S608 - names only
         settled = db.execute(query).fetchall()
         for number, kind, time_ms in settled:
             db.execute("DELETE FROM meant")
@@ -276,13 +276,13 @@ class VaultEraser:
         """Fill the table ``meant`` with the records to erase, and whether caller, callee or both are to be erased."""
         self._files.fill_chosen_table(names if kind == "subject" else month)
         is_named = f"""EXISTS (SELECT 1 FROM shredding_name AS n
-            WHERE n.shredding = {number} AND n.period = r.period AND n.name = r.%s)"""
+            WHERE n.shredding = {number} AND n.period = r.period AND n.name = r.%s)"""  # noqa: S608 - names only
         sides = ", ".join(is_named % side for side in SIDES) if kind == "subject" else "1, 1"
         self._files.db.execute("DELETE FROM meant")
         self._files.db.execute(
             f"""INSERT INTO meant SELECT r.number, {sides} FROM record AS r
             WHERE r.number IN (SELECT number FROM chosen) AND {HAS_PRIVATE_DATA_SQL}
-            AND r.number <= (SELECT up_to FROM shredding WHERE number = ?)""",
+            AND r.number <= (SELECT up_to FROM shredding WHERE number = ?)""",  # noqa: S608 - names only
             (number,),
         )
 
@@ -294,7 +294,7 @@ class VaultEraser:
         db, file = self._files.db, self._files.key_file(HELD_FILE)
         query = f"""SELECT {COLUMNS_SQL}, m.caller, m.callee FROM {_SELECTED_RECORDS_SQL}
             WHERE {IS_HELD_SQL} AND NOT EXISTS
-            (SELECT 1 FROM kept_back AS k WHERE k.shredding = ? AND k.number = r.number) LIMIT {BATCH_RECORDS}"""
+            (SELECT 1 FROM kept_back AS k WHERE k.shredding = ? AND k.number = r.number) LIMIT {BATCH_RECORDS}"""  # noqa: S608 - names only
         pin = """INSERT INTO hold_target SELECT DISTINCT hold, 'pinned', ?1 FROM held_name AS h
             WHERE period = ?2 AND name IN (?3, ?4) AND NOT EXISTS
             (SELECT 1 FROM hold_target AS t WHERE t.hold = h.hold AND t.kind = 'pinned' AND t.what = ?1)"""
@@ -337,7 +337,7 @@ class VaultEraser:
         query = f"""SELECT {COLUMNS_SQL} FROM {_SELECTED_RECORDS_SQL}
             WHERE r.number > ? AND r.leaves IS NULL AND NOT {IS_HELD_SQL}
             AND r.caller_body IS NOT NULL AND r.callee_body IS NOT NULL AND r.rest_body IS NOT NULL
-            ORDER BY r.number LIMIT {BATCH_RECORDS}"""
+            ORDER BY r.number LIMIT {BATCH_RECORDS}"""  # noqa: S608 - names only
         after = 0
         while rows := self._files.db.execute(query, (after,)).fetchall():
             after = rows[-1][0]
@@ -362,7 +362,7 @@ class VaultEraser:
         """
         mark = BY_REQUEST if kind == "subject" else number
         query = f"""SELECT {COLUMNS_SQL}, m.caller, m.callee FROM {_SELECTED_RECORDS_SQL}
-            WHERE r.number > ? AND NOT {IS_HELD_SQL} ORDER BY r.number LIMIT {BATCH_RECORDS}"""
+            WHERE r.number > ? AND NOT {IS_HELD_SQL} ORDER BY r.number LIMIT {BATCH_RECORDS}"""  # noqa: S608 - names only
         after, file = 0, self._files.key_file(HELD_FILE)
         while rows := self._files.db.execute(query, (after,)).fetchall():
             after = rows[-1][0]

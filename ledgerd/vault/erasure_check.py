@@ -59,11 +59,11 @@ class ErasureCheck:
         query = f"""SELECT COUNT(*) FROM record AS r WHERE r.number IN (SELECT number FROM chosen)
             AND {HAS_PRIVATE_DATA_SQL}
             AND r.number <= (SELECT coalesce(max(up_to), 0) FROM shredding WHERE what = ? AND state = 'done')
-            AND r.number NOT IN (SELECT number FROM kept_back)"""
+            AND r.number NOT IN (SELECT number FROM kept_back)"""  # noqa: S608 - names only
         (records,) = db.execute(query, (period,)).fetchone()
         names = self._files.key_file(period).names()
         for side in SIDES:
-            query = f"SELECT {side} FROM record WHERE number IN (SELECT number FROM chosen)"
+            query = f"SELECT {side} FROM record WHERE number IN (SELECT number FROM chosen)"  # noqa: S608 - names only
             names.difference_update(name for (name,) in db.execute(query))
         return MonthRemains(period, records, len(names))
 

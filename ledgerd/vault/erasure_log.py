@@ -63,7 +63,7 @@ def save_erased_record_counts(db: sqlite3.Connection, shredding: int, time_ms: i
     for month, records in months.items():
         what = (time_ms // DAY_MS * DAY_MS, rule, month)
         same = "day_ms = ? AND rule = ? AND month = ? AND tx_id IS NULL"
-        if not db.execute(f"UPDATE erased SET records = records + ? WHERE {same}", (records, *what)).rowcount:
+        if not db.execute(f"UPDATE erased SET records = records + ? WHERE {same}", (records, *what)).rowcount:  # noqa: S608 - names only
             db.execute("INSERT INTO erased (day_ms, rule, month, records) VALUES (?, ?, ?, ?)", (*what, records))
 
 

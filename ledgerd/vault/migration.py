@@ -68,7 +68,7 @@ FROM (SELECT *, caller_body IS NOT NULL AND (has_own_keys OR caller_name <> x'')
         iif(coalesce(caller_body, rest_body) IS NULL, x'', name_of(period, caller, has_own_keys)) AS caller_name,
         iif(coalesce(callee_body, rest_body) IS NULL, x'', name_of(period, callee, has_own_keys)) AS callee_name
         FROM old.record WHERE number > ? ORDER BY number LIMIT {STEP_RECORDS}) LIMIT -1)
-"""
+"""  # noqa: S608 - numbers only
 """Copies records. A field whose key is missing is left out, because a crash interrupted its erasure.
 
 ``LIMIT -1`` is necessary: without it, SQLite would call ``name_of`` again wherever its result is used."""
@@ -212,7 +212,7 @@ def _damaged_indexes(path: Path) -> set[str]:
         for names in _INDEXES:
             try:
                 for name in there.intersection(names):
-                    for _ in db.execute(f"SELECT * FROM {name}"):
+                    for _ in db.execute(f"SELECT * FROM {name}"):  # noqa: S608 - names only
                         pass
             except sqlite3.DatabaseError as error:
                 if not is_damage(error):
@@ -240,4 +240,4 @@ def _copy_table(db: sqlite3.Connection, name: str, table: str, sql: str) -> None
     if db.execute("SELECT 1 FROM main.sqlite_master WHERE name = ?", (name,)).fetchone() is None:
         db.execute(sql)
     if name == table:
-        db.execute(f"INSERT INTO {name} SELECT * FROM old.{name}")
+        db.execute(f"INSERT INTO {name} SELECT * FROM old.{name}")  # noqa: S608 - names only

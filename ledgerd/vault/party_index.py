@@ -136,9 +136,9 @@ def fill_chosen_table(db: sqlite3.Connection, names_or_month: Sequence[PartyName
     for name in names_or_month:
         if name[1].startswith(_NOBODY):
             # The name begins like that of a missing party (one in billions), so it is not in spans: search all records.
-            db.execute(f"INSERT OR IGNORE INTO chosen SELECT number FROM record WHERE {same}", name)
+            db.execute(f"INSERT OR IGNORE INTO chosen SELECT number FROM record WHERE {same}", name)  # noqa: S608
             continue
-        insert = f"INSERT OR IGNORE INTO chosen SELECT number FROM record WHERE number = ? AND {same}"
+        insert = f"INSERT OR IGNORE INTO chosen SELECT number FROM record WHERE number = ? AND {same}"  # noqa: S608
         db.executemany(insert, [(number, *name) for number in _record_numbers_of(db, name)])
 
 
@@ -187,7 +187,7 @@ def _buckets_with(db: sqlite3.Connection, name: PartyName) -> Iterator[_Bucket]:
         "SELECT last, first, periods FROM party_span WHERE last > ? ORDER BY last", (runs[-1][0] if runs else 0,)
     ).fetchall()
     for table, rows in (("party_run_bucket", runs), ("party_bucket", spans)):
-        query = f"SELECT entries FROM {table} WHERE number = ?"
+        query = f"SELECT entries FROM {table} WHERE number = ?"  # noqa: S608 - names only
         for last, first, periods in rows:
             if period not in periods:
                 continue
@@ -238,8 +238,8 @@ def delete_month(
         ("party_run", "party_run_bucket", party_index_merging.PARTS_PER_BUCKET),
         ("party_span", "party_bucket", 1),
     ):
-        spans = f"SELECT last, first FROM {table} WHERE instr(periods, ?) ORDER BY last"
-        query = f"SELECT number, entries FROM {buckets} WHERE number BETWEEN ? AND ?"
+        spans = f"SELECT last, first FROM {table} WHERE instr(periods, ?) ORDER BY last"  # noqa: S608 - names only
+        query = f"SELECT number, entries FROM {buckets} WHERE number BETWEEN ? AND ?"  # noqa: S608 - names only
         for last, first in db.execute(spans, (period,)).fetchall():
             gone = _records_without_names(db, first, last)
             begin = last * _BUCKETS * parts
@@ -272,7 +272,7 @@ def _filter_bucket(db: sqlite3.Connection, bucket: _Bucket, is_kept: Callable[[b
         if is_kept(entry[:_MARK_BYTES], bucket.first + int.from_bytes(entry[_MARK_BYTES:]))
     ]
     if len(entries) * _ENTRY_BYTES < len(bucket.entries):
-        update = f"UPDATE {bucket.table} SET entries = ? WHERE number = ?"
+        update = f"UPDATE {bucket.table} SET entries = ? WHERE number = ?"  # noqa: S608 - names only
         db.execute(update, (b"".join(entries), bucket.number))
 
 

@@ -168,9 +168,9 @@ class Vault:
                 self._files.choose_journal_mode(len(entries))
             with self._files.transaction() as db:
                 # Replaced, not changed: it gets a new number, so that no earlier erasure affects it.
-                db.executemany(f"DELETE FROM record WHERE {_BY_NUMBER_AND_KEY}", find([*latest, *discarded]))
+                db.executemany(f"DELETE FROM record WHERE {_BY_NUMBER_AND_KEY}", find([*latest, *discarded]))  # noqa: S608 - names only
                 db.executemany(_INSERT, rows)
-                update = f"UPDATE record SET tx_id = ?, tx_index = ? WHERE {_BY_NUMBER_AND_KEY}"
+                update = f"UPDATE record SET tx_id = ?, tx_index = ? WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
                 db.executemany(update, [(*at[key], number, key) for number, key in find(at)])
                 noted = None
                 if rows:
@@ -214,7 +214,7 @@ class Vault:
 
     def _read_rows(self, records: Iterable[tuple[int, bytes]]) -> dict[bytes, VaultRow]:
         found: dict[bytes, VaultRow] = {}
-        query = f"SELECT {COLUMNS_SQL}, tx_id, tx_index FROM record AS r WHERE {_BY_NUMBER_AND_KEY}"
+        query = f"SELECT {COLUMNS_SQL}, tx_id, tx_index FROM record AS r WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
         for one in records:
             row = self._db.execute(query, one).fetchone()
             if row is not None:
@@ -245,7 +245,7 @@ class Vault:
             if number is None:
                 number = self._files.record_number(record_key)
             query = f"""SELECT {COLUMNS_SQL}, leaves, caller_shredding, callee_shredding, rest_shredding
-                FROM record AS r WHERE {_BY_NUMBER_AND_KEY}"""
+                FROM record AS r WHERE {_BY_NUMBER_AND_KEY}"""  # noqa: S608 - names only
             row = self._db.execute(query, (number, record_key)).fetchone()
             if row is None:
                 return None

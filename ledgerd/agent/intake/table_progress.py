@@ -64,7 +64,7 @@ class TableProgress:
         kept = dict(self._db.execute("SELECT name, value FROM position"))
         if kept.get("table") != table:
             for name in ("position", "seen", "waiting", "mark"):
-                self._db.execute(f"DELETE FROM {name}")
+                self._db.execute(f"DELETE FROM {name}")  # noqa: S608 - fixed names
             kept = {"table": table, "salt": secrets.token_hex(16)}
             self._db.executemany("INSERT INTO position VALUES (?, ?)", kept.items())
         self._salt = bytes.fromhex(kept["salt"])

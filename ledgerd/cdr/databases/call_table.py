@@ -150,12 +150,12 @@ def final_failures(session: Session, table: CallTable, failures: CallTable, rows
     marks = ", ".join(["%s"] * len(call_ids))
     key = session.quote(failures.key.column)
     went_on = session.query(
-        f"SELECT DISTINCT callid FROM {_quote_table(session, table.name)}"
+        f"SELECT DISTINCT callid FROM {_quote_table(session, table.name)}"  # noqa: S608 - quoted names
         f" WHERE callid IN ({marks}) AND method = 'INVITE'",
         call_ids,
     )
     last = session.query(
-        f"SELECT callid, MAX({key}) FROM {_quote_table(session, failures.name)}"
+        f"SELECT callid, MAX({key}) FROM {_quote_table(session, failures.name)}"  # noqa: S608 - quoted names
         f" WHERE callid IN ({marks}) GROUP BY callid",
         call_ids,
     )
@@ -170,7 +170,7 @@ def _read_columns(session: Session, names: Sequence[str]) -> dict[str, Columns]:
     here = "DATABASE()" if session.is_mysql else "ANY (current_schemas(false))"
     marks = ", ".join(["%s"] * len(tables))
     rows = session.query(
-        "SELECT table_name, column_name, data_type FROM information_schema.columns"
+        "SELECT table_name, column_name, data_type FROM information_schema.columns"  # noqa: S608 - placeholders
         f" WHERE table_name IN ({marks}) AND table_schema = {'%s' if dot else here}"
         " ORDER BY table_name, ordinal_position",
         [*tables, schema] if dot else tables,
@@ -185,7 +185,7 @@ def _unknown_table_error(session: Session) -> ConfigError:
     """Return the error for a database without a known table of calls; it lists the tables that there are."""
     here = "DATABASE()" if session.is_mysql else "ANY (current_schemas(false))"
     rows = session.query(
-        f"SELECT table_name FROM information_schema.tables WHERE table_schema = {here}"
+        f"SELECT table_name FROM information_schema.tables WHERE table_schema = {here}"  # noqa: S608 - fixed text
         f" ORDER BY table_name LIMIT {TABLES_NAMED_MAX}"
     )
     names = ", ".join(name or "" for (name,) in rows) or "none that this user may read"
@@ -277,7 +277,7 @@ class TableReader:
         # Without the table's name, ORDER BY would refer to the text expression of the column, which has no index.
         self._key = f"t.{session.quote(table.key.column)}"
         cells = ", ".join(session.text_expression(column) for column in (table.key.column, *table.columns))
-        self._select = f"SELECT {cells} FROM {self._source} WHERE {self._key}"
+        self._select = f"SELECT {cells} FROM {self._source} WHERE {self._key}"  # noqa: S608 - quoted names
 
     def read_page(self, first: str, limit: int = PAGE_ROWS) -> list[KeyedRow]:
         """Return up to ``limit`` rows, sorted by key, from the key ``first`` on; more if all have the same key."""
@@ -316,7 +316,7 @@ class TableReader:
     def count_after(self, key: str) -> int:
         """Return how many rows have a greater key; COUNT_MAX if there are more than that."""
         where = f"{self._key} > %s" if key else f"{self._key} IS NOT NULL"
-        sql = f"SELECT COUNT(*) FROM (SELECT 1 FROM {self._source} WHERE {where} LIMIT {COUNT_MAX}) AS rest"
+        sql = f"SELECT COUNT(*) FROM (SELECT 1 FROM {self._source} WHERE {where} LIMIT {COUNT_MAX}) AS rest"  # noqa: S608
         ((count,),) = self._session.query(sql, [key] if key else [])
         return int(count or 0)
 
@@ -331,11 +331,11 @@ class TableReader:
         if not table.time:
             return ""
         time, key = session.text_expression(table.time), self._key
-        ((least, most),) = session.query(f"SELECT MIN({key}), MAX({key}) FROM {self._source}")
+        ((least, most),) = session.query(f"SELECT MIN({key}), MAX({key}) FROM {self._source}")  # noqa: S608
         low, high = int(least or 0), int(most or -1) + 1
         while low < high:
             middle = (low + high) // 2
-            sql = f"SELECT {time} FROM {self._source} WHERE {key} >= %s ORDER BY {key} LIMIT 1"
+            sql = f"SELECT {time} FROM {self._source} WHERE {key} >= %s ORDER BY {key} LIMIT 1"  # noqa: S608
             ((at,),) = session.query(sql, [middle])
             if (at or "") < day:
                 low = middle + 1
