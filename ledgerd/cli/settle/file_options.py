@@ -50,6 +50,15 @@ class FileOptions:
     currency: Annotated[
         str, typer.Option(help="Which prices to use, if the list has several currencies or names none.")
     ] = ""
+    increment: Annotated[
+        str, typer.Option(metavar="FIRST/NEXT", help="Billing increment if the rate deck states none, e.g. 60/60.")
+    ] = ""
+    rate_unit: Annotated[
+        str, typer.Option(help="Unit of the deck's rates: minute, second or increment, or in cents, e.g. cents/minute.")
+    ] = ""
+    call_rounding: Annotated[
+        str, typer.Option(metavar="DECIMALS", help="Round each call's charge, e.g. 2, or 2-up to always round up.")
+    ] = ""
     holiday: Annotated[
         list[str] | None, typer.Option(metavar="YYYY-MM-DD", help="A day on which the prices of weekends hold.")
     ] = None

@@ -25,6 +25,7 @@ from ledgerd.settlement.prices.price_conditions import (
     condition_name_sql,
 )
 from ledgerd.settlement.prices.price_list import PriceList, load_price_list
+from ledgerd.settlement.prices.price_list_reader import DeckTerms
 from ledgerd.settlement.prices.rating import price_calls
 from ledgerd.settlement.reading.assumptions import Guess, Totals
 from ledgerd.settlement.reading.choices import Choices
@@ -109,6 +110,7 @@ class PricedFiles:
                     currency=options.currency,
                     dates=options.dates,
                     time_range=opened["ours"].time_range,
+                    terms=DeckTerms.from_choices(options),
                 )
         self.has_callers = not set(self.price_list.conditions) <= set(HOURS)
         self.sides: dict[str, CallTable] = {}

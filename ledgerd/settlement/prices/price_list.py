@@ -6,6 +6,7 @@ The table has a row for each prefix, period of validity and condition:
     from_ms, until_ms       period of validity; a later price ends the earlier one
     rate, fee               price per minute and per answered call, in 10^-8 of the currency; rate is null if blocked
     minimum_s, increment_s  billed seconds: the minimum, then whole increments
+    grace_s                 shorter calls are free
     destination
     first_rate              price per minute for the minimum, if it differs from ``rate``
     least                   minimum price of a call
@@ -18,16 +19,20 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.file_formats.column_names import PRICE_COLUMNS
+from ledgerd.runtime.count_format import format_count
+from ledgerd.settlement.prices.column_names import DECK_COLUMNS
+from ledgerd.settlement.prices.deck_columns import DeckColumns
+from ledgerd.settlement.prices.deck_guesses import column_guesses, is_rated_by_lrn, stated_currency, term_guesses
+from ledgerd.settlement.prices.increments import CallRounding, find_stated_rounding
 from ledgerd.settlement.prices.price_conditions import ORIGIN, find_eea_or_europe
-from ledgerd.settlement.prices.price_list_reader import PriceListReader
-from ledgerd.tables.amounts import CURRENCY
-from ledgerd.tables.column_names import find_columns, split_column_name
+from ledgerd.settlement.prices.price_list_reader import NO_TERMS, DeckTerms, PriceListReader
+from ledgerd.settlement.reading.file_reading import FileReading
+from ledgerd.tables.column_names import split_column_name
 from ledgerd.tables.table_file import Files, TableFile, as_file_list, open_table
 
 if TYPE_CHECKING:
@@ -37,6 +42,8 @@ if TYPE_CHECKING:
 
 ROWS_NAMED_MAX: Final = 5
 """Number of lines that an error message names."""
+SAMPLE_ROWS: Final = 500
+"""Number of rows by which the columns are recognised."""
 _AMOUNT: Final = re.compile(r"[^0-9A-Za-z]{0,3}[0-9]+[.,][0-9]+[^0-9A-Za-z]{0,3}(?:[A-Z]{3})?")
 _NOTHING: Final = re.compile(r"[^0-9A-Za-z]*[0.,]*[^0-9A-Za-z]*|false|no", re.IGNORECASE)
 _TERMS: Final = re.compile(
@@ -57,6 +64,11 @@ class PriceList:
         conditions: all conditions that prices have, such as ``weekend``.
         region: callers from this region meet the condition ``inside``.
         has_more_terms: some prices have ``first_rate`` or ``least``.
+        guesses: the choices between plausible readings that were made.
+        is_by_lrn: the list says that calls are rated by their location routing number.
+        has_grace: some calls are free because they are short.
+        rounding: how the charge of each call is rounded.
+        readings: how each file was read.
     """
 
     currency: str
@@ -68,6 +80,9 @@ class PriceList:
     has_more_terms: bool = False
     guesses: tuple[Guess, ...] = ()
     is_by_lrn: bool = False
+    has_grace: bool = False
+    rounding: CallRounding = field(default_factory=CallRounding)
+    readings: tuple[FileReading, ...] = ()
 
 
 def load_price_list(
@@ -79,86 +94,153 @@ def load_price_list(
     currency: str = "",
     dates: str = "",
     time_range: Callable[[], tuple[int, int]] | None = None,
+    terms: DeckTerms | None = None,
 ) -> PriceList:
     """Read price lists into the table ``price_list``. Prices of a later file replace those of earlier ones.
 
-    time_range: returns the times of the first and the last call, in milliseconds. Raises ConfigError.
+    time_range: returns the times of the first and the last call, in milliseconds. terms: what the user states; None
+    for a list that goes into an agreement, whose guesses cannot be priced and become notes. Raises ConfigError.
     """
-    readers: list[PriceListReader] = []
-    notes: list[str] = []
-    for number, file in enumerate(as_file_list(files)):
-        sheet = open_table(file, PRICE_COLUMNS, folder, columns.values())
-        found = find_columns(sheet.names, PRICE_COLUMNS, columns, str(file))
-        places = sorted({place for places in found.values() for place in places})
-        cells = ", ".join(f"c{place}" for place in places)
-        db.execute(f"CREATE TABLE price_list_text AS SELECT {cells} FROM {sheet.rows_sql()}")
-        reader = PriceListReader(db, sheet, found, dates, time_range)
-        reader.load_rows(number)
-        notes += [*reader.notes, *_notes_on_unused_columns(db, sheet, reader.used_columns())]
-        db.execute("DROP TABLE price_list_text")
-        readers.append(reader)
+    decks = [
+        _load_deck(
+            db,
+            open_table(file, DECK_COLUMNS, folder, columns.values()),
+            number,
+            columns,
+            (dates, time_range, terms or NO_TERMS),
+        )
+        for number, file in enumerate(as_file_list(files))
+    ]
+    readers = [deck.reader for deck in decks]
     sheets = [reader.sheet for reader in readers]
-    chosen = _choose_currency(db, sheets, currency)
+    chosen = _choose_currency(db, readers, currency.upper())
     if len(sheets) > 1:
         _delete_replaced_prices(db)
     _check_prices(db, sheets)
-    notes = [*_create_price_list_table(db), *notes]
-    lengths = tuple(
-        row[0] for row in db.execute("SELECT DISTINCT length FROM price_list ORDER BY length DESC").fetchall()
-    )
+    guesses = [guess for deck in decks for guess in deck.guesses]
+    guesses += term_guesses(db, readers[0], terms or NO_TERMS, chosen)
+    notes = [*_create_price_list_table(db), *(note for deck in decks for note in deck.notes)]
+    lengths, has_more_terms, has_grace = db.execute("""SELECT list(DISTINCT length ORDER BY length DESC),
+        bool_or(first_rate <> rate OR least IS NOT NULL), bool_or(grace_s > 0) FROM price_list""").fetchall()[0]
     conditions = tuple(dict.fromkeys(name for reader in readers for name in reader.conditions))
-    more = db.execute("SELECT bool_or(first_rate <> rate OR least IS NOT NULL) FROM price_list").fetchone()
+    stated = next(filter(None, (find_stated_rounding(line) for sheet in sheets for line in sheet.above)), None)
+    if terms is None:
+        notes += [guess.reading for guess in guesses]
+        notes += ["agreements have no grace period, so short calls are charged too"] if has_grace else []
+    elif terms.increment and not any(reader.uses_default_increment for reader in readers):
+        notes.append("--increment is not used, because the rate deck states its own increments")
     return PriceList(
-        chosen,
-        lengths,
-        tuple(notes),
-        tuple(reader.description for reader in readers),
-        conditions,
-        find_eea_or_europe(" ".join(reader.region for reader in readers))
-        if not set(ORIGIN).isdisjoint(conditions)
-        else "",
-        has_more_terms=more == (True,),
+        currency=chosen,
+        lengths=tuple(lengths),
+        notes=tuple(notes),
+        read=tuple(deck.reading.sentence() for deck in decks),
+        conditions=conditions,
+        region="" if set(ORIGIN).isdisjoint(conditions) else find_eea_or_europe(" ".join(r.region for r in readers)),
+        has_more_terms=bool(has_more_terms),
+        guesses=tuple(guesses),
+        is_by_lrn=any(map(is_rated_by_lrn, readers)),
+        has_grace=bool(has_grace),
+        rounding=(terms and terms.rounding) or stated or CallRounding(),
+        readings=tuple(deck.reading for deck in decks),
     )
 
 
-def _notes_on_unused_columns(db: DuckDBPyConnection, sheet: TableFile, used: set[int]) -> tuple[str, ...]:
+class _Deck(NamedTuple):
+    """One file of a price list, after its rows were loaded."""
+
+    reader: PriceListReader
+    reading: FileReading
+    guesses: list[Guess]
+    notes: list[str]
+
+
+def _load_deck(
+    db: DuckDBPyConnection,
+    sheet: TableFile,
+    number: int,
+    user_columns: dict[str, str],
+    options: tuple[str, Callable[[], tuple[int, int]] | None, DeckTerms],
+) -> _Deck:
+    """Add a file to the table ``price_list_row``. options: the last arguments of ``PriceListReader``."""
+    sample = db.execute(f"FROM {sheet.rows_sql()} LIMIT {SAMPLE_ROWS}").fetchall()
+    rows = [[(cell or "").strip() for cell in row] for row in sample if any(row)]
+    if not rows:
+        raise ConfigError("no prices in it", where=sheet.name, expected="rows with a prefix and a price")
+    columns = DeckColumns(sheet.names, rows, user_columns, sheet.name)
+    used = sorted({column for candidates in columns.candidates.values() for column in candidates})
+    cells = ", ".join(f"c{column}" for column in used)
+    db.execute(f"CREATE TABLE price_list_text AS SELECT {cells} FROM {sheet.rows_sql()}")
+    reader = PriceListReader(db, sheet, columns.candidates, *options)
+    reader.load_rows(number)
+    counted, notes = _account_for_rows(db, reader, number, used)
+    remarks = (*sheet.describe_parts(), counted)
+    reading = FileReading("price", Path(sheet.name).name, sheet.names, reader.describe_columns(), remarks)
+    db.execute("DROP TABLE price_list_text")
+    notes += _notes_on_unused_columns(sheet, rows, reader.used_columns() | columns.doubted)
+    return _Deck(reader, reading, list(column_guesses(reader, columns.doubts)), notes)
+
+
+def _account_for_rows(
+    db: DuckDBPyConnection, reader: PriceListReader, number: int, columns: Sequence[int]
+) -> tuple[str, list[str]]:
+    """Return what became of the rows of a file, and notes on those that lack their prefix or their rate."""
+    text = f"concat({', '.join(f'c{column}' for column in columns)})"
+    rows = db.execute(f"""
+        WITH read AS (SELECT line, bool_or(rate IS NOT NULL) AS has_rate, bool_or(is_blocked) AS is_blocked
+            FROM price_list_row WHERE part = {number} GROUP BY line)
+        SELECT CASE WHEN has_rate THEN 'with a rate' WHEN is_blocked THEN 'blocked'
+                WHEN line IS NULL THEN 'without a prefix' ELSE 'without a rate' END,
+            count(*), min(price_list_text.rowid) + {reader.sheet.head_lines + 1}
+        FROM price_list_text LEFT JOIN read ON line = price_list_text.rowid + {reader.sheet.head_lines + 1}
+        WHERE line IS NOT NULL OR trim({text}) <> '' GROUP BY 1 ORDER BY 2 DESC, 1""").fetchall()
+    counted = format_count(sum(count for _, count, _ in rows), "row")
+    if [kind for kind, _, _ in rows] != ["with a rate"]:
+        counted += " = " + " + ".join(f"{count:,} {kind}" for kind, count, _ in rows)
+    return counted, [
+        f"{Path(reader.sheet.name).name}: ignored {format_count(count, 'row')} {kind}, from line {line}"
+        for kind, count, line in rows
+        if kind.startswith("without")
+    ]
+
+
+def _notes_on_unused_columns(sheet: TableFile, rows: Sequence[Sequence[str]], used: set[int]) -> tuple[str, ...]:
     """Return a note if columns that may have amounts, billing increments or conditions were not used.
 
     used: numbers of the columns that were used.
     """
     others = [place for place, name in enumerate(sheet.names) if name and place not in used]
-    if not others:
-        return ()
-    rows = db.execute(f"SELECT {', '.join(f'trim(c{place})' for place in others)} FROM {sheet.rows_sql()} LIMIT 200")
-    columns = zip(*rows.fetchall(), strict=True)
     found = []
-    for place, column in zip(others, columns, strict=True):
-        cells = [cell for cell in column if cell and not _NOTHING.fullmatch(cell)]
+    for place in others:
+        cells = [row[place] for row in rows if row[place] and not _NOTHING.fullmatch(row[place])]
         if cells and (_TERMS.search(split_column_name(sheet.names[place])) or all(map(_AMOUNT.fullmatch, cells))):
             found.append(sheet.names[place])
     hint = "if one is a price or a term of it, name it, as --price-columns fee=NAME"
     return (f"the price list has columns that are not used ({', '.join(found)}): {hint}",) if found else ()
 
 
-def _choose_currency(db: DuckDBPyConnection, sheets: Sequence[TableFile], currency: str) -> str:
-    """Keep only the prices of one currency, and return it. Raises ConfigError if the user has to choose."""
-    rows = db.execute("SELECT DISTINCT upper(trim(currency)) FROM price_list_row WHERE trim(currency) <> ''").fetchall()
-    known = sorted(row[0] for row in rows)
-    if len(known) > 1 and not currency:
+def _choose_currency(db: DuckDBPyConnection, readers: Sequence[PriceListReader], wanted: str) -> str:
+    """Keep only the prices of one currency, and return it.
+
+    Raises ConfigError if the user has to choose, or has named a currency that the list does not have.
+    """
+    for number, reader in enumerate(readers):
+        if stated := stated_currency(reader.currency_texts, wanted):
+            # A file with a column of currencies needs no other statement.
+            db.execute(f"""UPDATE price_list_row SET currency = '{stated}' WHERE part = {number} AND NOT EXISTS
+                (FROM price_list_row WHERE part = {number} AND regexp_full_match(currency, '[A-Z]{{3}}'))""")
+    rows = db.execute("SELECT DISTINCT currency FROM price_list_row WHERE currency <> '' ORDER BY 1").fetchall()
+    known, where = [currency for (currency,) in rows], readers[0].sheet.name
+    if len(known) > 1 and not wanted:
+        hint = f"Choose one: --currency {known[0]}"
+        raise ConfigError("prices in several currencies", where=where, actual=", ".join(known), hint=hint)
+    if wanted and known and wanted not in known:
+        hint = "--currency selects prices and does not convert them"
         raise ConfigError(
-            "prices in several currencies",
-            where=sheets[0].name,
-            actual=", ".join(known),
-            hint="Choose one: --currency EUR",
+            "no prices in that currency", where=where, expected=wanted, actual=", ".join(known), hint=hint
         )
-    if currency and known and currency.upper() not in known:
-        raise ConfigError(
-            "no prices in that currency", where=sheets[0].name, expected=", ".join(known), actual=currency
-        )
-    if currency and len(known) > 1:
-        db.execute("DELETE FROM price_list_row WHERE upper(trim(currency)) <> ?", [currency.upper()])
-    in_names = CURRENCY.search(" ".join(name for sheet in sheets for name in sheet.names).replace("_", " "))
-    return currency.upper() or next(iter(known), in_names[1].upper() if in_names else "")
+    if len(known) > 1:
+        db.execute("DELETE FROM price_list_row WHERE currency <> ?", [wanted])
+    return wanted or next(iter(known), "")
 
 
 def _delete_replaced_prices(db: DuckDBPyConnection) -> None:
@@ -183,7 +265,7 @@ def _check_prices(db: DuckDBPyConnection, sheets: Sequence[TableFile]) -> None:
     twice = db.execute("""
         SELECT prefix, list(line ORDER BY line), list(DISTINCT rate_text), part FROM price_list_row
         GROUP BY prefix, from_ms, condition, part
-        HAVING count(DISTINCT (rate, fee, minimum_s, increment_s, first_rate, least)) > 1
+        HAVING count(DISTINCT (rate, fee, minimum_s, increment_s, grace_s, first_rate, least)) > 1
         ORDER BY min(line) LIMIT 1""").fetchone()
     if twice is not None:
         lines = ", ".join(map(str, twice[1][:ROWS_NAMED_MAX]))
@@ -218,7 +300,7 @@ def _create_price_list_table(db: DuckDBPyConnection) -> tuple[str, ...]:
         CREATE TABLE price_list AS {spans}
         SELECT prefix, CAST(length(prefix) AS INTEGER) AS length, from_ms, least(until_ms, next_ms) AS until_ms,
             rate, fee, minimum_s, increment_s, coalesce(trim(destination), '') AS destination,
-            first_rate, least, condition
+            first_rate, least, condition, grace_s
         FROM spans WHERE least(until_ms, next_ms) > from_ms
     """)
     if is_simple:

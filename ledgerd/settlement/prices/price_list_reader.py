@@ -8,13 +8,25 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledger.partner_references import DAY_MS
-from ledgerd.settlement.file_formats.thousands_separators import single_prefix_pattern
 from ledgerd.settlement.money import RATE_PLACES
+from ledgerd.settlement.prices.increments import (
+    PER_SECOND,
+    CallRounding,
+    Increment,
+    RateUnit,
+    find_stated_increments,
+    find_stated_unit,
+    parse_durations,
+    parse_increment_option,
+    parse_rate_unit_option,
+    parse_rounding_option,
+    read_increment,
+)
+from ledgerd.settlement.prices.prefix_ranges import expand_range
 from ledgerd.settlement.prices.price_conditions import (
     CALLERS_FROM,
     CONDITION_KINDS,
@@ -22,6 +34,9 @@ from ledgerd.settlement.prices.price_conditions import (
     FALLBACK_CONDITIONS,
     country_code_sql,
 )
+from ledgerd.settlement.prices.thousands_separators import single_prefix_pattern
+from ledgerd.settlement.reading.choices import Choices
+from ledgerd.settlement.reading.file_reading import ColumnReading
 from ledgerd.tables.amounts import CURRENCY_SIGNS
 from ledgerd.tables.column_names import normalize_column_name, split_column_name
 from ledgerd.tables.time_columns import MONTH_FIRST, NO_TIME, AmbiguousDateError, mixed_time_sql
@@ -34,23 +49,14 @@ if TYPE_CHECKING:
 FOR_EVER_MS: Final = 2**62
 DATES_MAX: Final = 10_000
 """Number of different dates that are read to detect their format."""
-_MONEY: Final = re.compile(r"\s*[^0-9A-Za-z]{0,3}\s*[0-9]*[.,]?[0-9]+\s*(?:[^0-9]{0,8})")
+TERMS_MAX: Final = 1_000
+"""Maximum number of different combinations of increment and unit in a deck."""
 _DATELESS: Final = "CAST(0 AS BIGINT)"
 
-_CENTS: Final = re.compile(
-    r"\b(cents?|cts?|pence|penny|ppm|centimes?|p ?/ ?min|p per min)\b|\((p|c)\)|¢", re.IGNORECASE
-)
 _CENT_CELL: Final = re.compile(r"[0-9.,]+ ?(?:c|ct|cts|cents?|p|pence|¢)", re.IGNORECASE)
-_PER_SECONDS: Final = re.compile(
-    r"(?:\b(?:per|a|pro|je)|(?<![0-9 ]) ?/) ?([0-9]*) ?(?:s|secs?|seconds?|sekunden?)\b", re.IGNORECASE
-)
-"""Words in column names that show that a price is for a number of seconds. ``1/6 s`` is a billing increment."""
-
-_OTHER_TIMES: Final = re.compile(r"hour|stunde|heure|\b10+\b", re.IGNORECASE)
-"""Words in column names that show that a price may not be for a minute."""
-_STEPS: Final = re.compile(r"(?<![0-9/])[0-9]{1,3}/[0-9]{1,3}(?![0-9/])")
-"""Billing increments such as 60/60; dates have more parts."""
-_DELETED: Final = "delet.*|remov.*|discontinu.*|withdrawn|closed|expired|inactive|disabled"
+_FIRST_RATE: Final = re.compile(r"initial|first|(?:price|rate)1(?![0-9])")
+"""Finds the name of a rate that applies only to the minimum duration."""
+_DELETED: Final = "delet.*|remov.*|discontinu.*|withdrawn|closed|expired|inactive|disabled|inbound"
 _BLOCKED: Final = "block.*|barred|suspend.*|not available|unavailable|no route|reject.*"
 _ORIGIN: Final = r"\b(from|origin[a-z]*|callers?|cli)\b.{0,12}\b"
 _FROM: Final = (
@@ -59,10 +65,43 @@ _FROM: Final = (
     ("inside", rf"{_ORIGIN}(europe|eea|eer|eu)\b"),
 )
 """The condition of a price, and the words of a row that show it."""
+_STATES_UNIT: Final = re.compile(
+    r"\b(?:rates?|prices?|preise?|tarif\w*|prix|precios?|charges) (?:\w+ ){0,3}"
+    r"(?:in|en|are|per|pro|par|por)\b(?!.*bill)|"
+    r"\b(?:pence|cents?) ?(?:per|/)",
+    re.IGNORECASE,
+)
+"""Finds a line above the table that states the unit of the rates, and not how calls are billed."""
+_IN_MINUTES: Final = re.compile(r"\((?:in )?min\w*\.?\)|\bminutes\b", re.IGNORECASE)
+_DESCRIBED_FIELDS: Final = (
+    "country", "destination", "fee", "minimum_charge", "minimum", "increment", "grace", "surcharge", "valid_from",
+    "valid_to", "status",
+)  # fmt: skip
+
+
+class DeckTerms(NamedTuple):
+    """The terms that the user states for a rate deck; None: as the deck says."""
+
+    increment: Increment | None = None
+    """For rows without one."""
+    unit: RateUnit | None = None
+    rounding: CallRounding | None = None
+
+    @classmethod
+    def from_choices(cls, choices: Choices) -> DeckTerms:
+        """Return the terms in the user's choices. Raises ConfigError."""
+        return cls(
+            parse_increment_option(choices.increment) if choices.increment else None,
+            parse_rate_unit_option(choices.rate_unit) if choices.rate_unit else None,
+            parse_rounding_option(choices.call_rounding) if choices.call_rounding else None,
+        )
+
+
+NO_TERMS: Final = DeckTerms()
 
 
 class PriceColumns(NamedTuple):
-    """The columns that belong to one price, by field (see ``PRICE_COLUMNS``). A row may have several prices."""
+    """The columns that belong to one price, by field (see ``DECK_COLUMNS``). A row may have several prices."""
 
     rate: str
     condition: str = ""
@@ -78,8 +117,10 @@ class PriceListReader:
     """Finds the columns of a price list, and reads its rows.
 
     Attributes:
-        notes: assumptions that the user should check, one sentence each.
-        description: the columns that were used, for the user.
+        unit: the unit of the rates.
+        increment: the increment of rows that have none; None if neither the user nor the deck states one.
+        uses_default_increment: some rows have no increment of their own.
+        currency_texts: the texts that may name the currency of the rates, the most reliable first.
         conditions: all conditions that prices have, such as ``weekend``.
         region: words of the list that name the region of callers.
         has_surcharge: prices for callers from other regions include a surcharge.
@@ -92,11 +133,12 @@ class PriceListReader:
         candidates: dict[str, list[int]],
         dates: str,
         time_range: Callable[[], tuple[int, int]] | None = None,
+        terms: DeckTerms = NO_TERMS,
     ) -> None:
-        """Find the columns of the table ``price_list_text``. Raises ConfigError.
+        """Prepare to read the table ``price_list_text``.
 
-        candidates: for each field, such as ``rate``, the columns that may have it. time_range: returns when the first
-        and last call began.
+        candidates: for each field, such as ``rate``, its columns, the most likely first. time_range: returns when the
+        first and last call began.
         """
         self._db = db
         self.sheet = sheet
@@ -105,32 +147,22 @@ class PriceListReader:
         self._found = candidates
         self.has_surcharge = False
         self._constants = self._find_constant_columns()
-        # A column "destination" may have names or prefixes.
-        candidates["prefix"].sort(key=lambda place: not self._has_prefixes(place))
-        candidates["destination"] = [
-            place for place in candidates.get("destination", ()) if place != candidates["prefix"][0]
-        ]
-        if not candidates["destination"]:
-            del candidates["destination"]
-        numbers = [place for place in candidates.get("country", []) if self._has_country_codes(place)]
-        self._country = next((place for place in numbers if place != candidates["prefix"][0]), None)
-        # A column "price/min" is a price per minute, and not a minimum.
-        candidates["minimum_charge"] = [
-            place for place in candidates.get("minimum_charge", ()) if [place] != candidates.get("rate", [])[:1]
-        ]
+        self._country = candidates.get("country", [None])[0]
+        self._given_unit = terms.unit
+        stated = {increment for line in sheet.above for increment in find_stated_increments(line)}
+        self.increment = terms.increment or (stated.pop() if len(stated) == 1 else None)
         self._prices = self._find_prices()
-        if any(price.rate not in candidates for price in self._prices):
-            names = ", ".join(filter(None, sheet.names))
-            hint = "Name it: --columns rate=NAME"
-            raise ConfigError("no column with prices", where=sheet.name, actual=names[:400], hint=hint)
+        self.unit = self._unit_of(self._prices[0].rate)
+        rate = self._prices[0].rate
+        first_cell = self._sample_cells(candidates[rate][0])[:1]
+        self.currency_texts = [self.column_name(rate), *first_cell, " ".join(sheet.names), " ".join(sheet.above)]
+        self.uses_default_increment = False
         rows = [] if any(price.condition for price in self._prices) else self._row_conditions()
         self._has_row_conditions = bool(rows)
         self.conditions = [*(price.condition for price in self._prices if price.condition), *rows]
         self.region = (
             " ".join([*map(split_column_name, sheet.names), *self._origin_samples()]) if self.conditions else ""
         )
-        self.description = self._describe_columns()
-        self.notes = self._find_assumptions()
 
     def used_columns(self) -> set[int]:
         """Return the numbers of the columns that were read, or are known to have no prices."""
@@ -156,10 +188,6 @@ class PriceListReader:
     def _find_prices(self) -> list[PriceColumns]:
         """Return the columns of each price that a row has. A row may have prices for several conditions or dates."""
         found = self._found
-        for fact in [*(name for kind in CONDITION_KINDS for name in kind), "surcharge", "next_rate", "minimum_charge"]:
-            found[fact] = [place for place in found.get(fact, ()) if self._has_money(place)]
-            if not found[fact]:
-                del found[fact]
         for kind in CONDITION_KINDS:
             special = [PriceColumns(name, name) for name in kind if name in found]
             has_general = "rate" in found and all(found[price.rate][0] != found["rate"][0] for price in special)
@@ -169,7 +197,11 @@ class PriceListReader:
         current = [place for place in found.get("rate", ()) if place not in found.get("next_rate", ())]
         if "next_rate" in found and current:
             found["rate"] = current
-            if normalize_column_name(self.column_name("rate")) in {"initialrate", "rateinitial"}:
+            if _FIRST_RATE.search(normalize_column_name(self.column_name("rate"))):
+                return [PriceColumns("rate")]
+            if "valid_from" not in found:
+                # Without a date, nothing says when the other price applies.
+                del found["next_rate"]
                 return [PriceColumns("rate")]
             later = PriceColumns("next_rate", "", "next_fee", "next_minimum", "next_increment", is_next=True)
             return [PriceColumns("rate"), later]
@@ -177,17 +209,6 @@ class PriceListReader:
             self.has_surcharge = True
             return [PriceColumns("rate"), PriceColumns("rate", "outside"), PriceColumns("rate", "no_number")]
         return [PriceColumns("rate")]
-
-    def _has_money(self, column: int) -> bool:
-        cells = self._sample_cells(column)
-        return bool(cells) and sum(bool(_MONEY.fullmatch(cell)) for cell in cells) >= 0.8 * len(cells)
-
-    def _has_prefixes(self, column: int) -> bool:
-        """Return whether a column has prefixes: digits and no words."""
-        cells = self._sample_cells(column)
-        return (
-            sum(bool(re.search(r"\d", cell)) and not re.search(r"[^\W\d_]{3}", cell) for cell in cells) > len(cells) / 2
-        )
 
     def _sample_cells(self, column: int) -> list[str]:
         rows = self._db.execute(
@@ -198,7 +219,11 @@ class PriceListReader:
     # -- rows ---------------------------------------------------------------------------------------------------------
 
     def load_rows(self, number: int = 0) -> None:
-        """Add the list to the table ``price_list_row``, a row for each prefix. number: index among several lists."""
+        """Add the list to the table ``price_list_row``, a row for each prefix. Raises ConfigError.
+
+        number: index among several lists.
+        """
+        self._expand_ranges()
         for price in self._prices:
             query = self._rows_sql(price, number)
             is_first = self._db.execute(
@@ -208,19 +233,44 @@ class PriceListReader:
                 f"CREATE TABLE price_list_row AS {query}" if is_first == (0,) else f"INSERT INTO price_list_row {query}"
             )
 
-    def _rows_sql(self, price: PriceColumns, number: int) -> str:
+    def _codes_sql(self, more: str = "") -> str:
+        """Return a query with a row for each prefix or range: ``line``, ``first``, ``last``, and ``more``."""
         country = "''" if self._country is None else f"regexp_replace(c{self._country}, '\\.0+$|[^0-9]', '', 'g')"
         # 44.0 is how a spreadsheet writes a prefix.
         begin = "regexp_replace(split_part(code, '-', 1), '^00|\\.0{1,2}$|[^0-9]', '', 'g')"
         low = f"CASE WHEN {is_plain_number_sql('code')} THEN code ELSE {begin} END"
-        high = "regexp_replace(split_part(code, '-', 2), '[^0-9]', '', 'g')"
+        high = "regexp_replace(split_part(code, '-', 2), '^00([0-9]{3})|[^0-9]', '\\1', 'g')"
         # 4420-29 ends at 4429.
         high = (
             f"CASE WHEN length({high}) < length({begin}) THEN left({begin}, -length({high})) || {high} ELSE {high} END"
         )
-        between = "range(CAST(first AS BIGINT), CAST(last AS BIGINT) + 1)"
-        prefixes = f"""CASE WHEN length(last) = length(first)
-            THEN list_transform({between}, lambda one: CAST(one AS VARCHAR)) ELSE [CAST(first AS VARCHAR)] END"""
+        one = "'1' || " if self._lacks_country_code() else ""
+        return f"""SELECT * EXCLUDE (country, code), {one}country || {low} AS first,
+                CASE WHEN contains(rtrim(code, '-'), '-') THEN {one}country || {high} END AS last
+            FROM (SELECT rowid + {self.sheet.head_lines + 1} AS line, {country} AS country,
+                unnest({self._prefixes_sql()}) AS code, {more} FROM price_list_text)"""
+
+    def _expand_ranges(self) -> None:
+        """Create the table ``prefix_range`` with the prefixes of each range. Raises ConfigError for an invalid one."""
+        query = f"SELECT count(*) FROM price_list_text WHERE regexp_matches({self._column_sql('prefix')}, '-|to')"
+        ranges = []
+        if self._db.execute(query).fetchone() != (0,):
+            query = f"SELECT first, last, min(line) FROM ({self._codes_sql()}) WHERE last <> '' GROUP BY ALL ORDER BY 3"
+            ranges = self._db.execute(query).fetchall()
+        rows = []
+        for first, last, line in ranges:
+            try:
+                rows.append(" ".join([first, last, *expand_range(first, last)]))
+            except ValueError as error:
+                where, expected = f"{self.sheet.name}, line {line}", "e.g. 4470-4479"
+                raise ConfigError("invalid prefix range", where=where, expected=expected, actual=error) from None
+        self._db.execute(
+            """CREATE OR REPLACE TEMP TABLE prefix_range AS SELECT cells[1] AS first, cells[2] AS last,
+                cells[3:] AS prefixes FROM (SELECT string_split(unnest(string_split(?, ',')), ' ') AS cells)""",
+            [",".join(rows)],
+        )
+
+    def _rows_sql(self, price: PriceColumns, number: int) -> str:
         rate = self._amount_sql(price.rate)
         if self.has_surcharge and price.condition:
             rate = f"{rate} + coalesce({self._amount_sql('surcharge')}, 0)"
@@ -229,27 +279,20 @@ class PriceListReader:
             rate = self._amount_sql("next_rate")
         is_deleted, is_blocked = self._is_deleted_and_blocked_sql()
         from_ms, until_ms = self._validity_sql(price, is_deleted)
-        one = "'1' || " if self._lacks_country_code() else ""
+        cells = f"""{self._column_sql("destination")} AS destination, {self._currency_sql()} AS currency,
+            trim({self._column_sql(price.rate)}) AS rate_text, {is_blocked} AS is_blocked,
+            CASE WHEN {is_blocked} THEN NULL ELSE {rate} END AS unit_rate, {first_rate} AS first_unit_rate,
+            {self._amount_sql(price.fee)} AS fee, {self._minimum_charge_sql()} AS least,
+            {self._terms_sql(price)} AS terms,
+            {from_ms} AS from_ms, {until_ms} AS until_ms, {self._condition_sql(price)} AS condition"""
+        per_minute = "(CAST({0} AS HUGEINT) * 120 + terms[{1}]) // (2 * terms[{1}])"
         return f"""
-            WITH cells AS (
-                SELECT rowid + {self.sheet.head_lines + 1} AS line, {country} AS country,
-                    unnest({self._prefixes_sql()}) AS code,
-                    {self._column_sql("destination")} AS destination, {self._currency_sql()} AS currency,
-                    trim({self._column_sql(price.rate)}) AS rate_text, {is_blocked} AS is_blocked,
-                    CASE WHEN {is_blocked} THEN NULL ELSE {rate} END AS rate, {first_rate} AS first_rate,
-                    {self._amount_sql(price.fee)} AS fee, {self._minimum_charge_sql()} AS least,
-                    {self._increments_sql(price)},
-                    {from_ms} AS from_ms, {until_ms} AS until_ms, {self._condition_sql(price)} AS condition
-                FROM price_list_text
-            ),
-            ends AS (
-                SELECT *, {one}country || {low} AS first,
-                    CASE WHEN contains(code, '-') THEN {one}country || {high} END AS last
-                FROM cells
-            )
-            SELECT * EXCLUDE (country, code, first, last), CAST(unnest({prefixes}) AS VARCHAR) AS prefix,
-                {number} AS part
-            FROM ends WHERE first <> ''"""
+            SELECT * EXCLUDE (first, last, prefixes, terms, unit_rate, first_unit_rate),
+                terms[1] AS minimum_s, terms[2] AS increment_s, terms[3] AS grace_s, terms[4] = 1 AS has_increment,
+                CAST({per_minute.format("unit_rate", 5)} AS BIGINT) AS rate,
+                CAST({per_minute.format("first_unit_rate", 6)} AS BIGINT) AS first_rate,
+                CAST(unnest(coalesce(prefixes, [first])) AS VARCHAR) AS prefix, {number} AS part
+            FROM ({self._codes_sql(cells)}) LEFT JOIN prefix_range USING (first, last) WHERE first <> ''"""
 
     def _column_sql(self, fact: str) -> str:
         if fact not in self._found:
@@ -317,15 +360,9 @@ class PriceListReader:
 
     def _currency_sql(self) -> str:
         """Return the SQL of a currency code; signs such as € are converted."""
-        text = f"upper(trim({self._column_sql('currency')}))"
+        text = f"replace(upper(trim({self._column_sql('currency')})), 'GBX', 'GBP')"
         signs = " ".join(f"WHEN '{sign}' THEN '{name}'" for sign, name in CURRENCY_SIGNS.items())
         return f"CASE {text} {signs} ELSE coalesce(nullif(regexp_replace({text}, '[^A-Z]', '', 'g'), ''), {text}) END"
-
-    def _has_country_codes(self, column: int) -> bool:
-        rows = self._db.execute(
-            f"SELECT c{column} FROM price_list_text WHERE trim(c{column}) <> '' LIMIT 100"
-        ).fetchall()
-        return bool(rows) and all(re.fullmatch(r"\+?[0-9]{1,4}(\.0+)?", row[0].strip()) for row in rows)
 
     # -- amounts ------------------------------------------------------------------------------------------------------
 
@@ -343,51 +380,43 @@ class PriceListReader:
             WHEN contains({text}, '.') THEN replace({text}, ',', '') ELSE replace({text}, ',', '.') END"""
         # Try the text as it is first: most cells are numbers already.
         number = f"coalesce(try_cast({self._column_sql(fact)} AS {decimal}), try_cast({plain} AS {decimal}))"
-        minute, cents = self._detect_price_unit(fact)
         wide = f"CAST({number} AS DECIMAL(38, {RATE_PLACES}))"
-        amount = f"CAST(round({wide} * {10**RATE_PLACES * minute // cents}) AS BIGINT)"
+        factor = 10**RATE_PLACES // (100 if self._unit_of(fact).is_in_cents else 1)
+        amount = f"CAST(round({wide} * {factor}) AS BIGINT)"
         return f"coalesce({amount}, 0)" if "fee" in fact else amount
 
-    def _detect_price_unit(self, fact: str) -> tuple[int, int]:
-        """Return the factor and divisor of ``detect_price_unit`` for the column of a field, such as ``rate``."""
-        is_of_call = fact in {"fee", "next_fee", "minimum_charge"}
-        return detect_price_unit(
-            self.column_name(fact), self._sample_cells(self._found[fact][0]), is_of_call=is_of_call
-        )
+    def _unit_of(self, fact: str) -> RateUnit:
+        """Return the unit of a field's amounts: as given, or as its name, its cells or the text above the table say."""
+        stated = detect_rate_unit(self.column_name(fact), self._sample_cells(self._found[fact][0]))
+        above = find_stated_unit(" ".join(filter(_STATES_UNIT.search, self.sheet.above)))
+        currencies = self._sample_cells(self._found["currency"][0])[:1] if "currency" in self._found else []
+        is_pence = any(cell == "GBp" or find_stated_unit(cell).is_in_cents for cell in currencies)
+        is_rate = "fee" not in fact and fact != "minimum_charge"
+        if self._given_unit is not None:
+            return self._given_unit if is_rate else RateUnit(60, stated.is_in_cents or self._given_unit.is_in_cents)
+        seconds = stated.seconds if stated.seconds != 60 or "min" in self.column_name(fact).lower() else above.seconds
+        return RateUnit(seconds, stated.is_in_cents or above.is_in_cents or is_pence)
 
-    def _describe_columns(self) -> str:
-        """Return which columns have the prices, and in which units, for the user."""
-        parts = [f"prefix = {self.column_name('prefix')}"]
+    def describe_columns(self) -> tuple[ColumnReading, ...]:
+        """Return which columns were read, and in which units."""
+        columns = [ColumnReading("prefix", "prefix", self.column_name("prefix"))]
         for price in self._prices:
-            minute, cents = self._detect_price_unit(price.rate)
-            time = "a minute" if minute == 1 else f"for {60 // minute} s"
-            money = "price in hundredths of the currency" if cents > 1 else "price"
-            which = f", {CONDITION_WORDS[price.condition]}," if price.condition else " later" if price.is_next else ""
-            parts.append(f"{money} {time}{which} = {self.column_name(price.rate)}")
-        facts = ("fee", "minimum_charge", "minimum", "increment", "surcharge", "valid_from", "valid_to", "status")
-        parts += [f"{fact.replace('_', ' ')} = {self.column_name(fact)}" for fact in facts if fact in self._found]
-        return f"{Path(self.sheet.name).name}: {', '.join(dict.fromkeys(parts))}"
-
-    def _find_assumptions(self) -> list[str]:
-        """Return notes on assumptions, and on terms above the table, that the user should check."""
-        notes = []
-        if self.has_surcharge:
-            name = self.column_name("surcharge")
-            notes.append(
-                f"{name} is taken for a price a minute that callers from other regions pay in addition; "
-                f"if it is a price for each call, name it: --price-columns fee={name}"
-            )
-        notes += [
-            f"{self.column_name(price.rate)} is taken for a price a minute"
-            for price in self._prices
-            if _OTHER_TIMES.search(self.column_name(price.rate))
+            seconds, is_in_cents = self._unit_of(price.rate)
+            time = {60: "per minute", 0: "per increment"}.get(seconds, f"per {seconds} s")
+            time = f"per {self.column_name('unit')}" if "unit" in self._found and not self._given_unit else time
+            which = f" {CONDITION_WORDS[price.condition]}" if price.condition else " later" if price.is_next else ""
+            unit = f"in cents {time}" if is_in_cents else time
+            columns.append(ColumnReading(price.rate, f"rate{which}", self.column_name(price.rate), unit))
+        if self._has_first_rate():
+            columns.append(ColumnReading("next_rate", "rate after the minimum", self.column_name("next_rate")))
+        columns += [
+            ColumnReading(fact, fact.replace("_", " "), self.column_name(fact))
+            for fact in _DESCRIBED_FIELDS
+            if fact in self._found
         ]
-        has_steps = not {"minimum", "increment"}.isdisjoint(self._found)
-        if line := next((line for line in self.sheet.above if _STEPS.search(line) and not has_steps), ""):
-            notes.append(
-                f"a line above the price list is not applied: {line}. Write such steps into a column Increment"
-            )
-        return notes
+        if self.increment and {"minimum", "increment"}.isdisjoint(self._found):
+            columns.append(ColumnReading("increment", "increment", "", str(self.increment)))
+        return tuple(dict.fromkeys(columns))
 
     def _has_first_rate(self) -> bool:
         """Return whether the minimum billed time has another price per minute than the time after it."""
@@ -402,27 +431,56 @@ class PriceListReader:
         return self._amount_sql("minimum_charge")
 
     def _has_minimum_seconds(self) -> bool:
-        is_money = _CENTS.search(self.column_name("minimum_charge"))
+        is_money = find_stated_unit(self.column_name("minimum_charge")).is_in_cents
         return not is_money and all(cell.isdecimal() for cell in self._sample_cells(self._found["minimum_charge"][0]))
 
-    def _increments_sql(self, price: PriceColumns) -> str:
-        """Return the SQL of the minimum billed time and the billing increment; ``30/6`` in one column is both."""
+    def _terms_sql(self, price: PriceColumns) -> str:
+        """Return the SQL of a row's terms, as ``_read_terms`` lists them. Raises ConfigError for unreadable ones."""
         least, step = (
             own if own in self._found else usual
             for own, usual in ((price.minimum, "minimum"), (price.increment, "increment"))
         )
         if least not in self._found and "minimum_charge" in self._found and self._has_minimum_seconds():
             least = "minimum_charge"
-        minimum, increment = self._column_sql(least), self._column_sql(step)
-        both = increment if step in self._found else minimum
-        first = f"try_cast(regexp_extract({both}, '^\\s*([0-9]+)[a-z]*\\s*[/+-]', 1) AS INTEGER)"
-        unit = _unit_seconds_sql(both)
-        # A minimum of 30 says nothing about the time after it, which then counts by the second; 30/6 does.
-        mark, usual = ("", unit) if step in self._found else ("[/+-]\\s*", "1")
-        second = f"try_cast(regexp_extract({both}, '{mark}([0-9]+)(?:\\.0+)?[ a-zA-Z.]*$', 1) AS INTEGER)"
-        alone = f"try_cast(regexp_extract({minimum}, '^\\s*([0-9]+)', 1) AS INTEGER) * {_unit_seconds_sql(minimum)}"
-        each = f"greatest(coalesce({second} * {unit}, {usual}), 1)"
-        return f"coalesce({first} * {unit}, {alone}, {each}) AS minimum_s, {each} AS increment_s"
+        cells = [f"coalesce({self._column_sql(fact)}, '')" for fact in (least, step, "grace", "unit")]
+        key = " || '|' || ".join(cells)
+        rows = self._db.execute(f"""SELECT {key}, [{", ".join(cells)}], min(rowid) FROM price_list_text
+            WHERE regexp_matches({self._column_sql(price.rate)}, '[0-9]') GROUP BY ALL ORDER BY 3
+            LIMIT {TERMS_MAX + 1}""").fetchall()
+        if len(rows) > TERMS_MAX:
+            hint = "Name their column: --columns increment=NAME"
+            raise ConfigError("too many different increments", self.sheet.name, f"at most {TERMS_MAX}", hint=hint)
+        terms = {}
+        for text, texts, row in rows:
+            try:
+                terms[text.replace("'", "''")] = self._read_terms(*texts)
+            except ValueError as error:
+                where = f"{self.sheet.name}, line {row + self.sheet.head_lines + 1}"
+                raise ConfigError("invalid increment", where=where, expected="e.g. 60 or 30/6", actual=error) from None
+        default = next(iter(terms.values())) if terms else self._read_terms("", "", "", "")
+        cases = " ".join(f"WHEN '{text}' THEN {values}" for text, values in terms.items() if values != default)
+        return f"CASE {key} {cases} ELSE {default} END" if cases else str(default)
+
+    def _read_terms(self, minimum: str, step: str, grace: str, unit: str) -> list[int]:
+        """Return the terms in the cells of a row. Raises ValueError with a cell that cannot be read.
+
+        They are the minimum, the step, the grace period, 1 if the increment is known, and the seconds that the rate and
+        the first rate pay for.
+        """
+        # A column may state its unit once: "Increment (minutes)".
+        minimum, step = (
+            f"{cell} min" if cell.isdecimal() and _IN_MINUTES.search(self.column_name(fact)) else cell
+            for fact, cell in (("minimum", minimum), ("increment", step))
+        )
+        own = read_increment(minimum, step)
+        self.uses_default_increment |= own is None
+        stated = own or self.increment
+        increment = stated or PER_SECOND
+        grace_s = max([increment.grace_s, *(parse_durations(grace) or ())])
+        own_unit = [] if self._given_unit else parse_durations(unit) or []
+        unit_s = next(filter(None, own_unit), self.unit.seconds)
+        paid_s = [unit_s or increment.step_s, unit_s or increment.minimum_s or increment.step_s]
+        return [increment.minimum_s, increment.step_s, grace_s, int(stated is not None), *paid_s]
 
     # -- conditions and validity --------------------------------------------------------------------------------------
 
@@ -483,7 +541,7 @@ class PriceListReader:
         deleted, blocked = ["FALSE"], ["FALSE"]
         for place in self._found.get("status", ()):
             text, name = f"lower(trim(c{place}))", split_column_name(self.sheet.names[place])
-            if re.search("reject|block", name):
+            if re.search("reject|block|forbid", name):
                 blocked.append(f"coalesce({text} IN ('true', 'yes', 't', 'y', '1'), FALSE)")
             elif re.search("enabled|active", name):
                 deleted.append(f"coalesce({text} IN ('false', 'no', 'f', 'n', '0'), FALSE)")
@@ -545,22 +603,10 @@ class PriceListReader:
             return mixed_time_sql(texts, where, MONTH_FIRST)
 
 
-def detect_price_unit(name: str, cells: Sequence[str], *, is_of_call: bool) -> tuple[int, int]:
-    """Return a factor and a divisor that convert the prices of a column to prices per minute in the currency.
-
-    The factor is 60 for prices per second, the divisor 100 for prices in cents; otherwise they are 1. The column's name
-    and cells show the unit. is_of_call: the prices are per call, so that the factor is 1.
-    """
-    name = name.replace("_", " ")
-    is_in_cents = _CENTS.search(name) or (cells and all(_CENT_CELL.fullmatch(cell) for cell in cells))
-    seconds = None if is_of_call else _PER_SECONDS.search(name)
-    length = int(seconds[1] or 1) if seconds else 60
-    return 60 // length if 0 < length < 60 else 1, 100 if is_in_cents else 1
-
-
-def _unit_seconds_sql(text: str) -> str:
-    """Return the SQL of the seconds in the unit of a billing increment: 60 if it is in minutes, otherwise 1."""
-    return f"CASE WHEN contains(lower({text}), 'min') THEN 60 ELSE 1 END"
+def detect_rate_unit(name: str, cells: Sequence[str]) -> RateUnit:
+    """Return the unit of a column's rates, as its name and its cells show it."""
+    unit = find_stated_unit(name)
+    return unit._replace(is_in_cents=True) if cells and all(map(_CENT_CELL.fullmatch, cells)) else unit
 
 
 def is_plain_number_sql(text: str) -> str:

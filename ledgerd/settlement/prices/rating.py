@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from ledgerd.settlement.money import CALL_PLACES, RATE_PLACES
@@ -24,8 +23,8 @@ def price_calls(
 ) -> dict[str, int]:
     """Create the table ``SIDE_price`` with the talk time, price and destination of each answered call in ``side``.
 
-    The talk time is in seconds, rounded up. The price is in 10^-4 of the currency, rounded half up, and null if the
-    list has none. has_details: also store the price per minute (``rate``) and the billed seconds (``billed``).
+    The talk time is in seconds, rounded up. The price is in 10^-4 of the currency, rounded as the list says, and null
+    if it has none. has_details: also store the price per minute (``rate``) and the billed seconds (``billed``).
 
     condition: SQL of the price condition that a call meets; empty if prices have no conditions. For prices with
     conditions, this also creates the table ``SIDE_met`` with the condition of each call, and returns the number of
@@ -33,9 +32,8 @@ def price_calls(
     """
     details = ", rate BIGINT, billed BIGINT" if has_details else ""
     db.execute(f"CREATE TABLE {side}_price (row BIGINT, seconds BIGINT, price BIGINT, destination VARCHAR{details})")
-    terms = {"has_more_terms": price_list.has_more_terms, "has_details": has_details}
     if not price_list.conditions:
-        _add_prices(db, side, f"FROM {side}", "price_list", price_list.lengths, **terms)
+        _add_prices(db, side, f"FROM {side}", "price_list", price_list, has_details=has_details)
         return {}
     db.execute(f"""CREATE OR REPLACE TEMP TABLE {side}_met AS SELECT row, {condition} AS condition FROM {side}
         WHERE answer_ms IS NOT NULL""")
@@ -51,7 +49,7 @@ def price_calls(
         if len(listed.intersection(held)) > 1:
             _keep_one_price_per_prefix(db)
         calls = f"FROM {side} SEMI JOIN (FROM {side}_met WHERE condition = '{name}') USING (row)"
-        _add_prices(db, side, calls, "applicable_price", price_list.lengths, **terms)
+        _add_prices(db, side, calls, "applicable_price", price_list, has_details=has_details)
     return met
 
 
@@ -73,26 +71,27 @@ def _add_prices(
     db: DuckDBPyConnection,
     side: str,
     calls: str,
-    price_list: str,
-    lengths: Sequence[int],
+    table: str,
+    price_list: PriceList,
     *,
-    has_more_terms: bool,
     has_details: bool,
 ) -> None:
     """Add calls with their prices to the table ``SIDE_price``.
 
-    calls: SQL that begins with FROM and selects them. price_list: name of the table with the prices.
+    calls: SQL that begins with FROM and selects them. table: name of the table with the prices.
     """
+    lengths, has_more_terms, rounding = price_list.lengths, price_list.has_more_terms, price_list.rounding
     db.execute(f"""CREATE OR REPLACE TEMP TABLE open_call AS SELECT row, CAST(number AS VARCHAR) AS digits, answer_ms,
         CAST((talk_ms + 999) // 1000 AS BIGINT) AS seconds {calls} WHERE answer_ms IS NOT NULL""")
     # One join for each length of prefixes; of the prices found, that of the longest prefix counts.
     joins = [
-        f"""LEFT JOIN {price_list} d{length}
+        f"""LEFT JOIN {table} d{length}
             ON d{length}.length = {length} AND d{length}.prefix = left(digits, {length})
             AND answer_ms >= d{length}.from_ms AND answer_ms < d{length}.until_ms"""
         for length in lengths
     ]
     names = (*_USUAL, "first_rate", "least") if has_more_terms else _USUAL
+    names += ("grace_s",) if price_list.has_grace else ()
     found = {
         name: "CASE "
         + " ".join(f"WHEN d{length}.prefix IS NOT NULL THEN d{length}.{name}" for length in lengths)
@@ -104,15 +103,19 @@ def _add_prices(
     steps = "(greatest(seconds - minimum_s, 0) + increment_s - 1) // increment_s"
     minimum = "coalesce(first_rate, rate) * minimum_s" if has_more_terms else "rate * minimum_s"
     # Amounts are calculated in units of the price list times 60 seconds, and divided once, to be rounded once.
-    whole = 60 * _UNITS_A_CALL
+    unit = 10 ** (CALL_PLACES - rounding.places)
+    whole = 60 * _UNITS_A_CALL * unit
     price = f"fee * 60 + {minimum} + rate * ({steps} * increment_s)"
     price = f"greatest({price}, least * 60)" if has_more_terms else price
+    price = f"({price} + {whole - 1 if rounding.is_up else whole // 2}) // {whole} * {unit}"
+    billed = f"minimum_s + {steps} * increment_s"
+    if price_list.has_grace:
+        price, billed = (f"({value}) * CAST(seconds >= grace_s AS INTEGER)" for value in (price, billed))
     db.execute(f"""
         INSERT INTO {side}_price
         WITH found AS (SELECT row, seconds, {", ".join(f"{sql} AS {name}" for name, sql in found.items())}
             FROM open_call {" ".join(joins)})
-        SELECT row, seconds, ({price} + {whole // 2}) // {whole}, destination
-            {f", rate, minimum_s + {steps} * increment_s" if has_details else ""}
+        SELECT row, seconds, {price}, destination{f", rate, {billed}" if has_details else ""}
         FROM found
     """)
     db.execute("DROP TABLE open_call")

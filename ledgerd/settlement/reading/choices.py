@@ -73,6 +73,8 @@ class Choices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, for
     currency: str = ""
     holiday: tuple[str, ...] = ()
     increment: str = ""
+    rate_unit: str = ""
+    call_rounding: str = ""
 
     # Matching and resources.
     talk_tolerance: float = 2.0

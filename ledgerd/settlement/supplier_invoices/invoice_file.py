@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.file_formats.column_names import INVOICE_COLUMNS
 from ledgerd.settlement.money import CALL_PLACES, RATE_PLACES
-from ledgerd.settlement.prices.price_list_reader import detect_price_unit
-from ledgerd.settlement.supplier_invoices.destination_names import parse_destination_name
+from ledgerd.settlement.prices.destination_names import parse_destination_name
+from ledgerd.settlement.prices.price_list_reader import detect_rate_unit
+from ledgerd.settlement.supplier_invoices.column_names import INVOICE_COLUMNS
 from ledgerd.tables.amounts import detect_decimal_separator, find_currency, read_amount
 from ledgerd.tables.column_names import find_columns, normalize_column_name
 from ledgerd.tables.duration_columns import UNIT_MS, DurationFormat, find_duration_formats
@@ -169,7 +169,8 @@ class InvoiceFile:
     def _price_unit(self, fact: str) -> tuple[int, int]:
         place = self._columns[fact]
         sample = [cell for cell in self._column_cells(place) if cell]
-        return detect_price_unit(self.sheet.names[place], sample, is_of_call=fact == "amount")
+        unit = detect_rate_unit(self.sheet.names[place], sample)
+        return 60 // (unit.seconds or 60), 100 if unit.is_in_cents else 1
 
     def _read_rates(self) -> list[int | None]:
         """Return the price per minute in each row, in 10^-8 of the currency."""

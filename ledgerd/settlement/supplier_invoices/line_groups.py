@@ -13,7 +13,7 @@ from datetime import date
 from itertools import pairwise
 from typing import NamedTuple
 
-from ledgerd.settlement.supplier_invoices.destination_names import match_destination_names
+from ledgerd.settlement.prices.destination_names import match_destination_names
 from ledgerd.settlement.supplier_invoices.explanation import PRICE_TOLERANCE, CallSums
 from ledgerd.settlement.supplier_invoices.invoice_file import InvoiceLine
 

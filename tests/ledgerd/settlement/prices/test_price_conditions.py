@@ -85,7 +85,7 @@ def test_the_other_file_names_the_caller(tmp_path: Path) -> None:
     (tmp_path / "deck.csv").write_text("prefix,rate,surcharge\n49,0.02,0.25\n")
     with Comparison(tmp_path / "a.csv", tmp_path / "b.csv", tmp_path / "deck.csv") as comparison:
         assert comparison.summary.amount_ours == "0.27"
-        assert any("surcharge is taken for a price a minute" in note for note in comparison_notes(comparison))
+        assert any("is a surcharge per minute" in guess.reading for guess in comparison.guesses())
 
 
 @pytest.mark.parametrize("prefix", ["1212", "212"])

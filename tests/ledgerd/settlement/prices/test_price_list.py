@@ -141,11 +141,11 @@ def test_fees_by_their_names(fee: str, tmp_path: Path) -> None:
     assert prices(tmp_path, f"prefix;rate;{fee}\n44;0,60;0,02\n", ("+442071838750", "10:00:00", 60)) == [(6_200, "")]
 
 
-def test_amounts_under_an_unknown_name_are_pointed_out(tmp_path: Path) -> None:
-    (tmp_path / "deck.csv").write_text("prefix;rate;Was;Flag drop;Level\n44;0.01;UK;€ 0.02;1\n33;0.01;FR;0;2\n")
+def test_unused_terms_are_pointed_out(tmp_path: Path) -> None:
+    (tmp_path / "deck.csv").write_text("prefix;rate;Was;Discount;Level;Step\n44;0.01;UK;5 off;1;1\n33;0.01;FR;0;2;1\n")
     with duckdb.connect() as db:
         (note,) = load_price_list(db, tmp_path / "deck.csv", tmp_path, columns={}).notes
-    assert "not used (Flag drop)" in note
+    assert "not used (Discount)" in note
 
 
 def load(tmp_path: Path, text: str, currency: str = "") -> str:

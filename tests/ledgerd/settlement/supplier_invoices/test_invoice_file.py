@@ -8,7 +8,7 @@ import duckdb
 import pytest
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.file_formats.column_names import INVOICE_COLUMNS
+from ledgerd.settlement.supplier_invoices.column_names import INVOICE_COLUMNS
 from ledgerd.settlement.supplier_invoices.invoice_file import InvoiceFile, InvoiceOptions
 from ledgerd.tables.column_names import guess_columns
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ledgerd.settlement.supplier_invoices.destination_names import match_destination_names
+from ledgerd.settlement.prices.destination_names import match_destination_names
 
 
 @pytest.mark.parametrize(

@@ -9,19 +9,27 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections import defaultdict
-from collections.abc import Collection, Mapping, Sequence
-from functools import cache
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import cache, lru_cache
 from importlib.util import module_from_spec, spec_from_file_location
+from itertools import combinations
 from pathlib import Path
 from typing import Final, NamedTuple
 
 MOBILE: Final = "mobile"
+CACHED_NAMES: Final = 65_536
+COUNTRY_WORDS_MAX: Final = 8
+"""Number of words in the longest name of a country."""
+COMPARED_WORDS_MAX: Final = 8
+"""A name with more words than this, besides the country, matches only names with the same words."""
 _MOBILE_WORD: Final = re.compile(
-    r"mob|mobiles?|cells?|cellular|gsm|mobil|mobilfunk|mobilnetz|movil(?:es)?|mobiel|mobilni"
+    r"mob|mobiles?|cells?|cellular|gsm|mobil|mobilfunk|mobilnetz|movil(?:es)?|mobiel|mobilni|"
+    r"mobili|movel|moveis|celular(?:es)?|cellular[ei]|mobilt?e|komorkow[ae]|portables?|wireless|handy|мобильны[еи]"
 )
 _IGNORED_WORD: Final = re.compile(
     r"fix(?:ed|es?|os?)?|fij[oa]s?|fiss[oi]|landlines?|proper|pstn|geographic|festnetz|national|all|others?|rest|outbound|"
-    r"termination|traffic|calls?|voice|to|the|of|and|peak|off|offpeak|day|daytime|night|evening|weekends?"
+    r"termination|traffic|calls?|voice|to|the|of|and|peak|off|offpeak|day|daytime|night|evening|weekends?|"
+    r"programmable|trunking|minutes?|outgoing|international|vast|fast|fastnet|stacjonarn[ae]|pevn[ae]|nach|vers|a"
 )
 """Words that are ignored because they do not distinguish destinations: a network that is not mobile is fixed, and lines
 for certain hours are recognised by their prices.
@@ -68,21 +76,21 @@ class DestinationWords(NamedTuple):
         return MOBILE in self.words
 
 
+@lru_cache(maxsize=CACHED_NAMES)
 def parse_destination_name(text: str) -> DestinationWords:
     """Return the countries and other words in a destination's name.
 
     text: a name, or a country code such as ``+355`` for calls whose destination is not in the price list.
     """
-    if text.startswith("+"):
+    if re.fullmatch(r"\+[0-9]{0,3}", text):
         from phonenumbers import COUNTRY_CODE_TO_REGION_CODE as KNOWN
 
         return DestinationWords(frozenset(KNOWN.get(int(text[1:] or 0), ())), frozenset())
     words, known = _split_words(text), _countries_by_words()
-    longest = max(map(len, known))
     spans = [
         (first, last)
         for first in range(len(words))
-        for last in range(first + 1, min(first + longest, len(words)) + 1)
+        for last in range(first + 1, min(first + COUNTRY_WORDS_MAX, len(words)) + 1)
         if tuple(words[first:last]) in known
     ]
     country = frozenset[str]()
@@ -94,8 +102,17 @@ def parse_destination_name(text: str) -> DestinationWords:
     return DestinationWords(country, frozenset(others))
 
 
+def country_codes_of(text: str) -> tuple[str, ...]:
+    """Return the calling codes of the countries that a destination's name contains, such as ``44``."""
+    from phonenumbers import country_code_for_region
+
+    return tuple(str(country_code_for_region(country)) for country in parse_destination_name(text).countries)
+
+
 def _split_words(text: str) -> list[str]:
     plain = "".join(one for one in unicodedata.normalize("NFKD", text.lower()) if not unicodedata.combining(one))
+    # A name may begin with its prefix: "+44 United Kingdom".
+    plain = re.sub(r"^\+?[0-9]+[ :-]+(?=[^\W0-9])|\(\+?[0-9]+\)", "", plain)
     return _WORD.findall(plain.replace("'", "").replace("\u2019", ""))
 
 
@@ -131,46 +148,43 @@ def match_destination_names(invoiced: Sequence[str], listed: Collection[str]) ->
     the invoice names O2 as well. If the invoice is more detailed, its ``Germany Mobile O2`` gets ``Germany Mobile`` of
     the price list.
     """
-    lines = {name: parse_destination_name(name) for name in invoiced}
-    found: dict[str, set[str]] = {name: set() for name in invoiced}
-    by_country: defaultdict[str, list[tuple[str, DestinationWords]]] = defaultdict(list)
-    for text in listed:
+    matches: dict[str, set[str]] = {name: set() for name in invoiced}
+    lines, destinations = _index_names(matches), _index_names(listed)
+    for (country, words), texts in destinations.items():
+        for line in lines.get((country, words)) or _broader_names(country, words, lines, keeps_mobile=True):
+            matches[line].update(texts)
+    with_mobile = {country for country, words in destinations if MOBILE in words}
+    for (country, words), texts in lines.items():
+        for line in texts:
+            if not matches[line]:
+                matches[line].update(_broader_names(country, words, destinations, keeps_mobile=country in with_mobile))
+    return matches
+
+
+_Index = Mapping[tuple[str, frozenset[str]], list[str]]
+
+
+def _index_names(texts: Iterable[str]) -> _Index:
+    """Return names by their country, empty if they have none, and their other words."""
+    index: defaultdict[tuple[str, frozenset[str]], list[str]] = defaultdict(list)
+    for text in texts:
         name = parse_destination_name(text)
         for country in name.countries or [""]:
-            by_country[country].append((text, name))
-    lines_of: defaultdict[str, list[str]] = defaultdict(list)
-    for text, name in lines.items():
-        lines_of[next(iter(name.countries), "")].append(text)
-    for country, texts in lines_of.items():
-        destinations = by_country.get(country, [])
-        same: defaultdict[frozenset[str], list[str]] = defaultdict(list)
-        for text in texts:
-            same[lines[text].words].append(text)
-        for destination, name in destinations:
-            for text in same.get(name.words) or (_most_specific_names(name, texts, lines) if country else ()):
-                found[text].add(destination)
-        for text in texts:
-            if not found[text] and country:
-                found[text] |= _including_destinations(lines[text], dict(destinations))
-    return found
+            # A name without any distinguishing word, such as "Calls", equals only itself.
+            index[country, name.words if country or name.words else frozenset([text.lower()])].append(text)
+    return dict(index)
 
 
-def _most_specific_names(
-    name: DestinationWords, texts: Sequence[str], lines: Mapping[str, DestinationWords]
-) -> list[str]:
-    """Return the most specific names on the invoice that include ``name``, a destination of the price list."""
-    fitting = [text for text in texts if lines[text].words < name.words and lines[text].is_mobile == name.is_mobile]
-    most = max((len(lines[text].words) for text in fitting), default=0)
-    return [text for text in fitting if len(lines[text].words) == most]
+def _broader_names(country: str, words: frozenset[str], index: _Index, *, keeps_mobile: bool) -> list[str]:
+    """Return the most specific names of a country that have only some of ``words``.
 
-
-def _including_destinations(line: DestinationWords, destinations: dict[str, DestinationWords]) -> set[str]:
-    """Return the most specific destinations of the price list that include ``line``, a name on the invoice."""
-    has_mobile = any(name.is_mobile for name in destinations.values())
-    fitting = {
-        text: name
-        for text, name in destinations.items()
-        if name.words < line.words and (name.is_mobile == line.is_mobile or not has_mobile)
-    }
-    most = max((len(name.words) for name in fitting.values()), default=0)
-    return {text for text, name in fitting.items() if len(name.words) == most}
+    keeps_mobile: a name for mobile networks is never part of one for fixed networks.
+    """
+    if not country or len(words) > COMPARED_WORDS_MAX:
+        return []
+    kept = words & {MOBILE} if keeps_mobile else frozenset[str]()
+    for size in reversed(range(len(words - kept))):
+        parts = combinations(words - kept, size)
+        if names := [name for part in parts for name in index.get((country, kept.union(part)), ())]:
+            return names
+    return []

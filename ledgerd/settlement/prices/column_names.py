@@ -1,0 +1,124 @@
+"""The names that carriers use for the columns of rate decks."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from ledgerd.tables.column_names import ColumnVocabulary, name_patterns, parse_column_names
+
+_NO_PRICE: Final = r"fee|increment|interval|setup|connect\w*|date|minimum|code|prefix|name|surcharge"
+_NO_RATE: Final = (
+    rf"{_NO_PRICE}|buy\w*|next|new|effective|disconnect\w*|plan|id|group|center|class|type|change|country|area|currency|"
+    r"initial|previous|old|inter|intra|interstate|intrastate|indeter\w*|eea|eer|eu|europe|row|invalid|call|rounding|sms"
+)
+_NO_PREFIX: Final = r"orig\w*|source|caller|a|tech|strip|add|prepend|name"
+_NO_SECONDS: Final = r"rate|rates|price|cost|charge|fee|pence|cents?|buy\w*|new|date|id"
+_REGION: Final = r"(?:eea|eer|eu|europe)\b"
+_OUTSIDE: Final = "non|not|outside|extra|ex|out of"
+
+
+def _number_columns(rows: Sequence[Sequence[str]]) -> tuple[str, ...]:
+    """Return the names ``column 1`` and so on if the first row has a rate, and so is not a header."""
+    is_table = bool(rows) and len(rows[0]) > 1 and all(len(row) == len(rows[0]) for row in rows)
+    has_rate = is_table and any(re.fullmatch(r"\W{0,3}[0-9]*[.,][0-9]+", cell) for cell in rows[0])
+    return tuple(f"column {number}" for number in range(1, len(rows[0]) + 1)) if has_rate else ()
+
+
+DECK_COLUMNS: Final = ColumnVocabulary(
+    "a rate deck",
+    parse_column_names(
+        """
+        prefix: prefix prefixes dialcode dialcodes dialingcode diallingcode dialprefix dialingprefix code codes areacode
+            areacodes citycode citycodes destinationcode destinationcodes breakout breakouts breakoutcode npanxx
+            npanxxx nxx lrnprefix lrn dialpattern destinationprefix destinationprefixes digits numberingplan vorwahl
+            indicatif prefixe prefijo prefisso prefixo prefiks код префикс destination dest
+        country: countrycode countrycodes countrydialcode cc npa country landesvorwahl
+        destination: destination destinationname dest destinations description name zone zonename region route
+            routename country countryname areaname area operator ziel zielname destino destinazione bestemming
+            kierunek направление
+        rate: rateperminute rate ratemin ratepermin ratesmin priceperminute pricepermin pricemin price
+            currentrate currentprice rateinitial initialrate price1 rate1 firstprice firstrate firstminute
+            firstintervalprice firstintervalrate initialprice sellrate sellprice costperminute costpermin costmin
+            ratecost cost newrate newprice oldrate oldprice previousrate previousprice tarif tariff minutenpreis
+            preis prix precio preismin preisprominute preisjeminute prixmin prixminute prixparminute preciomin
+            preciominuto precioporminuto prezzo prezzominuto tarifa tariffa tarief preco cena stawka цена тариф
+        fee: connectionfee setup connectfee connectioncharge connectcharge setupfee setupcharge callsetupfee
+            callfee fee fees flagfall surchargepercall ratesurcharge accesscharge startfee setupcost setupprice
+            connectioncost connectcost connectionprice percall pricepercall costpercall ratepercall feepercall
+            chargepercall fixedfee fixedcharge initialcharge verbindungsgebuehr verbindungspreis
+            verbindungsentgelt fraisdeconnexion fraisdetablissement establecimiento costeestablecimiento
+            starttarief scattoallarisposta
+        minimum: minimums minimum minimumseconds minimumsec minimumduration minimumtime rateminimum minduration
+            mintime initialincrement initialinterval initialperiod firstincrement firstinterval firstperiod
+            interval1 intervalone intervalfirst initblock initialblock mininc mindur mcd minimumcallduration
+            firststep firstpulse initialpulse mindestdauer
+        increment: increments increment incrementseconds incrementsec nextincrement nextinterval nextperiod
+            interval2 intervaltwo intervaln subsequentincrement subsequentinterval additionalincrement
+            billingincrement billingincrements billingunit billing interval intervals rounding roundrules step pulse
+            billingblock inc incdur rateincrement recurringincrement chargeperiod billingcycle cycle takt
+            taktung incremento palier cadence тарификация
+        grace: grace gracetime graceperiod graceseconds ratenochargetime nochargetime
+        unit: rateunit priceunit rateper priceper per unit units
+        valid_from: effectivefrom effective effectivedate effectivedatetime effectivestart validfrom validity
+            start effectivedateutc startdate startson from fromdate date activefrom activationdate gueltigab
+            gultigab valablede
+        valid_to: effectiveto effectiveuntil effectiveend validto validuntil validtill stopdate end enddate
+            endson to todate until expiry expires expirydate expirationdate discontinuedate gueltigbis gultigbis
+        surcharge: surcharge surchargeperminute surchargepermin originsurcharge toeslag aufschlag
+        minimum_charge: minimumcharge mincharge minimumprice minprice minimumcallcharge mincallcharge
+        next_rate: nextrate nextprice pricen raten price2 rate2 subsequentrate subsequentprice additionalminute
+            additionalminutes additionalrate nextintervalprice nextintervalrate newrate newprice futurerate
+            futureprice pendingrate
+        next_fee: nextconnectionfee newconnectionfee nextfee
+        next_minimum: nextinitialincrement newinitialincrement
+        next_increment: nextrecurringincrement newrecurringincrement
+        status: change changes changetype ratechange action status state rejectcalls blocked forbidden enabled active
+            availability direction
+        origin: origin originname origingroup originzone originregion origination callerorigin source category
+            network comment comments remarks note notes
+        origin_prefix: originprefix originprefixes originationprefix originationprefixes origincode origincodes
+            callerprefix callerprefixes sourceprefix anumberprefix
+        interstate: interstate inter
+        intrastate: intrastate intra
+        indeterminate: ij ijrate indeterminate indeterminant indeter unknownjurisdiction
+        day: day daytime peak peakrate dayrate standard tag
+        evening: evening eveningrate offpeak offpeakrate night nightrate nacht
+        weekend: weekend weekendrate wochenende
+        inside: eearate rateeea eurate rateeu
+        outside: noneearate rateother
+        no_number: invalidnumber invalidcli nocli
+        currency: currency currencycode curr ccy waehrung wahrung devise moneda valuta
+        """
+    ),
+    (),
+    {
+        "prefix": name_patterns(r"\w*prefix(?:es)?\b|dial\w* codes?\b", _NO_PREFIX),
+        "rate": name_patterns(
+            r"(?:rates?|prices?|cost|tariff|charge|pence|cents?|ppm|per min\w*)\b|"
+            r"(?:usd|eur|gbp|chf) (?:per )?(?:min|s|sec)\b",
+            rf"{_NO_RATE}|rate unit|price unit",
+        ),
+        "minimum": name_patterns(
+            r"(?:min\w*|initial|init|first|1st) (?:\w+ )?(?:dur|time|sec|inc|interval|period|block|pulse|step|bill)",
+            _NO_SECONDS,
+        ),
+        "increment": name_patterns(
+            r"(?:incr|interval|pulse|step|takt|granular)|(?:bill|charg)\w* (?:unit|block|period)|round\w* rule",
+            rf"{_NO_SECONDS}|minimum|min|initial|init|first|1st|1",
+        ),
+        "day": name_patterns(r"(?:day|daytime|peak)\b", rf"off|{_NO_PRICE}"),
+        "evening": name_patterns(r"(?:evening|off ?peak|night)\b", _NO_PRICE),
+        "weekend": name_patterns(r"weekend\b", _NO_PRICE),
+        "interstate": name_patterns(r"inter(?:state)?\b", _NO_PRICE),
+        "intrastate": name_patterns(r"intra(?:state)?\b", _NO_PRICE),
+        "indeterminate": name_patterns(r"indeter", _NO_PRICE),
+        "inside": name_patterns(_REGION, rf"{_OUTSIDE}|{_NO_PRICE}"),
+        "outside": name_patterns(rf"(?:{_OUTSIDE}) ?(?:{_REGION})|row\b|rest of (?:the )?world", _NO_PRICE),
+        "no_number": name_patterns(
+            r"(?:invalid|no|without|missing|unknown) (?:valid )?(?:cli|a ?number|number|caller|origin)"
+        ),
+    },
+    _number_columns,
+)
