@@ -30,6 +30,7 @@ from ledgerd.agent.intake.watches import Watch, check_name
 from ledgerd.cdr.databases.address import DatabaseAddress
 from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.radius import NAME as RADIUS
+from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.kafka.clients import consumer_group, import_aiokafka, make_consumer
 from ledgerd.runtime.clock import steady_ms
 from ledgerd.runtime.disk_usage import warn_world_readable
@@ -91,22 +92,21 @@ def _settings_of_watch_and_from(config: AgentConfig) -> Mapping[str, Mapping[str
 class ConfiguredSources:
     """The CDR sources in the configuration, checked before the agent starts."""
 
-    def __init__(
-        self, tables: Mapping[str, Mapping[str, Any]], by_name: Mapping[str, Adapter], kafka_config: Path | None
-    ) -> None:
+    def __init__(self, tables: Mapping[str, Mapping[str, Any]], adapters: Adapters, kafka_config: Path | None) -> None:
         """Check the settings of the sources (``tables``, by name). Raises ConfigError.
 
         kafka_config: file with the access data for Kafka clusters.
         """
         self._settings = [_parse_source(name, table) for name, table in tables.items()]
-        self._by_name = by_name
+        self._built_in = adapters.built_in
+        self._by_name = by_name = adapters.by_name
         # Errors are reported at the start.
         for one in self._settings:
             if isinstance(one, DatabaseSettings):
                 adapter_for_mapping(one.source, by_name, where=f"watch.{one.name}.source")
-                warn_world_readable([Path(one.address.password_file)] if one.address.password_file else [])
             elif not isinstance(one, HepSettings):
                 adapter_for(one, by_name)
+        warn_world_readable(map(_secret_file, self._settings, tables.values()))
         self._kafka_config = kafka_config
         if any(isinstance(one, TopicSettings) for one in self._settings):
             # Checked again for each connection; here to report errors at the start.
@@ -120,8 +120,13 @@ class ConfiguredSources:
     def _open_source(self, source: SourceSettings, agent: Agent, settings: AgentSettings) -> Watch:
         keep = agent.intake.keep
         if isinstance(source, DatabaseSettings):
-            return DatabaseWatch(source, self._by_name, keep, directory=settings.spool / "watch")
-        adapter = self._by_name[HEP_OPTION] if isinstance(source, HepSettings) else adapter_for(source, self._by_name)
+            chosen = {name: adapter for name, adapter in self._by_name.items() if name == source.source}
+            return DatabaseWatch(source, {**self._built_in, **chosen}, keep, directory=settings.spool / "watch")
+        if isinstance(source, HepSettings | RadiusSettings):
+            # The agent writes these documents itself, so a mapping of the same name does not apply.
+            adapter = self._built_in[HEP_OPTION if isinstance(source, HepSettings) else RADIUS]
+        else:
+            adapter = adapter_for(source, self._by_name)
         if isinstance(source, FolderSettings):
             return WatchedFolder(source, adapter, keep, steady_ms=steady_ms)
         if isinstance(source, HepSettings):
@@ -149,6 +154,15 @@ class ConfiguredSources:
             group=group,
             has_room=lambda: agent.has_room,
         )
+
+
+def _secret_file(source: SourceSettings, table: Mapping[str, Any]) -> Path | None:
+    """Return the file with the password, shared secrets or key of a source, if it has one."""
+    if isinstance(source, DatabaseSettings) and source.address.password_file:
+        return Path(source.address.password_file)
+    if isinstance(source, HepSettings) and table.get("key_file"):
+        return Path(table["key_file"]).expanduser()
+    return source.clients if isinstance(source, RadiusSettings) else None
 
 
 def adapter_for(

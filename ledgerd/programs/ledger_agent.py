@@ -55,7 +55,7 @@ from ledgerd.runtime.keyfile import (
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.runtime.python_process import run_main
 from ledgerd.runtime.threads import run_in_thread
-from ledgerd.setup.config import Address, AgentConfig
+from ledgerd.setup.config import Address, AgentConfig, secret_paths
 from ledgerd.setup.energy_options import parse_energy_profile
 from ledgerd.setup.option_values import parse_count
 from ledgerd.setup.reloading import ConfigReloader, watch_file
@@ -88,15 +88,10 @@ async def _serve(config: AgentConfig, reloading: ConfigReloader[AgentConfig]) ->
         log_missing_modules("ledger-agent")
         raise_file_limit()
         log.info("ready", listen=f"http://{listen}")
-        secrets = [
-            config.submit_key,
-            config.member_secret,
-            config.token_file,
-            config.kafka_config,
-            config.radius_clients,
-            config.hep_key_file,
-        ]
-        warn_world_readable([config.spool, config.vault, *secrets])
+        # The files of CDR sources were checked when these were opened.
+        warn_world_readable(
+            path for path in secret_paths(config) if path not in {config.radius_clients, config.hep_key_file}
+        )
         if not listen.is_loopback:
             log.warning("CDRs come in unencrypted from other machines", listen=str(listen))
         # A script that chose port 0 reads the actual address here.
@@ -179,7 +174,7 @@ async def serving_agent(
     sources, by name. kafka_config: file with the access data for Kafka clusters.
     Raises ConfigError or StoreError.
     """
-    watched = ConfiguredSources(watch or {}, Adapters(settings.sources).by_name, kafka_config)
+    watched = ConfiguredSources(watch or {}, Adapters(settings.sources), kafka_config)
     agent = Agent(settings, vault)
     watches = Watches(watched.open(agent, settings))
     app = AgentHttpApiWithQueries(agent, tokens.value, watches.watches, settings.profile)
@@ -273,8 +268,11 @@ def read_join_timeouts(sources: Mapping[str, Mapping[str, Any]], keep_s: int = K
     """Return for how long a CDR waits for other documents of the same call, by platform. Raises ConfigError."""
     tables = [(name, f"sources.{name}", table) for name, table in sources.items()]
     # Each mapping is a separate source with its own table.
-    tables += [(name, f"sources.mapped.{name}", table) for name, table in sources.get("mapped", {}).items()]
-    waits = {platform.NAME: platform.JOIN_WAIT_S * 1000 for platform in (streaming_logs, radius)} | {
+    mappings = sources.get("mapped", {})
+    tables += [(name, f"sources.mapped.{name}", table) for name, table in mappings.items()]
+    # A mapping with the name of a built-in platform does not inherit its default.
+    defaults = [platform for platform in (streaming_logs, radius) if platform.NAME not in mappings]
+    waits = {platform.NAME: platform.JOIN_WAIT_S * 1000 for platform in defaults} | {
         name: parse_count(table["join_wait_s"], where=f"{where}.join_wait_s") * 1000
         for name, where, table in tables
         if isinstance(table, Mapping) and "join_wait_s" in table

@@ -67,7 +67,7 @@ from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.runtime.node_counters import measure_loop_lag
 from ledgerd.runtime.python_process import run_main
 from ledgerd.settlement.service.page_requests import page_requester
-from ledgerd.setup.config import Address, NodeConfig
+from ledgerd.setup.config import Address, NodeConfig, secret_paths
 from ledgerd.setup.energy_options import parse_energy_profile
 from ledgerd.setup.reloading import ConfigReloader, watch_file
 from ledgerd.vault.vault import Vault
@@ -170,12 +170,12 @@ async def _serve_until_stopped(
     log = get_log("ledgerd")
     async with AsyncExitStack() as stack:
         running = await stack.enter_async_context(running_node(config, stop))
-        reloading.reload_on_sighup(stop.set, running.apply_config, {"tls_certificate", "tls_key"})
+        reloading.reload_on_sighup(stop.set, running.apply_config)
         api, listen = f"http://{running.api}", f"{'wss' if config.tls_certificate else 'ws'}://{running.listen}"
         log_missing_modules("ledgerd")
         raise_file_limit()
         log.info("ready", api=api, listen=listen, chain=running.node.genesis.name, member=running.node.member_id)
-        warn_world_readable(private_paths(config))
+        warn_world_readable(secret_paths(config))
         if now_ms() < running.node.genesis.genesis_time_ms:
             begins = datetime.fromtimestamp(running.node.genesis.genesis_time_ms // 1000, UTC)
             log.warning("chain not started yet", begins=begins.isoformat())
@@ -316,13 +316,6 @@ def open_archive(config: NodeConfig) -> ArchiveStorage | None:
     if config.archive:
         return open_storage(config.archive)
     return FolderStorage(own) if config.retention is not None or own.is_dir() else None
-
-
-def private_paths(config: NodeConfig) -> list[Path | None]:
-    """Return the key files and directories that other users must not read."""
-    keys = [config.key, config.next_key, config.submit_key, config.member_secret, config.checkpoint_key, config.tls_key]
-    keys.append(config.phone_secret)
-    return [config.data, config.agent_spool, config.kafka_config, *([] if config.dev else keys)]
 
 
 def refuse_foreign_files(data: Path) -> None:

@@ -147,9 +147,11 @@ class NodeConfig:
     """The configuration of a node. Durations are in milliseconds."""
 
     genesis: Path | None = option(None, parse_path, "The chain's genesis file. With --dev a new chain is made without.")
-    data: Path = option(Path("ledgerd-data"), parse_path, "The node's data directory; nothing else may write there.")
-    key: Path | None = option(None, parse_path, "PEM file of the node key.")
-    next_key: Path | None = option(None, parse_path, "PEM file of the key that will replace the node key.")
+    data: Path = option(
+        Path("ledgerd-data"), parse_path, "The node's data directory; nothing else may write there.", secret=True
+    )
+    key: Path | None = option(None, parse_path, "PEM file of the node key.", secret=True)
+    next_key: Path | None = option(None, parse_path, "PEM file of the key that will replace the node key.", secret=True)
     await_admission: bool = option(
         False, parse_bool, "Start although no member has the node key yet, and wait until one does."
     )
@@ -183,18 +185,22 @@ class NodeConfig:
     )
     peers: tuple[str, ...] = option((), _parse_peers, "ws://HOST:PORT of peers to connect to, separated by commas.")
     endpoint: str = option("", _parse_endpoint, "Address that peers should use, if it differs from --listen.")
-    submit_key: Path | None = option(None, parse_path, "PEM file of the key that signs records submitted here.")
-    member_secret: Path | None = option(None, parse_path, "File with the member's secret.")
+    submit_key: Path | None = option(
+        None, parse_path, "PEM file of the key that signs records submitted here.", secret=True
+    )
+    member_secret: Path | None = option(None, parse_path, "File with the member's secret.", secret=True)
     region: str = option("", parse_country_code, _REGION)
     tokens: Path | None = option(None, parse_path, "JSON file of API tokens, made by: ledgerctl token new.")
     allowed_hosts: tuple[str, ...] = option(
         (), parse_list, "Host names under which the API may be used, besides loopback."
     )
-    tls_certificate: Path | None = option(None, parse_path, "PEM certificate for connections from peers.")
-    tls_key: Path | None = option(None, parse_path, "PEM key of that certificate.")
+    tls_certificate: Path | None = option(
+        None, parse_path, "PEM certificate for connections from peers.", reloadable=True
+    )
+    tls_key: Path | None = option(None, parse_path, "PEM key of that certificate.", secret=True, reloadable=True)
     allow_plaintext: bool = option(False, parse_bool, "Allow peers on other machines without TLS.")
-    log_level: str = option("info", parse_choice(*_LOG_LEVEL.split(" | ")), _LOG_LEVEL)
-    log_format: str = option("auto", parse_choice(*_LOG_FORMAT.split(" | ")), _LOG_FORMAT)
+    log_level: str = option("info", parse_choice(*_LOG_LEVEL.split(" | ")), _LOG_LEVEL, reloadable=True)
+    log_format: str = option("auto", parse_choice(*_LOG_FORMAT.split(" | ")), _LOG_FORMAT, reloadable=True)
     dev: bool = option(False, parse_bool, "Run a development chain of one node, with new keys and a token.")
     energy: Mapping[str, Any] = option({}, parse_table)
     sensitive: Mapping[str, Any] = option({}, parse_table)
@@ -215,7 +221,7 @@ class NodeConfig:
     stir_roots: Path | None = option(
         None, parse_path, "PEM file of the authorities whose signatures (STIR) prove a caller's number."
     )
-    stir_key: Path | None = option(None, parse_path, "PEM file of the key that signs your calls (STIR).")
+    stir_key: Path | None = option(None, parse_path, "PEM file of the key that signs your calls (STIR).", secret=True)
     stir_certificate: str = option("", parse_text, "https://... where other networks get the certificate of that key.")
     stir_cps_list: Path | None = option(
         None, parse_path, "JSON file that says where signatures (STIR) of calls to which numbers are left."
@@ -228,11 +234,13 @@ class NodeConfig:
     )
     phone_url: str = option("", parse_text, "wss://HOST:PORT of your SIP proxy for telephones in browsers.")
     phone_address: str = option("", parse_text, "HOST:PORT of that proxy, under which others call these telephones.")
-    phone_secret: Path | None = option(None, parse_path, "File with the secret that proxy and node share.")
-    agent_spool: Path | None = option(None, parse_path, "Run an agent in this process, with this spool directory.")
+    phone_secret: Path | None = option(None, parse_path, "File with the secret that proxy and node share.", secret=True)
+    agent_spool: Path | None = option(
+        None, parse_path, "Run an agent in this process, with this spool directory.", secret=True
+    )
     agent_listen: Address = option(Address("127.0.0.1", 8090), parse_address, "HOST:PORT of that agent.")
     checkpoint_key: Path | None = option(
-        None, parse_path, "PEM file of the key that signs /checkpoint, made by: ledgerctl keygen --log."
+        None, parse_path, "PEM file of the key that signs /checkpoint, made by: ledgerctl keygen --log.", secret=True
     )
     witnesses: tuple[str, ...] = option((), parse_list, "Verifier keys of witnesses, separated by commas.")
     sources: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
@@ -247,7 +255,9 @@ class NodeConfig:
         "start", parse_choice("start", "end"), "start | end: publish or skip records that are final at the first start."
     )
     publish_fields: str = option("", parse_text, "Private fields to publish, such as caller,call_id; or all.")
-    kafka_config: Path | None = option(None, parse_path, "client.properties of the Kafka cluster: TLS, password.")
+    kafka_config: Path | None = option(
+        None, parse_path, "client.properties of the Kafka cluster: TLS, password.", secret=True
+    )
     settle_folder: Path | None = option(
         None, parse_path, "Folder of ledger-settle run, whose results the API and the explorer show."
     )
@@ -258,7 +268,9 @@ class AgentConfig:
     """The configuration of an agent, the service that reads a SIP platform's CDRs and submits records to nodes."""
 
     listen: Address = option(Address("127.0.0.1", 8090), parse_address, "HOST:PORT where proxies post their CDRs.")
-    spool: Path = option(Path("ledger-agent-spool"), parse_path, "The agent's directory; nothing else may write there.")
+    spool: Path = option(
+        Path("ledger-agent-spool"), parse_path, "The agent's directory; nothing else may write there.", secret=True
+    )
     from_: TopicAddress | DatabaseAddress | None = option(
         None,
         _parse_source,
@@ -267,20 +279,28 @@ class AgentConfig:
     source: str = option(
         "", parse_text, "With --from: the platform that writes the CDRs to a topic, or your own mapping of a table."
     )
-    kafka_config: Path | None = option(None, parse_path, "client.properties of the Kafka cluster: TLS, password.")
+    kafka_config: Path | None = option(
+        None, parse_path, "client.properties of the Kafka cluster: TLS, password.", secret=True
+    )
     radius: Address | None = option(None, parse_address, "HOST:PORT to receive RADIUS accounting on, as 0.0.0.0:1813.")
-    radius_clients: Path | None = option(None, parse_path, "With --radius: file with each sender's address and secret.")
+    radius_clients: Path | None = option(
+        None, parse_path, "With --radius: file with each sender's address and secret.", secret=True
+    )
     hep: Address | None = option(None, parse_address, "HOST:PORT where SIP servers mirror their traffic (HEP).")
     hep_senders: tuple[IPv4Network | IPv6Network, ...] = option(
         (), parse_networks, "With --hep: addresses of these servers, such as 192.0.2.10,10.0.0.0/8."
     )
-    hep_key_file: Path | None = option(None, parse_path, "With --hep: file with the authentication key of senders.")
+    hep_key_file: Path | None = option(
+        None, parse_path, "With --hep: file with the authentication key of senders.", secret=True
+    )
     nodes: tuple[str, ...] = option((), _parse_nodes, "http://HOST:PORT of nodes' APIs, separated by commas.")
     genesis: Path | None = option(None, parse_path, "The chain's genesis file.")
     member: str = option("", parse_text, "Member that the submit key belongs to, if the genesis file lacks the key.")
-    submit_key: Path | None = option(None, parse_path, "PEM file of the key that signs records.")
-    member_secret: Path | None = option(None, parse_path, "File with the member's secret.")
-    vault: Path | None = option(None, parse_path, "Directory of private fields.", default_text="vault in --spool")
+    submit_key: Path | None = option(None, parse_path, "PEM file of the key that signs records.", secret=True)
+    member_secret: Path | None = option(None, parse_path, "File with the member's secret.", secret=True)
+    vault: Path | None = option(
+        None, parse_path, "Directory of private fields.", default_text="vault in --spool", secret=True
+    )
     leg: str = option(
         "originating",
         parse_choice(*(leg.name.lower() for leg in Leg)),
@@ -290,15 +310,17 @@ class AgentConfig:
         "voice", parse_choice(*(service.name.lower() for service in Service)), "Kind of calls, if CDRs do not say."
     )
     region: str = option("", parse_country_code, _REGION)
-    token_file: Path | None = option(None, parse_path, "File with the token for the nodes.")
+    token_file: Path | None = option(None, parse_path, "File with the token for the nodes.", secret=True)
     ca_file: Path | None = option(None, parse_path, "Certificate authorities to trust for https nodes, and no others.")
     ingest_tokens: Path | None = option(None, parse_path, "JSON file of the tokens with which proxies submit CDRs.")
-    links: Path | None = option(None, parse_path, "File that ledger-settle keeps, to mark calls with partners.")
+    links: Path | None = option(
+        None, parse_path, "File that ledger-settle keeps, to mark calls with partners.", secret=True
+    )
     links_on: str = option("partners", parse_choice("partners", "all"), "partners | all: which records to mark.")
     reserve_mib: int = option(64, parse_count, "MiB to leave free on the disk.")
     incomplete_call_timeout_s: int = option(86_400, parse_count, "Seconds to wait for the missing parts of a call.")
-    log_level: str = option("info", parse_choice(*_LOG_LEVEL.split(" | ")), _LOG_LEVEL)
-    log_format: str = option("auto", parse_choice(*_LOG_FORMAT.split(" | ")), _LOG_FORMAT)
+    log_level: str = option("info", parse_choice(*_LOG_LEVEL.split(" | ")), _LOG_LEVEL, reloadable=True)
+    log_format: str = option("auto", parse_choice(*_LOG_FORMAT.split(" | ")), _LOG_FORMAT, reloadable=True)
     energy: Mapping[str, Any] = option({}, parse_table)
     sensitive: Mapping[str, Any] = option({}, parse_table)
     sources: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
@@ -318,6 +340,19 @@ TABLES: Final = frozenset(
     each.name for kind in (NodeConfig, AgentConfig) for each in fields(kind) if not each.metadata["help"]
 )
 """Options that only the TOML file can have."""
+
+
+_PUBLISHED_DEV_KEYS: Final = frozenset({"key", "submit_key", "member_secret"})
+"""With ``--dev``, these options may name the published development keys."""
+
+
+def secret_paths(config: NodeConfig | AgentConfig) -> list[Path]:
+    """Return the files and directories in a configuration that other users must not be able to read."""
+    public = _PUBLISHED_DEV_KEYS if isinstance(config, NodeConfig) and config.dev else ()
+    paths = [
+        getattr(config, each.name) for each in fields(config) if each.metadata["secret"] and each.name not in public
+    ]
+    return [path for path in paths if path is not None]
 
 
 def load_config(
@@ -359,8 +394,17 @@ def _load(
         current = renamed.get(name, name)
         if current not in parsers:
             raise ConfigError("unknown option", where=where, expected=suggest_name(name, parsers))
+        if _has_nul(value):
+            raise ConfigError("must not contain a NUL character", where=where)
         values[current] = parsers[current](value, where=where)
     return kind(**{each.name: values[name] for each in fields(kind) if (name := option_name(each.name)) in values})
+
+
+def _has_nul(value: object) -> bool:
+    """Return whether a string in a value has a NUL character, which TOML allows, but no path or host name."""
+    if isinstance(value, dict):
+        return _has_nul([*value, *value.values()])
+    return any(map(_has_nul, value)) if isinstance(value, list) else isinstance(value, str) and "\0" in value
 
 
 def read_toml(path: Path) -> dict[str, Any]:

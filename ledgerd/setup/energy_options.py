@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import IntEnum
-from typing import Any, Final
+from typing import Annotated, Any, TypeVar
+
+import msgspec
 
 from ledger.cdr import DeviceClass, EnergyBoundary, EnergyMethod
 from ledger.errors import ConfigError
@@ -21,40 +23,32 @@ from ledgerd.cdr.energy_defaults import (
     zone_or_country,
 )
 from ledgerd.cdr.energy_profile import EnergyProfile
-from ledgerd.setup.option_values import Parser, parse_list, parse_text
+from ledgerd.setup.option_values import convert_table, parse_list
+
+Quantity = Annotated[int, msgspec.Meta(ge=0)]
+E = TypeVar("E", bound=IntEnum)
 
 
-def _parse_quantity(value: Any, *, where: str) -> int:
-    if isinstance(value, bool) or not isinstance(value, int) or value < 0:
-        raise ConfigError("not a quantity", where=where, expected="an integer from 0", actual=value)
-    return value
+class EnergyTable(msgspec.Struct, frozen=True):
+    """The section ``[energy]`` as written. None stands for a default that depends on the device class or the chain."""
+
+    device_class: str
+    grid_zone: str
+    device_mw: Quantity | None = None
+    device_features: str | list[str] | None = None
+    network_method: str | None = None
+    boundary: str | None = None
+    server_mw: Quantity = SERVER_MW_DEFAULT
+    pue_milli: Quantity = PUE_MILLI_DEFAULT
+    intensity_table: str | None = None
 
 
-def _enum_parser(kind: type[IntEnum]) -> Parser:
-    """Return a parser for the names of an enumeration, in lower case."""
-    names = {member.name.lower(): member for member in kind}
-
-    def parse(value: Any, *, where: str) -> IntEnum:
-        if value not in names:
-            raise ConfigError("not a known name", where=where, expected=", ".join(names), actual=value)
-        return names[value]
-
-    return parse
-
-
-FIELDS: Final[Mapping[str, Parser]] = {
-    "device_class": _enum_parser(DeviceClass),
-    "device_mw": _parse_quantity,
-    "device_features": parse_list,
-    "network_method": _enum_parser(EnergyMethod),
-    "boundary": _enum_parser(EnergyBoundary),
-    "server_mw": _parse_quantity,
-    "pue_milli": _parse_quantity,
-    "grid_zone": parse_text,
-    "intensity_table": parse_text,
-}
-REQUIRED_FIELDS: Final = ("device_class", "grid_zone")
-"""Fields without a default."""
+def _parse_name(kind: type[E], name: str, *, where: str) -> E:
+    """Return the member of an enumeration by its name in lower case. Raises ConfigError."""
+    members = {member.name.lower(): member for member in kind}
+    if name not in members:
+        raise ConfigError("unknown value", where=where, expected=", ".join(members), actual=name)
+    return members[name]
 
 
 def parse_energy_profile(
@@ -68,27 +62,31 @@ def parse_energy_profile(
     """
     if not table:
         return None
-    for name in table:
-        if name not in FIELDS:
-            raise ConfigError("unknown field", where=f"energy.{name}", expected=", ".join(FIELDS))
-    for name in REQUIRED_FIELDS:
-        if name not in table:
-            raise ConfigError("missing field", where=f"energy.{name}")
-    given = {name: FIELDS[name](value, where=f"energy.{name}") for name, value in table.items()}
-    if "device_features" in given:
-        if "device_mw" in given:
-            raise ConfigError("the power twice", where="energy.device_features", expected="this or device_mw")
-        given["device_mw"] = phone_power_mw(given["device_class"], given.pop("device_features"))
-    default = DEVICES[given["device_class"]]
-    defaults: dict[str, Any] = {
-        "device_mw": default.power_mw,
-        "network_method": default.network_method,
-        "boundary": default.boundary,
-        "server_mw": SERVER_MW_DEFAULT,
-        "pue_milli": PUE_MILLI_DEFAULT,
-    }
-    if "intensity_table" not in given:
+    given = convert_table(table, EnergyTable, where="energy")
+    device_class = _parse_name(DeviceClass, given.device_class, where="energy.device_class")
+    default = DEVICES[device_class]
+    device_mw, method, boundary = default.power_mw, default.network_method, default.boundary
+    if given.device_features is not None:
+        where = "energy.device_features"
+        if given.device_mw is not None:
+            raise ConfigError("device_mw and device_features are mutually exclusive", where=where)
+        device_mw = phone_power_mw(device_class, parse_list(given.device_features, where=where))
+    if given.network_method is not None:
+        method = _parse_name(EnergyMethod, given.network_method, where="energy.network_method")
+    if given.boundary is not None:
+        boundary = _parse_name(EnergyBoundary, given.boundary, where="energy.boundary")
+    zone, intensity_table = given.grid_zone, given.intensity_table
+    if intensity_table is None:
         pinned = None if rules is None else [pin.table_id for pin in rules.tables]
-        given["grid_zone"] = zone_or_country(given["grid_zone"], carbon_basis, pinned)
-        defaults["intensity_table"] = carbon_table_of(given["grid_zone"], carbon_basis, pinned)
-    return EnergyProfile(**(defaults | given))
+        zone = zone_or_country(zone, carbon_basis, pinned)
+        intensity_table = carbon_table_of(zone, carbon_basis, pinned)
+    return EnergyProfile(
+        device_class=device_class,
+        device_mw=device_mw if given.device_mw is None else given.device_mw,
+        network_method=method,
+        boundary=boundary,
+        server_mw=given.server_mw,
+        pue_milli=given.pue_milli,
+        grid_zone=zone,
+        intensity_table=intensity_table,
+    )

@@ -12,6 +12,8 @@ from ipaddress import IPv4Network, IPv6Network, ip_network
 from pathlib import Path
 from typing import Any, TypeVar
 
+import msgspec
+
 from ledger.errors import ConfigError
 from ledgerd.cdr.numbers import check_region
 
@@ -21,17 +23,31 @@ DAY_MS = 86_400_000
 Parser = Callable[..., Any]
 """Converts the value of an option from a file, flag or variable. Its argument ``where`` names the option in errors."""
 T = TypeVar("T")
+S = TypeVar("S", bound=msgspec.Struct)
 
 _UNITS_MS = {"d": DAY_MS, "h": 3_600_000}
 
 
-def option(default: T, parse: Parser, help_text: str = "", *, default_text: str = "") -> T:
+def option(
+    default: T,
+    parse: Parser,
+    help_text: str = "",
+    *,
+    default_text: str = "",
+    secret: bool = False,
+    reloadable: bool = False,
+) -> T:
     """Return the dataclass field that defines an option of the configuration.
 
-    help_text: the help of its flag; empty for sections, which only the TOML file can have. default_text: text for the
-    default in the help, if its value is not clear enough.
+    Args:
+        default: the value if the option is not set.
+        parse: converts and checks a value.
+        help_text: the help of its flag; empty for sections, which only the TOML file can have.
+        default_text: text for the default in the help, if its value is not clear enough.
+        secret: the option names a file or directory that other users must not be able to read.
+        reloadable: a change takes effect on SIGHUP, without a restart.
     """
-    metadata = {"parse": parse, "help": help_text, "default": default_text}
+    metadata = {"parse": parse, "help": help_text, "default": default_text, "secret": secret, "reloadable": reloadable}
     if isinstance(default, dict):
         made: T = field(default_factory=dict, metadata=metadata)  # type: ignore[assignment]
         return made
@@ -140,6 +156,25 @@ def parse_table(value: Any, *, where: str) -> Mapping[str, Any]:
     if not isinstance(value, dict):
         raise ConfigError("not a table", where=where, expected="a table of the TOML file")
     return value
+
+
+def convert_table(table: Mapping[str, Any], kind: type[S], *, where: str) -> S:
+    """Convert a section of the TOML file to a struct. Raises ConfigError, which names the field."""
+    known = {each.name: each for each in msgspec.structs.fields(kind)}
+    for name in table:
+        if name not in known:
+            raise ConfigError("unknown field", where=f"{where}.{name}", expected=", ".join(known))
+    for name, each in known.items():
+        if each.required and name not in table:
+            raise ConfigError("missing field", where=f"{where}.{name}")
+    try:
+        return msgspec.convert(table, kind)
+    except msgspec.ValidationError as error:
+        problem, _, path = str(error).rpartition(" - at `$.")
+        name = re.split(r"[`.\[]", path)[0]
+        raise ConfigError(
+            "invalid value", where=f"{where}.{name}", actual=table.get(name), hint=problem.replace(" | null", "")
+        ) from None
 
 
 def parse_tables(value: Any, *, where: str) -> Mapping[str, Mapping[str, Any]]:

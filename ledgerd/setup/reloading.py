@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import sys
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from dataclasses import fields
 from typing import Final, Generic, TypeVar
 
@@ -32,28 +32,22 @@ class ConfigReloader(Generic[C]):
         self._reread: Callable[[], C] = reread or (lambda: config)
         self._had_terminal = sys.stderr.isatty()
 
-    def reload_on_sighup(
-        self,
-        stop: Callable[[], None],
-        apply: Callable[[C], None] = lambda _config: None,
-        reloadable: Collection[str] = (),
-    ) -> None:
+    def reload_on_sighup(self, stop: Callable[[], None], apply: Callable[[C], None] = lambda _config: None) -> None:
         """Reload the configuration on each SIGHUP from now on.
 
-        apply: called with the new configuration. reloadable: names of the options that it applies; a log message says
-        which other changes need a restart. stop: called instead of ``apply`` if SIGHUP came because
-        the program's terminal was closed.
+        apply: applies the reloadable options of the new configuration; a log message says which other changes need a
+        restart. stop: called instead of ``apply`` if SIGHUP came because the program's terminal was closed.
         """
 
         def on_hangup() -> None:
             if self._had_terminal and not sys.stderr.isatty():
                 stop()
             else:
-                self._reload(apply, {"log_level", "log_format", *reloadable})
+                self._reload(apply)
 
         asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, on_hangup)
 
-    def _reload(self, apply: Callable[[C], None], reloadable: Collection[str]) -> None:
+    def _reload(self, apply: Callable[[C], None]) -> None:
         try:
             fresh = self._reread()
             apply(fresh)
@@ -61,8 +55,8 @@ class ConfigReloader(Generic[C]):
             get_log("reload").error("configuration reload failed", error=error.sentence())
             return
         set_up_logs(fresh.log_level, fresh.log_format)
-        changed = [one.name for one in fields(fresh) if getattr(fresh, one.name) != getattr(self._config, one.name)]
-        waiting = [name for name in changed if name not in reloadable]
+        fixed = [each.name for each in fields(fresh) if not each.metadata["reloadable"]]
+        waiting = [name for name in fixed if getattr(fresh, name) != getattr(self._config, name)]
         log = get_log("reload")
         if waiting:
             log.warning("configuration reloaded, some options need a restart", options=", ".join(waiting))

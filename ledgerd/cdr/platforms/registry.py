@@ -46,7 +46,14 @@ MAKERS: Final[Mapping[str, AdapterFactory]] = {
 
 
 class Adapters:
-    """All adapters, with the options in one agent's configuration."""
+    """All adapters, with the options in one agent's configuration.
+
+    Attributes:
+        built_in: the adapters of this release, by name.
+        by_name: the adapter for each name that a user may give. A user's mapping wins over a built-in adapter of the
+            same name, so that a release which adds an adapter does not break an existing configuration.
+        by_kind: the adapter for each kind of stored document.
+    """
 
     def __init__(self, options: Mapping[str, Mapping[str, Any]] = MappingProxyType({})) -> None:
         """Create all adapters, each with the options in its table ``[sources.NAME]``. Raises ConfigError."""
@@ -55,14 +62,10 @@ class Adapters:
             if name not in MAKERS:
                 raise ConfigError("no such platform", where=f"sources.{name}", expected=", ".join(sorted(MAKERS)))
         made = [make(options.get(name, {})) for name, make in MAKERS.items()]
-        by_name: dict[str, Adapter] = {adapter.name: adapter for adapter in made}
-        for sources in made:
-            # Each mapping receives posts under its own name, but in the spool, their documents all have the same kind.
-            for name, adapter in sources.mappings.items() if isinstance(sources, MappingAdapters) else ():
-                if name in by_name:
-                    raise ConfigError("the name of an adapter", where=f"sources.mapped.{name}", expected="another name")
-                by_name[name] = adapter
-        self.by_name: Mapping[str, Adapter] = by_name
+        self.built_in: Mapping[str, Adapter] = {adapter.name: adapter for adapter in made}
+        # Each mapping receives posts under its own name, but in the spool, their documents all have the same kind.
+        mappings = next(adapter.mappings for adapter in made if isinstance(adapter, MappingAdapters))
+        self.by_name: Mapping[str, Adapter] = {**self.built_in, **mappings}
         self.by_kind: Mapping[int, Adapter] = {int(adapter.kind): adapter for adapter in made}
 
 

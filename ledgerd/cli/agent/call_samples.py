@@ -73,17 +73,20 @@ def read_sample(
     timezone: the time zone of CDRs that name none. wait_s: how long to wait for calls if the source is a port.
     """
     name, table = next(iter(call_source.watch.items()), ("", {}))
-    adapters = Adapters({**options.sources, **call_source.sources}).by_name
+    configured = Adapters({**options.sources, **call_source.sources})
+    adapters = configured.by_name
     if "database" in table:
         return _sample_database(call_source, name, adapters, timezone, trial)
     if "hep" in table:
         sample = asyncio.run(
-            sample_calls(parse_hep_settings(name, table), adapters["hep"], wait_s=wait_s, calls_max=CALLS_MAX)
+            sample_calls(
+                parse_hep_settings(name, table), configured.built_in["hep"], wait_s=wait_s, calls_max=CALLS_MAX
+            )
         )
         trial = replace(trial, now_ms=now_ms())
         return CallSample(call_source, [convert_call(line, call, trial) for line, call in enumerate(sample.calls, 1)])
     if "radius" in table:
-        adapter = adapters["radius"]
+        adapter = configured.built_in["radius"]
         requests = asyncio.run(
             sample_requests(parse_radius_settings(name, table), adapter, wait_s=wait_s, calls_max=CALLS_MAX)
         )

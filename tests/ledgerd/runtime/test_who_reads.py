@@ -13,10 +13,9 @@ from structlog.testing import capture_logs
 from ledger.storage.data_directory import copy_for_audit
 from ledger.storage.leveldb import LevelStore
 from ledgerd.agent.spool.spool import Spool
-from ledgerd.programs.ledgerd import private_paths
 from ledgerd.runtime.disk_usage import warn_world_readable
 from ledgerd.runtime.keyfile import make_private_directory
-from ledgerd.setup.config import NodeConfig
+from ledgerd.setup.config import NodeConfig, secret_paths
 from ledgerd.setup.development import make_development_chain
 from ledgerd.vault.vault import Vault
 
@@ -75,6 +74,6 @@ def test_a_group_that_may_read_is_somebodys_decision(tmp_path: Path) -> None:
 
 def test_the_keys_of_a_development_chain_are_no_secret() -> None:
     config = NodeConfig(data=Path("data"), key=Path("key"))
-    assert {path for path in private_paths(config) if path} == {Path("data"), Path("key")}
+    assert set(secret_paths(config)) == {Path("data"), Path("key")}
     config = NodeConfig(data=Path("data"), key=Path("key"), dev=True)
-    assert {path for path in private_paths(config) if path} == {Path("data")}
+    assert set(secret_paths(config)) == {Path("data")}

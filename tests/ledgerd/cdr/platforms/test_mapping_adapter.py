@@ -857,12 +857,6 @@ def test_wrong_options(options, where):
     assert caught.value.where == where
 
 
-def test_a_mapping_cannot_take_an_adapters_name():
-    with pytest.raises(ConfigError) as caught:
-        Adapters({"mapped": {"kamailio": {"preset": "3cx"}}})
-    assert caught.value.where == "sources.mapped.kamailio"
-
-
 def test_document_too_long():
     with pytest.raises(FieldError, match="too long"):
         small(x="x" * 65_536)
