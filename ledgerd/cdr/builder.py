@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 import secrets
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
@@ -36,7 +37,7 @@ from ledger.commitment import (
 )
 from ledger.genesis import VERSION_NEWEST
 from ledger.models.media_limits import PACKET_OCTETS_MAX, PACKETS_PER_MS_MAX, count_streams_in, media_max
-from ledger.models.tables import Codec
+from ledger.models.tables import CODECS, Codec
 from ledger.partner_references import LINK_BYTES
 from ledgerd.cdr.emergency import is_emergency_call
 from ledgerd.cdr.energy_profile import EnergyProfile
@@ -44,7 +45,7 @@ from ledgerd.cdr.numbers import find_callee, normalize_party
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.codec_names import find_codecs
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.cdr.record_quality import add_quality, add_signal_levels
+from ledgerd.cdr.record_quality import add_quality, add_signal_levels, has_valid_quality
 from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector, round_times
 from ledgerd.cdr.streaming_session_records import make_streaming_session_record
 from ledgerd.tables.cell_values import mask_text
@@ -147,7 +148,7 @@ def make_record(
         sip_code=call.sip_code,
         q850_cause=call.q850_cause,
         released_by=call.released_by,
-        codec=choose_codec(call, warnings),
+        codec=choose_codec(call, leg, warnings),
         packets_sent=sent[0],
         packets_received=received[0],
         octets_sent=sent[1],
@@ -176,12 +177,18 @@ def _add_conference(record: CallRecord, call: SourceCall, warnings: list[str]) -
 def fit_protocol_version(record: CallRecord, version: int) -> CallRecord:
     """Return ``record`` in the form that a chain at ``version`` of the protocol accepts.
 
-    Before version 3 of the protocol, records have no conference, and a MOS by the simplified formula has the method
-    ``measured``.
+    Before version 3 of the protocol, records have no conference, nor a codec or quality that only a conference makes
+    plausible. A MOS by the simplified formula has the method ``measured``.
     """
     if isinstance(record, ConferenceRecord) and version < PROTOCOL_OF[record.version]:
         fields = {name: getattr(record, name) for name in CallRecord.__struct_fields__} | {"version": 1}
         record = CallRecord(**fields)
+        sides = (record.packets_sent, record.octets_sent), (record.packets_received, record.octets_received)
+        if record.codec and _excess_media(CODECS[record.codec], record.end_ms - record.setup_ms, sides, (1, 1)):
+            # Without the conference, nothing explains the counters of several streams.
+            record = replace(record, codec=0)
+        if not has_valid_quality(record):
+            record = replace(record, quality=None)
     quality = record.quality
     if version < SIMPLIFIED_SINCE and quality is not None and quality.method == QualityMethod.SIMPLIFIED:
         return replace(record, quality=replace(quality, method=QualityMethod.MEASURED))
@@ -278,7 +285,7 @@ def _sent_and_received(call: SourceCall, leg: Leg) -> tuple[tuple[int, int], tup
     return (from_callee, from_caller) if leg is _TERMINATING else (from_caller, from_callee)
 
 
-def choose_codec(call: SourceCall, warnings: list[str]) -> int:
+def choose_codec(call: SourceCall, leg: Leg, warnings: list[str]) -> int:
     """Return the codec's row in the codec registry; 0 if its name is unknown or contradicts the packet counts.
 
     A codec may have a row for each packet size. The row that fits the packet and octet counters is chosen. If no row
@@ -303,21 +310,25 @@ def choose_codec(call: SourceCall, warnings: list[str]) -> int:
         if payload_octets and payload_octets in (from_caller, from_callee):
             chosen = codec
             break
-    duration_ms = call.end_ms - call.setup_ms
-    most = max(caller_packets, callee_packets)
-    streams = 1 if call.topology is None else max(count_streams_in(Conference(call.topology, call.participants)))
-    if chosen.packet_us and most > streams * packets_possible(chosen, duration_ms):
-        warnings.append(
-            f"{most} packets are more than {chosen.name} sends in the call's time: codec recorded as unknown"
-        )
-        return 0
-    octets = max(call.caller_octets or 0, call.callee_octets or 0)
-    if octets > media_max(chosen.row, duration_ms, streams)[1]:
-        warnings.append(
-            f"{octets} octets are more than {chosen.name} makes in the call's time: codec recorded as unknown"
-        )
+    streams = (1, 1) if call.topology is None else count_streams_in(Conference(call.topology, call.participants))
+    excess = _excess_media(chosen, call.end_ms - call.setup_ms, _sent_and_received(call, leg), streams)
+    if excess:
+        warnings.append(f"{excess} in the call's time: codec recorded as unknown")
         return 0
     return chosen.row
+
+
+def _excess_media(codec: Codec, duration_ms: int, sides: Sequence[tuple[int, int]], streams: Sequence[int]) -> str:
+    """Return which counter is too high for ``codec``; an empty string if none is.
+
+    sides: packets and octets, sent and received. streams: the number of streams in each of these directions.
+    """
+    for (packets, octets), count in zip(sides, streams, strict=True):
+        if codec.packet_us and packets > count * packets_possible(codec, duration_ms):
+            return f"{packets} packets are more than {codec.name} sends"
+        if octets > media_max(codec.row, duration_ms, count)[1]:
+            return f"{octets} octets are more than {codec.name} makes"
+    return ""
 
 
 def packets_possible(codec: Codec, duration_ms: int) -> int:

@@ -212,6 +212,11 @@ def _violated_level_rule(found: Levels, levelled: CallRecord) -> BrokenRule | No
     return None if violation is None else BrokenRule(_warning_of(violation), violation.field.partition(".")[2])
 
 
+def has_valid_quality(record: CallRecord) -> bool:
+    """Return whether the rules accept the quality of a record; True if it has none."""
+    return record.quality is None or _violated_quality_rule(record.quality, record) is None
+
+
 def _violated_quality_rule(quality: Quality, rated: CallRecord) -> BrokenRule | None:
     """Return the rule that this quality violates, None if there is none."""
     refused = _exceeded_bound(quality)
