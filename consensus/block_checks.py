@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from consensus.epochs import Schedule, producer_at
-from consensus.transaction_pool import PendingTransactions
+from consensus.pending_transactions import PendingTransactions
 from consensus.tree import BlockNode, BlockTree, VotableBlock
 from consensus.votes import BranchFinality, Link, SignatureCheck, VotePool, check_certificate, link_of
 from ledger.block import Block, Certificate, SealedHeader, block_id_of, certificate_hash

@@ -15,6 +15,7 @@ from consensus.engine_output import BlockFinal, EngineOutput, HeadChanged, StepO
 from consensus.epochs import producer_at
 from consensus.evidence import DoubleSigningEvidence
 from consensus.known_chain import CheckUnder, KnownChain
+from consensus.pending_transactions import PendingTransactions
 from consensus.recovery import make_final_point
 from consensus.rows import (
     BEST_CERTIFICATE,
@@ -33,7 +34,7 @@ from consensus.rows import (
 from consensus.rule_changes import AllRulesSupported, RuleChangeSupport, SupportedRules
 from consensus.sealing import certificate_to_carry, finality_with, is_empty_block_due, seal_block
 from consensus.signing_permissions import LATE_HEARTBEATS, SigningPermissions
-from consensus.transaction_pool import PendingTransactions, TransactionPool
+from consensus.transaction_pool import TransactionPool
 from consensus.tree import BlockNode, Orphans, choose_head
 from consensus.votes import TARGET_AHEAD_MAX, SignatureCheck, VoteGuard, VotePool, digest_of, link_of, makes_final
 from ledger.block import Block, Certificate, SealedHeader, Vote, block_id_of
@@ -59,6 +60,8 @@ LATEST_SEAL = 2, 3
 The rest of the slot is for sending the block to the next producer, which takes at most a quarter of a slot; see
 docs/consensus.md, "Slot length and distance".
 """
+STALL_SLOTS = 20
+"""The chain is stalled if nothing has become final for this many slots, although a transaction could have."""
 RESEND_SLOTS = 2
 """This node sends a vote again if its block is not final after this many slots: the vote may have been lost."""
 
@@ -73,6 +76,7 @@ class Engine(KnownChain):
         signing: decides whether this node's keys may sign. After a start, this depends on reports from peers.
         faults: evidence against producers.
         rule_changes: which nodes support the decisions that members made on the rules.
+        discarded: the invalid blocks that were found in the store at the start: height, id and reason.
     """
 
     def __init__(
@@ -126,6 +130,7 @@ class Engine(KnownChain):
             store, self._output, self.head.chain, key_of=self.key_entry, is_valid=is_valid
         )
         self._validator = BlockValidator(genesis, self.tree, self.index, self.pending, self.votes, is_valid)
+        self.discarded: list[tuple[int, bytes, InvalidBlock]] = []
         self._restore_unfinal()
 
     @property
@@ -142,6 +147,14 @@ class Engine(KnownChain):
         since = now_ms - CONNECTED_SLOTS * self.genesis.parameters.slot_ms
         heard = self._keys.keys() | {key_id for key_id, at_ms in self._heard.items() if at_ms >= since}
         return self.is_quorum(heard | self.head.voting_keys_of_owners(heard))
+
+    def is_stalled(self, now_ms: int) -> bool:
+        """Return whether the chain is stalled, see STALL_SLOTS."""
+        limit_ms = now_ms - STALL_SLOTS * self.genesis.parameters.slot_ms
+        if block_time_ms(self.genesis, max(self.final.slot, 0)) >= limit_ms:
+            return False
+        since_ms = self.pending.waiting_since_ms
+        return since_ms is not None and since_ms < limit_ms
 
     # -- input -------------------------------------------------------------------------------------------------------
 
@@ -235,11 +248,13 @@ class Engine(KnownChain):
     def handle_timer(self, *, now_ms: int) -> None:
         """Seal a block if the current slot belongs to this node; send its votes for unfinal blocks again."""
         slot = self._now_slot = self.slot_at(now_ms)
-        is_late = slot == self._timer_slot and self._is_too_late_to_seal(now_ms)
+        is_new_slot = slot != self._timer_slot
+        is_late = not is_new_slot and self._is_too_late_to_seal(now_ms)
         self.signing.update_waits(slot)
         # If the clock was set back, these two go back as well. V3 still prevents a second block in one slot.
         self._timer_slot, self._sent_slot = slot, min(self._sent_slot, slot)
-        if slot <= self.head.slot + LATE_HEARTBEATS * self.head.chain.state.parameters.heartbeat_slots:
+        is_in_step = slot <= self.head.slot + LATE_HEARTBEATS * self.head.chain.state.parameters.heartbeat_slots
+        if is_in_step:
             # Otherwise this clock may be ahead, or blocks may be missing that contain an expired transaction.
             self.pending.drop_expired(now_ms, lambda tx_id: self.unfinal_height(tx_id) is not None)
         votes = [vote for vote in self._own_votes if vote.t_height > self.tree.root.height]
@@ -250,6 +265,15 @@ class Engine(KnownChain):
         key = None if is_late else self._sealing_key(slot)
         self._is_slot_unused = key is not None and not self._seal(key, slot, now_ms)
         self._is_block_due = False
+        if is_new_slot:
+            self._review_pending(now_ms, is_in_step=is_in_step)
+
+    def _review_pending(self, now_ms: int, *, is_in_step: bool) -> None:
+        """Review overdue transactions. is_in_step: False if later blocks, possibly with other rules, may be missing."""
+        protocol = self.tree.root.chain.state.protocol
+        are_rules_final = is_in_step and all(tip.chain.state.protocol == protocol for tip in self.tree.tips())
+        unfinal = RecordsOnBranch(self.index, self.tree.overlays(self.head)).unfinal_transactions()
+        self.pending.review(self.head.chain.state, unfinal, now_ms=now_ms, are_rules_final=are_rules_final)
 
     def next_timer_ms(self) -> int:
         """Return when to call ``handle_timer`` next: at the start of the next slot, or now if a block is due."""
@@ -361,11 +385,9 @@ class Engine(KnownChain):
         self.rule_changes.remove_final(self.tree)
         self.faults.drop_settled(node.chain.state, node.height)
         if self.head.block_id not in self.tree.nodes:
-            # The head's branch was abandoned: what was a duplicate there may count on the final one.
-            self.pending.reconsider_useless()
+            self.pending.forget_refusals()
             self.head = node
             self._has_left_branch = True
-        self.pending.drop_useless(node.height)
 
     def _update_head(self) -> None:
         """Make the latest block of the best branch the head of the chain: this node votes for it and builds on it."""
@@ -373,8 +395,8 @@ class Engine(KnownChain):
         if best is not self.head:
             is_reorg = self._has_left_branch or self.head not in best.branch()
             self._has_left_branch = False
-            if is_reorg:
-                self.pending.reconsider_useless()
+            if best.chain.state.protocol != self.head.chain.state.protocol or is_reorg:
+                self.pending.forget_refusals()
             self.head = best
             self._output.report(HeadChanged(best, is_reorg))
 
@@ -433,7 +455,7 @@ class Engine(KnownChain):
         seen = RecordsOnBranch(self.index, self.tree.overlays(parent))
         time_ms = block_time_ms(self.genesis, slot)
         builder = BodyBuilder(begin, parent.height + 1, time_ms, seen, self.pending.read_records)
-        self.pending.fill_body(builder, parent.height, self.rule_changes.may_put_into_force)
+        self.pending.fill_body(builder, self.rule_changes.may_put_into_force)
         if not builder.body:
             is_hearing = self.has_active_quorum(now_ms)
             if not is_empty_block_due(parent, self.tree.root, slot, has_active_quorum=is_hearing):
@@ -456,12 +478,28 @@ class Engine(KnownChain):
     # -- after a restart ---------------------------------------------------------------------------------------------
 
     def _restore_unfinal(self) -> None:
-        """After a restart, validate the stored blocks above the final one again, then add the pending transactions."""
+        """After a restart, validate the stored blocks above the final one again, then add the pending transactions.
+
+        An invalid block is deleted with its descendants. The guard is kept, so nothing is signed twice in their place.
+        """
+        deleted: set[bytes] = set()
         for block_id in read_unfinal_ids(self._store):
             block = read_block(self._store, block_id)
-            if block is None or block.sealed.header.parent_id not in self.tree.nodes:
+            if block is None:
                 continue
-            node = self._validator.validate(block)
+            header = block.sealed.header
+            if header.parent_id in deleted:
+                deleted.add(block_id)
+                self._output.ready.puts.extend(abandoned_block_rows(header.height, block_id))
+            if header.parent_id not in self.tree.nodes:
+                continue
+            try:
+                node = self._validator.validate(block)
+            except InvalidBlock as error:
+                self.discarded.append((header.height, block_id, error))
+                deleted.add(block_id)
+                self._output.ready.puts.extend(abandoned_block_rows(header.height, block_id))
+                continue
             if self.rule_changes.can_build_on(node):
                 self._insert(node)
         if self.best_certificate is not None:

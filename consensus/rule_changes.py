@@ -15,7 +15,7 @@ from typing import NamedTuple, Protocol
 from msgspec.structs import replace
 
 from consensus.known_chain import KnownChain
-from consensus.transaction_pool import PendingTransactions
+from consensus.pending_transactions import PendingTransactions
 from consensus.tree import BlockNode, BlockTree
 from consensus.votes import Link, SignatureCheck, VotePool, VotingSet, check_certificate, link_of
 from ledger.block import Certificate, SealedHeader, block_id_of

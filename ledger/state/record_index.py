@@ -197,6 +197,12 @@ class RecordsOnBranch:
                 return True
         return False
 
+    def unknown_keys(self, minute: int, keys: frozenset[bytes]) -> frozenset[bytes]:
+        """Return those of ``keys`` that the branch does not have for a call that was set up in ``minute``."""
+        for layer in self.key_sets(minute):
+            keys -= keys.intersection(layer)
+        return keys
+
     def _sets_below(self, minute: int) -> list[AbstractSet[bytes]]:
         below: list[AbstractSet[bytes]] = [o.minutes[minute] for o in self._overlays[:-1] if minute in o.minutes]
         below.append(self._index.keys_of_minute(minute))

@@ -1,7 +1,8 @@
 """Applies the transactions of a block to the state and the record index, and derives the header that results.
 
-A producer and the nodes that validate its block build the body with the same code. Validation then compares the result
-with the header, field by field, and names the first difference.
+A producer and the nodes that validate its block build the body with the same code, ``BodyBuilder.add_all``: what the
+producer leaves out is exactly what a validator rejects. Validation then compares the result with the header, field by
+field, and names the first difference.
 
 Source: docs/protocol.md, "Applying a block".
 """
@@ -9,9 +10,10 @@ Source: docs/protocol.md, "Applying a block".
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
+from itertools import islice
 from typing import Final
 
 from ledger import merkle
@@ -61,6 +63,10 @@ TOGETHER_RECORDS_MAX: Final = 16
 
 ReadRecords = Callable[[bytes], list[CallRecord]]
 """Returns the records of a transaction by id; called only if one of them may be a duplicate."""
+
+
+class NoRoomInBlock(UnusableTransaction):
+    """A transaction exceeds the limits of a block, its member's share of them, or the member's daily allowance."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,8 +155,28 @@ class BodyBuilder:
         """Return whether a transaction fits into the block, its member's share of it, and the daily allowance."""
         return self._room.fits(tx) and self._usage.fits(tx.envelope, tx.size)
 
+    def add_all(
+        self, txs: Iterable[CheckedTransaction], should_try: Callable[[CheckedTransaction], bool] = lambda _: True
+    ) -> Iterator[tuple[CheckedTransaction, UnusableTransaction]]:
+        """Add transactions in order, and yield each one that may not be in this block, with the reason.
+
+        should_try: called before a transaction is added on its own; if it returns False, the transaction is skipped.
+        """
+        remaining = iter(txs)
+        while batch := list(islice(remaining, TOGETHER)):
+            if self.add_small_transactions(batch):
+                continue
+            for tx in filter(should_try, batch):
+                try:
+                    self.add(tx)
+                except UnusableTransaction as error:
+                    yield tx, error
+
     def add(self, tx: CheckedTransaction) -> None:
         """Add a transaction. Raises UnusableTransaction if it may not be in this block; nothing is changed then."""
+        # [IGNORE] The block stays within the chain's limits, and the member within its daily allowance
+        if not self.fits(tx):
+            raise NoRoomInBlock("over the bounds of a block, or of a member's share or daily allowance")
         # [IGNORE] A decision takes effect in a block of its own
         if self.body and ((self._has_payloads and self.has_decision) or tx.envelope.kind is Kind.AMEND):
             raise UnusableTransaction("a decision is alone in its block", where="envelope.kind")
@@ -177,7 +203,7 @@ class BodyBuilder:
         """Add small transactions of records in one step, if each fits and no record may be a duplicate.
 
         Returns True if all of them were added. Else it returns False and adds none: the caller then has to try each one
-        with ``fits`` and ``add``.
+        with ``add``.
         """
         records, sizes, envelopes = Counter[str](), Counter[str](), dict[str, Envelope]()
         for tx in txs:
@@ -245,11 +271,11 @@ class BodyBuilder:
 
     def _count_and_mark_duplicates(self, tx: CheckedTransaction) -> tuple[bytes, Totals]:
         """Add the record keys of a transaction to the block; return the bitmap of its duplicates, and its totals."""
+        # [IGNORE] At least one record counts
+        if has_only_duplicates(tx, self.seen, self._read_records):
+            raise UnusableTransaction("all its records are void", where="tx_id", actual=tx.tx_id)
         records = self._read_records(tx.tx_id)
         voids, counted = find_duplicate_records(tx.envelope.member_id, records, self.seen)
-        # [IGNORE] At least one record counts
-        if len(voids) == len(records):
-            raise UnusableTransaction("all its records are void", where="tx_id", actual=tx.tx_id)
         for minute, keys in counted.items():
             self.seen.overlay.add(minute, keys)
         kept = totals_of([r for i, r in enumerate(records) if i not in voids])
@@ -384,6 +410,22 @@ def _certainly_has_no_duplicate(tx: CheckedTransaction, seen: RecordsOnBranch) -
     return True
 
 
+def has_only_duplicates(tx: CheckedTransaction, seen: RecordsOnBranch, read_records: ReadRecords) -> bool:
+    """Return whether every record of a transaction is a duplicate of one in ``seen``; False if it has no records."""
+    for group in tx.minutes:
+        new = seen.unknown_keys(group.minute, group.keys)
+        for minute, near in ((group.minute - 1, group.near_previous), (group.minute + 1, group.near_next)):
+            if near_and_new := near & new:
+                new -= near_and_new - seen.unknown_keys(minute, near_and_new)
+        if new:
+            return False
+    if not tx.has_repeats:
+        return bool(tx.minutes)
+    # Of two records with one key, only one may be near the edge of the minute. The keys do not tell.
+    records = read_records(tx.tx_id)
+    return len(find_duplicate_records(tx.envelope.member_id, records, seen)[0]) == len(records)
+
+
 def find_duplicate_records(
     member_id: str, records: Sequence[CallRecord], seen: RecordsOnBranch
 ) -> tuple[set[int], dict[int, set[bytes]]]:
@@ -481,41 +523,26 @@ def apply_block(
     certificate.
     """
     builder = BodyBuilder(begin, parent.height + 1, time_ms, seen, read_records)
-    for start in range(0, len(block.body), TOGETHER):
-        some, items = transactions[start : start + TOGETHER], block.body[start : start + TOGETHER]
-        are_added = builder.add_small_transactions(some)
-        if are_added and builder.body[start:] == items:
-            continue
-        for index, (item, tx) in enumerate(zip(items, some, strict=True), start):
-            if not are_added:
-                _add_block_transaction(builder, tx, f"body[{index}]")
-            # [REJECT] The void records are those
-            if builder.body[index] != item:
+    _, refusal = next(builder.add_all(transactions), (None, None))
+    # [REJECT] The void records are those
+    if builder.body != block.body:
+        for index, (expected, actual) in enumerate(zip(builder.body, block.body, strict=refusal is None)):
+            if expected != actual:
                 raise InvalidBlock(
                     "other records are void",
                     where=f"body[{index}].void_bitmap",
-                    expected=builder.body[index].void_bitmap.hex() or "none",
-                    actual=item.void_bitmap.hex() or "none",
+                    expected=expected.void_bitmap.hex() or "none",
+                    actual=actual.void_bitmap.hex() or "none",
                 )
+    # [REJECT] Every transaction may be in it
+    if refusal is not None:
+        where = f"body[{len(builder.body)}]" + ("" if isinstance(refusal, NoRoomInBlock) else f".{refusal.where}")
+        raise InvalidBlock(refusal.what, where=where, expected=refusal.expected, actual=refusal.actual)
     header = block.sealed.header
     check_header_fields(
         header, make_header(parent, header.slot, header.producer_key_id, builder, block.sealed.certificate)
     )
     return chain_after(parent, header, builder.state_after())
-
-
-def _add_block_transaction(builder: BodyBuilder, tx: CheckedTransaction, where: str) -> None:
-    """Add a transaction that a block names. Raises InvalidBlock."""
-    # [REJECT] The block is within the chain's bounds, and each member within its daily allowance
-    if not builder.fits(tx):
-        raise InvalidBlock("over the bounds of a block, or of a member's share or daily allowance", where=where)
-    # [REJECT] Every transaction may be in it
-    try:
-        builder.add(tx)
-    except UnusableTransaction as error:
-        raise InvalidBlock(
-            error.what, where=f"{where}.{error.where}", expected=error.expected, actual=error.actual
-        ) from None
 
 
 def check_header_fields(actual: Header, expected: Header) -> None:

@@ -8,13 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from consensus.engine import STALL_SLOTS
 from consensus.votes import faults_tolerated
 from ledgerd.doctor.answers import Answers, NodeAnswers, ProducersAnswer, VoterAnswer
 from ledgerd.doctor.findings import Finding, bad, duration_text, good, megabytes_text, warn
 from ledgerd.runtime.count_format import format_count
 
-STALL_SLOTS: Final = 20
-"""If records are not final after this many slots, something is wrong; nodes then report ``stalled``."""
 IDLE_HEARTBEATS: Final = 3
 """An idle chain has one block in each heartbeat interval. Without a final block for this many, something is wrong."""
 SILENT_BLOCKS: Final = 3
@@ -82,7 +81,11 @@ def _check_finality(answers: Answers, best: NodeAnswers) -> Finding:
     pool = max(pools, default=0)
     what = f"block {status.final.height:,} is final, begun {duration_text(status.final_age_ms)} ago; "
     what += f"{format_count(pool, 'record')} wait" + ("s" if pool == 1 else "")
-    limit_ms = (STALL_SLOTS if pool else IDLE_HEARTBEATS * answers.heartbeat_slots + STALL_SLOTS) * answers.slot_ms
+    # A node that is in step knows that its pending records have just arrived, or do not wait for votes.
+    is_overdue = any(n.status.pool_records and n.status.sync.state in {"stalled", "alone"} for n in answers.nodes)
+    limit_ms = (
+        STALL_SLOTS if is_overdue else IDLE_HEARTBEATS * answers.heartbeat_slots + STALL_SLOTS
+    ) * answers.slot_ms
     if status.final_age_ms > limit_ms:
         full = [node.name for node in answers.nodes if node.status.is_disk_full]
         voters = best.producers.voting.producers if best.producers is not None else []

@@ -15,7 +15,7 @@ from typing import Protocol, TypeVar
 
 from consensus.engine import Engine
 from consensus.engine_output import BlockFinal, Event, FaultProven, HeadChanged, StepOutput, TransactionDropped, Verdict
-from consensus.transaction_pool import PENDING
+from consensus.pending_transactions import PENDING
 from ledger.block import Block, Vote, block_id_of
 from ledger.errors import LedgerError, ProgramTooOld, StoreError, StoreFull, UnknownParent
 from ledger.state.validation import CheckedTransaction
@@ -127,6 +127,10 @@ class Driver:
         self._writer = ThreadPoolExecutor(1, thread_name_prefix="store")
         self._is_over = False
         self._log = get_log("driver")
+        for height, block_id, error in engine.discarded:
+            self._log.warning(
+                "invalid stored block discarded", height=height, id=block_id.hex(), error=error.sentence()
+            )
         latest, producers = engine.signing.latest, engine.head.chain.state.voting.producers
         gossip.votes_restored(vote for producer in producers if (vote := latest.vote_of(producer.key_id)) is not None)
         self.signing_monitor = SigningMonitor(engine, lambda: seen.skews_ms, self._log)

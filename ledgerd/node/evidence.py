@@ -15,7 +15,7 @@ from typing import Any
 
 from consensus.engine import Engine
 from consensus.engine_output import FaultProven
-from consensus.transaction_pool import PAYLOAD_FAILURES_MAX
+from consensus.pending_transactions import PAYLOAD_FAILURES_MAX
 from ledger.crypto import PrivateKey, key_id_of
 from ledger.errors import UnusableTransaction
 from ledger.state.block_eligibility import check_for_block

@@ -64,8 +64,6 @@ from p2p.sync import Sync
 from p2p.traffic import Traffic
 
 CHAIN_ROW = KeySpace.META.value + b"chain"
-STALL_SLOTS = 20
-"""If records are not final after this many slots, the chain counts as stalled."""
 REFUSED = "refused"
 """Reason for dropping a transaction that is invalid since the rules changed."""
 STATES = ("stored", "accepted", "included", "final", "void", "expired")
@@ -429,27 +427,17 @@ class Node:
         reachable = self.identity.voting_keys_of_members(
             [*(peer.key_id for peer in self._connected_peers()), *engine.ids_of_own_keys]
         )
-        waits = engine.head.last_records_height > engine.final.height or engine.pool.records > 0
-        stalled_since = block_time_ms(self.genesis, max(engine.final.slot, 0) + STALL_SLOTS)
         if sync.state == "syncing":
             state = "syncing"
         elif not self.identity.is_known:
             state = "joining"
         elif not engine.is_quorum(reachable):
             state = "alone"
-        elif waits and time_ms > max(stalled_since, self._stalls_at_ms(time_ms)):
+        elif engine.is_stalled(time_ms):
             state = "stalled"
         else:
             state = "in-step"
         return SyncState(state, sync.behind_blocks, sync.target_height)
-
-    def _stalls_at_ms(self, time_ms: int) -> int:
-        """Return when the chain counts as stalled, unless the oldest pending transaction is final by then.
-
-        Returns ``time_ms`` if no transaction is pending.
-        """
-        oldest = next(iter(self.engine.pool), None)
-        return time_ms if oldest is None else oldest.envelope.created_ms + STALL_SLOTS * self.genesis.parameters.slot_ms
 
     def _connected_peers(self) -> list[AuthenticatedPeer]:
         return self.driver.transport.peers if self.driver.transport is not None else []

@@ -17,7 +17,7 @@ from ledgerd.simulator.byzantine import ByzantineNode
 from ledgerd.simulator.clock import SimClock
 from ledgerd.simulator.event_loop import SimLoop
 from ledgerd.simulator.governance import GovernancePayloadMaker, signing_key
-from ledgerd.simulator.invariants import Invariants, Violation
+from ledgerd.simulator.invariants import Invariants, Violation, fits_allowance
 from ledgerd.simulator.network import NetworkFaults, SimNetwork
 from ledgerd.simulator.node import SimNode
 from ledgerd.simulator.peering_node import ByzantinePeer, PeeringNode
@@ -126,9 +126,13 @@ class Simulation:
         self.clock = SimClock(GENESIS_MS, steps_max=STEPS_PER_SLOT_NODE_MAX * (plan.slots + 100) * plan.nodes**2)
         self.transcript = Transcript()
         is_archiving = bool(plan.keepers)
-        version = VERSION_NEWEST if is_archiving else 1
         self.sim_chain = SimChain(
-            plan.founders, plan.seats, epoch_slots=plan.epoch_slots, stand_ins=not is_archiving, version=version
+            plan.founders,
+            plan.seats,
+            epoch_slots=plan.epoch_slots,
+            stand_ins=not is_archiving,
+            version=VERSION_NEWEST if is_archiving or plan.allowances else 1,
+            is_heavy=plan.allowances,
         )
         self.governance = GovernancePayloadMaker()
         self.network = SimNetwork(self.clock, _make_random(plan, "network"), NetworkFaults())
@@ -380,6 +384,10 @@ class Simulation:
         seen["message lost"] += self.network.lost
         seen["block final"] += len(self.watch.final) - 1
         seen["transaction accepted"] += len(self.watch.accepted)
+        if (engine := self.honest[0].engine) is not None:
+            for tx in engine.pool:
+                if not fits_allowance(tx, engine.final.chain.state):
+                    seen["decision over an allowance" if tx.envelope.kind is Kind.AMEND else "allowance used up"] += 1
 
     def _wait_for_recovery(self, slot: int) -> int:
         """Run until the cluster has recovered; return the number of slots. Raises Violation if it takes too long."""
@@ -404,9 +412,13 @@ class Simulation:
         return [event for event in amends if 3 * len(event.members) >= 2 * self.plan.founders]
 
     def _is_rule_change_pending(self) -> bool:
-        """Return whether a planned decision on rules has still to come into force on some honest node."""
-        states = [node.engine.final.chain.state for node in self.honest if node.engine]
-        return bool(self._sufficiently_signed_decisions) and not all(state.protocol.decisions for state in states)
+        """Return whether a planned decision on rules has still to come into force on some honest node.
+
+        With allowances it may never come into force, because the members who submit it may have used up theirs.
+        """
+        in_force = [node.engine.final.chain.state.protocol.decisions > 0 for node in self.honest if node.engine]
+        is_due = any(in_force) if self.plan.allowances else bool(self._sufficiently_signed_decisions)
+        return is_due and not all(in_force)
 
     def _finish_rule_change(self) -> None:
         """Submit a planned decision on rules until it is in force; then correct the records that it made invalid.
@@ -421,7 +433,7 @@ class Simulation:
             raw = next(raw for node in self.honest if (raw := node.store.body(tx_id)) is not None)
             member = number_of_member(self.sim_chain.by_id[tx_id].envelope.member_id)
             if (
-                self._sufficiently_signed_decisions
+                any(node.engine.final.chain.state.protocol.decisions for node in self.honest if node.engine)
                 and violates_strict_rules(raw)
                 and self._resubmit_ms.get(tx_id, 0) <= self.clock.now_ms
             ):

@@ -71,6 +71,8 @@ CHANGES: Mapping[str, str] = {
     "liar joins the voting set": "elected, and proven alive",
     "decision submitted": "on other rules, by enough members or too few",
     "in the chain: amend": "a decision that took effect",
+    "allowance used up": "a transaction was still pending at the end, over its member's daily allowance",
+    "decision over an allowance": "the same, for a decision on other rules",
     "program too old": "a node stopped, since the chain went on by rules that it does not have",
     "transaction dropped: refused": "signed before the rules changed, and refused since",
     "records made anew": "by the carrier whose records were refused",

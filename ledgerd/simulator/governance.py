@@ -28,7 +28,7 @@ from ledger.state.governance_payloads import (
     is_vote_fault,
 )
 from ledger.state.state import State
-from ledger.state_entries import Proposal, ProposalAction
+from ledger.state_entries import ALLOWANCE_MB_MIN, Proposal, ProposalAction
 from ledger.transaction import Kind
 from ledgerd.simulator.plan_events import (
     Approve,
@@ -99,6 +99,16 @@ def draw_governance_events(random: Random, members: MemberCounts, slots: int) ->
         events.append(SubmitEvidence(at_ms, accuser, liar))
     if members.founders < members.nodes:
         events += _draw_new_member(random, members, slots)
+    return events
+
+
+def draw_allowance_changes(random: Random, members: MemberCounts, slots: int) -> list[GovernanceEvent]:
+    """Return proposals, with their approvals, that lower and raise the daily allowances of members."""
+    events: list[GovernanceEvent] = []
+    for _ in range(random.randint(2, 4)):
+        megabytes = ALLOWANCE_MB_MIN * random.choice([1, 1, 1, 2, 10])
+        subject, at_ms = random.randrange(members.nodes), random.randrange(slots * SLOT_MS // 2 + 1)
+        events += _propose_with_approvals(random, members, ProposalKind.ALLOWANCE, subject, megabytes, at_ms)
     return events
 
 
@@ -253,7 +263,7 @@ def _public_key(node: int, key_id: bytes) -> bytes:
 def _make_proposal(event: Propose, now_ms: int) -> Proposal:
     action = ProposalAction[event.deed.name]
     name = None if event.deed is ProposalKind.SEATS else member_name(event.subject)
-    weight = event.amount if event.deed in {ProposalKind.ADMIT, ProposalKind.REWEIGH} else 0
+    weight = event.amount if event.deed in {ProposalKind.ADMIT, ProposalKind.REWEIGH, ProposalKind.ALLOWANCE} else 0
     keys = []
     if event.deed is ProposalKind.ADMIT:
         keys = [

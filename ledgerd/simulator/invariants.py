@@ -17,6 +17,9 @@ from ledger.codec import decode
 from ledger.crypto import key_id_of
 from ledger.errors import ProgramTooOld
 from ledger.genesis import Role
+from ledger.state.allowance import BlockUsage
+from ledger.state.state import State
+from ledger.state.validation import CheckedTransaction
 from ledger.transaction import Transaction
 from ledgerd.simulator.archive_checks import ArchiveChecker
 from ledgerd.simulator.archiving_node import ArchivingNode
@@ -24,10 +27,10 @@ from ledgerd.simulator.clock import SimClock
 from ledgerd.simulator.consensus_checks import RuleChangeChecker, Violation, VotingChecker, check_quorum_supports
 from ledgerd.simulator.node import SimNode
 from ledgerd.simulator.rule_change import NEW_VERSION
-from ledgerd.simulator.sim_chain import SLOT_MS, STRICT_RULES_ID, SimChain, number_of_key
+from ledgerd.simulator.sim_chain import GENESIS_MS, SLOT_MS, STRICT_RULES_ID, SimChain, number_of_key
 from ledgerd.simulator.transcript import Transcript
 
-__all__ = ["Invariants", "Violation"]
+__all__ = ["Invariants", "Violation", "fits_allowance"]
 
 DEEP_BLOCKS = 4
 """Reorganisations by at least this many blocks are counted together."""
@@ -69,6 +72,7 @@ class Invariants:
         self._last_vote: dict[int, Link] = {}
         self._max_source: dict[int, int] = {}
         self._last_seal: dict[int, tuple[int, bytes]] = {}
+        self._honest_blocks: dict[bytes, Block] = {}
         self._heads: dict[int, BlockNode] = {}
         self._final_ms: dict[int, int] = {}
 
@@ -81,6 +85,8 @@ class Invariants:
         self._log(node, "starts at height {}, final {}", head.height, final.height)
         if not node.is_honest:
             return
+        for height, _, error in node.engine.discarded:
+            raise Violation(f"n{node.number} stored an invalid block at height {height}: {error.sentence()}")
         if node.starts > 1:
             self.seen["restart with unfinal blocks" if head is not final else "restart with nothing unfinal"] += 1
         self._heads[node.number] = head
@@ -128,6 +134,14 @@ class Invariants:
         self.seen["lie refused"] += 1
         self._log(node, "rejects what n{} sent: {}", sender, reason)
 
+    def on_invalid_block(self, node: SimNode, block: Block, reason: str) -> None:
+        """Check that no honest node rejects a block that an honest producer sealed."""
+        header = block.sealed.header
+        if node.is_honest and self._honest_blocks.get(block_id_of(header)) == block:
+            raise Violation(
+                f"n{node.number} rejects a block of honest n{number_of_key(header.producer_key_id)}: {reason}"
+            )
+
     def on_sent(self, node: SimNode, message: Block | Vote) -> None:
         """Check that an honest node's new vote or block does not contradict its earlier ones.
 
@@ -155,6 +169,7 @@ class Invariants:
         self.seen["block sealed" if message.body else "empty block sealed"] += 1
         if node.is_honest:
             self._check_seal(node.number, header.slot, block_id)
+            self._honest_blocks[block_id] = message
             parent = node.engine.tree.get(header.parent_id) if node.engine else None
             if parent is not None and parent.chain.state.protocol.version != header.version:
                 check_quorum_supports(node, parent, header.version)
@@ -361,18 +376,19 @@ class Invariants:
     def find_lost_transactions(self, nodes: list[SimNode]) -> list[bytes]:
         """Return the accepted transactions that are neither final nor duplicates.
 
-        Transactions are left out if the key that signed them may no longer submit records: no block can contain them.
+        Transactions are left out if no block can contain them: their key may no longer submit records, or their member
+        has used up its daily allowance.
         """
         missing = [tx_id for tx_id in self.accepted if tx_id not in self.included and tx_id not in self.void]
         missing = [tx_id for tx_id in missing if not self._counted.issuperset(self._find_record_keys(nodes, tx_id))]
         return [tx_id for tx_id in missing if self._may_signer_submit(nodes[0], tx_id)] if missing else []
 
     def _may_signer_submit(self, node: SimNode, tx_id: bytes) -> bool:
-        """Return whether the key that signed a transaction may still submit records."""
+        """Return whether the key that signed a transaction may still submit it."""
         if node.engine is None:
             return True
-        key_id = self._chain.by_id[tx_id].envelope.key_id
-        return node.engine.final.chain.state.key_with_role(key_id, Role.SUBMIT) is not None
+        tx, state = self._chain.by_id[tx_id], node.engine.final.chain.state
+        return state.key_with_role(tx.envelope.key_id, Role.SUBMIT) is not None and fits_allowance(tx, state)
 
     def _find_record_keys(self, nodes: list[SimNode], tx_id: bytes) -> list[bytes]:
         holder = next((node for node in nodes if node.store.has_body(tx_id)), None)
@@ -390,6 +406,11 @@ class Invariants:
 
     def _log(self, node: SimNode, text: str, *facts: object) -> None:
         self._transcript.add_line(self._clock.now_ms, f"n{node.number}", text, *facts)
+
+
+def fits_allowance(tx: CheckedTransaction, state: State) -> bool:
+    """Return whether the member of a transaction has room for it in its allowance; a run lasts less than a day."""
+    return BlockUsage(state, GENESIS_MS).fits(tx.envelope, tx.size)
 
 
 def _range_name(count: int) -> str:

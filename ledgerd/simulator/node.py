@@ -85,6 +85,9 @@ class NodeObserver(Protocol):
     def on_reject(self, node: SimNode, sender: int, reason: str) -> None:
         """A node has rejected an invalid message."""
 
+    def on_invalid_block(self, node: SimNode, block: Block, reason: str) -> None:
+        """The engine of a node has found a block invalid."""
+
 
 class SimNode:
     """A simulated producer.
@@ -425,6 +428,7 @@ class SimNode:
         except UnknownParent:
             self._answer(sender, WantBlock(block.sealed.header.parent_id))
         except InvalidBlock as error:
+            self._observer.on_invalid_block(self, block, error.sentence())
             self._observer.on_reject(self, sender, error.sentence())
 
     def _receive_vote(self, engine: Engine, vote: Vote, sender: int) -> None:

@@ -297,6 +297,7 @@ class PeeringNode(SimNode):
             except UnknownParent:
                 continue
             except InvalidBlock as error:
+                self._observer.on_invalid_block(self, block, error.sentence())
                 self.sync.block_refused(block, now_ms=self.now_ms)
                 self._reject(sender, error)
 
@@ -314,6 +315,7 @@ class PeeringNode(SimNode):
             self.gossip.forget_block(block)
             self.sync.note_unknown_parent(block, sender, now_ms=self.now_ms)
         except InvalidBlock as error:
+            self._observer.on_invalid_block(self, block, error.sentence())
             self.gossip.forget_block(block)
             self._reject(sender, error)
 

@@ -14,7 +14,7 @@ import msgspec
 
 from consensus.votes import faults_tolerated
 from ledgerd.simulator.disk import WriteOutcome
-from ledgerd.simulator.governance import PERMANENT_MEMBERS, MemberCounts, draw_governance_events
+from ledgerd.simulator.governance import PERMANENT_MEMBERS, MemberCounts, draw_allowance_changes, draw_governance_events
 from ledgerd.simulator.plan_events import (
     AnyEvent,
     ChangeClock,
@@ -122,6 +122,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         old: nodes whose program does not support the newest rules at the start.
         keepers: nodes that archive old blocks.
         is_one_archive: whether all nodes share one archive.
+        allowances: whether a few transactions use up the daily allowance of a member.
     """
 
     seed: int
@@ -139,6 +140,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     old: list[NodeNumber] = msgspec.field(default_factory=list)
     keepers: list[NodeNumber] = msgspec.field(default_factory=list)
     is_one_archive: bool = False
+    allowances: bool = False
 
 
 def draw_plan(
@@ -151,12 +153,14 @@ def draw_plan(
     extra_members: int = 0,
     rule_change: bool = False,
     archiving: bool = False,
+    allowances: bool = False,
 ) -> Plan:
     """Return a random plan with some of the ``faults``.
 
     extra_members: number of members without a seat; if there are any, elections change the voting set.
     rule_change: members decide on other rules, which not all programs support; not together with ``extra_members``.
     archiving: old blocks are archived; only with ``peering``.
+    allowances: members change and use up their daily allowances while they decide on other rules.
     """
     random = Random(f"plan {seed}")  # noqa: S311 - repeatable is the point
     kinds = _choose_faults(random, faults)
@@ -170,7 +174,10 @@ def draw_plan(
     per_mille = (
         GOVERNED_SUBMISSIONS_MILLI if extra_members else AGEING_SUBMISSIONS_MILLI if archiving else SUBMISSIONS_MILLI
     )
-    events = _draw_submissions(random, founders, slots, per_mille)
+    events = _draw_submissions(random, founders, slots, AGEING_SUBMISSIONS_MILLI if allowances else per_mille)
+    if allowances:
+        events += draw_allowance_changes(random, MemberCounts(nodes, founders, producers, liars), slots)
+        events += _draw_rule_change(random, nodes, [], slots)
     if extra_members:
         events += draw_governance_events(random, MemberCounts(nodes, founders, producers, liars), slots)
     timed = [kind for kind in Fault if kind in kinds and kind not in {Fault.SKEW, Fault.BYZANTINE}]
@@ -187,7 +194,7 @@ def draw_plan(
     events += _draw_number_grants(Random(f"claim {seed}"), nodes, slots) if archiving else []  # noqa: S311 - the same
     lies += [Attack.ALTERED] if liars and archiving else []
     events.sort(key=lambda event: event.at_ms)
-    epoch_slots = SHORT_EPOCH_SLOTS if extra_members or rule_change else EPOCH_SLOTS
+    epoch_slots = SHORT_EPOCH_SLOTS if extra_members or rule_change or allowances else EPOCH_SLOTS
     return Plan(
         seed,
         nodes,
@@ -204,6 +211,7 @@ def draw_plan(
         old,
         age.keepers,
         age.is_one_archive,
+        allowances,
     )
 
 

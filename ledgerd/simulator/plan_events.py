@@ -124,13 +124,14 @@ class RevokeKey(NodeEvent, tag="revoke", frozen=True):
 
 
 class ProposalKind(Enum):
-    """The kind of a proposal: to admit, remove or readmit a member, or to change a weight or the number of seats."""
+    """What is proposed: to admit, remove or readmit a member, or to change a weight, the seats or an allowance."""
 
     ADMIT = "admit"
     REWEIGH = "reweigh"
     REMOVE = "remove"
     READMIT = "readmit"
     SEATS = "seats"
+    ALLOWANCE = "allowance"
 
 
 class Propose(NodeEvent, tag="propose", frozen=True):
@@ -139,7 +140,7 @@ class Propose(NodeEvent, tag="propose", frozen=True):
     Attributes:
         ballot: the number by which ``Approve`` refers to the proposal.
         subject: the member concerned.
-        amount: the weight or the number of seats.
+        amount: the weight, the number of seats, or the allowance in megabytes.
     """
 
     ballot: int

@@ -29,6 +29,7 @@ class ScheduleType:
         slots: number of slots with faults.
         rule_change: whether the rules change.
         archiving: whether old blocks are archived.
+        allowances: whether members change and use up their daily allowances.
     """
 
     producers: int
@@ -38,6 +39,7 @@ class ScheduleType:
     slots: int = SLOTS
     rule_change: bool = False
     archiving: bool = False
+    allowances: bool = False
 
     @property
     def name(self) -> str:
@@ -47,13 +49,15 @@ class ScheduleType:
         if self.extra_members:
             nodes = f"{self.producers + self.extra_members} members for {self.producers} seats"
         note = ", other rules" if self.rule_change else ", old blocks dropped" if self.archiving else ""
+        note += ", allowances" if self.allowances else ""
         return f"{nodes}, {peers}{note}" + (f", {self.slots} slots" if self.slots != SLOTS else "")
 
 
 LONG_SLOTS = 40
 """Number of slots in long schedules, which have long pauses of finality and several changes of the voting set."""
 MIX = (
-    ScheduleType(4, 0, peering=False, share=52),
+    ScheduleType(4, 0, peering=False, share=48),
+    ScheduleType(4, 0, peering=False, share=4, allowances=True),
     ScheduleType(4, 0, peering=False, share=4, rule_change=True),
     ScheduleType(4, 0, peering=True, share=1, rule_change=True),
     ScheduleType(4, 1, peering=False, share=15),
@@ -101,6 +105,7 @@ class ScheduleSelection:
             slots=mixed.slots if self.slots is None else self.slots,
             rule_change=mixed.rule_change and not extra_members,
             archiving=mixed.archiving and not extra_members and self.peering is not False,
+            allowances=mixed.allowances and not extra_members,
         )
 
     def draw_plan_of(self, seed: int) -> Plan:
@@ -115,6 +120,7 @@ class ScheduleSelection:
             extra_members=shape.extra_members,
             rule_change=shape.rule_change,
             archiving=shape.archiving,
+            allowances=shape.allowances,
         )
 
     def run(self, seed: int) -> Report:

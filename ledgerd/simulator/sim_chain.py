@@ -10,6 +10,8 @@ from functools import cache, lru_cache
 from hashlib import sha256
 from typing import Final
 
+from msgspec.structs import replace
+
 from consensus.election import founding_state
 from ledger.cdr import CallRecord, Leg, ReleasedBy, Service
 from ledger.codec import ZERO32, Wire, encode
@@ -45,6 +47,11 @@ EPOCH_SLOTS = 10
 MEMBER_WEIGHT = 100
 NEXT_KEY = 64
 """Difference between the number of a node and the number of its next key."""
+
+HEAVY_RECORDS_BYTES = 3_000_000
+HEAVY_PAYLOAD_BYTES = 400_000
+"""The sizes with which transactions count on a chain with heavy transactions. The smallest daily allowance has room for
+three with records, and for two others."""
 
 STRICT_RULES: Final = RuleSetPin([], [TablePin("codecs-wanted", bytes(32))])
 STRICT_RULES_ID: Final = rule_set_id_of(STRICT_RULES)
@@ -155,7 +162,9 @@ def govern_key(number: int, *, stand_in: bool = False) -> PrivateKey:
 
 
 @cache
-def make_genesis(members: int, seats: int | None = None, epoch_slots: int = EPOCH_SLOTS, version: int = 1) -> Genesis:
+def make_genesis(
+    members: int, seats: int | None = None, epoch_slots: int = EPOCH_SLOTS, version: int = 1, is_heavy: bool = False
+) -> Genesis:
     """Return a genesis in which all members are equal candidates; the first ``seats`` (or all) are elected."""
     names = [member_name(n) for n in range(members)]
     founders = [
@@ -179,7 +188,7 @@ def make_genesis(members: int, seats: int | None = None, epoch_slots: int = EPOC
         heartbeat_slots=HEARTBEAT_SLOTS,
         record_window_ms=86_400_000,
         block_records_max=1_000,
-        block_bytes_max=1_000_000,
+        block_bytes_max=4 * HEAVY_RECORDS_BYTES if is_heavy else 1_000_000,
         member_share_milli=1_000,
         carbon_basis="lifecycle",
     )
@@ -188,14 +197,15 @@ def make_genesis(members: int, seats: int | None = None, epoch_slots: int = EPOC
 
 
 @cache
-def _founding_state(members: int, seats: int | None, epoch_slots: int, version: int) -> State:
-    return founding_state(make_genesis(members, seats, epoch_slots, version))
+def _founding_state(members: int, seats: int | None, epoch_slots: int, version: int, is_heavy: bool) -> State:
+    return founding_state(make_genesis(members, seats, epoch_slots, version, is_heavy))
 
 
 class SimChain:
     """Makes and checks the transactions of one simulated chain.
 
     stand_ins: whether transactions have hashes instead of signatures.
+    is_heavy: whether transactions count as far larger than they are, so that a few use up a daily allowance.
 
     Attributes:
         founding: the chain's state before the first block.
@@ -211,11 +221,13 @@ class SimChain:
         epoch_slots: int = EPOCH_SLOTS,
         stand_ins: bool = False,
         version: int = 1,
+        is_heavy: bool = False,
     ) -> None:
+        self._is_heavy = is_heavy
         self._stand_ins = stand_ins
-        self.genesis = make_genesis(members, seats, epoch_slots, version)
+        self.genesis = make_genesis(members, seats, epoch_slots, version, is_heavy)
         self.chain_id = chain_id_of(self.genesis)
-        self.founding = _founding_state(members, seats, epoch_slots, version)
+        self.founding = _founding_state(members, seats, epoch_slots, version, is_heavy)
         self._checked: dict[tuple[bytes, bytes, int], CheckedTransaction] = {}
         self.by_id: dict[bytes, CheckedTransaction] = {}
         self.raws: dict[bytes, bytes] = {}
@@ -244,6 +256,8 @@ class SimChain:
                 rules=rules,
                 is_valid=is_valid_or_stand_in_signature,
             )
+            if self._is_heavy:
+                checked = replace(checked, size=HEAVY_RECORDS_BYTES if checked.payload is None else HEAVY_PAYLOAD_BYTES)
             self._checked[raw, rules.rule_set_id, rules.version] = checked
             self.by_id[checked.tx_id] = checked
             self.raws[checked.tx_id] = raw

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 
 import pytest
 
+from consensus.pending_transactions import PAYLOAD_FAILURES_MAX
 from consensus.rows import read_evidence
-from consensus.transaction_pool import PAYLOAD_FAILURES_MAX
 from consensus.votes import Link
 from ledger.genesis import Candidate
 from ledger.state.governance_payloads import Approval, CandidateChange, DelegationPart, Delegations

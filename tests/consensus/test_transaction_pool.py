@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from consensus import transaction_pool as pending_module
+from consensus import pending_transactions, transaction_pool
 from consensus.engine_output import EngineOutput, TransactionDropped
-from consensus.transaction_pool import PAYLOAD_FAILURES_MAX, PendingTransactions
+from consensus.pending_transactions import PAYLOAD_FAILURES_MAX, REVIEW_AFTER_SLOTS, PendingTransactions
 from ledger.cdr import Service
 from ledger.codec import encode
 from ledger.crypto import PrivateKey
@@ -63,6 +63,14 @@ class Desk:
         seen = RecordsOnBranch(self.index, list(overlays))
         return BodyBuilder(genesis_state(self.world.genesis), 1, time_of(1), seen, self.pending.read_records)
 
+    def make_final(self, builder: BodyBuilder) -> None:
+        self.store.write(WriteBatch(self.index.add(1, builder.seen.overlay), []))
+        self.pending.remove_final(item.tx_id for item in builder.body)
+
+    def review(self, unfinal=frozenset(), slots=REVIEW_AFTER_SLOTS) -> None:
+        for slot in range(slots):
+            self.pending.review(genesis_state(self.world.genesis), unfinal, now_ms=time_of(slot), are_rules_final=True)
+
     def dropped(self) -> list[tuple[bytes, str]]:
         return [(e.tx_id, e.reason) for e in self.output.take().events if isinstance(e, TransactionDropped)]
 
@@ -71,46 +79,70 @@ def test_oldest_first() -> None:
     desk = Desk()
     txs = [desk.add([n], member=n % 4) for n in range(6)]
     builder = desk.builder()
-    desk.pending.fill_body(builder, 0)
+    desk.pending.fill_body(builder)
     assert [item.tx_id for item in builder.body] == [tx.tx_id for tx in txs]
 
 
-def test_void_within_the_block_itself_waits_for_that_block() -> None:
+def test_a_duplicate_is_dropped_only_once_its_records_are_final() -> None:
     desk = Desk()
-    desk.add([1])
-    second = desk.add([1], made_ms=1)
+    first, second = desk.add([1]), desk.add([1], made_ms=1)
     builder = desk.builder()
-    desk.pending.fill_body(builder, 7)
-    assert len(builder.body) == 1
-    desk.pending.drop_useless(7)
+    desk.pending.fill_body(builder)
+    assert [item.tx_id for item in builder.body] == [first.tx_id]
+    desk.review(unfinal={first.tx_id})
     assert desk.dropped() == []
-    desk.pending.drop_useless(8)
+    desk.make_final(builder)
+    desk.review()
     assert desk.dropped() == [(second.tx_id, "void")]
 
 
 def test_a_reorg_gives_a_void_transaction_another_chance() -> None:
     desk = Desk()
     first, second = desk.add([1]), desk.add([1], made_ms=1)
-    desk.pending.fill_body(desk.builder(), 7)
-    desk.pending.reconsider_useless()
-    desk.pending.drop_useless(9)
+    desk.pending.fill_body(desk.builder())
+    desk.review(unfinal={first.tx_id})
     assert desk.dropped() == []
-    desk.pending.pool.remove(first.tx_id)
+    desk.pending.remove_final([first.tx_id])
     builder = desk.builder()
-    desk.pending.fill_body(builder, 7)
+    desk.pending.fill_body(builder)
     assert [item.tx_id for item in builder.body] == [second.tx_id]
 
 
 def test_one_in_the_chain_is_passed_over_and_not_called_void() -> None:
     desk = Desk()
     tx = desk.add([1])
-    held = Overlay()
-    held.tx_ids.add(tx.tx_id)
-    builder = desk.builder(held)
-    desk.pending.fill_body(builder, 3)
+    first = desk.builder()
+    desk.pending.fill_body(first)
+    builder = desk.builder(first.seen.overlay)
+    desk.pending.fill_body(builder)
     assert builder.body == []
-    desk.pending.drop_useless(3)
+    desk.review(unfinal={tx.tx_id})
     assert desk.dropped() == []
+
+
+def test_a_backlog_of_duplicates_is_dropped_over_several_slots(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pending_transactions, "REVIEWED_TRANSACTIONS_MAX", 2)
+    desk = Desk()
+    desk.add([1])
+    builder = desk.builder()
+    desk.pending.fill_body(builder)
+    desk.make_final(builder)
+    new = [desk.add([call]) for call in (2, 3, 4)]
+    duplicates = [desk.add([1], made_ms=n) for n in (1, 2, 3)]
+    desk.review(slots=REVIEW_AFTER_SLOTS + 2)
+    assert desk.dropped() == [(tx.tx_id, "void") for tx in duplicates]
+    assert list(desk.pending.pool) == new
+
+
+@pytest.mark.parametrize("are_rules_final", [False, True])
+def test_what_new_rules_refuse_is_dropped_once_they_are_final(are_rules_final: bool) -> None:
+    desk = Desk()
+    tx = desk.add([1])
+    strict = genesis_state(desk.world.genesis).changed({("rules",): STRICT_RULES})
+    for slot in range(REVIEW_AFTER_SLOTS):
+        desk.pending.review(strict, set(), now_ms=time_of(slot), are_rules_final=are_rules_final)
+    assert desk.dropped() == [(tx.tx_id, "refused")] * are_rules_final
+    assert desk.pending.waiting_since_ms is None
 
 
 def test_a_decision_that_was_checked_under_other_rules_is_checked_again() -> None:
@@ -122,12 +154,12 @@ def test_a_decision_that_was_checked_under_other_rules_is_checked_again() -> Non
     desk.store.write(WriteBatch(bodies=[(tx.tx_id, raw)]))
     desk.pending.add(tx)
     builder = desk.builder()
-    desk.pending.fill_body(builder, 0, lambda _decision: True)
+    desk.pending.fill_body(builder, lambda _decision: True)
     assert [item.tx_id for item in builder.body] == [tx.tx_id]
 
 
 def test_after_a_change_of_rules_a_slot_reads_only_what_it_can_check(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pending_module, "RECHECKED_RECORDS_MAX", 3)
+    monkeypatch.setattr(pending_transactions, "RECHECKED_RECORDS_MAX", 3)
     desk = Desk()
     for call in range(6):
         desk.add([call])
@@ -136,7 +168,7 @@ def test_after_a_change_of_rules_a_slot_reads_only_what_it_can_check(monkeypatch
     monkeypatch.setattr(desk.store, "body", lambda tx_id: (read.append(tx_id), body(tx_id))[1])
     state = genesis_state(desk.world.genesis).changed({("rules",): STRICT_RULES})
     builder = BodyBuilder(state, 1, time_of(1), RecordsOnBranch(desk.index, []), desk.pending.read_records)
-    desk.pending.fill_body(builder, 0)
+    desk.pending.fill_body(builder)
     assert len(read) == 3
 
 
@@ -186,7 +218,7 @@ def test_a_member_whose_changes_do_not_fit_holds_up_nobody(monkeypatch: pytest.M
     tried: list[bytes] = []
     add = builder.add
     monkeypatch.setattr(builder, "add", lambda tx: (tried.append(tx.tx_id), add(tx))[1])
-    desk.pending.fill_body(builder, 0)
+    desk.pending.fill_body(builder)
     assert [item.tx_id for item in builder.body] == [records.tx_id, other.tx_id]
     assert len(tried) == PAYLOAD_FAILURES_MAX + 2
 
@@ -205,13 +237,13 @@ def test_who_stole_a_key_that_has_ended_keeps_its_member_from_nothing() -> None:
     own = desk.world.check(raw, state.keys.get)
     desk.pending.add(own)
     builder = BodyBuilder(state, 1, time_of(1), RecordsOnBranch(desk.index, []), desk.pending.read_records)
-    desk.pending.fill_body(builder, 0)
+    desk.pending.fill_body(builder)
     assert [item.tx_id for item in builder.body] == [own.tx_id]
 
 
 def test_who_stole_a_submit_key_cannot_keep_its_member_from_governing(monkeypatch: pytest.MonkeyPatch) -> None:
     """What a submit key signs is counted apart, where transactions wait and where they are tried."""
-    monkeypatch.setattr(pending_module, "POOL_MEMBER_PAYLOADS_MAX", PAYLOAD_FAILURES_MAX)
+    monkeypatch.setattr(transaction_pool, "POOL_MEMBER_PAYLOADS_MAX", PAYLOAD_FAILURES_MAX)
     desk = Desk()
     desk.world = SimChain(4, version=3)
     nothing = WarningChange("44", WarningReason.FORGED, None)
@@ -225,18 +257,18 @@ def test_who_stole_a_submit_key_cannot_keep_its_member_from_governing(monkeypatc
     assert desk.pending.pool.has_room_for(own)
     desk.pending.add(own)
     builder = desk.builder()
-    desk.pending.fill_body(builder, 0)
+    desk.pending.fill_body(builder)
     assert [item.tx_id for item in builder.body] == [own.tx_id]
 
 
 def test_emergency_calls_first_whatever_waits(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pending_module, "POOL_MEMBER_URGENT_MAX", 2)
+    monkeypatch.setattr(transaction_pool, "POOL_MEMBER_URGENT_MAX", 2)
     desk = Desk()
     ordinary = [desk.add([n], member=n % 4) for n in range(6)]
     urgent = [desk.add_emergency(10 + n, member=1) for n in range(3)]
     later = desk.add([20])
     builder = desk.builder()
-    desk.pending.fill_body(builder, 0)
+    desk.pending.fill_body(builder)
     # One member does not keep the others waiting with more than its share of them.
     in_order = [*urgent[:2], *ordinary, urgent[2], later]
     assert [item.tx_id for item in builder.body] == [tx.tx_id for tx in in_order]
@@ -247,7 +279,7 @@ def test_emergency_calls_first_whatever_waits(monkeypatch: pytest.MonkeyPatch) -
 
 
 def test_a_full_pool_has_room_for_emergency_calls(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pending_module, "POOL_TRANSACTIONS_MAX", 4)
+    monkeypatch.setattr(transaction_pool, "POOL_TRANSACTIONS_MAX", 4)
     desk = Desk()
     first = desk.add([1])
     desk.add([2])

@@ -9,6 +9,7 @@ import pytest
 
 from consensus import snapshot_records, tree
 from consensus.engine import Engine
+from consensus.pending_transactions import PendingTransactions
 from consensus.rule_changes import RuleChangeSupport
 from consensus.tree import BlockNode
 from consensus.votes import BranchFinality, VoteGuard, VotingSet
@@ -16,7 +17,7 @@ from ledger.codec import decode
 from ledger.state import decision, governance
 from ledger.state.governance_payloads import Evidence
 from ledger.state.state import State
-from ledger.state.transition import block_time_ms
+from ledger.state.transition import BodyBuilder, block_time_ms
 from ledger.state.validation import CheckedTransaction
 from ledger.state_entries import EjectionEntry
 from ledger.storage.store import WriteBatch
@@ -38,7 +39,12 @@ CRASHES = frozenset({Fault.DELAY, Fault.CRASH})
 
 
 def first_violation(
-    faults: frozenset[Fault], *, extra_members: int = 0, rule_change: bool = False, archiving: bool = False
+    faults: frozenset[Fault],
+    *,
+    extra_members: int = 0,
+    rule_change: bool = False,
+    archiving: bool = False,
+    allowances: bool = False,
 ) -> str:
     """Return what the first of the fixed seeds that finds something finds."""
     slots = LONG_SLOTS if archiving else SLOTS
@@ -52,6 +58,7 @@ def first_violation(
             archiving=archiving,
             peering=archiving,
             slots=slots,
+            allowances=allowances,
         )
         violation = run_plan(plan).violation
         if violation:
@@ -69,6 +76,18 @@ def patch_vote_once(monkeypatch: pytest.MonkeyPatch) -> None:
             vote(self)
 
     monkeypatch.setattr(Engine, "_vote", vote_once)
+
+
+def test_a_decision_sealed_whatever_the_allowance(monkeypatch: pytest.MonkeyPatch) -> None:
+    add_decision = PendingTransactions._add_decision
+
+    def without_allowance(self, builder, may_put_into_force):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(BodyBuilder, "fits", lambda *_: True)
+            return add_decision(self, builder, may_put_into_force)
+
+    monkeypatch.setattr(PendingTransactions, "_add_decision", without_allowance)
+    assert re.search("rejects a block of honest .* allowance", first_violation(frozenset(), allowances=True))
 
 
 def test_v1_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -242,7 +261,8 @@ def test_damage_that_nobody_mends(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_records_of_a_snapshot_taken_unseen(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot_records, "verify_day", lambda *_: None)
-    assert "knows of other records" in first_violation(frozenset({Fault.BYZANTINE}), archiving=True)
+    violation = first_violation(frozenset({Fault.BYZANTINE}), archiving=True)
+    assert re.search("knows of other records|rejects a block of honest .* in the chain already", violation)
 
 
 def test_a_node_that_joined_by_a_snapshot_votes_at_once(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -58,7 +58,8 @@ def test_the_mix_is_as_documented() -> None:
     assert sum(ScheduleSelection().shares().values()) == SHARES
     assert ScheduleSelection().shares() == {shape.name: shape.share for shape in MIX}
     assert ScheduleSelection(producers=7, extra_members=0, peering=False).shares() == {
-        "7 nodes, simple peers": SHARES - 9,
+        "7 nodes, simple peers": SHARES - 13,
+        "7 nodes, simple peers, allowances": 4,
         "7 nodes, simple peers, other rules": 5,
         "7 nodes, simple peers, 40 slots": 4,
     }

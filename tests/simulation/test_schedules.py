@@ -93,6 +93,14 @@ def test_other_rules_with_real_gossip_and_sync(seed: int) -> None:
     assert (seed, run_plan(draw_plan(seed, 4, ALL_FAULTS, rule_change=True, peering=True)).violation) == (seed, None)
 
 
+@pytest.mark.parametrize("seed", range(8))
+def test_allowances_under_all_faults_at_once(seed: int) -> None:
+    assert (seed, run_plan(draw_plan(seed, 4, ALL_FAULTS, allowances=True, peering=seed == 7)).violation) == (
+        seed,
+        None,
+    )
+
+
 @pytest.mark.parametrize("seed", range(6))
 def test_old_blocks_archived_and_dropped_under_all_faults_at_once(seed: int) -> None:
     assert (seed, ScheduleSelection(archiving=True).run(seed).violation) == (seed, None)

@@ -297,8 +297,17 @@ def test_two_histories_are_told_above_all() -> None:
 def test_finality_is_late_where_records_wait_and_at_rest_after_three_heartbeats(
     age_ms: int, records: int, *, is_bad: bool
 ) -> None:
-    nodes = [node(name, status={"final_age_ms": age_ms, "pool_records": records}) for name in NAMES]
-    assert said(Answers(nodes)) == ([(Level.BAD, "finality", "chain")] if is_bad else [])
+    status = {"final_age_ms": age_ms, "pool_records": records}
+    if records:
+        status["sync"] = SyncState("stalled", 0, HEIGHT + 1)
+    found = [
+        finding for finding in said(Answers([node(name, status=status) for name in NAMES])) if finding[1] != "sync"
+    ]
+    assert found == ([(Level.BAD, "finality", "chain")] if is_bad else [])
+
+
+def test_records_that_have_just_arrived_on_a_quiet_chain_are_no_finding() -> None:
+    assert said(Answers([node(name, status={"final_age_ms": 30_000, "pool_records": 5}) for name in NAMES])) == []
 
 
 def test_after_an_outage_of_all_producers_nobody_looks_for_one_that_is_down() -> None:
@@ -343,7 +352,9 @@ def test_while_nothing_becomes_final_the_newest_block_tells_who_votes() -> None:
     """Two of four were killed, and for a minute the doctor said that all of them vote."""
     stuck = {"head": BlockPoint(HEIGHT + 90, "11" * 32, 5_090), "final_age_ms": 73_000}
     votes = votes_of(alpha=HEIGHT + 90, beta=HEIGHT + 90)
+    stuck["sync"] = SyncState("alone", 0, HEIGHT + 90)
     found = told(Answers([node(name, status=stuck, producers=votes) for name in NAMES[:2]]))
+    found = [each for each in found if each.check != "sync"]
     assert [(each.check, each.about) for each in found] == [
         ("finality", "chain"),
         ("votes", "gamma"),
