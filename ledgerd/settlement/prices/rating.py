@@ -90,7 +90,7 @@ def _add_prices(
             AND answer_ms >= d{length}.from_ms AND answer_ms < d{length}.until_ms"""
         for length in lengths
     ]
-    names = (*_USUAL, "first_rate", "least") if has_more_terms else _USUAL
+    names: tuple[str, ...] = (*_USUAL, "first_rate", "least") if has_more_terms else _USUAL
     names += ("grace_s",) if price_list.has_grace else ()
     found = {
         name: "CASE "

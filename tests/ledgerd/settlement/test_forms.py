@@ -213,7 +213,7 @@ def test_a_hint_names_the_option_of_the_file_that_it_is_about(tmp_path: Path) ->
     plain.write_text(PLAIN)
     same.write_text(PLAIN)
     other.write_text(PLAIN.replace("called", "k4"))
-    deck.write_text("k1,rate,fee\n44,0.01,0\n")
+    deck.write_text("name,rate\nUK,0.01\n")
     for files, option in (
         ((plain, other), "--theirs-columns called="),
         ((other, plain), "--ours-columns called="),
