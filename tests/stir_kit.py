@@ -12,8 +12,12 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import AuthorityInformationAccessOID, NameOID
+from ecdsa import der
 
 TN_AUTH_LIST = x509.ObjectIdentifier("1.3.6.1.5.5.7.1.26")
+SHAKEN_POLICY = x509.CertificatePolicies(
+    [x509.PolicyInformation(x509.ObjectIdentifier("2.16.840.1.114569.1.1.3"), None)]
+)
 _USES = (
     "digital_signature",
     "content_commitment",
@@ -59,12 +63,21 @@ class Holder:
         return path
 
     def issue(
-        self, name: str, *, code: str = "", uses: Sequence[str] = (), lists: Sequence[x509.DistributionPoint] = ()
+        self,
+        name: str,
+        *,
+        code: str = "",
+        uses: Sequence[str] = (),
+        lists: Sequence[x509.DistributionPoint] = (),
+        critical: Sequence[x509.ExtensionType] = (),
     ) -> Holder:
-        """Return a certificate for a carrier (``code``), an authority (uses ``key_cert_sign``) or another purpose."""
+        """Return a certificate for a carrier (``code``), an authority (uses ``key_cert_sign``) or another purpose.
+
+        critical: further extensions, marked as critical; they replace the usual ones of the same type.
+        """
         key = ec.generate_private_key(ec.SECP256R1())
         return Holder(
-            _certificate(name, key, self, code, uses or ["digital_signature"], lists),
+            _certificate(name, key, self, code, uses or ["digital_signature"], lists, critical),
             key,
             [] if self.is_root else self.chain,
         )
@@ -100,10 +113,21 @@ class Holder:
         return builder.sign(self.key, hashes.SHA256())
 
 
-def make_root(name: str = "STI root") -> Holder:
+def make_root(name: str = "STI root", critical: Sequence[x509.ExtensionType] = ()) -> Holder:
     """Return an authority that nobody else has issued."""
     key = ec.generate_private_key(ec.SECP256R1())
-    return Holder(_certificate(name, key, None, "", ["key_cert_sign", "crl_sign"], ()), key)
+    return Holder(_certificate(name, key, None, "", ["key_cert_sign", "crl_sign"], (), critical), key)
+
+
+def with_null_parameter(document: x509.Certificate | x509.CertificateRevocationList, signer: Holder) -> bytes:
+    """Return a document in PEM, signed again with a NULL parameter after its algorithm, as one US root has it."""
+    is_list = isinstance(document, x509.CertificateRevocationList)
+    signed = document.tbs_certlist_bytes if is_list else document.tbs_certificate_bytes
+    identifier = bytes.fromhex("06082a8648ce3d040302")
+    algorithm = der.encode_sequence(identifier, b"\x05\x00")
+    signed = der.encode_sequence(der.remove_sequence(signed)[0].replace(der.encode_sequence(identifier), algorithm, 1))
+    signature = der.encode_bitstring(signer.key.sign(signed, ec.ECDSA(hashes.SHA256())), 0)
+    return der.topem(der.encode_sequence(signed, algorithm, signature), "X509 CRL" if is_list else "CERTIFICATE")
 
 
 def list_at(url: str, issuer: x509.Name | None = None) -> x509.DistributionPoint:
@@ -119,6 +143,7 @@ def _certificate(
     code: str,
     uses: Sequence[str],
     lists: Sequence[x509.DistributionPoint],
+    critical: Sequence[x509.ExtensionType],
 ) -> x509.Certificate:
     now, subject = dt.datetime.now(dt.UTC), name_of(name)
     above = issuer.key if issuer is not None else key
@@ -130,11 +155,14 @@ def _certificate(
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - dt.timedelta(days=1))
         .not_valid_after(now + dt.timedelta(days=30))
-        .add_extension(x509.BasicConstraints("key_cert_sign" in uses, None), critical=True)
         .add_extension(x509.KeyUsage(**{use: use in uses for use in _USES}), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(above.public_key()), critical=False)
     )
+    for extension in {
+        one.oid: one for one in (x509.BasicConstraints("key_cert_sign" in uses, None), *critical)
+    }.values():
+        builder = builder.add_extension(extension, critical=True)
     if code:
         # TNAuthorizationList with one ServiceProviderCode, an IA5String (RFC 8226, 9).
         text = bytes([0x16, len(code)]) + code.encode()

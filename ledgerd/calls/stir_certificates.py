@@ -6,37 +6,48 @@ Source: RFC 8226, and RFC 5280, 5 and 6.3. In the United States one list has the
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Final
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.utils import encode_dss_signature
-from cryptography.x509.oid import AuthorityInformationAccessOID
-from cryptography.x509.verification import ExtensionPolicy, PolicyBuilder, Store, VerificationError
+from cryptography.x509.oid import AuthorityInformationAccessOID, ExtensionOID
 
 from ledgerd.calls.passports import HALF_BYTES, Passport
+from ledgerd.calls.x509_documents import FAULTS, is_signed_by
 
 Revoked = frozenset[tuple[x509.Name, int]]
 """Revoked certificates, each as its issuer and serial number."""
 
-FAULTS: Final = (
-    ValueError,
-    UnsupportedAlgorithm,
-    x509.DuplicateExtension,
-    x509.ExtensionNotFound,
-    x509.InvalidVersion,
-    x509.UnsupportedGeneralNameType,
-)
-"""Errors of the ``cryptography`` library for certificates and lists that are damaged, unusual or incomplete."""
+CHAIN_MAX: Final = 8
+"""Only the first certificates of a chain are used, because a stranger chooses it. Real chains have two or three."""
 _TN_AUTH_LIST: Final = x509.ObjectIdentifier("1.3.6.1.5.5.7.1.26")
 _SERVICE_PROVIDER: Final = 0xA0
 """Tag of a service provider's code in the certificate's extension TNAuthorizationList (RFC 8226, 9)."""
 _CODE_AT: Final = 6
 """Position of the code in that extension: before it are three tags with their lengths, the last of them the code's."""
+_MAY_BE_CRITICAL: Final = frozenset(
+    {
+        ExtensionOID.BASIC_CONSTRAINTS,
+        ExtensionOID.KEY_USAGE,
+        ExtensionOID.EXTENDED_KEY_USAGE,
+        ExtensionOID.SUBJECT_ALTERNATIVE_NAME,
+        ExtensionOID.CRL_DISTRIBUTION_POINTS,
+        ExtensionOID.CERTIFICATE_POLICIES,
+        _TN_AUTH_LIST,
+    }
+)
+"""Extensions that may be marked as critical. Any policy is accepted, as by OpenSSL. The STI-PA and some authorities
+mark their policies as critical, which is why the path validation of ``cryptography`` cannot be used."""
+
+
+class UntrustedCertificate(ValueError):
+    """A certificate has no valid path to a trusted authority; the message says why."""
 
 
 def carrier_code(certificate: x509.Certificate) -> str:
@@ -52,7 +63,10 @@ def carrier_code(certificate: x509.Certificate) -> str:
 
 def is_signed_with(passport: Passport, certificate: x509.Certificate) -> bool:
     """Return whether a PASSporT, the signed statement about a call, was signed with the key of this certificate."""
-    key = certificate.public_key()
+    try:
+        key = certificate.public_key()
+    except FAULTS:
+        return False
     if not isinstance(key, ec.EllipticCurvePublicKey) or not carrier_code(certificate):
         return False
     signature = passport.signature
@@ -68,45 +82,90 @@ class TrustedAuthorities:
     """The authorities that are trusted to issue certificates."""
 
     def __init__(self, certificates: Sequence[x509.Certificate]) -> None:
-        """Raises ValueError if there are none."""
-        self._store = Store(list(certificates))
         self._certificates = certificates
 
     def find_certificate_path(
         self, certificates: Sequence[x509.Certificate], now_s: float
     ) -> Sequence[x509.Certificate]:
-        """Return the path from the first certificate to one of the authorities; empty if there is none.
+        """Return the path from the first certificate to one of the authorities (RFC 5280, 6.1).
 
-        certificates: the one to check, followed by intermediate certificates.
+        certificates: the one to check, followed by intermediate certificates. Raises UntrustedCertificate.
         """
-        policy = PolicyBuilder().store(self._store).time(datetime.fromtimestamp(now_s, UTC).replace(tzinfo=None))
-        policy = policy.extension_policies(
-            ca_policy=ExtensionPolicy.webpki_defaults_ca(), ee_policy=ExtensionPolicy.permit_all()
-        )
-        try:
-            return policy.build_client_verifier().verify(certificates[0], list(certificates[1:])).chain
-        except (VerificationError, *FAULTS):
-            return ()
+        now = datetime.fromtimestamp(now_s, UTC)
+        problem = _find_problem(certificates[0], now)
+        if problem:
+            raise UntrustedCertificate(problem)
+        unused, paths = [*self._certificates, *certificates[1:CHAIN_MAX]], deque([[certificates[0]]])
+        # Breadth first: each issuer is tried once, on the shortest path, where its length limit is easiest to meet.
+        while paths:
+            path = paths.popleft()
+            if path[-1] in self._certificates:
+                return path
+            issuers = [issuer for issuer in unused if is_signed_by(path[-1], issuer)]
+            for issuer in issuers:
+                unused.remove(issuer)
+                if why := _find_problem(issuer, now) or _find_issuer_problem(issuer, path):
+                    problem = why
+                else:
+                    paths.append([*path, issuer])
+        raise UntrustedCertificate(problem or "not issued by an authority in stir_roots")
 
-    def is_valid_revocation_list(
+    def check_revocation_list(
         self,
         revocations: x509.CertificateRevocationList,
         path: Sequence[x509.Certificate],
-        signer: x509.Certificate | None,
+        signer_chain: Sequence[x509.Certificate],
         now_s: float,
-    ) -> bool:
-        """Return whether a revocation list was signed by an authority, or by a signer that an authority has appointed.
+    ) -> None:
+        """Check that a revocation list was signed by an authority, or by a signer that an authority has appointed.
 
-        path: the path (``find_certificate_path``) of a certificate that refers to the list.
-        signer: the certificate to which the list refers as its signer's; None if it refers to none.
+        Args:
+            revocations: the list.
+            path: the path (``find_certificate_path``) of a certificate that refers to the list.
+            signer_chain: the certificate that the list names as its signer's, and its intermediates; may be empty.
+            now_s: the current time.
+
+        Raises:
+            UntrustedCertificate: the list must not be used.
         """
-        candidates = [*path[1:], *self._certificates]
-        if signer is not None and _may_sign_revocations(signer) and self.find_certificate_path([signer], now_s):
-            candidates.append(signer)
-        return any(
-            one.subject == revocations.issuer and revocations.is_signature_valid(one.public_key())  # type: ignore[arg-type]
-            for one in candidates
-        )
+        if any(is_signed_by(revocations, authority) for authority in (*path[1:], *self._certificates)):
+            return
+        if not (signer_chain and _may_sign_revocations(signer_chain[0]) and is_signed_by(revocations, signer_chain[0])):
+            raise UntrustedCertificate("not signed by an authority in stir_roots")
+        try:
+            self.find_certificate_path(signer_chain, now_s)
+        except UntrustedCertificate as error:
+            raise UntrustedCertificate(f"the signer of the list is not trusted: {error}") from None
+
+
+def _find_problem(certificate: x509.Certificate, now: datetime) -> str:
+    """Return why a certificate cannot be part of any path; empty if it can."""
+    try:
+        name = certificate.subject.rfc4514_string()
+        unknown = [each.oid for each in certificate.extensions if each.critical and each.oid not in _MAY_BE_CRITICAL]
+        if now < certificate.not_valid_before_utc:
+            return f"{name} is not valid before {certificate.not_valid_before_utc:%Y-%m-%d %H:%M} UTC"
+        if now > certificate.not_valid_after_utc:
+            return f"{name} expired on {certificate.not_valid_after_utc:%Y-%m-%d}"
+    except FAULTS as error:
+        return f"invalid certificate: {error}"
+    return f"{name} has the unsupported critical extension {unknown[0].dotted_string}" if unknown else ""
+
+
+def _find_issuer_problem(issuer: x509.Certificate, path: Sequence[x509.Certificate]) -> str:
+    """Return why ``issuer`` may not issue the last certificate of ``path``; empty if it may."""
+    name, values = issuer.subject.rfc4514_string(), {each.oid: each.value for each in issuer.extensions}
+    constraints, usage = values.get(ExtensionOID.BASIC_CONSTRAINTS), values.get(ExtensionOID.KEY_USAGE)
+    if not (isinstance(constraints, x509.BasicConstraints) and constraints.ca):
+        return f"{name} is not a certificate authority"
+    if isinstance(usage, x509.KeyUsage) and not usage.key_cert_sign:
+        return f"{name} may not sign certificates"
+    if ExtensionOID.NAME_CONSTRAINTS in values:
+        return f"{name} has name constraints, which are not supported"
+    intermediates = sum(each.subject != each.issuer for each in path[1:])
+    if constraints.path_length is not None and intermediates > constraints.path_length:
+        return f"{name} does not allow so many intermediate authorities"
+    return ""
 
 
 def _may_sign_revocations(certificate: x509.Certificate) -> bool:

@@ -12,14 +12,16 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
+from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
+from structlog.testing import capture_logs
 
 from ledger.errors import ConfigError
 from ledgerd.calls.passports import IdentitySigner, parse_passports
 from ledgerd.calls.service import web_documents
 from ledgerd.calls.service.identity_verifier import IdentityVerifier, read_signer
 from ledgerd.calls.service.web_documents import WebFetcher, is_public
-from tests.stir_kit import Holder, list_at, make_root
+from tests.stir_kit import SHAKEN_POLICY, Holder, list_at, make_root, with_null_parameter
 from tests.tls_kit import write_certificate
 
 CALLER, CALLEE = "12025550123", "4930901820"
@@ -138,6 +140,41 @@ async def test_who_was_revoked_signs_no_more(tmp_path, monkeypatch):
         await ask(carriers)
         await asyncio.gather(*verifier._revocations._fetching.values())
         assert await ask({"gone": carriers["gone"]}) == set()
+
+
+async def test_certificates_like_those_in_the_united_states(tmp_path):
+    """The STI-PA's signer and one authority mark their policies as critical; another writes NULL parameters."""
+    administrator, strict, old = make_root("STI-PA"), make_root("Strict", [SHAKEN_POLICY]), make_root("Old")
+    lister = administrator.issue("CRL", uses=["crl_sign"], critical=[x509.BasicConstraints(True, 0), SHAKEN_POLICY])
+    damaged = b"-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n"
+    (tmp_path / "roots.pem").write_bytes(
+        administrator.pem + damaged + strict.pem + with_null_parameter(old.certificate, old)
+    )
+    async with serving(tmp_path) as site:
+        point = [list_at(f"{site.url}/crl", lister.certificate.subject)]
+        carriers = {
+            "strict": strict.issue("carrier", code="1234", lists=point, critical=[SHAKEN_POLICY]),
+            "old": old.issue("carrier", code="2345", lists=point),
+            "revoked": strict.issue("revoked", code="3456", lists=point),
+            "foreign": make_root("Foreign").issue("carrier", code="4567"),
+        }
+        site.files = {f"/{name}": carrier.pem for name, carrier in carriers.items()}
+        site.files["/old"] = with_null_parameter(carriers["old"].certificate, old)
+        site.files["/lister"] = lister.pem + administrator.pem
+        crl = lister.revoke([carriers["revoked"].certificate], is_indirect=True, signer_url=f"{site.url}/lister")
+        site.files["/crl"] = with_null_parameter(crl, lister)
+        with capture_logs() as lines:
+            verifier = IdentityVerifier(tmp_path / "roots.pem", site.web)
+            try:
+                sent = {name: parse_passports(header(one, f"{site.url}/{name}")) for name, one in carriers.items()}
+                assert [name for name in sent if await verifier.are_genuine(sent[name])] == ["strict", "old"]
+            finally:
+                await verifier.close()
+    assert [(line["event"], line.get("number") or line["detail"]) for line in lines] == [
+        ("STIR authority skipped", 2),
+        ("STIR certificate rejected", "revoked"),
+        ("STIR certificate rejected", "not issued by an authority in stir_roots"),
+    ]
 
 
 async def test_nobody_has_a_node_ask_inside_its_own_network(tmp_path):

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Sequence
+from hashlib import sha256
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
@@ -22,13 +23,20 @@ from ledger.errors import ConfigError
 from ledgerd.calls.passports import IdentitySigner, Passport
 from ledgerd.calls.service.web_documents import DocumentCache, WebFetcher
 from ledgerd.calls.stir_certificates import (
-    FAULTS,
     Revoked,
     TrustedAuthorities,
+    UntrustedCertificate,
     is_signed_with,
     revocation_list_urls,
     revoked_certificates,
     signer_certificate_url,
+)
+from ledgerd.calls.x509_documents import (
+    FAULTS,
+    load_certificate,
+    load_certificates,
+    load_revocation_list,
+    split_certificates,
 )
 from ledgerd.runtime.keyfile import read_small_file
 from ledgerd.runtime.logs import get_log
@@ -36,6 +44,7 @@ from ledgerd.runtime.logs import get_log
 CHAIN_BYTES_MAX: Final = 64 * 1024
 LIST_BYTES_MAX: Final = 4 * 1024 * 1024
 """Largest size of a revocation list."""
+LOGGED_CHARACTERS_MAX: Final = 300
 
 Chain = Sequence[x509.Certificate]
 
@@ -53,18 +62,40 @@ def read_signer(key: Path, certificate_url: str) -> IdentitySigner:
     return IdentitySigner(found, certificate_url, str(uuid4()))
 
 
+def read_authorities(roots: Path) -> dict[bytes, x509.Certificate]:
+    """Return the certificates in ``roots`` by their DER encoding; log and skip unreadable ones. Raises ConfigError."""
+    data = read_small_file(roots, "file of STIR authorities", bytes_max=CHAIN_BYTES_MAX * 16)
+    authorities = {}
+    for number, der in enumerate(split_certificates(data), 1):
+        try:
+            authorities[der] = load_certificate(der)
+        except FAULTS as error:
+            get_log("calls").warning(
+                "STIR authority skipped",
+                file=str(roots),
+                number=number,
+                sha256=sha256(der).hexdigest(),
+                reason=str(error),
+            )
+    if not authorities:
+        raise ConfigError("contains no valid certificate", where=str(roots), expected="PEM")
+    return authorities
+
+
 class IdentityVerifier:
-    """Verifies the signatures of calls (PASSporTs) with the certificates of trusted authorities."""
+    """Verifies the signatures of calls (PASSporTs) with the certificates of trusted authorities.
+
+    Attributes:
+        roots: the DER encodings of the authorities' certificates.
+    """
 
     def __init__(self, roots: Path, web: WebFetcher | None = None) -> None:
         """roots: PEM file of the trusted authorities. Raises ConfigError."""
-        data = read_small_file(roots, "file of STIR authorities", bytes_max=CHAIN_BYTES_MAX * 16)
-        try:
-            self._authorities = TrustedAuthorities(x509.load_pem_x509_certificates(data))
-        except FAULTS as error:
-            raise ConfigError(f"not certificates: {error}", where=str(roots), expected="PEM") from None
+        authorities = read_authorities(roots)
+        self.roots = list(authorities)
+        self._authorities = TrustedAuthorities(list(authorities.values()))
         self._web = web or WebFetcher()
-        self._certificates: DocumentCache[Chain] = DocumentCache()
+        self._certificates: DocumentCache[Chain] = DocumentCache(_log_rejected_certificate)
         self._revocations: DocumentCache[Revoked] = DocumentCache(_log_missing_list)
 
     async def close(self) -> None:
@@ -80,8 +111,19 @@ class IdentityVerifier:
 
     async def _is_genuine(self, passport: Passport, now_s: float) -> bool:
         certificates = await self._certificates.get(passport.certificate_url, self._fetch_certificates)
-        path = self._authorities.find_certificate_path(certificates, now_s) if certificates else ()
-        return bool(path) and is_signed_with(passport, path[0]) and not await self.is_revoked(path)
+        if certificates is None:
+            return False
+        try:
+            path = self._authorities.find_certificate_path(certificates, now_s)
+        except UntrustedCertificate as error:
+            _log_rejected_certificate(passport.certificate_url, error)
+            return False
+        if not is_signed_with(passport, path[0]):
+            return False
+        if await self.is_revoked(path):
+            _log_rejected_certificate(passport.certificate_url, UntrustedCertificate("revoked"))
+            return False
+        return True
 
     async def is_revoked(self, path: Chain) -> bool:
         """Return whether any certificate in ``path`` is revoked, according to the revocation list to which it refers.
@@ -97,21 +139,29 @@ class IdentityVerifier:
 
     async def _fetch_certificates(self, url: str) -> Chain:
         """Return a signer's certificate, followed by intermediate certificates."""
-        return x509.load_pem_x509_certificates(await self._web.fetch(url, CHAIN_BYTES_MAX))
+        return load_certificates(await self._web.fetch(url, CHAIN_BYTES_MAX))
 
     async def _fetch_revocations(self, url: str, path: Chain) -> Revoked:
         """Return the certificates in a revocation list. HTTP is enough for it, because its signature is checked."""
-        data = await self._web.fetch(url, LIST_BYTES_MAX, ("https", "http"))
-        is_pem = data.lstrip().startswith(b"-----")
-        revocations = x509.load_pem_x509_crl(data) if is_pem else x509.load_der_x509_crl(data)
-        signer, address = None, signer_certificate_url(revocations)
-        if address:
-            data = await self._web.fetch(address, CHAIN_BYTES_MAX, ("https", "http"))
-            is_pem = data.lstrip().startswith(b"-----")
-            signer = x509.load_pem_x509_certificate(data) if is_pem else x509.load_der_x509_certificate(data)
-        if not self._authorities.is_valid_revocation_list(revocations, path, signer, time.time()):
-            raise ValueError("not signed by an authority in stir_roots")
+        revocations = load_revocation_list(await self._web.fetch(url, LIST_BYTES_MAX, ("https", "http")))
+        address = signer_certificate_url(revocations)
+        signer = (
+            load_certificates(await self._web.fetch(address, CHAIN_BYTES_MAX, ("https", "http"))) if address else []
+        )
+        self._authorities.check_revocation_list(revocations, path, signer, time.time())
         return await asyncio.to_thread(revoked_certificates, revocations)
+
+
+def _log_rejected_certificate(url: str, error: Exception) -> None:
+    # The sender of a call chooses both texts, so they are not the fields by which the log tells repetitions apart.
+    detail = (str(error) or "no answer in time")[:LOGGED_CHARACTERS_MAX]
+    reason = "not trusted" if isinstance(error, UntrustedCertificate) else "not available"
+    get_log("calls").warning("STIR certificate rejected", reason=reason, host=_host_of(url), detail=detail)
+
+
+def _host_of(url: str) -> str:
+    """Return the host in a URL. The path is not logged, because it may contain a telephone number."""
+    return url.partition("//")[2].partition("/")[0][:LOGGED_CHARACTERS_MAX]
 
 
 def _log_missing_list(url: str, error: Exception) -> None:

@@ -10,11 +10,9 @@ from __future__ import annotations
 import ssl
 import time
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Final
 
 from aiohttp import web
-from cryptography import x509
 
 from ledger.errors import ConfigError, EncodingError
 from ledgerd.calls.passport_store import PassportStore
@@ -22,6 +20,7 @@ from ledgerd.calls.passports import FRESH_S, Passport, parse_passports
 from ledgerd.calls.service.identity_verifier import IdentityVerifier
 from ledgerd.calls.service.placement_client import CONTENT_TYPE
 from ledgerd.calls.stir_certificates import carrier_code
+from ledgerd.calls.x509_documents import load_certificate
 from ledgerd.http.access import BODY_MEMORY, BodyMemory, read_body
 from ledgerd.http.certificates import ServerCertificate
 from ledgerd.http.connection_limits import PortLimits, PortListener
@@ -40,13 +39,16 @@ LIMITS: Final = PortLimits(silent_max=64, request_s=10.0)
 STOP_S: Final = 1.0
 
 
-def make_server_tls(certificate: ServerCertificate, roots: Path) -> ssl.SSLContext:
-    """Return a TLS context that accepts only clients with a certificate of a STIR authority. Raises ConfigError."""
+def make_server_tls(certificate: ServerCertificate, roots: Sequence[bytes]) -> ssl.SSLContext:
+    """Return a TLS context that accepts only clients with a certificate of a STIR authority.
+
+    roots: the DER encodings of the authorities' certificates. Raises ConfigError.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_mode = ssl.CERT_REQUIRED
     certificate.load_into(context)
-    context.load_verify_locations(cafile=roots)
+    context.load_verify_locations(cadata=b"".join(roots))
     return context
 
 
@@ -125,9 +127,7 @@ class PlacementService:
     async def _carrier_of(self, request: web.Request) -> str:
         """Return the service provider code of the client. Raises Forbidden."""
         assert request.transport is not None
-        certificate = x509.load_der_x509_certificate(
-            request.transport.get_extra_info("ssl_object").getpeercert(binary_form=True)
-        )
+        certificate = load_certificate(request.transport.get_extra_info("ssl_object").getpeercert(binary_form=True))
         code = carrier_code(certificate)
         if not code or await self._verifier.is_revoked([certificate]):
             raise Forbidden("not the valid certificate of a carrier", where="certificate")

@@ -12,8 +12,6 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Final, NoReturn
 
-from cryptography import x509
-
 from ledger.errors import ConfigError
 from ledgerd.calls.placement_service_list import read_placement_service_list
 from ledgerd.calls.service.call_options import CallOptions
@@ -21,7 +19,8 @@ from ledgerd.calls.service.identity_verifier import IdentityVerifier, read_signe
 from ledgerd.calls.service.placement_client import PlacementClient, make_client_tls
 from ledgerd.calls.service.placement_service import PlacementService, make_server_tls
 from ledgerd.calls.service.stir_service import StirService
-from ledgerd.calls.stir_certificates import FAULTS, carrier_code
+from ledgerd.calls.stir_certificates import carrier_code
+from ledgerd.calls.x509_documents import FAULTS, load_certificates
 from ledgerd.http.certificates import read_certificate
 from ledgerd.runtime.keyfile import ReloadableFile, read_small_file
 from ledgerd.runtime.logs import get_log, run_in_background
@@ -52,11 +51,11 @@ async def set_up_stir_service(
 
         stack.callback(run_in_background(watch_file(file, "list of CPS", use_list)).cancel)
     if options.stir_cps_listen is not None:
-        if options.stir_roots is None or signatures.verifier is None:
+        if signatures.verifier is None:
             _raise_missing_option("stir_cps_listen", "stir_roots")
         if options.tls_certificate is None or options.tls_key is None:
             _raise_missing_option("stir_cps_listen", "tls_certificate and tls_key")
-        tls = make_server_tls(read_certificate(options.tls_certificate, options.tls_key), options.stir_roots)
+        tls = make_server_tls(read_certificate(options.tls_certificate, options.tls_key), signatures.verifier.roots)
         renewing = _keep_reloading_certificate(tls, options.tls_certificate, options.tls_key)
         stack.callback(run_in_background(renewing).cancel)
         service = PlacementService(signatures.verifier, _own_provider_code(options.stir_key))
@@ -85,6 +84,6 @@ def _own_provider_code(key: Path | None) -> str:
     if key is None:
         return ""
     try:
-        return carrier_code(x509.load_pem_x509_certificates(read_small_file(key, "key for signing calls"))[0])
+        return carrier_code(load_certificates(read_small_file(key, "key for signing calls"))[0])
     except FAULTS:
         return ""

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import random
 import shutil
 import subprocess
 import time
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -15,13 +17,15 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from ledgerd.calls.passports import IdentitySigner, parse_passports
 from ledgerd.calls.stir_certificates import (
     TrustedAuthorities,
+    UntrustedCertificate,
     carrier_code,
     is_signed_with,
     revocation_list_urls,
     revoked_certificates,
     signer_certificate_url,
 )
-from tests.stir_kit import Holder, list_at, make_root
+from ledgerd.calls.x509_documents import FAULTS, load_certificate, load_certificates, split_certificates
+from tests.stir_kit import SHAKEN_POLICY, Holder, list_at, make_root, with_null_parameter
 
 MADE = json.loads((Path(__file__).parents[1] / "fixtures" / "stir_identity.json").read_text())
 ROOT, SIGNER, OTHER_ROOT = (
@@ -39,8 +43,74 @@ def test_only_the_key_of_a_trusted_carrier_signs():
     assert not is_signed_with(passport, ROOT)
     trusted = TrustedAuthorities([ROOT])
     assert trusted.find_certificate_path([SIGNER], now_s) == [SIGNER, ROOT]
-    assert trusted.find_certificate_path([SIGNER], now_s + 40 * 86_400) == ()
-    assert TrustedAuthorities([OTHER_ROOT]).find_certificate_path([SIGNER], now_s) == ()
+    with pytest.raises(UntrustedCertificate, match="expired on"):
+        trusted.find_certificate_path([SIGNER], now_s + 40 * 86_400)
+    with pytest.raises(UntrustedCertificate, match="not valid before"):
+        trusted.find_certificate_path([SIGNER], now_s - 40 * 86_400)
+    with pytest.raises(UntrustedCertificate, match="not issued by an authority"):
+        TrustedAuthorities([OTHER_ROOT]).find_certificate_path([SIGNER], now_s)
+
+
+def random_chain(rng: random.Random) -> tuple[bytes, list[bytes]]:
+    """Return a root and a carrier's chain in PEM, with the oddities of real authorities and sometimes a defect."""
+
+    def extensions(*defects):
+        return [*rng.choice([[], [SHAKEN_POLICY]]), *([rng.choice(defects)] if rng.random() < 0.2 else [])]
+
+    unknown = x509.UnrecognizedExtension(x509.ObjectIdentifier("1.3.6.1.4.1.32473.1"), b"\x05\x00")
+    limits = [x509.BasicConstraints(True, 0), x509.BasicConstraints(True, 1)]
+    holders = [make_root(critical=extensions(*limits))]
+    for level in range(rng.randrange(3)):
+        uses = ["key_cert_sign" if rng.random() < 0.9 else "crl_sign"]
+        critical = extensions(*limits, x509.BasicConstraints(False, None), unknown)
+        holders.append(holders[-1].issue(f"CA {level}", uses=uses, critical=critical))
+    holders.append(holders[-1].issue("carrier", code="1234", critical=extensions(unknown)))
+    pems = []
+    for issuer, holder in zip([holders[0], *holders], holders, strict=False):
+        signer = make_root() if pems and rng.random() < 0.05 else issuer
+        is_plain = signer is issuer and rng.random() < 0.6
+        certificate = holder.certificate
+        pems.append(certificate.public_bytes(Encoding.PEM) if is_plain else with_null_parameter(certificate, signer))
+    return pems[0], pems[:0:-1]
+
+
+@pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl")
+def test_paths_are_judged_as_by_openssl(tmp_path):
+    rng, verdicts = random.Random(1), []
+    for number in range(80):
+        root, chain = random_chain(rng)
+        (tmp_path / "root.pem").write_bytes(root)
+        (tmp_path / "chain.pem").write_bytes(b"".join(chain))
+        command = ["openssl", "verify", "-no-CApath", "-CAfile", "root.pem", "-untrusted", "chain.pem", "chain.pem"]
+        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+        trusted, problem = TrustedAuthorities(load_certificates(root)), ""
+        try:
+            trusted.find_certificate_path(load_certificates(b"".join(chain)), time.time())
+        except UntrustedCertificate as error:
+            problem = str(error)
+        assert bool(problem) == bool(done.returncode), (number, problem, done.stderr)
+        verdicts.append(problem)
+    assert verdicts.count("") >= 30
+    for reason in ("critical extension", "not a certificate authority", "so many intermediate", "not issued by"):
+        assert any(reason in verdict for verdict in verdicts), reason
+
+
+def test_authority_that_may_only_sign_lists_issues_no_certificates():
+    root = make_root()
+    lister = root.issue("STI-PA CRL", uses=["crl_sign"], critical=[x509.BasicConstraints(True, 0)])
+    with pytest.raises(UntrustedCertificate, match="may not sign certificates"):
+        TrustedAuthorities([root.certificate]).find_certificate_path(lister.issue("carrier").chain, time.time())
+
+
+def test_damaged_certificate_is_never_trusted():
+    root = make_root()
+    trusted, carrier = TrustedAuthorities([root.certificate]), root.issue("carrier", code="1234").certificate
+    (der,) = split_certificates(with_null_parameter(carrier, root))
+    assert trusted.find_certificate_path([load_certificate(der)], time.time())
+    for at in range(len(der)):
+        for damaged in (der[:at], der[:at] + bytes([der[at] ^ 0x10]) + der[at + 1 :]):
+            with pytest.raises(FAULTS):
+                trusted.find_certificate_path([load_certificate(damaged)], time.time())
 
 
 def openssl_finds_revoked(
@@ -65,7 +135,7 @@ def test_a_revoked_certificate_is_in_the_list_that_it_names(tmp_path, is_indirec
     """Signed by its authority; or by somebody whom the root has appointed for all, as in the United States."""
     root, now_s = make_root(), time.time()
     authority = root.issue("STI CA", uses=["key_cert_sign", "crl_sign"])
-    lister = root.issue("STI-PA CRL", uses=["crl_sign"]) if is_indirect else authority
+    lister = root.issue("STI-PA CRL", uses=["crl_sign"], critical=[SHAKEN_POLICY]) if is_indirect else authority
     point = list_at(URL, lister.certificate.subject if is_indirect else None)
     gone, good = (authority.issue(name, code="1234", lists=[point]) for name in ("gone", "good"))
     assert revocation_list_urls(good.certificate) == [URL]
@@ -75,7 +145,7 @@ def test_a_revoked_certificate_is_in_the_list_that_it_names(tmp_path, is_indirec
     assert signer_certificate_url(crl) == URL
     trusted = TrustedAuthorities([root.certificate])
     path = trusted.find_certificate_path(good.chain, now_s)
-    assert trusted.is_valid_revocation_list(crl, path, lister.certificate, now_s)
+    trusted.check_revocation_list(crl, path, lister.chain, now_s)
     for carrier, is_revoked in ((gone, True), (good, False)):
         one = carrier.certificate
         assert ((one.issuer, one.serial_number) in revoked_certificates(crl)) is is_revoked
@@ -91,9 +161,11 @@ def test_only_who_may_do_so_revokes():
     trusted = TrustedAuthorities([root.certificate])
     path = trusted.find_certificate_path(carrier.chain, now_s)
     for signer, may in ((root, True), (authority, True), (carrier, False), (stranger, False)):
-        assert trusted.is_valid_revocation_list(signer.revoke([]), path, signer.certificate, now_s) is may
+        with nullcontext() if may else pytest.raises(UntrustedCertificate):
+            trusted.check_revocation_list(signer.revoke([]), path, signer.chain, now_s)
     # Somebody else with the name of an authority.
-    assert not trusted.is_valid_revocation_list(make_root().revoke([]), path, None, now_s)
+    with pytest.raises(UntrustedCertificate):
+        trusted.check_revocation_list(make_root().revoke([]), path, [], now_s)
 
 
 SECSIPIDX = ["secsipidx", "-check", "-fidentity", "identity", "-fpubkey", "own.pem", "-expire", "60"]
