@@ -1,9 +1,9 @@
-"""Limits how often each member may ask where users are registered.
+"""Limits how often each member may ask about this carrier's numbers.
 
-Otherwise a member could try all numbers, and so list another carrier's users. A lookup does not count if the member
-then calls the number.
+Otherwise a member could try all numbers, and so list the carrier's users, or its ported and roaming numbers. A question
+is refunded if it turns out to be about a real call.
 
-Source: docs/protocol.md, "Registrations".
+Source: docs/protocol.md, "Registrations" and "Calls".
 """
 
 from __future__ import annotations
@@ -15,30 +15,34 @@ from p2p.rate_limit import RateLimit
 
 AT_ONCE: Final = 1_000
 PER_S: Final = 2
-"""Lookups that a member may make in a second: a million numbers take it six days."""
+"""Lookups of users that a member may make in a second: a million numbers take it six days."""
+STATUS_PER_S: Final = 20
+"""Numbers whose status a member may ask for in a second. It is higher, because an honest member asks about every forged
+call that it receives, and such calls pass as ``unknown`` beyond the limit."""
 CALL_MS: Final = 60_000
-"""A lookup does not count if a call to the number is announced within this time."""
+"""How long a question can be refunded."""
 LOOKUPS_MAX: Final = 100_000
 
 
 class LookupLimits:
-    """Limits how often each member may ask for the SIP address at which the user of a number is registered.
+    """Limits how often each member may ask one kind of question about a number.
 
     Attributes:
-        refused: number of lookups that were refused because a member had reached its limit.
+        refused: number of questions that were refused because a member had reached its limit.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, per_s: int = PER_S) -> None:
         self.refused = 0
+        self._per_s = per_s
         self._limits: dict[str, RateLimit] = {}
         self._charged: TTLCache[RateLimit] = TTLCache(LOOKUPS_MAX)
-        """By member and number: the member's limit, to which the lookup is refunded if the member calls the number."""
+        """By member and number: the member's limit, to which the question can be refunded."""
 
     def count_lookup(self, member_id: str, digits: str, *, now_ms: int) -> bool:
-        """Count the lookup of a number; return False if the member has reached its limit."""
+        """Count a question about a number; return False if the member has reached its limit."""
         limit = self._limits.get(member_id)
         if limit is None:
-            limit = self._limits[member_id] = RateLimit(AT_ONCE, PER_S, 1_000)
+            limit = self._limits[member_id] = RateLimit(AT_ONCE, self._per_s, 1_000)
         if not limit.take(now_ms=now_ms):
             self.refused += 1
             return False
@@ -46,11 +50,17 @@ class LookupLimits:
         self._charged.put(_lookup_key(member_id, digits), limit, now_ms + CALL_MS)
         return True
 
-    def refund(self, member_id: str, digits: str) -> None:
-        """Take back the count of a lookup, because the member has called the number."""
+    def is_charged(self, member_id: str, digits: str, *, now_ms: int) -> bool:
+        """Return whether a question of the member about this number was counted within the last minute."""
+        self._charged.expire(now_ms)
+        return self._charged.get(_lookup_key(member_id, digits)) is not None
+
+    def refund(self, member_id: str, digits: str) -> bool:
+        """Take back the count of a question; return False if there was none."""
         limit = self._charged.pop(_lookup_key(member_id, digits))
         if limit is not None:
             limit.put_back()
+        return limit is not None
 
 
 def _lookup_key(member_id: str, digits: str) -> bytes:

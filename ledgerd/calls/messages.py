@@ -246,7 +246,19 @@ class RegisterResult(Wire, frozen=True):
     is_kept: Annotated[int, Meta(ge=0, le=1)]
 
 
-RegistrationMessage: TypeAlias = FindUser | FoundUser | Register | RegisterResult | KeptRegistration
+CALLED_NUMBERS_MAX: Final = 100
+"""Largest number of called numbers in one message."""
+
+
+class CalledNumbers(Wire, frozen=True):
+    """Tells the other nodes of the sender's member that calls have arrived, so that they refund their lookups."""
+
+    member_id: MemberId
+    """The member that announced the calls."""
+    numbers: Annotated[list[Digits], Meta(min_length=1, max_length=CALLED_NUMBERS_MAX)]
+
+
+RegistrationMessage: TypeAlias = FindUser | FoundUser | Register | RegisterResult | KeptRegistration | CalledNumbers
 """Messages about where users are registered, not about a call."""
 CallMessage: TypeAlias = (
     CallAnnouncement
@@ -268,7 +280,7 @@ CallMessage: TypeAlias = (
 TYPE_BYTES: Final[dict[type[Any], int]] = {
     CallAnnouncement: 1, CallArrival: 2, CallEnd: 3, Reports: 4, Ping: 5, Pong: 6, ForwardedCall: 7,
     CallConfirmation: 8, UserDecision: 9, DirectPort: 10, FindUser: 11, FoundUser: 12, Register: 13, RegisterResult: 14,
-    KeptRegistration: 15, NumberQuestions: 16, NumberAnswers: 17, PlacedCall: 18,
+    KeptRegistration: 15, NumberQuestions: 16, NumberAnswers: 17, PlacedCall: 18, CalledNumbers: 19,
 }  # fmt: skip
 """The first byte of a message."""
 _KINDS: Final = {number: kind for kind, number in TYPE_BYTES.items()}

@@ -34,6 +34,8 @@ REPEATED_EVENTS: Final = frozenset(
         "scrub failed",
         "record table: update failed",
         "user lookups: limit reached",
+        "number status: limit reached",
+        "STIR certificate rejected",
         "number status: lookup failed, call not denied",
         # The agent's
         "dead letters: retry failed",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from base64 import b64decode
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -12,14 +13,15 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from ledgerd.calls.passports import find_proof, parse_passports
 from ledgerd.calls.stir_certificates import (
-    FAULTS,
     TrustedAuthorities,
+    UntrustedCertificate,
     carrier_code,
     is_signed_with,
     revocation_list_urls,
     revoked_certificates,
     signer_certificate_url,
 )
+from ledgerd.calls.x509_documents import FAULTS, load_certificate, load_revocation_list
 from tests.fuzzing.target import Target
 from tests.ledgerd.calls.test_passports import CALLEE, CALLER, CLAIMS, HEAD, encoded
 
@@ -57,19 +59,21 @@ def check_identity(data: bytes) -> None:
 def check_certificate(data: bytes) -> None:
     """Read the certificate of somebody whom nobody knows yet."""
     try:
-        certificate = x509.load_der_x509_certificate(data)
+        certificate = load_certificate(data)
     except FAULTS:
         return
     carrier_code(certificate)
     revocation_list_urls(certificate)
-    TrustedAuthorities([ROOT]).find_certificate_path([certificate, certificate], NOW_S)
+    with suppress(UntrustedCertificate):
+        TrustedAuthorities([ROOT]).find_certificate_path([certificate, certificate], NOW_S)
 
 
 def check_revocations(data: bytes) -> None:
     """Read a list that may have come by HTTP."""
-    revocations = x509.load_der_x509_crl(data)
+    revocations = load_revocation_list(data)
     signer_certificate_url(revocations)
-    TrustedAuthorities([ROOT]).is_valid_revocation_list(revocations, [SIGNER, ROOT], SIGNER, NOW_S)
+    with suppress(UntrustedCertificate):
+        TrustedAuthorities([ROOT]).check_revocation_list(revocations, [SIGNER, ROOT], [SIGNER], NOW_S)
     revoked_certificates(revocations)
 
 

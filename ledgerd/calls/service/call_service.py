@@ -13,7 +13,6 @@ from ledger.crypto import PrivateKey, hash_of
 from ledger.genesis import Role
 from ledgerd.calls.alarms import Alarm
 from ledgerd.calls.fraud.countries import region_country_code
-from ledgerd.calls.messages import CallAnnouncement, CallMessage
 from ledgerd.calls.service.call_messenger import CallMessenger
 from ledgerd.calls.service.call_options import CallOptions
 from ledgerd.calls.service.call_results import CallFigures
@@ -63,10 +62,11 @@ class CallService:
             numbering,
             locate_user=users.find_known,
             raise_alarm=self._raise_alarm,
+            on_arrival=users.on_call_arrived,
             subscriptions=users.subscriptions,
         )
         users.subscriptions.decisions.send = lambda message: messenger.send(member_id() or "", message)
-        messenger.on_message, messenger.on_registration = self._on_message, users.receive
+        messenger.on_message, messenger.on_registration = self.verification.on_message, users.receive
         messenger.on_questions = self.verification.responder.receive
         messenger.on_node_lost = self.verification.announcements.extend_expiry
         messenger.on_node_restarted = self._on_node_restarted
@@ -74,11 +74,6 @@ class CallService:
 
     def _raise_alarm(self, alarm: Alarm) -> None:
         self._node.notify(NodeActions.raise_alarm, alarm)
-
-    def _on_message(self, sender: str, message: CallMessage) -> None:
-        if isinstance(message, CallAnnouncement):
-            self.users.limits.refund(sender, message.callee)
-        self.verification.on_message(sender, message)
 
     def _on_node_restarted(self, sender: str) -> None:
         self.verification.on_node_restarted(sender)
@@ -173,6 +168,7 @@ class CallService:
                 **self.messenger.dropped,
                 "too many announcements": calls.counters.over_limit,
                 "too many lookups": self.users.limits.refused,
+                "too many status questions": calls.responder.limits.refused,
             },
             direct=len(connections) if connections is not None else 0,
             unread_numbers=calls.numbers.unread,

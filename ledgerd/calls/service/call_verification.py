@@ -96,9 +96,13 @@ class CallVerification:
         *,
         locate_user: Callable[[str], UserLocation | None] = lambda _digits: None,
         raise_alarm: Callable[[Alarm], object] = lambda _alarm: None,
+        on_arrival: Callable[[str, str], object] = lambda _member_id, _callee: None,
         subscriptions: UserSubscriptions | None = None,
     ) -> None:
-        """member_id: returns this node's member. locate_user: returns where the user of a number is registered."""
+        """member_id: returns this node's member. locate_user: returns where the user of a number is registered.
+
+        on_arrival: called with the announcing member and the callee, once for each call that arrives as announced.
+        """
         self.messenger = messenger
         self.numbering = numbering
         self.numbers = NumberReader(member_id, self._current_numbering)
@@ -111,11 +115,12 @@ class CallVerification:
         self.sent = SentCalls()
         self.arrived = ArrivedCalls()
         self.proxies = ProxyMonitor()
-        self.responder = NumberResponder(self.sent, self.may_lack_calls, self.serves)
+        self.responder = NumberResponder(self.sent, self.may_lack_calls, self.serves, member_id)
         self.signatures: StirService | None = None
         self.pending = PendingVerdicts(self._assess, messenger.expected_answer_ms, self._ask_caller_carrier)
         self._member_id = member_id
         self._locate_user = locate_user
+        self._on_arrival = on_arrival
         self._alarms = MismatchAlarms(raise_alarm, self._current_numbering, self._has_all_reports, self._ask_member)
         self._counted: TTLCache[bool] = TTLCache(COUNTED_MAX)
         self._reports = ReportQueue()
@@ -371,6 +376,8 @@ class CallVerification:
         ):
             how = Verdict.ALTERED if match.is_altered else Verdict.ANNOUNCED
             self._reports.add(match.member_id, CallArrival(match.announcement_id, how, now_ms()))
+            if call.callee and not match.is_altered:
+                self._on_arrival(match.member_id, call.callee)
 
     # -- both ----------------------------------------------------------------------------------------------------------
 

@@ -26,6 +26,7 @@ from ledgerd.calls.stir_certificates import (
     Revoked,
     TrustedAuthorities,
     UntrustedCertificate,
+    carrier_code,
     is_signed_with,
     revocation_list_urls,
     revoked_certificates,
@@ -115,13 +116,13 @@ class IdentityVerifier:
             return False
         try:
             path = self._authorities.find_certificate_path(certificates, now_s)
+            problem = "" if carrier_code(path[0]) else "no valid service provider code (TNAuthorizationList)"
         except UntrustedCertificate as error:
-            _log_rejected_certificate(passport.certificate_url, error)
+            path, problem = (), str(error)
+        if not problem and not is_signed_with(passport, path[0]):
             return False
-        if not is_signed_with(passport, path[0]):
-            return False
-        if await self.is_revoked(path):
-            _log_rejected_certificate(passport.certificate_url, UntrustedCertificate("revoked"))
+        if problem or await self.is_revoked(path):
+            _log_rejected_certificate(passport.certificate_url, UntrustedCertificate(problem or "revoked"))
             return False
         return True
 

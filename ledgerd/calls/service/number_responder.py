@@ -13,10 +13,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from ledgerd.calls.lookup_limits import STATUS_PER_S, LookupLimits
 from ledgerd.calls.messages import ConfirmationStatus, NumberAnswer, NumberAnswers, NumberQuestion, NumberQuestions
 from ledgerd.calls.number_status import NumberStatus
 from ledgerd.calls.sent_calls import SentCalls
 from ledgerd.runtime.clock import steady_ms
+from ledgerd.runtime.logs import get_log
 
 ANSWER_S: Final = 4.0
 """After this time, an answer is no longer sent, because nobody waits for it."""
@@ -48,17 +50,24 @@ class NumberResponder:
     Attributes:
         find_status: returns the status of a number, None if unknown.
         denies_from_ms: time by the monotonic clock before which no call is denied.
+        limits: limits how many numbers other members may ask about.
     """
 
     def __init__(
-        self, sent: SentCalls, may_lack_calls: Callable[[], Awaitable[bool]], serves: Callable[[str], bool]
+        self,
+        sent: SentCalls,
+        may_lack_calls: Callable[[], Awaitable[bool]],
+        serves: Callable[[str], bool],
+        member_id: Callable[[], str | None] = lambda: None,
     ) -> None:
         """may_lack_calls: returns whether proxies may have sent calls that are not in ``sent``.
 
-        serves: returns whether the chain says that this member serves a number.
+        serves: returns whether the chain says that this member serves a number. member_id: returns this node's member.
         """
         self.find_status: Callable[[str], Awaitable[NumberStatus | None]] = _no_status
         self.denies_from_ms = 0
+        self.limits = LookupLimits(STATUS_PER_S)
+        self._member_id = member_id
         self._sent = sent
         self._may_lack_calls = may_lack_calls
         self._serves = serves
@@ -86,15 +95,43 @@ class NumberResponder:
         task.add_done_callback(self._tasks.discard)
 
     async def answer(self, sender: str, questions: list[NumberQuestion]) -> list[NumberAnswer]:
-        """Return the answers to a member's questions; none if they are not known within ``ANSWER_S``."""
+        """Return the answers to a member's questions; none if they are not known within ``ANSWER_S``.
+
+        Beyond the member's limit, the answer is ``unknown``, so that no call is refused.
+        """
+        asked = dict.fromkeys(question.number for question in questions)
+        numbers = [number for number in asked if self._count_question(sender, number)]
         try:
             async with asyncio.timeout(ANSWER_S):
-                statuses = await asyncio.gather(*(self.find_status(question.number) for question in questions))
+                statuses = await asyncio.gather(*(self.find_status(number) for number in numbers))
                 # [order] Then all calls that proxies have sent by now are known.
                 is_late = await self._may_lack_calls()
         except TimeoutError:
             return []
-        return [self._answer_question(sender, *each, is_late=is_late) for each in zip(questions, statuses, strict=True)]
+        by_number = dict(zip(numbers, statuses, strict=True))
+        answers = []
+        for question in questions:
+            answer = NumberAnswer(ConfirmationStatus.UNKNOWN, None)
+            if question.number in by_number:
+                answer = self._answer_question(sender, question, by_number[question.number], is_late=is_late)
+            if answer.statement is ConfirmationStatus.CONFIRMED:
+                # Every call from a ported number is asked about, and these must not use up the limit.
+                self.limits.refund(sender, question.number)
+            answers.append(answer)
+        return answers
+
+    def _count_question(self, sender: str, number: str) -> bool:
+        """Count a question, each number once a minute; log it and return False if the member has reached its limit."""
+        time_ms = steady_ms()
+        if (
+            sender == self._member_id()
+            or self.limits.is_charged(sender, number, now_ms=time_ms)
+            or self.limits.count_lookup(sender, number, now_ms=time_ms)
+        ):
+            return True
+        hint = "it is listing your numbers, or it receives many forged calls with them"
+        get_log("calls").warning("number status: limit reached", member_id=sender, hint=hint)
+        return False
 
     def _answer_question(
         self, sender: str, question: NumberQuestion, status: NumberStatus | None, *, is_late: bool

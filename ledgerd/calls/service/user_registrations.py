@@ -16,6 +16,8 @@ import msgspec
 from ledger.errors import BadSignature, FieldError
 from ledgerd.calls.lookup_limits import LookupLimits
 from ledgerd.calls.messages import (
+    CALLED_NUMBERS_MAX,
+    CalledNumbers,
     CallMessage,
     FindUser,
     FoundUser,
@@ -94,6 +96,8 @@ class UserRegistrations:
         self._registering: dict[tuple[str, bytes], asyncio.Future[bool]] = {}
         """By carrier and id of the request: users who wait for the carrier's answer."""
         self._to_share: list[KeptRegistration] = []
+        self._called: dict[str, list[str]] = {}
+        """By member: numbers that it has called, and may have looked up at another node of this carrier."""
 
     # -- finding users -------------------------------------------------------------------------------------------------
 
@@ -208,6 +212,17 @@ class UserRegistrations:
                     answer.set_result(is_kept == 1)
             case KeptRegistration() if member_id == self._member_id():
                 self.registrations.add(message, now_ms=now_ms())
+            case CalledNumbers(caller_id, numbers) if member_id == self._member_id():
+                for digits in numbers:
+                    self.limits.refund(caller_id, digits)
+
+    def on_call_arrived(self, member_id: str, digits: str) -> None:
+        """Refund a member's lookup of a number, because its call has reached one of this carrier's proxies.
+
+        An announcement is not enough: a member can send one for every number without calling anybody.
+        """
+        if member_id != self._member_id() and not self.limits.refund(member_id, digits):
+            self._called.setdefault(member_id, []).append(digits)
 
     def _location_for(self, member_id: str, digits: str) -> Location | None:
         """Return where a user of this carrier is registered; None if unknown or the asking member is over its limit."""
@@ -262,10 +277,19 @@ class UserRegistrations:
             self._to_share = list(self.registrations)
 
     async def run(self) -> None:
-        """Call ``share_registrations`` every second until cancelled."""
+        """Update this member's other nodes every second until cancelled."""
         while True:
             await asyncio.sleep(SHARE_S)
             self.share_registrations()
+            self.share_called_numbers()
+
+    def share_called_numbers(self) -> None:
+        """Send the numbers that ``on_call_arrived`` has queued to this member's other nodes."""
+        called, self._called = self._called, {}
+        for member_id, numbers in called.items():
+            for at in range(0, len(numbers), CALLED_NUMBERS_MAX):
+                message = CalledNumbers(member_id, numbers[at : at + CALLED_NUMBERS_MAX])
+                self._messenger.send(self._member_id() or "", message)
 
     def share_registrations(self) -> None:
         """Send the next registrations that ``resend_if_own_member`` has queued to this member's other nodes.

@@ -12,7 +12,7 @@ from ledger.errors import FieldError
 from ledger.genesis import Role
 from ledger.state_entries import KeyEntry, KeyStatus
 from ledgerd.calls import lookup_limits
-from ledgerd.calls.messages import CallMessage, FindUser, FoundUser, Location, RegistrationMessage
+from ledgerd.calls.messages import CalledNumbers, CallMessage, FindUser, FoundUser, Location, RegistrationMessage
 from ledgerd.calls.numbering import HeldRange
 from ledgerd.calls.registrations import NumberCertificate, Registration, make_certificate, make_registration
 from ledgerd.calls.service import user_registrations
@@ -181,6 +181,27 @@ async def test_who_asks_about_too_many_numbers_gets_no_answer(
     assert await charlie.find(NUMBER) is not None
     with pytest.raises(FieldError, match="refused by the number's carrier"):
         await bravo.register_signed(signed(network, "bravo"))
+
+
+async def test_lookup_is_refunded_whichever_node_sees_the_call(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lookup_limits, "AT_ONCE", 3)
+    first, second, bravo = (network.nodes[name] for name in ("alfa-1", "alfa-2", "bravo-1"))
+    for number in range(20):
+        digits, arrival = f"4420718387{number:02}", (first, second)[number % 2]
+        await bravo.find(digits)
+        arrival.on_call_arrived("bravo", digits)
+        arrival.share_called_numbers()
+        await asyncio.sleep(0)
+    assert first.limits.refused + second.limits.refused == 0
+    for number in range(20):
+        digits = f"4420718388{number:02}"
+        await bravo.find(digits)
+        for node in (first, second):
+            # Only the carrier's own nodes can say that a call has arrived.
+            node.receive("bravo", CalledNumbers("bravo", [digits]), print)
+    assert first.limits.refused + second.limits.refused >= 14
 
 
 async def test_a_user_registers_at_another_members_node(network: Network) -> None:
