@@ -1,0 +1,132 @@
+"""Uses an invoice as evidence for how the other files are to be read.
+
+A reading is right if the calls then have the invoice's minutes line by line, or the deck its rates. The total amount is
+no evidence, because it is what is being checked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from statistics import median
+from typing import Final, NamedTuple
+
+from ledgerd.settlement.prices.deck_guesses import INCREMENT, RATE_UNIT
+from ledgerd.settlement.prices.increments import COMMON_INCREMENTS, PER_MINUTE, PER_SECOND
+from ledgerd.settlement.reading.assumptions import Alternative, Guess
+from ledgerd.settlement.supplier_invoices.call_sums import CallSums
+from ledgerd.settlement.supplier_invoices.explanation import InvoiceStyle, LineSums, price_deviation
+
+USAGE_GAP_MAX: Final = 0.15
+"""A reading whose minutes are further from the invoice's than this share is never confirmed by it."""
+NOISE: Final = 0.003
+"""Shares below this are within what two carriers' records usually differ by."""
+GROSS_GAP: Final = 0.9
+"""A gap of this share means a factor of ten or more."""
+FEW_LINES: Final = 3
+"""With fewer lines than this, minutes may agree by chance, so they must agree more closely."""
+AGREEING_SHARE: Final = 0.6
+
+Pairs = Sequence[tuple[LineSums, CallSums]]
+
+
+class Fit(NamedTuple):
+    """How well our calls agree with an invoice. A gap is a share from 0 to 1."""
+
+    lines: int
+    usage_gap: float | None
+    """Of the minutes, or else the numbers of calls, of all lines and calls; None if the invoice has neither."""
+    paired_gap: float | None
+    """The same, for the lines that have calls."""
+    agreeing: float
+    """The share of the lines whose amount is what their minutes cost by the deck."""
+    price_ratio: float
+    """The median of the lines' amounts over what their minutes cost by the deck."""
+
+    def outweighs(self, other: Fit) -> str:
+        """Return why this reading is right and the other one is not; empty if the invoice does not show that."""
+        if self.usage_gap is not None and other.usage_gap is not None:
+            factor = 5 if self.lines >= FEW_LINES else 50
+            if self.usage_gap <= USAGE_GAP_MAX and other.usage_gap >= factor * self.usage_gap + NOISE:
+                return "your calls then agree with the invoice's minutes"
+            if self.paired_gap is not None and other.paired_gap is not None and self.paired_gap <= 0.3 and other.paired_gap >= GROSS_GAP:
+                return "otherwise your calls would be nowhere near the invoice's minutes"
+            if self.usage_gap > other.usage_gap + NOISE:
+                return ""
+        if self.agreeing >= AGREEING_SHARE and self.agreeing - other.agreeing >= 0.45:
+            return "most lines of the invoice then agree with the rate deck"
+        is_gross = _gap(self.price_ratio, 1) <= 0.3 and _gap(other.price_ratio, 1) >= GROSS_GAP
+        return "otherwise the rates would be nowhere near the invoice's" if is_gross else ""
+
+
+def _gap(first: float, second: float) -> float:
+    return abs(first - second) / max(first, second, 1e-9)
+
+
+def measure_fit(pairs: Pairs, style: InvoiceStyle) -> Fit:
+    """Return how well calls agree with the lines that they are paired with."""
+    priced = [(billed, ours) for billed, ours in pairs if billed.lines and ours.billed and ours.price]
+    deviations = [(billed.amount, *price_deviation(billed, ours, style)) for billed, ours in priced]
+    agreeing = sum(abs(rest) <= precision for _, rest, precision in deviations)
+    ratios = [float(amount / (amount - rest)) for amount, rest, _ in deviations if amount > max(rest, 0)]
+    return Fit(
+        lines=sum(bool(billed.lines) for billed, _ in pairs),
+        usage_gap=_usage_gap(pairs),
+        paired_gap=_usage_gap([(billed, ours) for billed, ours in pairs if billed.lines and ours.calls]),
+        agreeing=agreeing / max(sum(bool(billed.lines) for billed, _ in pairs), 1),
+        price_ratio=median(ratios) if ratios else 0.0,
+    )
+
+
+def _usage_gap(pairs: Pairs) -> float | None:
+    if any(billed.seconds for billed, _ in pairs):
+        invoiced = [float(billed.seconds or 0) for billed, _ in pairs]
+        # The supplier may round calls up by another increment, or print the actual minutes.
+        ours = [[sums.billed, *sums.rounded] for _, sums in pairs]
+    elif any(billed.calls for billed, _ in pairs):
+        invoiced, ours = [billed.calls or 0 for billed, _ in pairs], [[sums.calls] for _, sums in pairs]
+    else:
+        return None
+    gaps = [sum(abs(a - b) for a, b in zip(invoiced, column, strict=True)) / max(sum(invoiced), sum(column)) for column in zip(*ours, strict=True)]
+    # Among so many increments, one may fit fairly well by chance.
+    return min(gaps[0], *(gap for gap in gaps if gap < NOISE), 1.0)
+
+
+def settle_increment(guess: Guess, pairs: Pairs, fit: Fit) -> Guess:
+    """Return the guess about a deck without increments, with what the invoice's minutes show.
+
+    Only billing per second is ever confirmed. If the minutes show another increment, it is offered and not adopted:
+    whether the supplier may round up is a matter of the contract.
+    """
+    timed = [(float(billed.seconds), (billed.calls or ours.calls) / ours.calls, ours) for billed, ours in pairs if billed.seconds and ours.calls]
+    gaps = [sum(abs(seconds - share * ours.rounded[index]) for seconds, share, ours in timed) for index in range(len(COMMON_INCREMENTS))]
+    own_gap = sum(abs(seconds - share * ours.billed) for seconds, share, ours in timed)
+    total = sum(seconds for seconds, _, _ in timed)
+    best = COMMON_INCREMENTS[gaps.index(min(gaps))]
+    if fit.agreeing >= AGREEING_SHARE and own_gap <= min(*gaps, NOISE * total):
+        return guess._replace(evidence="the invoice is calculated that way")
+    if best in {PER_SECOND, PER_MINUTE} or min(gaps) > NOISE * total:
+        return guess
+    return guess._replace(alternatives=(Alternative(f"they are billed by {best} s", {"increment": str(best)}),))
+
+
+def unit_guesses(fit: Fit, guesses: Sequence[Guess], *, is_unit_given: bool) -> Iterator[Guess]:
+    """Yield a doubt if the invoice and our figures differ by so much that a unit is probably misread."""
+    if fit.paired_gap is not None and fit.paired_gap >= GROSS_GAP:
+        advice = "check the unit of the durations in both files, and name yours with --duration-unit"
+        yield Guess("duration unit", f"the invoice's minutes and yours differ by a factor of ten or more: {advice}")
+    if is_unit_given or not fit.price_ratio or any(guess.subject == RATE_UNIT and not guess.evidence for guess in guesses):
+        return
+    reading = f"the invoice charges {fit.price_ratio:.3g} times the deck's rates"
+    if _gap(fit.price_ratio, 1 / 100) < 0.5:
+        units = {"they are in cents": "cents"}
+    elif any(_gap(fit.price_ratio, factor) < 0.1 for factor in (2, 10, 60)):
+        units = {"they are per second": "second"} if fit.price_ratio > 30 else {"they are per increment": "increment"}
+    else:
+        return
+    alternatives = tuple(Alternative(text, {"rate_unit": unit}) for text, unit in units.items())
+    yield Guess(RATE_UNIT, reading, alternatives, confirm={"rate_unit": "minute"})
+
+
+def may_adopt(guess: Guess, alternative: Alternative) -> bool:
+    """Return whether the invoice may decide for an alternative. It may not if that could hide an overcharge."""
+    return guess.subject != INCREMENT and alternative.options.get("rate_unit") not in {"second", "increment"}

@@ -1,0 +1,267 @@
+"""Reads the lines of an invoice, and decides which of them are for calls."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from datetime import date
+from decimal import ROUND_HALF_UP, Decimal
+from typing import Final, NamedTuple
+
+from ledger.errors import ConfigError
+from ledgerd.settlement.money import CALL_PLACES, RATE_PLACES
+from ledgerd.settlement.prices.destination_names import MOBILE, country_of_code, parse_destination_name
+from ledgerd.settlement.reading.choices import Choices
+from ledgerd.settlement.reading.file_reading import ColumnReading
+from ledgerd.settlement.supplier_invoices import line_kinds
+from ledgerd.settlement.supplier_invoices.billing_period import Period, find_dates
+from ledgerd.settlement.supplier_invoices.columns import InvoiceColumns, MinutesReading
+from ledgerd.settlement.supplier_invoices.document import Row, Section
+from ledgerd.settlement.supplier_invoices.line_kinds import CALLS, INBOUND, OTHER, TOTAL, UNREADABLE
+from ledgerd.tables.amounts import find_currency
+
+HEADING_WORDS_MAX: Final = 8
+"""A longer line without figures is a sentence, and no heading."""
+_LABELS: Final = {"valid_from": "from", "valid_to": "to", "number": "telephone number"}
+
+
+class InvoiceLine(NamedTuple):
+    """A line of an invoice. Amounts are in 10^-4 of the currency, and rates per minute in 10^-8."""
+
+    number: int
+    """As ``Row.number``."""
+    kind: str
+    """One of the kinds in ``line_kinds``."""
+    name: str
+    prefixes: str
+    """The cell with the prefixes; empty if the invoice has none."""
+    calls: int | None
+    seconds: Decimal | None
+    rate: int | None
+    amount: int
+    currency: str
+    days: tuple[date, date] | None = None
+    """First and last day of the line's calls; None: those of the whole invoice."""
+    party: str = ""
+    """The telephone number from or to which the calls were made."""
+    part: str = ""
+    """As ``Row.part``."""
+    is_doubtful: bool = False
+    """Nothing on the line shows for certain whether it is for calls."""
+
+    @property
+    def label(self) -> str:
+        """Return what the line is for: its name, number and days."""
+        days = " to ".join(dict.fromkeys(map(str, self.days or ())))
+        return ", ".join(filter(None, (self.name or self.prefixes, self.party, days))) or f"line {self.number}"
+
+
+class InvoiceTable:
+    """The sections of an invoice that have the same header.
+
+    Attributes:
+        columns: which column has what.
+        minutes: the reading of the durations that is used; None if there are none.
+        places: the number of decimals of the amounts.
+    """
+
+    def __init__(self, sections: Sequence[Section], choices: Choices, where: str, calls: Period) -> None:
+        """Choose the columns. calls: the time of our calls, by which ambiguous dates are read. Raises ConfigError."""
+        self._choices, self._where, self._calls = choices, where, calls
+        self._rows = [row for section in sections for row in section.rows]
+        self._titles = {id(section.rows[0]): section.title for section in sections}
+        width = max(len(sections[0].names), *(len(row.cells) for row in self._rows))
+        names = [*sections[0].names, *[""] * width][:width]
+        self.names = tuple(name or f"column {number}" for number, name in enumerate(names, 1))
+        self._cells = [[*row.cells, *[""] * (width - len(row.cells))] for row in self._rows]
+        self.columns = InvoiceColumns(self.names, self._cells, choices.invoice_columns, where)
+        self.minutes: MinutesReading | None = next(iter(self.columns.minutes), None)
+        amounts = [amount.normalize() for amount in self._numbers("amount") if amount]
+        decimals = max((-int(amount.as_tuple().exponent) for amount in amounts), default=0)
+        self.places = min(max(decimals + 2 * (self._divisor > 1), 2), CALL_PLACES)
+        # A column that is the same in all rows, such as the customer's name, says nothing about any of them.
+        self._labels = [at for at in self.columns.labels if len({row[at] for row in self._cells if row[at]}) > 1]
+
+    @property
+    def _divisor(self) -> int:
+        return self.columns.amount_divisor(self.columns.chosen["amount"])
+
+    def _numbers(self, field: str) -> Sequence[Decimal | None]:
+        column = self.columns.chosen.get(field)
+        return [None] * len(self._rows) if column is None else self.columns.numbers(column)
+
+    def _cell(self, index: int, field: str) -> str:
+        return self._cells[index][self.columns.chosen[field]] if field in self.columns.chosen else ""
+
+    def describe_columns(self) -> tuple[ColumnReading, ...]:
+        """Return which columns were read."""
+        rivals = {"amount": tuple(self.names[column] for column in self.columns.rival_amounts)}
+        readings = [
+            ColumnReading(field, _LABELS.get(field, field), self.names[column], "", rivals.get(field, ()))
+            for field, column in sorted(self.columns.chosen.items(), key=lambda pair: pair[1])
+        ]
+        if self.minutes:
+            others = {self.names[other.column] for other in self.columns.minutes} - {self.names[self.minutes.column]}
+            name, unit = self.names[self.minutes.column], f"in {self.minutes.unit}"
+            readings.append(ColumnReading("talk", "duration", name, unit, tuple(sorted(others))))
+        return tuple(readings)
+
+    # -- lines ---------------------------------------------------------------------------------------------------------
+
+    def read_lines(self) -> list[InvoiceLine]:
+        """Return the lines that have an amount, or should have one."""
+        lines, country, section = list[InvoiceLine](), "", ""
+        parsed = list(self._parse_rows())
+        for index, (row, line) in enumerate(parsed):
+            if id(row) in self._titles:
+                # The header is repeated on each page; a title above it begins something new.
+                section = self._heading_kind(self._titles[id(row)]) or (section if row.part.startswith("page") and not self._titles[id(row)] else "")
+                country = self._titles[id(row)] if _is_country(self._titles[id(row)]) else country
+            if line is None:
+                if _is_country(row.text):
+                    country = row.text
+                elif len(row.text.split()) <= HEADING_WORDS_MAX and (self._heading_kind(row.text) or line_kinds.mentions_calls(row.text)):
+                    country, section = "", self._heading_kind(row.text)
+                continue
+            if _is_country(line.name) and _is_heading_with_total(line, [below for _, below in parsed[index + 1 : index + 30]]):
+                country = line.name
+                lines.append(line._replace(kind=TOTAL))
+                continue
+            line = line if line.kind else self._classify(line, self._cells[index], country, section)
+            section = "" if line.kind == TOTAL and not country else section
+            lines.append(line)
+        return lines
+
+    def _heading_kind(self, text: str) -> str:
+        kind = line_kinds.kind_by_words(text) if len(text.split()) <= HEADING_WORDS_MAX else ""
+        is_mixed = re.search(r"outbound|outgoing|\band\b|&", text, re.IGNORECASE)
+        is_for_calls = kind == OTHER and line_kinds.mentions_calls(text)
+        return kind if kind in {INBOUND, line_kinds.MESSAGES, OTHER} and not is_mixed and not is_for_calls else ""
+
+    def _parse_rows(self) -> Iterator[tuple[Row, InvoiceLine | None]]:
+        """Yield each row with its line, whose kind is still empty unless it is unreadable; None for text."""
+        amounts, rates, calls = (self._numbers(field) for field in ("amount", "rate", "calls"))
+        seconds = self.minutes.seconds if self.minutes else [None] * len(self._rows)
+        heading, days, divisor = find_currency(self.names[self.columns.chosen["amount"]]), self._read_days(), self._divisor
+        country = ""
+        for index, row in enumerate(self._rows):
+            amount, rate, count, cell = amounts[index], rates[index], calls[index], self._cell(index, "amount")
+            name, country = self._line_name(index, country)
+            # Figures without an amount show a line that could not be read, unless they are free or a total.
+            has_figures = bool(re.search("[0-9]|^#", cell)) or (bool(seconds[index]) and not cell and not line_kinds.is_total(name))
+            if amount is None and (not has_figures or find_dates(cell)):
+                yield row, None
+                continue
+            yield row, InvoiceLine(
+                number=row.number,
+                kind=UNREADABLE if amount is None else "",
+                name=name,
+                prefixes=prefixes if re.search("[0-9]", prefixes := self._cell(index, "prefix")) else "",
+                calls=None if count is None else int(count),
+                seconds=seconds[index],
+                rate=None if rate is None else _to_units(rate * self.columns.rate_factor, RATE_PLACES),
+                amount=_to_units((amount or Decimal(0)) / divisor, CALL_PLACES),
+                currency=find_currency(self._cell(index, "currency") or cell) or heading,
+                days=days[index],
+                party=party if re.search("[0-9]", party := self._cell(index, "number")) else "",
+                part=row.part,
+            )  # fmt: skip
+
+    def _line_name(self, index: int, country_above: str) -> tuple[str, str]:
+        """Return the name of a line with its country and network, which may be in other columns, and this country."""
+        name, cells = self._cell(index, "destination"), self._cells[index]
+        labels = [(self.names[column], cells[column]) for column in self.columns.labels]
+        if not name:
+            # The label of a total or a tax may stand in any column.
+            words = (cell for cell in cells if re.search(r"[^\W\d]{3}", cell) and not find_currency(cell) and not find_dates(cell))
+            return next(words, ""), country_above
+        if total := next((cell for cell in cells if cell != name and line_kinds.is_total(cell)), ""):
+            return f"{total} {name}", ""
+        countries = [country_of_code(cell) if re.search("country|iso|land", title, re.IGNORECASE) and len(cell) == 2 else cell for title, cell in labels]
+        # A country may be named only in the first of its lines.
+        country = next(filter(_is_country, countries), country_above if any(not cell for _, cell in labels) else "")
+        parsed = parse_destination_name(name)
+        if not parsed.is_mobile:
+            name += next((f" {cell}" for _, cell in labels if parse_destination_name(cell).words == {MOBILE} and not parse_destination_name(cell).countries), "")
+        is_other = line_kinds.is_total(name) or (country not in countries and not line_kinds.mentions_calls(name))
+        return (name if parsed.countries or is_other else f"{country} {name}".strip()), country
+
+    def _classify(self, line: InvoiceLine, cells: Sequence[str], country: str, section: str) -> InvoiceLine:
+        """Return a line with its kind. country, section: what the headings above it say."""
+        text = " | ".join([line.name, *(cells[column] for column in self._labels)])
+        if line_kinds.is_total(line.name):
+            return line._replace(kind=TOTAL)
+        kind = line_kinds.kind_by_words(line.name) or line_kinds.kind_by_words(text) or section
+        has_minutes = bool(line.seconds and self.minutes and not self.columns.is_quantity(self.minutes.column))
+        has_calls = bool(line.calls and (line.seconds or not self.columns.is_quantity(self.columns.chosen["calls"]) or self.columns.is_named("calls", self.columns.chosen["calls"])))
+        if (kind == INBOUND and self._choices.direction in {"inbound", "all"}) or (kind in {OTHER, line_kinds.BALANCE, line_kinds.TAX} and has_minutes and line.seconds != 60):
+            kind = ""
+        if country and not kind and not parse_destination_name(line.name).countries and (line.seconds or line.calls or line_kinds.mentions_calls(line.name)):
+            line = line._replace(name=f"{country} {line.name}".strip())
+        for texts, chosen in ((self._choices.exclude_lines, OTHER), (self._choices.include_lines, CALLS)):
+            if any(part.lower() in line.label.lower() for part in texts):
+                return line._replace(kind=chosen)
+        if kind:
+            return line._replace(kind=kind)
+        is_placed = bool(line.prefixes or parse_destination_name(line.name).countries)
+        if has_minutes or has_calls or (is_placed and line.amount <= 0):
+            return line._replace(kind=CALLS)
+        if line_kinds.mentions_credit(line.name):
+            return line._replace(kind=OTHER)
+        looks_like_calls = is_placed or line_kinds.mentions_calls(text) or (not line.name and bool(line.days or line.party))
+        if self.minutes is None and "calls" not in self.columns.chosen:
+            return line._replace(kind=CALLS if line.label != f"line {line.number}" else OTHER, is_doubtful=not looks_like_calls)
+        if not line.seconds:
+            return line._replace(kind=OTHER, is_doubtful=looks_like_calls and bool(line.amount))
+        # A quantity with decimals is one of minutes.
+        is_whole = line.seconds % 60 == 0
+        return line._replace(kind=CALLS if looks_like_calls or not is_whole else OTHER, is_doubtful=is_whole and not looks_like_calls and line.seconds > 60)
+
+    # -- days ----------------------------------------------------------------------------------------------------------
+
+    def _read_days(self) -> list[tuple[date, date] | None]:
+        """Return the first and the last day of the calls in each row; None if it does not state them."""
+        if "valid_from" not in self.columns.chosen:
+            return [None] * len(self._rows)
+        dates = [[*find_dates(self._cell(at, "valid_from")), *find_dates(self._cell(at, "valid_to"))] for at in range(len(self._rows))]
+        written = [one for row in dates for one in row]
+        orders = [order for order in ("day-first", "month-first", "year-first") if all(order in one.readings for one in written)]
+        if not orders:
+            raise ConfigError("dates in different orders", where=f"{self._where}, column {self.names[self.columns.chosen['valid_from']]}")
+        order = self._choices.dates if self._choices.dates in orders else max(orders, key=lambda order: sum(self._calls.overlap(one.readings[order]).total_seconds() > 0 for one in written))
+        days: list[tuple[date, date] | None] = []
+        for index, row in enumerate(dates):
+            if not row:
+                # A day may be named only in the first of its lines.
+                days.append(days[-1] if days and not self._cell(index, "valid_from") and "valid_to" not in self.columns.chosen else None)
+                continue
+            first, last = row[0].readings[order].days[0], row[-1].readings[order].days[1]
+            is_exclusive = last > first and last.day == first.day == 1 and not row[-1].is_month
+            days.append((first, date.fromordinal(last.toordinal() - is_exclusive)) if first <= last else None)
+        is_one_date = len({span for span in days if span}) == 1 and all(span[0] == span[1] for span in days if span)
+        # The same day in all lines is the date of the invoice, unless the calls are all of that day.
+        return [None] * len(days) if is_one_date and (self._calls.end - self._calls.start).days > 3 else days
+
+
+def _is_country(text: str) -> bool:
+    """Return whether a text is only the name of a country."""
+    name = parse_destination_name(text)
+    return bool(name.countries) and name.words <= {"continued", "cont"}
+
+
+def _is_heading_with_total(line: InvoiceLine, below: Sequence[InvoiceLine | None]) -> bool:
+    """Return whether the line of a country is the sum of the lines below it, such as Fixed and Mobile."""
+    parts = []
+    for other in below:
+        if other is None or not other.name or parse_destination_name(other.name).countries or line_kinds.is_total(other.name):
+            break
+        parts.append(other.amount)
+        if line.rate is None and abs(sum(parts) - line.amount) <= 50 * len(parts) * (len(parts) > 1) and line.amount:
+            return True
+    return False
+
+
+def _to_units(value: Decimal, decimals: int) -> int:
+    return int(value.scaleb(decimals).quantize(Decimal(1), ROUND_HALF_UP))
+
+

@@ -1,0 +1,93 @@
+"""The kinds of lines that an invoice has, and the words by which they are recognised."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+CALLS: Final = "calls"
+MESSAGES: Final = "messages"
+INBOUND: Final = "inbound calls"
+OTHER: Final = "other charges"
+OTHER_CURRENCY: Final = "other currency"
+TAX: Final = "tax"
+BALANCE: Final = "balance and payments"
+CHARGE_KINDS: Final = (CALLS, INBOUND, MESSAGES, OTHER, TAX, BALANCE, OTHER_CURRENCY)
+"""The kinds of lines whose amounts add up to the invoice's total, in the order of a report."""
+TOTAL: Final = "total"
+RESTATED: Final = "restated"
+"""A line of a summary or an itemised list, whose amount is also in the lines that are compared."""
+UNREADABLE: Final = "unreadable"
+
+
+def _words(pattern: str) -> re.Pattern[str]:
+    return re.compile(rf"(?<!\w)(?:{pattern})(?!\w)", re.IGNORECASE)
+
+
+_TOTAL: Final = re.compile(
+    r"^(?:grand|sub|sous|net|invoice|overall)?[ -]*(?:totals?|sum|summa|gesamt\w*|\w*summe|somme|totale|totaal|totalt|"
+    r"suma|razem|celkem|toplam|yhteensä|összesen|i alt|итого|всего)\b|合计|\b(?:sub)?total:?$|"
+    r"\b(?:amount|balance) (?:due|payable)\b|\bto pay\b|^(?:carried|brought) forward|^übertrag|^(?:à )?reporter\b|"
+    r"^(?:netto|brutto|rechnungs|end|zahl)betrag|^net(?:to)?(?: amount)?:?$|^gross\b|^base imponible|^imponibile|"
+    r"\bà payer\b|\ba pagar\b|\bzu zahlen\b|\bte betalen\b|^(?:new|closing) balance|^(?:new|current) charges|^montant (?:ht|ttc)",
+    re.IGNORECASE,
+)
+_KINDS: Final = (
+    (
+        BALANCE,
+        _words(
+            r"balance|payments?|paid|prepayment|deposit|top[ -]?up|arrears|saldo\w*|vortrag|zahlung\w*|solde|paiement|"
+            r"règlement|pago|pagamento|betaling|оплата"
+        ),
+    ),
+    (
+        TAX,
+        _words(
+            r"(?<!excl )(?<!excl\. )(?<!ex )(?<!incl )(?<!incl\. )(?<!without )"
+            r"(?:vat|tax|taxes|gst|hst|mwst|ust|umsatzsteuer|mehrwertsteuer|tva|iva|btw|moms|mva|alv|dph|áfa|kdv|usf|ндс)"
+        ),
+    ),
+    (MESSAGES, _words(r"sms|mms|rcs|messag\w+|msgs?|texts|whatsapp|segments?|\w*nachrichten|mensajes|messaggi|смс")),
+    (
+        INBOUND,
+        _words(
+            r"inbound|incoming|(?<!eea )(?<!eu )origination|received calls|calls received|(?:ein|an)(?:gehend|kommend)\w*|"
+            r"entrant\w*|in entrata|inkomend\w*|inkommande|przychodz\w+|входящ\w+"
+        ),
+    ),
+    (
+        OTHER,
+        _words(
+            r"rentals?|rent|subscriptions?|monthly(?! (?:calls?|usage|traffic))|recurring|mrc|nrc|licen[cs]es?|dids?|ddis?|channels?(?! island)|"
+            r"phone numbers?|number (?:fee|charge)s?|porting|recordings?|transcriptions?|lookups?|cnam|e911|support|"
+            r"installation|maintenance|storage|seats?|late fee|interest|shortfall|commitment|pcs|months?|gb of|"
+            r"\w*miete|grund(?:gebühr|preis)|monatlich\w*|abonnement|mensuel\w*|cuota|alquiler|mensual|canone|huur|abonament"
+        ),
+    ),
+)
+_CALL_WORDS: Final = _words(
+    r"calls?|voice|minutes?|mins?|traffic|termination|outbound|outgoing|usage|telephony|destinations?|national|"
+    r"international|local|mobile|fixed|landlines?|zone|\w*verbindung\w*|\w*gespräch\w*|anrufe|minuten|appels?|"
+    r"communications|llamadas|tráfico|chiamate|traffico|gesprekken|chamadas|połączenia|звонки"
+)
+_CREDIT: Final = _words(r"credits?|refunds?|discounts?|rebates?|adjustments?|gutschrift\w*|rabatt|avoir|remise|descuento")
+
+
+def is_total(name: str) -> bool:
+    """Return whether a line's name says that it adds up other lines."""
+    return bool(_TOTAL.search(name))
+
+
+def kind_by_words(text: str) -> str:
+    """Return the kind that the words of a line or heading state, other than calls and totals; empty if none."""
+    return next((kind for kind, words in _KINDS if words.search(text)), "")
+
+
+def mentions_calls(text: str) -> bool:
+    """Return whether a text has a word for calls or their destinations."""
+    return bool(_CALL_WORDS.search(text))
+
+
+def mentions_credit(text: str) -> bool:
+    """Return whether a text has a word for a credit or a discount."""
+    return bool(_CREDIT.search(text))

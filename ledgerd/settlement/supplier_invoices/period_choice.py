@@ -1,0 +1,124 @@
+"""Decides which of our calls an invoice is for: its period, and the time zone of its days."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta, tzinfo
+from itertools import accumulate
+from typing import Final, NamedTuple
+
+from ledger.errors import ConfigError
+from ledgerd.cdr.platforms.local_times import parse_zone
+from ledgerd.settlement.reading.assumptions import Alternative, Guess
+from ledgerd.settlement.reading.choices import Choices
+from ledgerd.settlement.supplier_invoices.billing_period import Period, StatedPeriod, find_periods, find_zone
+from ledgerd.settlement.supplier_invoices.invoice_table import InvoiceLine
+
+PERIOD: Final = "period"
+INVOICE_ZONE: Final = "time zone of the invoice"
+"""The subjects of the guesses."""
+HOUR_MS: Final = 3_600_000
+OFFSETS_H: Final = range(-12, 15)
+ALTERNATIVES_MAX: Final = 3
+CLEAR_RANK: Final = 2
+"""A period of a lower rank may be about something else than the calls."""
+
+
+class HourSums(NamedTuple):
+    """The totals of our answered calls in one hour."""
+
+    hour_ms: int
+    calls: int
+    billed: int
+    price: int
+
+
+class PeriodChoice(NamedTuple):
+    """The period whose calls are compared with an invoice."""
+
+    period: Period | None
+    """None: all calls."""
+    zone: tzinfo
+    guesses: list[Guess]
+
+
+def span_of(hours: Sequence[HourSums]) -> Period:
+    """Return the days from our first to our last call, in UTC."""
+    return Period.of_days(*(datetime.fromtimestamp(hours[at].hour_ms / 1000, UTC).date() for at in (0, -1)))
+
+
+def choose_period(texts: Sequence[str], lines: Sequence[InvoiceLine], hours: Sequence[HourSums], choices: Choices) -> PeriodChoice:
+    """Return the period of an invoice with this text and these lines for calls. hours: our calls, in order."""
+    stated_zone = find_zone(texts)
+    given_zone = choices.invoice_timezone or ("" if stated_zone else choices.theirs_timezone or choices.timezone)
+    zone = parse_zone(given_zone, "--invoice-timezone") if given_zone else stated_zone or UTC
+    period, guesses = (Period.from_option(choices.period), []) if choices.period else _choose_stated(texts, lines, hours, choices.dates)
+    if period is not None and period.overlap(span_of(hours)) < timedelta():
+        hint = "If the invoice is for another time, name it: --period 2026-12"
+        raise ConfigError("no calls from the time of the invoice", expected=period, actual=span_of(hours), hint=hint)
+    if period is not None and not given_zone and not stated_zone:
+        guesses += _guess_zone(period, lines, hours)
+    return PeriodChoice(period, zone, guesses)
+
+
+def _choose_stated(texts: Sequence[str], lines: Sequence[InvoiceLine], hours: Sequence[HourSums], order: str) -> tuple[Period | None, list[Guess]]:
+    calls = span_of(hours)
+
+    def covered(period: Period) -> float:
+        """Return the share of the shorter one of this period and that of our calls that is in both."""
+        return max(period.overlap(calls) / min(period.end - period.start, calls.end - calls.start), 0)
+
+    stated = [one for one in find_periods(texts, order) if one.rank >= CLEAR_RANK or covered(one.period) > 1 / 2]
+    if all(line.days for line in lines):
+        days = Period.of_days(min(line.days[0] for line in lines if line.days), max(line.days[1] for line in lines if line.days))
+        around = [one for one in stated if one.period.start <= days.start and days.end <= one.period.end and one.period.end - one.period.start < days.end - days.start + timedelta(days=31)]
+        stated = around or [StatedPeriod(days, CLEAR_RANK)]
+    stated.sort(key=lambda one: (covered(one.period) <= 1 / 2, not covered(one.period), -one.rank, -round(one.period.overlap(calls) / (calls.end - calls.start), 1) if one.period.end - one.period.start < timedelta(days=27) else -1))
+    chosen = stated[0].period if stated else None
+    others = [one.period for one in stated[1:] if covered(one.period) and one.rank >= stated[0].rank - 1]
+    if chosen is None or 0 < covered(chosen) <= 1 / 2:
+        others += _busiest_months(hours)
+    elif stated[0].rank < CLEAR_RANK:
+        others.append(calls)
+    options = dict.fromkeys(period.option for period in others if period != chosen)
+    alternatives = tuple(Alternative(f"it is for {option.replace('..', ' to ')}", {"period": option}) for option in options)
+    reading = f"the invoice is taken to be for {chosen}" if chosen else f"the invoice states no period, so all calls from {calls} count"
+    guess = Guess(PERIOD, reading, alternatives[:ALTERNATIVES_MAX], confirm={"period": (chosen or calls).option})
+    return chosen, [guess] if alternatives else []
+
+
+def _busiest_months(hours: Sequence[HourSums]) -> list[Period]:
+    """Return the months with the most calls, if the calls are of several."""
+    months = Counter[str]()
+    for hour in hours:
+        months[f"{datetime.fromtimestamp(hour.hour_ms / 1000, UTC):%Y-%m}"] += hour.calls
+    busiest = months.most_common(ALTERNATIVES_MAX) if len(months) > 1 else []
+    return [Period.from_option(month) for month, calls in busiest if calls > busiest[0][1] / 4]
+
+
+def _guess_zone(period: Period, lines: Sequence[InvoiceLine], hours: Sequence[HourSums]) -> list[Guess]:
+    """Return a guess if we have calls just outside the period, which another time zone would bring in."""
+    start_ms, end_ms = period.bounds_ms(UTC)
+    times = [hour.hour_ms for hour in hours]
+    running = [[0, *accumulate(hour[field] for hour in hours)] for field in (1, 2, 3)]
+
+    def sums(offset_h: int) -> list[int]:
+        first, last = (bisect_left(times, bound - offset_h * HOUR_MS) for bound in (start_ms, end_ms))
+        return [totals[last] - totals[first] for totals in running]
+
+    if not any(start_ms - 14 * HOUR_MS <= time < start_ms or end_ms <= time < end_ms + 12 * HOUR_MS for time in times):
+        return []
+    field, invoiced = (1, sum(round(line.seconds or 0) for line in lines)) if any(line.seconds for line in lines) else (2, sum(line.amount for line in lines))
+    offsets = sorted((offset for offset in OFFSETS_H if sums(offset) != sums(0)), key=abs)
+    calls = sum(line.calls or 0 for line in lines)
+    closest = min(offsets, key=lambda offset: (abs(sums(offset)[0] - calls) if calls else 0, abs(sums(offset)[field] - invoiced)), default=0)
+    furthest = max(offsets, key=lambda offset: abs(sums(offset)[2] - sums(0)[2]), default=0)
+    alternatives = tuple(
+        # The sign in these names is the opposite of the usual one.
+        Alternative(f"they are in UTC{offset:+}", {"invoice_timezone": f"Etc/GMT{-offset:+}"})
+        for offset in dict.fromkeys((closest, furthest))
+    )
+    reading = "the invoice names no time zone, so its days are taken to be in UTC"
+    return [Guess(INVOICE_ZONE, reading, alternatives, confirm={"invoice_timezone": "UTC"})] if offsets else []
