@@ -130,14 +130,8 @@ class ConfiguredSources:
         if isinstance(source, FolderSettings):
             return WatchedFolder(source, adapter, keep, steady_ms=steady_ms)
         if isinstance(source, HepSettings):
-            sensitive = settings.profile.sensitive
-            journal = CallJournal(
-                settings.spool / f"calls-{source.name}",
-                agent.vault,
-                lambda call: any(
-                    map(sensitive.is_listed_party, {call.caller, call.shown, call.callee, call.request_uri})
-                ),
-            )
+            is_private = settings.profile.sensitive.is_listed_party
+            journal = CallJournal(settings.spool / f"calls-{source.name}", agent.vault, is_private)
             return HepReceiver(source, adapter, keep, journal)
         if isinstance(source, FollowedFileSettings):
             return FileFollower(source, adapter, keep, steady_ms=steady_ms, directory=settings.spool / "watch")

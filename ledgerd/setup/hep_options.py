@@ -5,6 +5,7 @@ Source: docs/hep.md, "Who may send".
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -16,7 +17,8 @@ from ledgerd.setup.option_values import parse_choice, parse_networks, parse_path
 
 HEP_OPTION: Final = "hep"
 """Name of the option with the address to listen on, and of the section ``[watch.hep]`` that ``--hep`` replaces."""
-_OPTIONS: Final = frozenset({HEP_OPTION, "senders", "key_file", "legs"})
+_OPTIONS: Final = frozenset({HEP_OPTION, "senders", "key_file", "legs", "correlation_headers"})
+_HEADER_NAME: Final = re.compile(r"[A-Za-z0-9._-]{1,60}")
 
 
 def parse_hep_settings(name: str, table: Mapping[str, Any]) -> HepSettings:
@@ -43,4 +45,12 @@ def parse_hep_settings(name: str, table: Mapping[str, Any]) -> HepSettings:
             )
         senders = parse_networks("127.0.0.0/8,::1", where=where)
     legs = parse_choice("all", "received", "sent")(table.get("legs", "all"), where=f"{where}.legs")
-    return HepSettings(name, address.host, address.port, senders, key.encode(), legs)
+    headers = _parse_header_names(table.get("correlation_headers", []), where=f"{where}.correlation_headers")
+    return HepSettings(name, address.host, address.port, senders, key.encode(), legs, headers)
+
+
+def _parse_header_names(value: object, *, where: str) -> tuple[str, ...]:
+    names = [name.strip() for name in value.split(",")] if isinstance(value, str) else value
+    if not isinstance(names, list) or not all(isinstance(name, str) and _HEADER_NAME.fullmatch(name) for name in names):
+        raise ConfigError("invalid header name", where=where, expected='e.g. ["X-Call-Ref"]', actual=value)
+    return tuple(names)

@@ -148,11 +148,15 @@ def _hep_packet(message: tuple[str, str, str, str], number: int, time_ms: int) -
         "Allow: INVITE, ACK, BYE, CANCEL, OPTIONS, UPDATE",
         f"Content-Length: {len(body)}",
     ]
+    # The proxy is the sender itself, on loopback.
+    caller_ip, proxy_ip, callee_ip = bytes([192, 0, 2, 7]), bytes([127, 0, 0, 1]), bytes([192, 0, 2, 9])
+    hop = (proxy_ip, callee_ip) if transaction in {"out", "ack2", "bye2"} else (caller_ip, proxy_ip)
+    source, destination = hop[::-1] if start.startswith("SIP/") else hop
     values = {
         1: b"\2",
         2: b"\x11",
-        3: bytes([192, 0, 2, 7]),
-        4: bytes([192, 0, 2, 8]),
+        3: source,
+        4: destination,
         7: struct.pack(">H", 5060),
         8: struct.pack(">H", 5060),
         9: struct.pack(">I", time_ms // 1000),

@@ -16,9 +16,9 @@ import pytest
 from ledger.cdr import CallRecord, ReleasedBy
 from ledger.codec import decode, decode_each
 from ledger.transaction import Transaction
-from ledgerd.agent.intake import calls_in_progress
 from ledgerd.setup.cluster import free_ports
 from ledgerd.setup.config import Address
+from ledgerd.sip import timers
 from tests.integration.opensips_kit import Program, free_udp_port
 from tests.integration.test_agent import FakeNode, agent_on, configure, serving, until
 from tests.ledgerd.agent.agent_kit import World
@@ -228,8 +228,9 @@ class Network:
 
 
 async def test_final_records_say_what_sipp_did(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(calls_in_progress, "LOST_MS", LOST_S * 1000)
-    monkeypatch.setattr(calls_in_progress, "LINGER_MS", 500)
+    monkeypatch.setattr(timers, "LOST_MS", LOST_S * 1000)
+    monkeypatch.setattr(timers, "CHECK_MS", 1000)
+    monkeypatch.setattr(timers, "LINGER_MS", 500)
     world, (port,) = World(tmp_path), free_ports(1)
     async with AsyncExitStack() as stack:
         url = await stack.enter_async_context(serving(FakeNode(world)))

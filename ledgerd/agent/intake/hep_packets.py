@@ -12,10 +12,10 @@ import re
 import struct
 import zlib
 from collections.abc import Callable
-from ipaddress import ip_address
 from typing import Final, NamedTuple
 
 from ledger.errors import EncodingError
+from ledgerd.sip.messages import Endpoint
 
 SIP: Final = 1
 RTCP: Final = 5
@@ -38,21 +38,12 @@ _OLD_HEADER_BYTES: Final = 8
 _OLD_TIME_BYTES: Final = 12
 _CONTENT_LENGTH: Final = re.compile(rb"\r\n(?:content-length|l)[ \t]*:[ \t]*([0-9]{1,5})", re.IGNORECASE)
 
+_TRANSPORT: Final = 2
+_TCP: Final = 6
 _SOURCE: Final = (3, 5)
 _DESTINATION: Final = (4, 6)
 _SOURCE_PORT, _DESTINATION_PORT, _SECONDS, _MICROSECONDS, _PROTOCOL = 7, 8, 9, 10, 11
 _KEY, _PAYLOAD, _PACKED_PAYLOAD, _CORRELATION = 14, 15, 16, 17
-
-
-class Endpoint(NamedTuple):
-    """Address and port, with the address as in an IP header."""
-
-    address: bytes
-    port: int
-
-    def host(self) -> str:
-        """Return the address as text; empty if there is none."""
-        return str(ip_address(self.address)) if len(self.address) in {4, 16} else ""
 
 
 class HepPacket(NamedTuple):
@@ -69,6 +60,8 @@ class HepPacket(NamedTuple):
     """The sender's correlation id, usually the Call-ID."""
     key: bytes = b""
     """The authentication key that the sender included."""
+    is_stream: bool = False
+    """The payload was sent over TCP, so it may be a part of a message, or several."""
 
 
 def parse_packet(data: bytes) -> HepPacket:
@@ -103,12 +96,13 @@ def _parse_chunks(data: bytes) -> HepPacket:
         payload,
         get(_CORRELATION, b""),
         get(_KEY, b""),
+        _TCP in get(_TRANSPORT, b""),
     )
 
 
 def _parse_hep_1_or_2(data: bytes) -> HepPacket:
     """Return the message in a packet of HEP 1 or 2."""
-    version, _, family, _, source_port, destination_port = _old_header(data)
+    version, _, family, transport, source_port, destination_port = _old_header(data)
     if version not in {1, 2} or family not in {AF_INET, AF_INET6}:
         raise EncodingError("not a HEP packet", where="hep", expected="HEP 1, 2 or 3", actual=f"{len(data)} bytes")
     size = 4 if family == AF_INET else 16
@@ -120,7 +114,9 @@ def _parse_hep_1_or_2(data: bytes) -> HepPacket:
         time_ms = seconds * 1000 + microseconds // 1000
     source = Endpoint(data[_OLD_HEADER_BYTES:middle], source_port)
     payload = data[end + (_OLD_TIME_BYTES if version == 2 else 0) :]
-    return HepPacket(SIP, time_ms, source, Endpoint(data[middle:end], destination_port), payload)
+    return HepPacket(
+        SIP, time_ms, source, Endpoint(data[middle:end], destination_port), payload, is_stream=transport == _TCP
+    )
 
 
 def split_stream(data: bytes, handle: Callable[[bytes], None]) -> int:

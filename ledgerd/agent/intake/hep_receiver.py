@@ -11,7 +11,7 @@ import errno
 import hmac
 import os
 import socket
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from ipaddress import IPv4Network, IPv6Network, ip_address
@@ -21,15 +21,19 @@ from typing import Final
 import structlog
 
 from ledger.errors import EncodingError
-from ledgerd.agent.intake.call_journal import CallJournal
-from ledgerd.agent.intake.calls_in_progress import CallsInProgress
-from ledgerd.agent.intake.hep_packets import PACKET_BYTES_MAX, RTCP, SIP, Endpoint, parse_packet, split_stream
-from ledgerd.agent.intake.mirrored_call import MirroredCall, make_cdr
-from ledgerd.agent.intake.sip_messages import parse_message
+from ledgerd.agent.intake.call_journal import CallJournal, SavedCalls, UnstoredCdr
+from ledgerd.agent.intake.hep_packets import PACKET_BYTES_MAX, RTCP, SIP, HepPacket, parse_packet, split_stream
 from ledgerd.agent.intake.watches import DocumentSample, PacketCounters, StoreDocuments, WatchCounters
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.cdr.platforms.hep_cdrs import make_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.platforms.rtcp_reports import pack_report
 from ledgerd.runtime.clock import now_ms, steady_ms
+from ledgerd.sip.calls import Call
+from ledgerd.sip.legs import Leg
+from ledgerd.sip.messages import Endpoint
+from ledgerd.sip.recent import Trace
+from ledgerd.sip.tracker import CallTracker
 
 DATAGRAMS_AT_ONCE: Final = 100
 """The most datagrams that are read before other tasks may run."""
@@ -44,13 +48,12 @@ CDRS_WAITING_MAX: Final = 100_000
 """The most CDRs that wait in memory while the disk fails. If there are more, the oldest are lost."""
 SENDERS_MAX: Final = 1_000
 """The most addresses for which it is cached whether they may send."""
+ADDRESSES_MAX: Final = 50_000
+"""The most addresses for which it is cached whether they are servers."""
 CLOCK_MS_MAX: Final = 60_000
 """If a sender's clock differs from the agent's by more, a warning is logged, because CDRs have the sender's times."""
 REFUSED_MAX: Final = 100
 """The most refused addresses that are logged. UDP packets can have any source address."""
-
-_IGNORED: Final = (b"REGISTER ", b"SUBSCRIBE ", b"PUBLISH ", b"MESSAGE ", b"OPTIONS ")
-"""Requests that do not belong to a call."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +69,8 @@ class HepSettings:
     legs: str = "all"
     """Which calls to record: ``all``, only those that the carrier's servers ``received`` from outside, or only those
     for which they ``sent`` an INVITE."""
+    correlation_headers: tuple[str, ...] = ()
+    """Further headers that have the same value in all legs of a call."""
 
 
 class HepReceiver:
@@ -93,9 +98,12 @@ class HepReceiver:
         self._adapter = adapter
         self._keep = keep
         self._journal = journal
-        self._calls: CallsInProgress | None = None
-        self._unsaved: list[MirroredCall] = []
-        self._unnoted: list[MirroredCall] = []
+        self._calls: CallTracker | None = None
+        self._unstored: list[UnstoredCdr] = []
+        self._unnoted: deque[Leg | Trace] = deque(maxlen=CDRS_WAITING_MAX)
+        self._has_journalled_cdrs = False
+        self._invalid_messages = 0
+        self._servers: dict[bytes, bool] = {}
         self._allowed: dict[str, bool] = {}
         self._senders: set[str] = set()
         self._unpunctual: set[str] = set()
@@ -114,34 +122,51 @@ class HepReceiver:
 
         Always returns False, so that a pause follows. Raises StoreError, or OSError if the port cannot be opened.
         """
-        calls = self._calls
-        if calls is None:
-            saved = self._journal.read() if self._journal is not None else ([], [])
-            calls = self._calls = CallsInProgress(*saved, is_server=self._is_server)
+        calls = self._calls if self._calls is not None else self._restore_calls()
         if self._socket is None:
             await self._open_port()
         time_ms = self._clock_ms()
-        legs = self._settings.legs
-        ended = calls.pop_ended(time_ms)
-        self._unsaved += ended if legs == "all" else [call for call in ended if getattr(call, f"is_{legs}")]
-        if len(self._unsaved) > CDRS_WAITING_MAX:
-            self.counters.failed += len(self._unsaved) - CDRS_WAITING_MAX
-            del self._unsaved[:-CDRS_WAITING_MAX]
-        while self._unsaved:
-            batch = self._unsaved[:CDRS_AT_ONCE]
-            self.counters.add_stored(await self._keep(self._adapter, [FoundDocument(make_cdr(call)) for call in batch]))
-            # After a crash before this line, these calls get another CDR, which the ledger refuses.
-            del self._unsaved[: len(batch)]
-            self._unnoted += batch
+        self._unstored += map(_cdr_of, calls.pop_ended(time_ms))
+        self._unnoted += calls.pop_changes()
+        self._update_counters(calls)
+        if len(self._unstored) > CDRS_WAITING_MAX:
+            self.counters.failed += len(self._unstored) - CDRS_WAITING_MAX
+            del self._unstored[:-CDRS_WAITING_MAX]
+        while self._unstored:
+            batch = [FoundDocument(cdr.document) for cdr in self._unstored[:CDRS_AT_ONCE]]
+            self.counters.add_stored(await self._keep(self._adapter, batch))
+            # After a crash before the journal is written, these calls get another CDR, which the ledger refuses.
+            del self._unstored[: len(batch)]
         if self._journal is not None:
-            self._journal.append(calls.answered, self._unnoted)
-            if self._journal.needs_rewrite(len(calls), time_ms):
-                self._journal.rewrite(calls.all(), calls.branches_of_ended_calls(), time_ms)
-        self._unnoted, calls.answered = [], []
-        self.counters.waiting = len(calls)
-        self.packets.flooded = calls.flooded
-        self.packets.lost = _count_dropped(self._socket) if self._socket is not None else 0
+            self._journal.append(self._unnoted)
+            if self._has_journalled_cdrs or self._journal.needs_rewrite(len(calls), time_ms):
+                self._save(calls, self._journal)
+        self._unnoted.clear()
         return False
+
+    def _restore_calls(self) -> CallTracker:
+        saved = self._journal.read() if self._journal is not None else SavedCalls([], [], [])
+        self._calls = CallTracker(
+            is_server=self._is_server,
+            legs=self._settings.legs,
+            correlation_headers=self._settings.correlation_headers,
+            saved=(saved.legs, saved.traces),
+        )
+        self._unstored, self._has_journalled_cdrs = saved.cdrs, bool(saved.cdrs)
+        self.counters.sip = self._calls.counts
+        return self._calls
+
+    def _save(self, calls: CallTracker, journal: CallJournal) -> None:
+        """Replace the journal's contents with the present state."""
+        journal.rewrite(SavedCalls(*calls.snapshot(), self._unstored), self._clock_ms())
+        self._has_journalled_cdrs = bool(self._unstored)
+
+    def _update_counters(self, calls: CallTracker) -> None:
+        self.counters.waiting = len(calls)
+        self.packets.flooded = calls.counts.flooded
+        self.packets.invalid += calls.counts.invalid - self._invalid_messages
+        self._invalid_messages = calls.counts.invalid
+        self.packets.lost = _count_dropped(self._socket) if self._socket is not None else 0
 
     async def close(self) -> None:
         """Stop receiving, and save the calls in progress."""
@@ -154,8 +179,7 @@ class HepReceiver:
             for writer in self._connections:
                 writer.close()
         if self._calls is not None and self._journal is not None:
-            calls = [*self._calls.all(), *self._unsaved]
-            self._journal.rewrite(calls, self._calls.branches_of_ended_calls(), self._clock_ms())
+            self._save(self._calls, self._journal)
 
     async def _open_port(self) -> None:
         loop, settings = asyncio.get_running_loop(), self._settings
@@ -234,28 +258,27 @@ class HepReceiver:
         self.packets.read += 1
         if sender not in self._senders and len(self._senders) < SENDERS_MAX:
             self._senders.add(sender)
-        calls, time_ms = self._calls, self._clock_ms()
+            self._servers.clear()
+        time_ms = self._clock_ms()
         if abs(packet.time_ms - time_ms) > CLOCK_MS_MAX and packet.time_ms and sender not in self._unpunctual:
             self._unpunctual.add(sender)
             ahead_s = (packet.time_ms - time_ms) // 1000
             self._log.warning("the sender's clock is wrong", watch=self.name, sender=sender, ahead_s=ahead_s)
-        if calls is None or packet.payload.startswith(_IGNORED):
-            return True
-        if packet.protocol == SIP:
-            message = parse_message(packet.payload)
-            if message is None:
-                # Keep-alives of telephones are mirrored, too, but do not count as invalid.
-                self.packets.invalid += bool(packet.payload.strip(b"\0\r\n "))
-            else:
-                calls.add_message(message, packet, time_ms)
-        elif packet.protocol == RTCP:
-            calls.add_report(packet, time_ms)
+        if self._calls is not None:
+            _add_packet(self._calls, packet, sender, time_ms)
         return True
 
-    def _is_server(self, source: Endpoint) -> bool:
-        """Return whether a SIP message came from one of the carrier's servers, which send mirrored traffic."""
-        host = source.host()
-        return host in self._senders or self._is_allowed(host)
+    def _is_server(self, endpoint: Endpoint) -> bool:
+        """Return whether an address in a packet is one of the carrier's servers, which send mirrored traffic."""
+        is_server = self._servers.get(endpoint.address)
+        if is_server is None:
+            host = endpoint.host()
+            # A server that listens on all interfaces may give 0.0.0.0 as its own address.
+            is_server = not any(endpoint.address) or host in self._senders or self._is_allowed(host)
+            if len(self._servers) >= ADDRESSES_MAX:
+                self._servers.clear()
+            self._servers[endpoint.address] = is_server
+        return is_server
 
     def _is_allowed(self, sender: str) -> bool:
         allowed = self._allowed.get(sender)
@@ -276,6 +299,22 @@ class HepReceiver:
                 return
             self._log.warning("packets refused, this address may not send", watch=self.name, sender=sender)
         self.refused[sender] += 1
+
+
+def _add_packet(calls: CallTracker, packet: HepPacket, sender: str, now_ms: int) -> None:
+    time_ms, way, correlation = packet.time_ms or now_ms, (packet.source, packet.destination), packet.correlation
+    if packet.protocol == SIP and packet.is_stream:
+        calls.add_segment(
+            packet.payload, *way, time_ms=time_ms, now_ms=now_ms, correlation=correlation, observer=sender
+        )
+    elif packet.protocol == SIP:
+        calls.add_datagram(packet.payload, *way, time_ms=time_ms, now_ms=now_ms, correlation=correlation)
+    elif packet.protocol == RTCP and (report := pack_report(packet.payload)) is not None:
+        calls.add_report(correlation, report, *way, time_ms=time_ms, now_ms=now_ms)
+
+
+def _cdr_of(call: Call) -> UnstoredCdr:
+    return UnstoredCdr(make_cdr(call), call.setup_ms, (call.caller, call.shown, call.callee, call.request_uri))
 
 
 def _count_dropped(opened: socket.socket) -> int:

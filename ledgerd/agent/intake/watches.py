@@ -16,6 +16,7 @@ import structlog
 from ledger.errors import ConfigError, LedgerError
 from ledger.storage.durable_files import store_error_of
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.sip.tracker import MessageCounts
 
 LOOK_S: Final = 1.0
 """Pause before a source that had nothing new is read again."""
@@ -62,6 +63,8 @@ class WatchCounters:
     """The number of a Kafka topic's partitions that this agent reads; None for other sources."""
     packets: PacketCounters | None = None
     """The packet counts of mirrored traffic and RADIUS; None for other sources."""
+    sip: MessageCounts | None = None
+    """What became of the SIP messages in mirrored traffic; None for other sources."""
     is_failing: bool = False
     """Whether the last reading ended with an error."""
     error: str = ""

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 import contextlib
-import json
 import socket
 import struct
 import zlib
@@ -22,16 +20,16 @@ from ledger.cdr import Observer, ReleasedBy
 from ledger.errors import EncodingError, LedgerError, StoreError
 from ledgerd.agent.intake import hep_receiver, watches
 from ledgerd.agent.intake.call_journal import CallJournal
-from ledgerd.agent.intake.calls_in_progress import CallsInProgress
-from ledgerd.agent.intake.hep_packets import Endpoint, parse_packet, split_stream
+from ledgerd.agent.intake.hep_packets import parse_packet, split_stream
 from ledgerd.agent.intake.hep_receiver import HepReceiver, HepSettings, sample_calls
-from ledgerd.agent.intake.mirrored_call import make_cdr
-from ledgerd.agent.intake.sip_messages import parse_message
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.cdr.platforms.hep_cdrs import make_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.sip.messages import Endpoint
+from ledgerd.sip.tracker import CallTracker
 from ledgerd.vault.vault import Vault
-from tests.ledgerd.agent.intake.mirror_kit import DESK, PHONE, PROXY, START_MS, Mirror
+from tests.ledgerd.sip.mirror_kit import DESK, PHONE, PROXY, START_MS, Mirror
 from tests.waiting import until
 
 FOLDER = Path(__file__).parents[2] / "fixtures" / "hep"
@@ -247,7 +245,7 @@ async def test_only_the_leg_that_is_billed_is_recorded(store: Store, legs: str, 
     near.send("INVITE sip:100@pbx.example", 0, (PHONE, PROXY))
     near.send("SIP/2.0 486 Busy Here", 1, (PROXY, PHONE), tags=("near", "x"))
     far = Mirror(receiver._calls, "far")
-    far.send("INVITE sip:+12025550777@carrier.example", 0, (PROXY, DESK))
+    far.send("INVITE sip:+12025550777@carrier.example", 0, (PROXY, DESK), To="<sip:+12025550777@carrier.example>")
     far.send("SIP/2.0 486 Busy Here", 1, (DESK, PROXY), tags=("near", "x"))
     receiver._clock_ms = lambda: START_MS + 10_000
     await receiver.poll()
@@ -303,7 +301,7 @@ async def test_sample_shows_the_first_calls(monkeypatch: pytest.MonkeyPatch) -> 
 @given(st.data())
 def test_no_message_can_stop_the_receiver(data: st.DataObject) -> None:
     """Whoever calls chooses most of what is in a message; the calls that come of it can be read."""
-    calls, adapter = CallsInProgress(), ADAPTERS["hep"]
+    calls, adapter = CallTracker(), ADAPTERS["hep"]
     for packet in data.draw(st.lists(st.sampled_from(FEW), min_size=1, max_size=8)):
         text = bytearray(packet.payload)
         for _ in range(data.draw(st.integers(0, 4))):
@@ -311,10 +309,8 @@ def test_no_message_can_stop_the_receiver(data: st.DataObject) -> None:
             text[start : start + data.draw(st.integers(0, 40))] = data.draw(
                 st.binary(max_size=20) | st.sampled_from(ODD)
             )
-        message = parse_message(bytes(text))
-        if message is not None:
-            calls.add_message(message, packet, packet.time_ms)
-        calls.add_report(packet._replace(payload=bytes(text)), packet.time_ms)
+        damaged = packet._replace(payload=bytes(text), is_stream=data.draw(st.booleans()))
+        hep_receiver._add_packet(calls, damaged, "sender", packet.time_ms)
     for later_ms in (10_000, 10_001, 10**6, 10**6 + 1, 10**9, 10**9 + 1):
         for call in calls.pop_ended(FEW[0].time_ms + later_ms):
             adapter.parse(make_cdr(call))
@@ -353,8 +349,40 @@ def test_stream_of_hep_2_is_split_by_the_length_of_its_messages() -> None:
         split_stream(b"GET / HTTP/1.1\r\n", found.append)
 
 
-def test_plain_journal_of_release_1_0_is_read(tmp_path: Path, vault: Vault) -> None:
-    """A call that was being written when the agent was killed is left out."""
+async def test_calls_in_a_journal_of_release_1_0_continue(store: Store, tmp_path: Path, vault: Vault) -> None:
+    """A call that had ended, and one that was being written when the agent was killed, are left out."""
     path = tmp_path / "calls"
-    path.write_text(json.dumps(base64.b64encode(b"z9hG4bK1 z9hG4bK2").decode()) + '\n["cut off"')
-    assert CallJournal(path, vault).read() == ([], [b"z9hG4bK1", b"z9hG4bK2"])
+    path.write_bytes((FOLDER / "journal-1.0.0").read_bytes() + b'["cut off"')
+    settings = HepSettings("hep", "127.0.0.1", 0, (ip_network("192.0.2.20/32"),))
+    receiver = HepReceiver(settings, ADAPTERS["hep"], store.keep, CallJournal(path, vault))
+    answer_ms = 1_795_408_001_000
+    receiver._clock_ms = lambda: answer_ms + 60_000
+    await receiver.poll()
+    assert receiver.counters.waiting == 2
+    bye_s = (answer_ms + 90_000 - START_MS) / 1000
+    Mirror(receiver._calls, "call-0").send("BYE sip:b", bye_s, (PHONE, PROXY), tags=("near", "far"), cseq="2 BYE")
+    pass_time(receiver, 40)
+    await receiver.poll()
+    await receiver.close()
+    (call,) = store.calls
+    assert (call.caller, call.answer_ms, call.end_ms) == ("sip:+442071838750@a.example", answer_ms, answer_ms + 90_000)
+    assert (call.from_tag, call.released_by, call.notes) == ("near", ReleasedBy.CALLER, ())
+    assert [leg.call_id for leg in CallJournal(path, vault).read().legs] == ["call-1"]
+
+
+async def test_cdrs_that_wait_for_a_full_disk_outlive_a_restart(
+    receiver: HepReceiver, store: Store, tmp_path: Path, vault: Vault
+) -> None:
+    send(receiver, packets())
+    await arrived(receiver, len(packets()))
+    pass_time(receiver, 3)
+    store.is_full = True
+    with pytest.raises(StoreError):
+        await receiver.poll()
+    await receiver.close()
+    store.is_full = False
+    journal = CallJournal(tmp_path / "calls", vault)
+    later = HepReceiver(HepSettings("hep", "127.0.0.1", 0, LOOPBACK), ADAPTERS["hep"], store.keep, journal)
+    await later.poll()
+    assert (len(store.calls), journal.documents(include_ended=True)) == (3, [])
+    await later.close()

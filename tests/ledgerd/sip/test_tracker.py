@@ -3,31 +3,32 @@
 from __future__ import annotations
 
 import json
+import tracemalloc
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from ledger.cdr import ReleasedBy
-from ledgerd.agent.intake import calls_in_progress
-from ledgerd.agent.intake.calls_in_progress import CallsInProgress
-from ledgerd.agent.intake.hep_packets import HepPacket
-from ledgerd.agent.intake.mirrored_call import make_cdr
-from ledgerd.agent.intake.sip_messages import SipMessage
-from tests.ledgerd.agent.intake.mirror_kit import CALLED, DESK, MOBILE, NUMBER, PHONE, PROXY, START_MS, Mirror, seconds
+from ledgerd.cdr.platforms.hep_cdrs import make_cdr
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.sip import tracker
+from ledgerd.sip.messages import Endpoint
+from ledgerd.sip.tracker import CallTracker
+from tests.ledgerd.sip.mirror_kit import CALLED, DESK, MOBILE, NUMBER, PHONE, PROXY, START_MS, Mirror, seconds
 
 REPORT = {"ssrc": 7, "report_blocks": [{"source_ssrc": 9, "highest_seq_no": 50}]}
 
 
-class Kept(CallsInProgress):
-    """Keeps messages, to have them arrive in another order."""
+def doubts(call: SourceCall) -> str:
+    return json.loads(call.raw).get("uncertain", "")
 
-    def __init__(self) -> None:
-        super().__init__()
-        self.messages: list[tuple[SipMessage, HepPacket, int]] = []
 
-    def add_message(self, message: SipMessage, packet: HepPacket, now_ms: int) -> None:
-        self.messages.append((message, packet, now_ms))
+def exchange(mirror: Mirror, request: str, at_s: float, code: int = 200, **headers: str) -> None:
+    """Mirror a request of the caller within the call, such as ``2 BYE``, and the proxy's response."""
+    common = {"tags": ("near", "far"), "cseq": request, "branch": f"z9hG4bK-{request[0]}"}
+    mirror.send(f"{request.split()[1]} {CALLED}", at_s, (PHONE, PROXY), **common)
+    mirror.send(f"SIP/2.0 {code} Status", at_s, (PROXY, PHONE), **common, **headers)
 
 
 def begin(mirror: Mirror) -> None:
@@ -48,33 +49,13 @@ def test_call_seen_on_both_sides_is_one(copies: int, by: str) -> None:
     mirror.send(f"BYE {CALLED}", 65.01, (PROXY, DESK), tags=tags, cseq="2 BYE", branch="z9hG4bK-d")
     assert mirror.ended(66) == []
     (call,) = mirror.ended(68)
-    assert seconds(call) == (0, 5, 65)
+    assert seconds(call) == (0, 5.001, 65)
     assert (call.caller, call.callee, call.source_address) == (NUMBER, CALLED, "192.0.2.10")
     assert (call.sip_code, call.q850_cause) == (200, 16)
     assert call.released_by is (ReleasedBy.CALLER if by == "near" else ReleasedBy.CALLEE)
     # A copy that comes after that begins no other call.
     begin(mirror)
     assert mirror.ended(1000) == []
-
-
-@given(st.data())
-def test_lost_and_late_messages_never_make_two_calls_of_one(data: st.DataObject) -> None:
-    """However they arrive, and whatever is missing; with its INVITE and its end, the call is there."""
-    sent = Mirror()
-    sent.calls = kept = Kept()
-    begin(sent)
-    sent.answer(5)
-    sent.send(f"ACK {CALLED}", 5.01, (PHONE, PROXY), tags=("near", "far"), cseq="1 ACK", branch="z9hG4bK-c")
-    sent.send(f"BYE {CALLED}", 65, (PHONE, PROXY), tags=("near", "far"), cseq="2 BYE")
-    first, *others = kept.messages
-    arriving = [*data.draw(st.lists(st.sampled_from(others), max_size=12)), first]
-    mirror = Mirror()
-    for message, packet, now_ms in (first, *arriving):
-        mirror.calls.add_message(message, packet, now_ms)
-    ended = [call for at_s in (100, 101, 500, 501, 100_000, 100_001) for call in mirror.ended(at_s)]
-    assert len(ended) == 1
-    assert len(mirror.calls) == 0
-    assert ended[0].end_ms <= START_MS + 65_000
 
 
 def test_fork_is_the_call_of_the_telephone_that_answered() -> None:
@@ -88,7 +69,7 @@ def test_fork_is_the_call_of_the_telephone_that_answered() -> None:
     (call,) = mirror.ended(20)
     assert call.request_uri == "sip:+12025550199@mobile.example"
     assert json.loads(call.raw)["dst_ip"] == "192.0.2.32"
-    assert (seconds(call), call.sip_code) == ((0, 4, 9), 200)
+    assert (seconds(call), call.sip_code) == ((0, 4.001, 9), 200)
 
 
 def test_redirected_call_is_one_that_went_elsewhere() -> None:
@@ -121,7 +102,8 @@ def test_call_that_nobody_answers(cancelled: str, code: int, released_by: Releas
     mirror = Mirror()
     begin(mirror)
     if cancelled:
-        mirror.send(f"CANCEL {CALLED}", 7.9, (PHONE, PROXY), cseq="1 CANCEL", branch=cancelled)
+        way = (PHONE, PROXY) if released_by is ReleasedBy.CALLER else (PROXY, DESK)
+        mirror.send(f"CANCEL {CALLED}", 7.9, way, cseq="1 CANCEL", branch=cancelled)
     mirror.send(f"SIP/2.0 {code} No", 8, (DESK, PROXY), tags=("near", "far"), branch="z9hG4bK-b")
     mirror.send(f"SIP/2.0 {code} No", 8.1, (PROXY, PHONE), tags=("near", "far"))
     (call,) = mirror.ended(11)
@@ -134,10 +116,131 @@ def test_lost_bye_ends_the_call_with_the_last_report() -> None:
     mirror.answer(5)
     for at_s in range(10, 100, 5):
         mirror.report(at_s, PHONE, REPORT)
-    assert mirror.ended(690) == []
-    (call,) = mirror.ended(700) + mirror.ended(701)
-    assert seconds(call) == (0, 5, 95)
+    assert mirror.ended(3690) == []
+    (call,) = mirror.ended(3700)
+    assert (seconds(call), doubts(call)) == ((0, 5.001, 95), "no_bye")
     assert (call.q850_cause, call.released_by) == (102, ReleasedBy.NETWORK)
+    exchange(mirror, "2 BYE", 4000)
+    exchange(mirror, "2 BYE", 4001)
+    counts = mirror.calls.counts
+    assert (counts.guessed_ends, counts.uncertain, counts.late_byes, counts.late) == (1, 1, 1, 4)
+
+
+@pytest.mark.parametrize(
+    ("guess", "talk_s"), [("silent", 720), ("media moved", 20_000), ("timer expired", 240), ("timer off", 20_000)]
+)
+def test_guessed_end_yields_to_the_real_bye(guess: str, talk_s: int) -> None:
+    mirror = Mirror()
+    begin(mirror)
+    mirror.answer(5)
+    if guess.startswith("timer"):
+        exchange(mirror, "2 UPDATE", 10, Session_Expires="90;refresher=uac")
+    else:
+        mirror.report(22, PHONE, REPORT)
+    if guess in {"media moved", "timer off"}:
+        exchange(mirror, "3 INVITE", 24)
+    assert [call for at_s in range(30, talk_s, 30) for call in mirror.ended(at_s)] == []
+    exchange(mirror, "4 BYE", talk_s)
+    (call,) = mirror.ended(talk_s + 3)
+    assert (seconds(call), doubts(call)) == ((0, 5.001, talk_s), "")
+
+
+@pytest.mark.parametrize("is_alive", [False, True])
+def test_undeliverable_bye_ends_the_call_unless_media_continues(is_alive: bool) -> None:
+    mirror = Mirror()
+    begin(mirror)
+    mirror.answer(5)
+    exchange(mirror, "2 BYE", 60, 477)
+    if is_alive:
+        mirror.report(65, PHONE, REPORT)
+    ended = [(seconds(call), doubts(call)) for call in mirror.ended(90)]
+    assert ended == ([] if is_alive else [((0, 5.001, 60), "unconfirmed_bye")])
+
+
+def test_answer_after_the_record_of_a_failure_gets_its_own_key() -> None:
+    mirror = Mirror()
+    mirror.send(f"INVITE {CALLED}", 0, (PHONE, PROXY), branch="z9hG4bK-first")
+    mirror.send("SIP/2.0 503 Busy", 1, (PROXY, PHONE), tags=("near", "p"), branch="z9hG4bK-first")
+    (failed,) = mirror.ended(10)
+    mirror.send(f"INVITE {CALLED}", 20, (PHONE, PROXY))
+    mirror.send("SIP/2.0 200 OK", 21, (PROXY, PHONE), tags=("near", "far"))
+    exchange(mirror, "2 BYE", 81)
+    (paid,) = mirror.ended(90)
+    assert (seconds(paid), paid.released_by) == ((20, 21, 81), ReleasedBy.CALLER)
+    assert (paid.call_id, paid.invite_cseq) == (failed.call_id, failed.invite_cseq)
+    assert paid.from_tag != failed.from_tag
+
+
+@pytest.mark.parametrize("has_invite", [False, True])
+def test_answer_that_a_stranger_bounces_off_the_proxy_is_no_call(has_invite: bool) -> None:
+    """A proxy forwards a response that matches none of its transactions to the next Via."""
+    mirror = Mirror()
+    if has_invite:
+        mirror.send(f"INVITE {CALLED}", 0, (PHONE, PROXY))
+        mirror.send("SIP/2.0 403 Forbidden", 0.1, (PROXY, PHONE), tags=("near", "p"))
+    via = f"SIP/2.0/UDP proxy;branch=z9hG4bK-x, SIP/2.0/UDP phone;branch=z9hG4bK-a-{mirror.call_id}"
+    mirror.send("SIP/2.0 200 OK", 1, (MOBILE, PROXY), tags=("near", "far"), Via=via)
+    mirror.send("SIP/2.0 200 OK", 1.001, (PROXY, PHONE), tags=("near", "far"))
+    exchange(mirror, "2 BYE", 60, 481)
+    assert [call.sip_code for call in mirror.ended(1000)] == [403] * has_invite
+    assert mirror.calls.counts.unmatched >= 1
+
+
+@pytest.mark.parametrize("source", [PHONE, MOBILE], ids=["the caller's", "a stranger's"])
+def test_refused_invite_does_not_change_the_caller(source: Endpoint) -> None:
+    mirror = Mirror()
+    begin(mirror)
+    victim = {"P_Asserted_Identity": "<tel:+4930123456>", "branch": "z9hG4bK-x"}
+    mirror.send("INVITE sip:+1800@free.example", 1, (source, PROXY), **victim)
+    mirror.send("SIP/2.0 403 Forbidden", 1.1, (PROXY, source), tags=("near", "p"), branch="z9hG4bK-x")
+    mirror.answer(5)
+    exchange(mirror, "2 BYE", 65)
+    (call,) = mirror.ended(100)
+    assert (call.caller, call.request_uri, call.source_address) == (NUMBER, CALLED, PHONE.host())
+
+
+def test_messages_of_a_call_that_began_earlier_are_unmatched() -> None:
+    mirror = Mirror()
+    exchange(mirror, "7 INVITE", 0)
+    exchange(mirror, "8 BYE", 1)
+    mirror.send("OPTIONS sip:proxy", 2, (PHONE, PROXY), cseq="1 OPTIONS")
+    assert mirror.ended(1000) == []
+    counts = mirror.calls.counts
+    assert (counts.messages, counts.unmatched, counts.outside_calls, len(mirror.calls)) == (5, 4, 1, 0)
+
+
+def bridge(mirror: Mirror, **headers: str) -> Mirror:
+    """Answer a call to an extension on both sides of a PBX; return the outbound leg."""
+    mirror.send(f"INVITE {CALLED}", 0, (PHONE, PROXY), **headers)
+    behind = Mirror(mirror.calls, "behind")
+    behind.send("INVITE sip:200@pbx", 0.1, (PROXY, DESK), To="<sip:200@pbx>", **headers)
+    behind.send("SIP/2.0 200 OK", 4, (DESK, PROXY), tags=("near", "far"), To="<sip:200@pbx>;tag=far")
+    mirror.send("SIP/2.0 200 OK", 4, (PROXY, PHONE), tags=("near", "far"))
+    return behind
+
+
+@pytest.mark.parametrize(("configured", "expected"), [(["X-Ref"], [""]), ([], ["", "twin"])])
+def test_legs_are_joined_by_the_configured_header_or_counted_as_twins(
+    configured: list[str], expected: list[str]
+) -> None:
+    mirror = Mirror(CallTracker(is_server=PROXY.__eq__, correlation_headers=configured))
+    behind = bridge(mirror, x_ref="17")
+    exchange(mirror, "2 BYE", 64)
+    behind.send("BYE sip:200@pbx", 64, (PROXY, DESK), tags=("near", "far"), cseq="2 BYE")
+    assert [doubts(call) for call in mirror.ended(100)] == expected
+    assert mirror.calls.counts.twins == expected.count("twin")
+
+
+@pytest.mark.parametrize("goes_on", [False, True], ids=["BYE lost", "transferred"])
+def test_outbound_leg_that_outlives_the_caller_is_billed_once(goes_on: bool) -> None:
+    mirror = Mirror()
+    behind = bridge(mirror, X_cid="17")
+    exchange(mirror, "2 BYE", 64)
+    assert [seconds(call) for call in mirror.ended(100)] == [(0, 4, 64)]
+    if goes_on:
+        behind.send("BYE sip:pbx", 600, (DESK, PROXY), tags=("far", "near"), cseq="1 BYE")
+    assert [(seconds(call), doubts(call)) for call in mirror.ended(100_000)] == [((64, 64, 600), "continued")] * goes_on
+    assert len(mirror.calls) == 0
 
 
 def test_server_that_hears_nothing_any_more_ends_the_call_with_the_last_report() -> None:
@@ -149,16 +252,16 @@ def test_server_that_hears_nothing_any_more_ends_the_call_with_the_last_report()
     mirror.send("BYE sip:a", 90, (PROXY, PHONE), tags=("far", "near"), cseq="1 BYE")
     mirror.send("BYE sip:b", 90, (PROXY, DESK), tags=("near", "far"), cseq="2 BYE", branch="z9hG4bK-d")
     (call,) = mirror.ended(93)
-    assert (seconds(call), call.q850_cause, call.released_by) == ((0, 5, 30), 102, ReleasedBy.NETWORK)
+    assert (seconds(call), call.q850_cause, call.released_by) == ((0, 5.001, 30), 102, ReleasedBy.NETWORK)
 
 
 def test_lost_answer_is_told_by_its_ack() -> None:
     mirror = Mirror()
     begin(mirror)
     mirror.send("ACK sip:b", 5, (PHONE, PROXY), tags=("near", "far"), cseq="1 ACK", branch="z9hG4bK-c")
-    mirror.send("BYE sip:b", 9, (PHONE, PROXY), tags=("near", "far"), cseq="2 BYE")
+    exchange(mirror, "2 BYE", 9)
     (call,) = mirror.ended(20)
-    assert (seconds(call), call.sip_code) == ((0, 5, 9), 200)
+    assert (seconds(call), call.sip_code, doubts(call)) == ((0, 5, 9), 200, "no_answer")
 
 
 @pytest.mark.parametrize("by", ["session", "numbers", "call-id"])
@@ -182,7 +285,7 @@ def test_legs_of_one_call_on_both_sides_of_a_server_are_joined(by: str) -> None:
 @pytest.mark.parametrize("trick", ["link", "same Call-ID", "same dialog"])
 def test_telephone_cannot_hide_a_call_behind_another_one(trick: str) -> None:
     """It says that its second call belongs to the first, which only the carrier's servers can say."""
-    calls = CallsInProgress(is_server=PROXY.__eq__)
+    calls = CallTracker(is_server=PROXY.__eq__)
     first = Mirror(calls)
     begin(first)
     first.answer(5)
@@ -195,7 +298,7 @@ def test_telephone_cannot_hide_a_call_behind_another_one(trick: str) -> None:
     second.send("BYE sip:dear", 600, (PHONE, PROXY), tags=(tag, "dear"), cseq="3 BYE")
     first.send("BYE sip:b", 700, (PHONE, PROXY), tags=("near", "far"), cseq="4 BYE")
     ended = {call.request_uri: seconds(call) for call in first.ended(800)}
-    assert ended == {CALLED: (0, 5, 700), dear: (10, 11, 600)}
+    assert ended == {CALLED: (0, 5.001, 700), dear: (10, 11, 600)}
 
 
 def test_refused_bye_does_not_end_the_call() -> None:
@@ -207,7 +310,7 @@ def test_refused_bye_does_not_end_the_call() -> None:
     assert mirror.ended(60) == []
     mirror.send("BYE sip:b", 65, (PHONE, PROXY), tags=("near", "far"), cseq="3 BYE")
     (call,) = mirror.ended(70)
-    assert seconds(call) == (0, 5, 65)
+    assert seconds(call) == (0, 5.001, 65)
 
 
 def test_transfer_names_the_other_call() -> None:
@@ -248,19 +351,41 @@ def test_identity_that_the_network_takes_out_is_not_believed() -> None:
 
 
 def test_flood_of_one_sender_leaves_room_for_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(calls_in_progress, "RINGING_MAX", 5)
-    monkeypatch.setattr(calls_in_progress, "CALLS_MAX", 6)
-    calls = CallsInProgress()
+    monkeypatch.setattr(tracker, "RINGING_MAX", 5)
+    monkeypatch.setattr(tracker, "LEGS_MAX", 6)
+    calls = CallTracker()
     for number in range(20):
         Mirror(calls, f"flood-{number}").send(f"INVITE {CALLED}", 0, (PHONE, PROXY))
     other = Mirror(calls, "other")
     other.send("INVITE sip:x", 1, (MOBILE, PROXY))
-    assert (len(calls), calls.flooded) == (6, 15)
+    assert (len(calls), calls.counts.flooded) == (6, 15)
     Mirror(calls, "more").send("INVITE sip:y", 1, (DESK, PROXY))
     assert len(calls) == 6
     assert len(calls.pop_ended(START_MS + 10_000_000)) + len(calls.pop_ended(START_MS + 10_000_000)) == 7
     assert len(calls) == 0
-    assert calls._by_name == calls._ringing == {}
+
+
+@pytest.mark.parametrize(("invites", "bytes_max"), [(1, 12_000), (300, 100_000)])
+def test_memory_of_a_call_is_bounded(invites: int, bytes_max: int) -> None:
+    mirror, long = Mirror(call_id="c" * 50_000), "x" * 3_000
+    Mirror(mirror.calls, "warm-up").send(f"INVITE {CALLED}", 0, (PHONE, PROXY))
+    tracemalloc.start()
+    try:
+        for number in range(invites):
+            headers = dict.fromkeys(["Diversion", "History_Info", "X_cid", "P_Asserted_Identity"], f"{number}{long}")
+            branch = f"{number}{long}"
+            mirror.send(f"INVITE sip:{number}{long}", 0, (PHONE, PROXY), tags=(long, ""), branch=branch, **headers)
+            mirror.send("BYE sip:x", 1, (PHONE, PROXY), tags=(long, branch), cseq=f"{number} BYE", Reason=long)
+        snapshot = tracemalloc.take_snapshot().filter_traces(
+            [
+                tracemalloc.Filter(inclusive=True, filename_pattern="*/ledgerd/sip/*"),
+                tracemalloc.Filter(inclusive=False, filename_pattern="*/tests/*"),
+            ]
+        )
+    finally:
+        tracemalloc.stop()
+    assert 1_000 < sum(trace.size for trace in snapshot.traces) < bytes_max
+    assert len(mirror.calls) == 2
 
 
 def test_cdr_of_a_call_with_strange_text_can_be_read() -> None:

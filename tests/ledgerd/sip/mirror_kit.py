@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import dataclass, field
 from typing import Any
 
-from ledgerd.agent.intake.calls_in_progress import CallsInProgress
-from ledgerd.agent.intake.hep_packets import RTCP, SIP, Endpoint, HepPacket
-from ledgerd.agent.intake.mirrored_call import make_cdr
-from ledgerd.agent.intake.sip_messages import parse_message
-from ledgerd.cdr.platforms.hep_cdrs import read_call
+from ledgerd.cdr.platforms.hep_cdrs import make_cdr, read_call
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.platforms.rtcp_reports import pack_report
+from ledgerd.sip.messages import Endpoint
+from ledgerd.sip.tracker import CallTracker
 
 START_MS = 1_798_000_000_000
 PHONE, PROXY, DESK, MOBILE = (Endpoint(bytes([192, 0, 2, last]), 5060) for last in (10, 20, 31, 32))
@@ -23,7 +21,7 @@ CALLED = "sip:+12025550123@b.example"
 class Mirror:
     """A sender of mirrored messages, and the calls that are made of them. Times are seconds since the beginning."""
 
-    calls: CallsInProgress = field(default_factory=CallsInProgress)
+    calls: CallTracker = field(default_factory=lambda: CallTracker(is_server=PROXY.__eq__))
     call_id: str = "a84b4c76e66710"
     copies: int = 1
     """How often each message comes."""
@@ -50,17 +48,15 @@ class Mirror:
         text = "\r\n".join(
             [f"{start} SIP/2.0" if start[:3] != "SIP" else start, *map(": ".join, own.items()), "", body]
         )
-        message = parse_message(text.encode())
-        assert message is not None
         time_ms = START_MS + round(at_s * 1000)
         for copy in range(self.copies):
-            self.calls.add_message(message, HepPacket(SIP, time_ms + copy, *way, b""), time_ms + copy)
+            self.calls.add_datagram(text.encode(), *way, time_ms=time_ms + copy, now_ms=time_ms + copy)
 
     def report(self, at_s: float, source: Endpoint, report: dict[str, Any]) -> None:
         """Mirror an RTCP report."""
         time_ms = START_MS + round(at_s * 1000)
-        payload = json.dumps(report).encode()
-        self.calls.add_report(HepPacket(RTCP, time_ms, source, PROXY, payload, self.call_id.encode()), time_ms)
+        payload = pack_report(report)
+        self.calls.add_report(self.call_id.encode(), payload, source, PROXY, time_ms=time_ms, now_ms=time_ms)
 
     def invite(self, at_s: float = 0, *, to: Endpoint = DESK, uri: str = CALLED, branch: str = "z9hG4bK-b") -> None:
         """Mirror an INVITE that the proxy sends on to a telephone."""

@@ -1,0 +1,155 @@
+"""Joins the legs on either side of a back-to-back user agent, such as a PBX or a border controller, into calls.
+
+The *inbound* leg ends at one of the carrier's servers, and the *outbound* leg begins at one. Telephones choose their
+headers and numbers freely, so a leg from outside is never an outbound leg.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from ledgerd.sip.calls import BRIEF_MS, GUESSED_ENDS, Call, Doubt, Side
+from ledgerd.sip.legs import Leg, last_digits
+
+_UNKNOWN_MS: Final = 2 * BRIEF_MS
+"""The distance between two events of which only one has happened."""
+
+
+def share_id(inbound: Leg, outbound: Leg) -> bool:
+    """Return whether two legs have the same Call-ID, correlation header or similar."""
+    return any(link in inbound.ids for link in outbound.ids)
+
+
+def share_numbers(inbound: Leg, outbound: Leg) -> bool:
+    """Return whether two legs are between the same numbers. A withheld caller matches any."""
+    return any(
+        callee == other_callee and (caller == other_caller or not caller or not other_caller)
+        for caller, callee in inbound.numbers
+        for other_caller, other_callee in outbound.numbers
+    )
+
+
+def distance_ms(inbound: Call, outbound: Call, *, by_id: bool) -> int | None:
+    """Return how far the times of two legs are apart; None if they cannot be legs of one call.
+
+    by_id: the legs share an identifier, not only their numbers.
+    """
+    if not _may_feed(inbound, outbound):
+        return None
+    if not inbound.answer_ms and outbound.answer_ms and inbound.has_end and not outbound.is_brief:
+        return None
+    both_answered = inbound.answer_ms and outbound.answer_ms
+    answer_ms = abs(inbound.answer_ms - outbound.answer_ms) if both_answered else 0
+    end_ms = abs(inbound.end_ms - outbound.end_ms) if inbound.has_end and outbound.has_end else 0
+    if not by_id and not _is_one_host(inbound, outbound):
+        # Across the two addresses of a border controller, only the times show that the legs belong together.
+        began_later = 0 < inbound.answer_ms < outbound.setup_ms
+        are_parallel = inbound.server == outbound.server or inbound.destination == outbound.destination
+        if began_later or are_parallel or (both_answered and max(answer_ms, end_ms) > BRIEF_MS):
+            return None
+    mismatches = (bool(inbound.answer_ms) != bool(outbound.answer_ms)) + (inbound.has_end != outbound.has_end)
+    return abs(outbound.setup_ms - inbound.setup_ms) + answer_ms + end_ms + mismatches * _UNKNOWN_MS
+
+
+def are_simultaneous(first: Call, second: Call) -> bool:
+    """Return whether two calls were answered, or not, and ended at the same times."""
+    gap_ms = max(abs(first.answer_ms - second.answer_ms), abs(first.end_ms - second.end_ms))
+    return first.has_end and second.has_end and gap_ms <= BRIEF_MS
+
+
+def join(inbound: Call, outbound: Sequence[Call], legs: str) -> list[Call]:
+    """Return the calls that an inbound leg and its outbound legs amount to; the first has the inbound Call-ID.
+
+    Refused outbound legs are attempts, not calls. Each further answered one, as after a transfer, is a call of its own.
+    legs: ``all``, or whose times are billed: ``received`` or ``sent``.
+    """
+    if not outbound:
+        return [inbound]
+    answered = sorted((call for call in outbound if call.answer_ms), key=lambda call: call.answer_ms)
+    # Of telephones that answer at once, the server hangs up all but one.
+    answered = [call for call in answered if not _is_surplus(call, answered)]
+    refusers = [call for call in outbound if call.sip_code == inbound.sip_code] or outbound
+    first = answered[0] if answered else max(refusers, key=lambda call: call.setup_ms)
+    if inbound.answer_ms and not answered and legs != "sent":
+        # The server answered the call itself, for example with voicemail.
+        return [replace(inbound, is_sent=True)]
+    call = replace(
+        inbound,
+        request_uri=first.request_uri or first.callee,
+        destination=first.destination,
+        is_sent=True,
+        callee_audio=tuple(dict.fromkeys(inbound.callee_audio + first.callee_audio)),
+        caller_audio=tuple(dict.fromkeys(inbound.caller_audio + first.caller_audio)),
+        headers=tuple((dict(first.headers) | dict(inbound.headers)).items()),
+    )
+    if legs == "received":
+        return [call]
+    lacks_answer = bool(answered) and not inbound.answer_ms and not inbound.has_end
+    if lacks_answer or len(answered) > 1 or (legs == "sent" and (answered or inbound.answer_ms)):
+        return [_with_times_of(call, first), *answered[1:]]
+    return [_with_both_ends(call, inbound, first) if answered and inbound.answer_ms else call]
+
+
+def _may_feed(inbound: Call, outbound: Call) -> bool:
+    """Return whether a server was handling ``inbound`` when it began ``outbound``."""
+    is_same_sender = outbound.source == inbound.source or (
+        outbound.source.address == inbound.source.address != inbound.server.address
+    )
+    return (
+        inbound.ends_at_server
+        and not outbound.is_received
+        and not is_same_sender
+        # The clocks of two servers may differ.
+        and inbound.setup_ms - BRIEF_MS <= outbound.setup_ms
+        and (not inbound.has_end or outbound.setup_ms <= inbound.end_ms)
+    )
+
+
+def _is_one_host(inbound: Call, outbound: Call) -> bool:
+    """Return whether the outbound leg begins where the inbound leg ends. Within one address, the port decides."""
+    return inbound.destination == outbound.source or (
+        inbound.source.address != inbound.destination.address == outbound.source.address
+    )
+
+
+def _is_surplus(call: Call, answered: Sequence[Call]) -> bool:
+    return call.is_brief and any(
+        abs(other.answer_ms - call.answer_ms) <= BRIEF_MS and (other.end_ms > call.end_ms or not other.has_end)
+        for other in answered
+    )
+
+
+def _with_times_of(call: Call, outbound: Call) -> Call:
+    """Return a call with the outcome of its outbound leg."""
+    if outbound.answer_ms and not outbound.has_end and call.answer_ms and call.has_end:
+        outbound = replace(outbound, end_ms=max(call.end_ms, outbound.end_ms))
+    return replace(
+        call,
+        to_tag=outbound.to_tag,
+        setup_ms=min(call.setup_ms, outbound.setup_ms),
+        answer_ms=outbound.answer_ms,
+        end_ms=outbound.end_ms,
+        sip_code=outbound.sip_code,
+        sip_reason=outbound.sip_reason,
+        reason=outbound.reason,
+        ended_by=outbound.ended_by,
+        doubts=outbound.doubts,
+    )
+
+
+def _with_both_ends(call: Call, inbound: Call, outbound: Call) -> Call:
+    """Return a call that has the times of its inbound leg, unless the outbound leg shows that it lasted longer."""
+    if outbound.has_end and outbound.end_ms > inbound.end_ms + (BRIEF_MS if inbound.has_end else 0):
+        doubts = [doubt for doubt in inbound.doubts if doubt not in GUESSED_ENDS or not inbound.has_end]
+        doubts += [doubt for doubt in outbound.doubts if doubt in GUESSED_ENDS]
+        return replace(call, end_ms=outbound.end_ms, ended_by=outbound.ended_by, doubts=tuple(dict.fromkeys(doubts)))
+    if inbound.ended_by is Side.CALLEE and outbound.ended_by is Side.CALLER:
+        # The server sent a BYE to both sides.
+        call = replace(call, ended_by=Side.NETWORK)
+    is_other_callee = last_digits(inbound.request_uri or inbound.callee) != last_digits(call.request_uri)
+    if is_other_callee and outbound.has_end and not are_simultaneous(inbound, outbound):
+        call = replace(call, doubts=(*call.doubts, Doubt.LEGS_DIFFER))
+    return call

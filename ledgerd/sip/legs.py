@@ -1,0 +1,263 @@
+"""Collects the evidence about a leg: all transactions and dialogs with one Call-ID and caller's tag (RFC 3261, 12).
+
+A leg passes through any number of proxies; a back-to-back user agent, such as a PBX, ends one leg and begins another.
+Nothing is decided here, and every collection has a limit.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from ledgerd.sip.messages import (
+    BRANCH_BYTES,
+    VALUE_MAX,
+    Audio,
+    Endpoint,
+    Envelope,
+    Message,
+    decode_text,
+    digest,
+    number_in,
+    read_audio,
+)
+from ledgerd.sip.reports import Reports
+from ledgerd.sip.transactions import Parties, Transaction, find_or_add, session_interval_s
+
+INVITES_MAX: Final = 32
+"""The maximum number of INVITE transactions of a leg: retries, hops and branches."""
+DIALOGS_MAX: Final = 8
+REQUESTS_MAX: Final = 8
+"""The maximum number of CANCEL transactions of a leg, and of BYE transactions of each side of a dialog."""
+AUDIO_MAX: Final = 4
+LINKS_MAX: Final = 8
+HEADER_TEXT_MAX: Final = 6_000
+"""The maximum total length of the headers about forwarding and transfer that a leg keeps."""
+COMPARED_DIGITS: Final = 7
+"""Numbers are compared by their last digits, because a server between two legs may change the prefix."""
+
+_KEPT_HEADERS: Final = {
+    b"privacy": "Privacy",
+    b"diversion": "Diversion",
+    b"history-info": "History-Info",
+    b"referred-by": "Referred-By",
+    b"replaces": "Replaces",
+}
+_ICID: Final = re.compile(rb"icid-value=\"?([^\";,\s]+)", re.IGNORECASE)
+_REFRESHES: Final = frozenset({"INVITE", "UPDATE"})
+_OUTLIVE_THE_CALL: Final = frozenset({"NOTIFY", "SUBSCRIBE"})
+"""The subscription of a transfer may continue after the BYE (RFC 5057), so these are no sign of life."""
+
+
+class Dialog(msgspec.Struct, array_like=True, gc=False):
+    """What was sent between the caller and one callee, after the INVITE."""
+
+    tag: str
+    """The callee's tag."""
+    ack_ms: int = 0
+    ack_branch: bytes = b""
+    is_ack_from_server: bool = False
+    caller_byes: list[Transaction] = []
+    callee_byes: list[Transaction] = []
+    alive_ms: int = 0
+    """The time of the last successful request other than BYE."""
+    refreshed_ms: int = 0
+    """The time of the last successful re-INVITE or UPDATE, which may have moved the media."""
+    session_s: int = 0
+    """The session interval that this refresh set; 0 if it switched the timer off."""
+    reinvite_cseq: int | None = None
+    """The lowest CSeq of the caller's re-INVITEs."""
+    caller_audio: tuple[Audio, ...] = ()
+    callee_audio: tuple[Audio, ...] = ()
+    refer_to: str = ""
+
+
+class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
+    """The evidence about one leg. It is stored in the agent's journal, so new fields go last and need a default."""
+
+    call_id: str
+    tag: str
+    """The caller's tag."""
+    touched_ms: int = 0
+    """When the last SIP message arrived, by the receiver's clock."""
+    heard_ms: int = 0
+    """When the last RTCP report arrived, by the receiver's clock."""
+    last_ms: int = 0
+    """The latest time of a SIP message, by the sender's clock."""
+    invites: list[Transaction] = []
+    cancels: list[Transaction] = []
+    dialogs: list[Dialog] = []
+    contacted: tuple[bytes, ...] = ()
+    """The addresses to which one of the carrier's servers sent an ACK or BYE, or confirmed a BYE."""
+    ids: tuple[int, ...] = ()
+    """Hashes of the identifiers that other legs of the same call may share."""
+    numbers: tuple[tuple[str, str], ...] = ()
+    """The last digits of caller and callee, in each combination that the INVITEs show; no caller is ``""``."""
+    reports: Reports | None = None
+    recorded_until_ms: int = 0
+    """The end of a record that already covers the beginning of this leg."""
+
+    def add_message(self, message: Message, envelope: Envelope, link_headers: Sequence[bytes]) -> Transaction | None:
+        """Add a message of this leg; return its transaction if it is an initial INVITE or a response to one.
+
+        link_headers: further headers whose values are shared by the legs of a call.
+        """
+        self.last_ms = max(self.last_ms, envelope.time_ms)
+        if message.method == "INVITE" and self._is_initial(message):
+            invite = find_or_add(self.invites, message, envelope, INVITES_MAX)
+            if message.code:
+                invite.add_response(message, envelope.time_ms)
+            if invite.parties is None if message.code else invite.add_request(message, envelope):
+                self._describe(invite, message)
+                self._add_links(message, envelope, link_headers)
+            return invite
+        if message.method == "CANCEL":
+            _add_to(self.cancels, message, envelope)
+        elif message.method != "ACK" or not any(message.via.startswith(each.branch) for each in self.invites):
+            # An ACK with the branch of an INVITE only confirms a failure (RFC 3261, 17.1.1.3).
+            self._add_to_dialog(message, envelope)
+        return None
+
+    def dialog(self, tag: str) -> Dialog | None:
+        """Return the dialog with this callee's tag, if a request was seen in it."""
+        for dialog in self.dialogs:
+            if dialog.tag == tag:
+                return dialog
+        return None
+
+    def uris(self) -> set[str]:
+        """Return the URIs of all callers and callees."""
+        parties = {invite.parties for invite in self.invites if invite.parties}
+        uris = {uri for party in parties for uri in (party.shown, party.callee, party.asserted)}
+        return (uris | {invite.uri for invite in self.invites}) - {""}
+
+    def has_party(self, endpoint: Endpoint) -> bool:
+        """Return whether an INVITE of this leg came from an address or went to it."""
+        return any(
+            endpoint.address == invite.client.address
+            or (
+                endpoint.address == invite.server.address and (invite.has_request or endpoint.address in self.contacted)
+            )
+            for invite in self.invites
+        )
+
+    def _is_initial(self, message: Message) -> bool:
+        """Return whether a message belongs to an INVITE that begins a dialog, rather than to a re-INVITE."""
+        if not message.code:
+            return not message.to_tag
+        if message.from_tag != self.tag:
+            return False
+        if any(invite.cseq == message.cseq and message.via.startswith(invite.branch) for invite in self.invites):
+            return True
+        dialog = self.dialog(message.to_tag)
+        if dialog is not None and dialog.reinvite_cseq is not None and message.cseq >= dialog.reinvite_cseq:
+            return False
+        return not any(invite.cseq < message.cseq and invite.answer_with(message.to_tag) for invite in self.invites)
+
+    def _describe(self, invite: Transaction, message: Message) -> None:
+        """Store who calls whom. A response has at least From and To, in case the INVITE was not seen."""
+        parties = Parties(message.address(b"from"), message.address(b"to"))
+        if not message.code:
+            invite.uri, invite.offer = decode_text(message.uri), read_audio(message.body)
+            headers = message.headers
+            if b"p-asserted-identity" in headers:
+                parties = replace(parties, asserted=message.asserted_identity())
+            if not headers.keys().isdisjoint(_KEPT_HEADERS):
+                kept = [
+                    (text, message.text(name, VALUE_MAX)) for name, text in _KEPT_HEADERS.items() if name in headers
+                ]
+                parties = replace(parties, headers=self._within_limit(kept))
+        # The INVITEs of a leg usually say the same, and then share the memory.
+        invite.parties = next((other.parties for other in self.invites if other.parties == parties), parties)
+
+    def _within_limit(self, headers: list[tuple[str, str]]) -> tuple[tuple[str, str], ...]:
+        """Return those of an INVITE's headers for which the leg has room."""
+        stored = {header: header for invite in self.invites if invite.parties for header in invite.parties.headers}
+        room = HEADER_TEXT_MAX - sum(len(value) for _, value in stored)
+        kept = []
+        for header in headers:
+            room -= 0 if header in stored else len(header[1])
+            if header in stored or room >= 0 or len(header[1]) < 32:
+                kept.append(stored.get(header, header))
+        return tuple(kept)
+
+    def _add_links(self, message: Message, envelope: Envelope, link_headers: Sequence[bytes]) -> None:
+        """Store the identifiers and numbers by which another leg of the same call is recognised."""
+        headers = message.headers
+        # The first half of Session-ID is the caller's; it consists of zeros if a server does not know it (RFC 7989).
+        session = headers.get(b"session-id", b"").partition(b";")[0].strip(b"0 ")
+        charging = _ICID.search(headers.get(b"p-charging-vector", b""))
+        ids = [self.call_id.encode(), *(headers.get(name) for name in link_headers), headers.get(b"x-cid"), session]
+        ids += [charging[1] if charging else None, envelope.correlation]
+        self.ids = tuple(dict.fromkeys([*self.ids, *(digest(value) for value in ids if value)]))[:LINKS_MAX]
+        uris = [message.address(b"from"), message.asserted_identity()]
+        callers = [digits for uri in uris if (digits := last_digits(uri))] or [""]
+        uris = [decode_text(message.uri), message.address(b"to")]
+        pairs = [(caller, digits) for uri in uris if (digits := last_digits(uri)) for caller in callers]
+        self.numbers = tuple(dict.fromkeys([*self.numbers, *pairs]))[:LINKS_MAX]
+
+    def _add_to_dialog(self, message: Message, envelope: Envelope) -> None:
+        method, time_ms = message.method, envelope.time_ms
+        is_from_caller = message.from_tag == self.tag or (
+            # A server changed the caller's tag.
+            message.to_tag != self.tag and any(invite.answer_with(message.to_tag) for invite in self.invites)
+        )
+        dialog = self._find_or_add_dialog(message.to_tag if is_from_caller else message.from_tag)
+        is_success = 200 <= message.code <= 299
+        if method in {"ACK", "BYE"} and envelope.from_server and (is_success or not message.code):
+            self.contacted = tuple(dict.fromkeys([*self.contacted, envelope.destination.address]))[:INVITES_MAX]
+        if method == "BYE":
+            _add_to(dialog.caller_byes if is_from_caller else dialog.callee_byes, message, envelope)
+            return
+        if not (envelope.from_server or self.has_party(envelope.source)):
+            return
+        if message.body and (audio := read_audio(message.body)):
+            if is_from_caller == (not message.code):
+                dialog.caller_audio = tuple(dict.fromkeys([*dialog.caller_audio, audio]))[-AUDIO_MAX:]
+            else:
+                dialog.callee_audio = tuple(dict.fromkeys([*dialog.callee_audio, audio]))[-AUDIO_MAX:]
+        if is_success:
+            _note_success(dialog, message, time_ms)
+        elif method == "ACK":
+            if not dialog.ack_ms or time_ms < dialog.ack_ms:
+                dialog.ack_ms, dialog.ack_branch = time_ms, message.via[:BRANCH_BYTES]
+            dialog.is_ack_from_server |= envelope.from_server
+        elif method == "INVITE" and is_from_caller and not message.code:
+            dialog.reinvite_cseq = min(message.cseq, dialog.reinvite_cseq or message.cseq)
+        elif method == "REFER":
+            dialog.refer_to = message.text(b"refer-to") or dialog.refer_to
+
+    def _find_or_add_dialog(self, tag: str) -> Dialog:
+        dialog = self.dialog(tag)
+        if dialog is None:
+            if len(self.dialogs) >= DIALOGS_MAX:
+                answered = {answer.tag for invite in self.invites for answer in invite.answers}
+                self.dialogs.remove(min(reversed(self.dialogs), key=lambda other: other.tag in answered))
+            dialog = Dialog(tag)
+            self.dialogs.append(dialog)
+        return dialog
+
+
+def last_digits(uri: str) -> str:
+    """Return the digits of a URI's telephone number by which it is compared; empty if it has none."""
+    return number_in(uri)[-COMPARED_DIGITS:]
+
+
+def _add_to(transactions: list[Transaction], message: Message, envelope: Envelope) -> None:
+    transaction = find_or_add(transactions, message, envelope, REQUESTS_MAX)
+    if message.code:
+        transaction.add_response(message, envelope.time_ms)
+    else:
+        transaction.add_request(message, envelope)
+
+
+def _note_success(dialog: Dialog, message: Message, time_ms: int) -> None:
+    """Note a 2xx response within a dialog, by which both sides show that the call continues."""
+    if message.method not in _OUTLIVE_THE_CALL:
+        dialog.alive_ms = max(dialog.alive_ms, time_ms)
+    if message.method in _REFRESHES and time_ms >= dialog.refreshed_ms:
+        dialog.refreshed_ms, dialog.session_s = time_ms, session_interval_s(message)

@@ -1,0 +1,239 @@
+"""Parses the headers of a SIP message that identify the call and its progress (RFC 3261).
+
+Bytes that are not UTF-8 are replaced, so that the call still gets a record. Every value has a maximum length.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from hashlib import blake2b
+from ipaddress import ip_address
+from typing import Final, NamedTuple
+from zlib import crc32
+
+import msgspec
+
+VERSION: Final = b"SIP/2.0"
+HEADERS_MAX: Final = 200
+"""The maximum number of header lines that are read."""
+VALUE_MAX: Final = 2_000
+"""The maximum length of a header value in a CDR."""
+NAME_MAX: Final = 256
+"""The maximum length of a Call-ID, tag, URI or reason."""
+VIAS_MAX: Final = 70
+"""The maximum number of Via headers that are read; the usual value of Max-Forwards."""
+BRANCH_BYTES: Final = 4
+"""The size of a branch's checksum. Branches are only compared within one leg."""
+
+_COMPACT_NAMES: Final = {
+    b"v": b"via", b"f": b"from", b"t": b"to", b"i": b"call-id", b"x": b"session-expires", b"b": b"referred-by",
+    b"r": b"refer-to",
+}  # fmt: skip
+_READ: Final = frozenset({
+    b"via", b"from", b"to", b"call-id", b"cseq", b"reason", b"p-asserted-identity", b"privacy", b"diversion",
+    b"history-info", b"referred-by", b"refer-to", b"replaces", b"session-expires", b"session-id", b"x-cid",
+    b"p-charging-vector",
+})  # fmt: skip
+_SPELLINGS_MAX: Final = 1_000
+"""The maximum number of cached spellings of header names, because a sender can invent any number."""
+_SPELLING_BYTES_MAX: Final = 64
+
+_FOLDED: Final = re.compile(rb"\r?\n[ \t]+")
+_CODE: Final = re.compile(rb"[1-6][0-9]{2}")
+_TAG: Final = re.compile(rb";[ \t]*tag[ \t]*=[ \t]*([^;,\s>]+)", re.IGNORECASE)
+_BRANCH: Final = re.compile(rb";[ \t]*branch[ \t]*=[ \t]*([^;,\s]+)", re.IGNORECASE)
+_IN_BRACKETS: Final = re.compile(rb'(?:"(?:[^"\\]|\\.)*+"|[^"<])*+<([^>]*)>', re.DOTALL)
+_ADDRESS: Final = re.compile(rb'(?:"(?:[^"\\]|\\.)*+"|<[^<>]*+>|[^,])++', re.DOTALL)
+_NUMBER: Final = re.compile(r"(?:sips?|tel):(?:\+|%2B)?([0-9][0-9().-]{2,})(?:[@;]|$)", re.IGNORECASE)
+_NO_SEPARATORS: Final = str.maketrans("", "", "().-")
+_MEDIA: Final = re.compile(rb"^m=audio ([0-9]{1,5}) [^ \r\n]+ ([0-9]{1,3})", re.MULTILINE)
+_HOST: Final = re.compile(rb"^c=IN IP[46] ([^ \r\n/]{1,64})", re.MULTILINE)
+_RTPMAP: Final = re.compile(rb"^a=rtpmap:([0-9]{1,3}) ([^\s/]{1,32}/[0-9]{1,6})", re.MULTILINE)
+_CODECS: Final = {b"0": "PCMU/8000", b"3": "GSM/8000", b"4": "G723/8000", b"8": "PCMA/8000", b"9": "G722/8000",
+                  b"18": "G729/8000"}  # fmt: skip
+"""Names of payload types that need no rtpmap (RFC 3551, table 4)."""
+
+
+class Endpoint(NamedTuple):
+    """An address, as in an IP header, and a port."""
+
+    address: bytes
+    port: int
+
+    def host(self) -> str:
+        """Return the address as text; empty if there is none."""
+        return str(ip_address(self.address)) if len(self.address) in {4, 16} else ""
+
+
+class Envelope(msgspec.Struct, gc=False):
+    """Where and when a message was seen."""
+
+    source: Endpoint
+    destination: Endpoint
+    time_ms: int
+    """The time by the clock of the host that captured the message."""
+    from_server: bool
+    """The source is one of the carrier's own servers, so what it sends can be trusted."""
+    to_server: bool
+    correlation: bytes = b""
+    """The correlation id that the capturing host attached."""
+
+
+class Message(msgspec.Struct, gc=False):
+    """A request or a response."""
+
+    method: str
+    """The method; in a response, that of its request."""
+    code: int
+    """The status code; 0 for a request."""
+    uri: bytes
+    """The Request-URI; in a response, the reason phrase."""
+    call_id: str
+    from_tag: str
+    to_tag: str
+    """Empty in a request that begins a dialog."""
+    cseq: int
+    via: bytes
+    """The checksums of all Via branches, topmost first. A forwarded request's value ends with the original's."""
+    headers: dict[bytes, bytes]
+    """The values of known headers by lower-case name. Repeated headers are joined with commas."""
+    body: bytes
+
+    def text(self, name: bytes, limit: int = NAME_MAX) -> str:
+        """Return at most ``limit`` bytes of a header; empty if the message lacks it."""
+        return decode_text(self.headers.get(name, b""), limit)
+
+    def address(self, name: bytes) -> str:
+        """Return the first URI in a header; empty if there is none."""
+        return decode_text(_uri_of(self.headers.get(name, b"")))
+
+    def asserted_identity(self) -> str:
+        """Return the URI in P-Asserted-Identity; of two, the one with a telephone number (RFC 3325, 9.1)."""
+        header = self.headers.get(b"p-asserted-identity", b"")[:VALUE_MAX]
+        uris = [decode_text(_uri_of(address)) for address in _ADDRESS.findall(header)]
+        # A number with a country code ranks above other digits, such as an IMSI or an account number.
+        return max(uris, key=lambda uri: 1 + (":+" in uri) if number_in(uri) else 0, default="")
+
+
+class Audio(NamedTuple):
+    """Where one side wants to receive audio, and the first codec that it offers (RFC 8866)."""
+
+    host: str
+    port: int
+    codec: str
+    """The codec as in SDP, ``PCMA/8000``; empty if unknown."""
+
+
+class MessageParser:
+    """Parses messages, and caches how senders spell header names."""
+
+    def __init__(self, extra_headers: Iterable[bytes] = ()) -> None:
+        """extra_headers: lower-case names of headers to read besides the usual ones."""
+        self._read = _READ | set(extra_headers)
+        self._spellings: dict[bytes, bytes] = {}
+
+    def parse(self, data: bytes) -> Message | None:
+        """Return the message in ``data``; None if it is not a SIP message."""
+        head, separator, body = data.lstrip(b"\r\n").partition(b"\r\n\r\n")
+        if not separator and b"\r\n" not in head:
+            head, _, body = head.partition(b"\n\n")
+        if b"\n " in head or b"\n\t" in head:
+            head = _FOLDED.sub(b" ", head)
+        lines = head.splitlines()
+        headers = self._read_headers(lines)
+        call_id, sequence = headers.get(b"call-id"), headers.get(b"cseq", b"").replace(b",", b" ").split()
+        if not call_id or len(sequence) < 2 or not sequence[0].isdigit():
+            return None
+        first, _, rest = lines[0].partition(b" ")
+        second, _, third = rest.partition(b" ")
+        is_response = first == VERSION
+        if not (_CODE.fullmatch(second) if is_response else third.strip() == VERSION):
+            return None
+        branches = _BRANCH.findall(headers.get(b"via", b""))[:VIAS_MAX]
+        return Message(
+            # A server acts on the request line, whatever CSeq says.
+            (sequence[1] if is_response else first)[:16].decode("ascii", "replace"),
+            int(second) if is_response else 0,
+            third if is_response else second,
+            _identifier(call_id.split()[0]),
+            _tag_of(headers.get(b"from", b"")),
+            _tag_of(headers.get(b"to", b"")),
+            int(sequence[0].lstrip(b"0")[:10] or b"0") & 0xFFFFFFFF,
+            # Programs older than RFC 3261 send no branch.
+            b"".join([branch_checksum(branch) for branch in branches]) or bytes(BRANCH_BYTES),
+            headers,
+            body,
+        )
+
+    def _read_headers(self, lines: list[bytes]) -> dict[bytes, bytes]:
+        headers: dict[bytes, bytes] = {}
+        spellings = self._spellings
+        for line in lines[1:HEADERS_MAX]:
+            spelling, _, value = line.partition(b":")
+            name = spellings.get(spelling)
+            if name is None:
+                name = spelling.strip().lower()
+                name = _COMPACT_NAMES.get(name, name)
+                if name not in self._read:
+                    name = b""
+                if len(spellings) < _SPELLINGS_MAX and len(spelling) < _SPELLING_BYTES_MAX:
+                    spellings[spelling] = name
+            if name:
+                known = headers.get(name)
+                headers[name] = value.strip() if known is None else known + b" , " + value.strip()
+        return headers
+
+
+def branch_checksum(branch: bytes) -> bytes:
+    """Return the form in which a Via branch is stored."""
+    return crc32(branch).to_bytes(BRANCH_BYTES)
+
+
+def digest(data: bytes) -> int:
+    """Return a 56-bit hash that is the same in every process."""
+    return int.from_bytes(blake2b(data, digest_size=7).digest())
+
+
+def decode_text(value: bytes, limit: int = NAME_MAX) -> str:
+    """Return the first ``limit`` bytes of a value as text."""
+    return value[:limit].decode("utf-8", "replace")
+
+
+def number_in(uri: str) -> str:
+    """Return the digits of the telephone number in a URI; empty if it has none."""
+    match = _NUMBER.match(uri)
+    return match[1].translate(_NO_SEPARATORS) if match else ""
+
+
+def read_audio(body: bytes) -> Audio | None:
+    """Return the audio stream of an SDP body; None if it has none."""
+    media = _MEDIA.search(body)
+    if media is None:
+        return None
+    # A stream may have an address of its own, between its line and the next stream. Otherwise the session's applies.
+    next_media = body.find(b"\nm=", media.end())
+    end = next_media if next_media >= 0 else len(body)
+    host = _HOST.search(body, media.end(), end) or _HOST.search(body)
+    name = dict(_RTPMAP.findall(body, media.end(), end)).get(media[2])
+    codec = name.decode("ascii", "replace") if name else _CODECS.get(media[2], "")
+    return Audio(host[1].decode("ascii", "replace") if host else "", int(media[1]), codec)
+
+
+def _identifier(value: bytes) -> str:
+    """Return a Call-ID or tag. The end of a long one is replaced by a hash, so that it remains unique."""
+    if len(value) > NAME_MAX:
+        value = b"%s~%014x" % (value[: NAME_MAX - 15], digest(value))
+    return value.decode("utf-8", "replace")
+
+
+def _uri_of(address: bytes) -> bytes:
+    """Return the URI of an address such as ``"Bob" <sip:bob@example.org>;tag=a``."""
+    match = _IN_BRACKETS.match(address)
+    return match[1].strip() if match else address.partition(b";")[0].partition(b",")[0].strip()
+
+
+def _tag_of(address: bytes) -> str:
+    """Return the tag parameter of a From or To header."""
+    match = _TAG.search(address, address.rfind(b">") + 1)
+    return _identifier(match[1]) if match else ""
