@@ -29,6 +29,7 @@ from ledger.errors import FieldError, LedgerError
 from ledgerd.agent.agent import Agent
 from ledgerd.agent.intake.intake import IntakeResult
 from ledgerd.agent.intake.watches import Watch, WatchCounters
+from ledgerd.cdr.invalid_record_limit import too_many_invalid_error
 from ledgerd.cdr.platforms.base import ANY_TYPES, BODY_BYTES_MAX
 from ledgerd.http import errors
 from ledgerd.http.errors import ApiError, Internal, SomeRecordsRefused, TooLarge, UnsupportedMediaType, status_of
@@ -333,7 +334,7 @@ def parse_content_type(content_type: bytes) -> tuple[str, str]:
 
 
 def reply_to_post(result: IntakeResult) -> Reply:
-    """Return the reply to a post whose CDRs were all stored, in the spool or as dead letters."""
+    """Return the reply to a post whose CDRs were stored in the spool or as dead letters, as far as it was read."""
     count = result.kept + result.refused
     if not result.refused:
         if 0 < count <= RESULTS_MAX and not result.left_out:
@@ -347,7 +348,9 @@ def reply_to_post(result: IntakeResult) -> Reply:
     error = result.refusals[0].fault
     if not result.is_array:
         return problem_reply(error)
-    if count > 1:
+    if result.is_stopped:
+        error = too_many_invalid_error(TooLarge, valid=result.kept, invalid=result.refused)
+    elif count > 1:
         others = "the others are on disk" if result.kept else "nothing else was in it"
         error = SomeRecordsRefused(
             f"{result.refused:,} of {count:,} were refused and are dead letters, {others}",

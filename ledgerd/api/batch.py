@@ -18,10 +18,11 @@ from aiohttp import web
 from ledger.errors import EncodingError, LedgerError
 from ledger.transaction import ITEMS_MAX
 from ledgerd.api.record_intake import IncomingRecord, Outcome, RecordIntake, StoredRecordResult
+from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
 from ledgerd.cdr.platforms.base import decode_json
 from ledgerd.cdr.platforms.json_text import has_object_per_line, split_json_objects
 from ledgerd.cdr.platforms.kamailio import KamailioAdapter
-from ledgerd.http.errors import Overloaded, SomeRecordsRefused, problem_of, status_of
+from ledgerd.http.errors import Overloaded, SomeRecordsRefused, TooLarge, problem_of, status_of
 from ledgerd.http.json_responses import json_response, problem_response
 from ledgerd.runtime.logs import log_refusal
 from ledgerd.tables.encodings import decode_file
@@ -147,6 +148,10 @@ async def store_documents(
         parsed = await _parse_next(entries, parse)
         if not parsed:
             break
+        valid, invalid = results.kept_count, results.refused_count
+        if has_too_many_invalid(valid=valid, invalid=invalid):
+            error = too_many_invalid_error(TooLarge, valid=valid, invalid=invalid)
+            return problem_response(error, kept=valid, refused_count=invalid, refused=results.refused)
         incoming = [record for record, _ in parsed if isinstance(record, IncomingRecord)]
         stored = iter(await _store(ingest, incoming, is_first=not results.count) if incoming else [])
         for record, line in parsed:

@@ -20,6 +20,7 @@ from ledgerd.agent.intake.document_reader import DocumentChunk, gunzip_reader, r
 from ledgerd.agent.intake.intake import describe_fault, validate_document
 from ledgerd.agent.intake.sensitive_documents import empty_if_sensitive, remove_sensitive_parties
 from ledgerd.agent.spool.spool import Spool
+from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
 from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector
 from ledgerd.client.blocking_http import BlockingHttp
@@ -83,6 +84,9 @@ def feed(adapter: Adapter, read: Callable[[int], bytes], sink: Sink) -> FeedResu
     outcome = FeedResult()
     chunks = read_documents(adapter, gunzip_reader(read))
     while (chunk := _next_chunk(chunks, outcome)) is not None:
+        if has_too_many_invalid(valid=outcome.kept, invalid=outcome.dead):
+            outcome.failure = too_many_invalid_error(EncodingError, valid=outcome.kept, invalid=outcome.dead).what
+            break
         outcome.left_out += len(chunk.left_out)
         if outcome.failure:
             outcome.left += len(chunk.found)

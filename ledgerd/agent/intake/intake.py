@@ -20,6 +20,7 @@ from ledgerd.agent.intake.document_reader import GZIP_MAGIC, gunzip_body, read_d
 from ledgerd.agent.intake.sensitive_documents import remove_sensitive_parties
 from ledgerd.agent.spool.spool import FREE_ROOM
 from ledgerd.agent.spool.writer import SpoolWriter
+from ledgerd.cdr.invalid_record_limit import has_too_many_invalid
 from ledgerd.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter, FoundDocument
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, encode_call
 from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector
@@ -125,6 +126,8 @@ class IntakeResult:
     """The first REFUSALS_MAX rejected documents."""
     warnings: Sequence[IntakeWarning] = ()
     """The first WARNINGS_MAX warnings."""
+    is_stopped: bool = False
+    """Too many documents were invalid, so the rest of the post was not read."""
 
     def add_results(self, found: Sequence[FoundDocument], faults: Sequence[LedgerError | None]) -> None:
         """Add the results for the next documents."""
@@ -297,6 +300,9 @@ class Intake:
             while len(waiting) > BATCH_RECORDS:
                 some, waiting = await _validate_all(adapter, waiting[:BATCH_RECORDS]), waiting[BATCH_RECORDS:]
                 result.add_results(some, await self.keep(adapter, some))
+                if has_too_many_invalid(valid=result.kept, invalid=result.refused):
+                    result.is_stopped = result.is_array = True
+                    return result
             await asyncio.sleep(0)
         if not waiting and not result.kept + result.refused + result.left_out:
             check_post_without_cdrs(body)

@@ -13,7 +13,8 @@ from typing import Final
 
 from ledger.errors import ConfigError, EncodingError, LedgerError
 from ledgerd.agent.intake.document_reader import gunzip_body, read_documents
-from ledgerd.agent.intake.intake import check_post_without_cdrs, describe_fault, validate_document
+from ledgerd.agent.intake.intake import PLAIN_BYTES_MAX, check_post_without_cdrs, describe_fault, validate_document
+from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.tables.encodings import decode_file
 
@@ -45,6 +46,7 @@ class MessageReader:
         """
         if not value or value.isspace():
             return
+        message = value
         try:
             value = gunzip_body(value)
         except EncodingError as error:
@@ -62,11 +64,17 @@ class MessageReader:
         try:
             text = self._head + decode_file(value) if self._head else value
             has_lines = not {*b"\r\n"}.isdisjoint(value.strip(BLANKS))
-            is_any = False
+            is_any, valid, invalid = False, 0, 0
             for piece in read_documents(self._adapter, io.BytesIO(text).read):
                 is_any |= bool(piece.found or piece.left_out)
                 for found in piece.found:
+                    if has_too_many_invalid(valid=valid, invalid=invalid):
+                        # The message is kept as it arrived, so that the rest is not lost.
+                        stop = too_many_invalid_error(EncodingError, valid=valid, invalid=invalid)
+                        yield FoundDocument(message, _add_place(stop, place))
+                        return
                     one = validate_document(self._adapter, found)
+                    valid, invalid = valid + (one.fault is None), invalid + (one.fault is not None)
                     # The column names that were added before the message do not count as a line of it.
                     line = one.line - bool(self._head) if has_lines else 0
                     yield one if one.fault is None else one._replace(fault=_add_place(one.fault, place, line))
@@ -80,6 +88,8 @@ class MessageReader:
 
     def _read_plain(self, value: bytes) -> list[FoundDocument] | None:
         """Return the documents of a message in the usual format; None if one of them needs the full parser."""
+        if len(value) > PLAIN_BYTES_MAX:
+            return None
         try:
             if not value.isascii():
                 value.decode()

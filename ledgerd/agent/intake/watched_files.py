@@ -26,6 +26,7 @@ from ledger.storage.durable_files import replace_file, sync_directory
 from ledgerd.agent.intake.document_reader import DocumentChunk, gunzip_reader, read_documents
 from ledgerd.agent.intake.intake import describe_fault
 from ledgerd.agent.intake.watches import StoreDocuments, WatchCounters, check_name, check_options
+from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
 from ledgerd.cdr.platforms.base import Adapter
 
 FILES_AT_ONCE: Final = 64
@@ -264,6 +265,9 @@ class WatchedFolder:
         refused = documents = 0
         try:
             while (piece := await self._next_chunk(pieces)) is not None:
+                if has_too_many_invalid(valid=documents - refused, invalid=refused):
+                    stop = too_many_invalid_error(EncodingError, valid=documents - refused, invalid=refused)
+                    return [stop.sentence(), *faults]
                 judged = await self._keep(self._adapter, piece.found)
                 bad = [
                     describe_fault(fault, one.line)
