@@ -75,6 +75,13 @@ class PendingDocument(NamedTuple):
     document: bytes
 
 
+def read_waiting_rows(db: sqlite3.Connection) -> list[tuple[int, int, bytes, bytes]]:
+    """Return kind, arrival time, keyed hash and encrypted content of each waiting document in a vault's database."""
+    if db.execute("SELECT 1 FROM sqlite_master WHERE name = 'waiting'").fetchone() is None:
+        return []
+    return db.execute("SELECT kind, taken_ms, document, body FROM waiting WHERE body IS NOT NULL").fetchall()
+
+
 class PendingDocuments:
     """The waiting documents of one agent.
 
@@ -95,9 +102,7 @@ class PendingDocuments:
     def documents_in(vault: Vault) -> Iterator[tuple[int, bytes, int]]:
         """Yield kind, document and arrival time of all waiting documents; none if no agent has used the vault."""
         with vault.read_connection() as db:
-            is_there = db.execute("SELECT 1 FROM sqlite_master WHERE name = 'waiting'").fetchone() is not None
-            query = "SELECT kind, taken_ms, document, body FROM waiting WHERE body IS NOT NULL"
-            rows = db.execute(query).fetchall() if is_there else []
+            rows = read_waiting_rows(db)
         for kind, taken_ms, document, body in rows:
             yield kind, vault.decrypt_with_member_secret(body, document), taken_ms
 

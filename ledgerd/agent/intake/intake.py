@@ -20,7 +20,7 @@ from ledgerd.agent.intake.document_reader import GZIP_MAGIC, gunzip_body, read_d
 from ledgerd.agent.intake.sensitive_documents import remove_sensitive_parties
 from ledgerd.agent.spool.spool import FREE_ROOM
 from ledgerd.agent.spool.writer import SpoolWriter
-from ledgerd.cdr.invalid_record_limit import has_too_many_invalid
+from ledgerd.cdr.invalid_record_limit import check_line_count, check_skipped_rows, has_too_many_invalid
 from ledgerd.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter, FoundDocument
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, encode_call
 from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector
@@ -291,12 +291,14 @@ class Intake:
 
         Raises EncodingError if the post is empty or invalid. An empty list is valid.
         """
+        check_line_count(body)
         result = IntakeResult(is_array)
         has_lines = body.find(b"\n", 0, -1) >= 0 or body.find(b"\r", 0, -2) >= 0
         waiting: list[FoundDocument] = []
         for chunk in read_documents(adapter, io.BytesIO(body).read):
             result.left_out += len(chunk.left_out)
             waiting += chunk.found if has_lines else [one._replace(line=0) for one in chunk.found]
+            check_skipped_rows(calls=result.kept + result.refused + len(waiting), skipped=result.left_out)
             while len(waiting) > BATCH_RECORDS:
                 some, waiting = await _validate_all(adapter, waiting[:BATCH_RECORDS]), waiting[BATCH_RECORDS:]
                 result.add_results(some, await self.keep(adapter, some))
@@ -381,7 +383,7 @@ def check_post_without_cdrs(body: bytes) -> None:
         raise EncodingError("no CDR in it", where="body", expected="at least one")
     if text[:1] in {b"[", b"{"}:
         try:
-            msgspec.json.decode(text)
+            msgspec.json.decode(text, type=msgspec.Raw)
         except (msgspec.DecodeError, RecursionError):
             raise EncodingError("the body is not JSON", where="body", expected="a CDR or an array") from None
 

@@ -14,7 +14,12 @@ from typing import Final
 from ledger.errors import ConfigError, EncodingError, LedgerError
 from ledgerd.agent.intake.document_reader import gunzip_body, read_documents
 from ledgerd.agent.intake.intake import PLAIN_BYTES_MAX, check_post_without_cdrs, describe_fault, validate_document
-from ledgerd.cdr.invalid_record_limit import has_too_many_invalid, too_many_invalid_error
+from ledgerd.cdr.invalid_record_limit import (
+    check_line_count,
+    check_skipped_rows,
+    has_too_many_invalid,
+    too_many_invalid_error,
+)
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.tables.encodings import decode_file
 
@@ -49,8 +54,9 @@ class MessageReader:
         message = value
         try:
             value = gunzip_body(value)
+            check_line_count(value)
         except EncodingError as error:
-            yield FoundDocument(value, _add_place(error, place))
+            yield FoundDocument(message, _add_place(error, place))
             return
         if value[:2] == b"\0\0":
             if value[SCHEMA_BYTES : SCHEMA_BYTES + 1] not in {b"{", b"["}:
@@ -62,29 +68,31 @@ class MessageReader:
             yield from good
             return
         try:
-            text = self._head + decode_file(value) if self._head else value
-            has_lines = not {*b"\r\n"}.isdisjoint(value.strip(BLANKS))
-            is_any, valid, invalid = False, 0, 0
-            for piece in read_documents(self._adapter, io.BytesIO(text).read):
-                is_any |= bool(piece.found or piece.left_out)
-                for found in piece.found:
-                    if has_too_many_invalid(valid=valid, invalid=invalid):
-                        # The message is kept as it arrived, so that the rest is not lost.
-                        stop = too_many_invalid_error(EncodingError, valid=valid, invalid=invalid)
-                        yield FoundDocument(message, _add_place(stop, place))
-                        return
-                    one = validate_document(self._adapter, found)
-                    valid, invalid = valid + (one.fault is None), invalid + (one.fault is not None)
-                    # The column names that were added before the message do not count as a line of it.
-                    line = one.line - bool(self._head) if has_lines else 0
-                    yield one if one.fault is None else one._replace(fault=_add_place(one.fault, place, line))
-            if not is_any:
-                check_post_without_cdrs(text)
+            yield from self._read_text(value, place)
         except EncodingError as error:
-            # The message, or the rest of it, does not have the platform's format.
-            yield FoundDocument(value, _add_place(error, place))
+            # The message, or the rest of it, does not have the platform's format. A large one is kept compressed.
+            yield FoundDocument(message if len(value) > PLAIN_BYTES_MAX else value, _add_place(error, place))
         except Exception as error:  # noqa: BLE001 - a fault of this program must not stop all that comes after it
             yield FoundDocument(value, EncodingError(f"this program failed at it: {type(error).__name__}", where=place))
+
+    def _read_text(self, value: bytes, place: str) -> Iterator[FoundDocument]:
+        """Yield the documents of a message in any format. Raises EncodingError."""
+        text = self._head + decode_file(value) if self._head else value
+        has_lines = not {*b"\r\n"}.isdisjoint(value.strip(BLANKS))
+        valid = invalid = skipped = 0
+        for piece in read_documents(self._adapter, io.BytesIO(text).read):
+            skipped += len(piece.left_out)
+            check_skipped_rows(calls=valid + invalid, skipped=skipped)
+            for found in piece.found:
+                if has_too_many_invalid(valid=valid, invalid=invalid):
+                    raise too_many_invalid_error(EncodingError, valid=valid, invalid=invalid)
+                one = validate_document(self._adapter, found)
+                valid, invalid = valid + (one.fault is None), invalid + (one.fault is not None)
+                # The column names that were added before the message do not count as a line of it.
+                line = one.line - bool(self._head) if has_lines else 0
+                yield one if one.fault is None else one._replace(fault=_add_place(one.fault, place, line))
+        if not valid + invalid + skipped:
+            check_post_without_cdrs(text)
 
     def _read_plain(self, value: bytes) -> list[FoundDocument] | None:
         """Return the documents of a message in the usual format; None if one of them needs the full parser."""

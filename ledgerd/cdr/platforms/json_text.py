@@ -119,7 +119,7 @@ def split_json_objects(text: bytes, line: int = 1, *, by_lines: bool) -> Iterato
         until = text.find(b"\n", at) if by_lines else -1
         until = len(text) if until < 0 else until
         # Most calls contain no nested objects, so the first closing brace is their end.
-        end = text.find(b"}", at, until) + 1
+        end = text.find(b"}", at, until) + 1 if text.startswith(b"{", at) else 0
         element = text[at:end]
         if not end or text.find(b"{", at + 1, end) >= 0 or not is_json(element):
             end = find_object_end(text, at, until)

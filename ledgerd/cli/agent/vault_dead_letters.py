@@ -26,6 +26,7 @@ from ledgerd.agent.intake.call_journal import Cipher, find_journals
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cli.agent.vault_copies import documents_in_dead_letters
 from ledgerd.cli.agent.vault_options import AgentOptions
 from ledgerd.cli.file_owner import keep_owner
 from ledgerd.cli.output import print_json, print_line
@@ -137,6 +138,13 @@ class AgentDeadLetters:
         calls = (call for journal in journals for call in journal.documents(include_ended=include_ended))
         return self.count_matches(target, ((DocumentKind.HEP, *call) for call in calls))
 
+    def count_closed_letters(self, target: ErasureTarget) -> int:
+        """Return how many dropped or retried dead letters of a person or month are still on disk. Raises StoreError."""
+        with self._open_queue() as letters:
+            if letters is None or self.spool is None:
+                return 0
+            return self.count_matches(target, documents_in_dead_letters(self.spool / "dead", skipped_ids=letters))
+
     def count_matches(self, target: ErasureTarget, documents: Iterable[tuple[int, bytes, int]]) -> int:
         """Return how many documents, given as kind, content and arrival time, match or may match ``target``."""
         return sum(target.match(self.reader.parse(*document)) is not None for document in documents)
@@ -161,16 +169,15 @@ def open_dead_letters(vault: Vault, directory: Path, agent: AgentOptions) -> Age
     agent's configuration.
     """
     config, spool = agent.load(), agent.spool
-    if spool is not None and not is_spool(spool):
+    if spool is not None and not _is_spool(spool):
         raise ConfigError("no spool here", where=f"--spool {spool}", expected="the directory of a ledger-agent")
     places = [spool] if spool is not None else [directory.absolute().parent, *([config.spool] if agent.config else [])]
     reader = DocumentParser(Adapters(config.sources).by_kind, config.region)
     held = ActiveHolds(vault.erasure.holds.active_targets(), vault.erasure.party_hash, config.region)
-    return AgentDeadLetters(next(filter(is_spool, places), None), reader, held, vault)
+    return AgentDeadLetters(next(filter(_is_spool, places), None), reader, held, vault)
 
 
-def is_spool(directory: Path) -> bool:
-    """Return whether a directory is an agent's spool."""
+def _is_spool(directory: Path) -> bool:
     try:
         with (directory / "FORMAT").open("rb") as file:
             return file.read(FORMAT_BYTES_MAX).decode("ascii", "replace").startswith(SPOOL_FORMAT)

@@ -19,6 +19,7 @@ from ledger.state.erasures import ErasureNotes
 from ledger.transaction import Transaction
 from ledgerd.agent.dead_letters.erasure import ErasedDataTarget, ErasureTarget
 from ledgerd.agent.intake.call_journal import find_journals
+from ledgerd.cli.agent.vault_copies import documents_in_backup
 from ledgerd.cli.agent.vault_dead_letters import MIRRORED_CALLS_HINT, AgentDeadLetters, open_dead_letters
 from ledgerd.cli.agent.vault_options import AgentOptions, VaultOptions, read_party
 from ledgerd.cli.options import Json, expand_option_classes
@@ -36,8 +37,6 @@ COMMITMENTS_MAX = 1_000
 RECEIPTS_MAX = 1_000
 """Maximum number of erasure reports that are compared with the chain; the latest are chosen."""
 SHRED_AGAIN_HINT = "forget it once more (ledger-agent vault shred)"
-UNENCRYPTED_FILES = ("*.seg", "letters.jsonl")
-"""Files of a spool that contain CDRs without encryption, and may be in a backup."""
 FORMAT_VERSION_SLICE = slice(60, 64)
 """The position of the format version (``user_version``) in an SQLite database file."""
 
@@ -116,12 +115,13 @@ def verify_erasures(
     result = VerificationResult()
     log = vault.erasure.logged_erasures()
     _check_vault(vault, log, party, result)
+    target = ErasedDataTarget(log, party)
     if log or party:
-        _check_agent_cdrs(vault, letters, ErasedDataTarget(log, party), result)
+        _check_agent_cdrs(vault, letters, target, result)
     if not party and any(one.kind == "subject" for one in log):
         result.open.append("subjects: nobody can tell who was forgotten; to look for one, name it with --subject")
     for folder in backups:
-        _check_backup(vault, folder, result)
+        _check_backup(vault, letters, target, folder, result)
     if not backups:
         result.open.append("backups: not looked at; name each with --backup")
     if url:
@@ -169,7 +169,7 @@ def _check_agent_cdrs(
             "mirrored calls", letters.count_mirrored_calls(target, include_ended=True), "call", MIRRORED_CALLS_HINT
         )
     report = letters.find(target)
-    result.add("dead letters", len(report.shredded), "letter", SHRED_AGAIN_HINT)
+    result.add("dead letters", len(report.shredded) + letters.count_closed_letters(target), "letter", SHRED_AGAIN_HINT)
     if report.held:
         result.open.append(
             f"dead letters: {format_count(len(report.held), 'letter')} kept by a hold until it is released"
@@ -179,17 +179,25 @@ def _check_agent_cdrs(
         result.open.append(f"dead letters: nobody can read these; look (ledger-agent dead show ID) and drop: {names}")
 
 
-def _check_backup(vault: Vault, folder: Path, result: VerificationResult) -> None:
+def _check_backup(
+    vault: Vault, letters: AgentDeadLetters, target: ErasureTarget, folder: Path, result: VerificationResult
+) -> None:
     if not folder.is_dir():
         hint = "ledgerctl restore FILE FOLDER unpacks one" if folder.exists() else ""
         raise ConfigError("no such folder", where=f"--backup {folder}", expected="an unpacked backup", hint=hint)
     lost = vault.erasure_check.count_erased_keys_in(folder)
-    result.add(str(folder), sum(lost.values()), "key", "delete this backup")
+    documents = (letters.reader.parse(*document) for document in documents_in_backup(folder, vault))
+    matches = [match for each in documents if (match := target.match(each)) and not letters.held.keeps(each)]
+    sure = sum(match.is_sure for match in matches)
+    if lost or not sure:
+        result.add(str(folder), sum(lost.values()), "key", "delete this backup")
+    if sure:
+        result.add(str(folder), sure, "CDR", "delete this backup")
+    if unsure := len(matches) - sure:
+        result.open.append(f"{folder}: {format_count(unsure, 'unreadable CDR')} may contain erased data")
     if any(_has_party_hashes(path) for path in folder.rglob("vault.sqlite")):
         what = "an earlier release made it; its database shows who called whom to whoever has the member secret"
         result.wrong.append(f"{folder}: {what}; delete this backup")
-    if any(path.stat().st_size for name in UNENCRYPTED_FILES for path in folder.rglob(name)):
-        result.open.append(f"{folder}: it has a spool with calls in the clear, which were not looked through")
 
 
 def _has_party_hashes(database: Path) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shutil
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -445,6 +446,37 @@ def test_what_was_forgotten_is_verified(agents: Commands, tmp_path: Path) -> Non
     (tmp_path / "agent.backup").touch()
     packed = agents.refused("verify", "--backup", str(tmp_path / "agent.backup"))
     assert "ledgerctl restore" in str(packed)
+
+
+def test_dropped_dead_letter_is_found_and_deleted(agents: Commands, tmp_path: Path) -> None:
+    letter = dead_letter_event(b"x +49301234567", stage="intake", reason="x", time_ms=1, kind=1)
+    for events in ([letter], [QueueEvent("dropped", one.id, 2) for one in (letter, *SPOILT)]):
+        DeadLetterQueue(tmp_path).add(events)
+    agents.run("shred", "--subject", "+49301234567", "--reason", "request 9", "--dry-run")
+    assert "LEFT dead letters: " in agents.run("verify", "--subject", "+49301234567").stdout
+    agents.run("shred", "--subject", "+49301234567", "--reason", "request 9")
+    assert b"301234567" not in bytes_in(tmp_path)
+    assert agents.run("verify", "--subject", "+49301234567").exit_code == 0
+
+
+@pytest.mark.parametrize("what", [("--subject", ANNA), ("--period", "2026-11")], ids=["subject", "month"])
+def test_cdrs_in_a_backup_are_found_without_changing_it(
+    agents: Commands, tmp_path: Path, what: tuple[str, str]
+) -> None:
+    """A segment, two dead letters and a part of a call have the number; all of them and more are of that month."""
+    with closing(Vault(agents.folder, SECRET)) as vault:
+        waiting = PendingDocuments(vault)
+        with vault.transaction() as db:
+            waiting.add(db, [NewDocument(b"x", DocumentRole.END, DocumentKind.KAMAILIO, NOVEMBER_MS, 0, cdr(ANNA))])
+    backup = tmp_path.parent / f"{tmp_path.name}-backup"
+    shutil.copytree(tmp_path, backup, ignore=shutil.ignore_patterns("keys-*"))
+    before = bytes_in(backup)
+    agents.said("shred", *what, "--region", "GB", "--reason", "request 9")
+    is_subject = what[0] == "--subject"
+    said = agents.run("verify", *(what if is_subject else ()), "--region", "GB", "--backup", str(backup)).stdout
+    assert f"LEFT {backup}: {4 if is_subject else 6} CDRs of what was forgotten; delete this backup" in said
+    assert f"ok   {backup}" not in said
+    assert bytes_in(backup) == before
 
 
 def test_documents_of_what_was_forgotten_are_found(agents: Commands, tmp_path: Path) -> None:

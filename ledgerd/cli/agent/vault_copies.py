@@ -1,0 +1,82 @@
+"""Reads the CDRs in the files of a spool or an unpacked backup, including processed ones, without changing any file.
+
+``vault verify`` searches them for erased data. Opening them as a spool or vault would write to them.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Container, Iterator
+from contextlib import closing
+from pathlib import Path
+
+import msgspec
+
+from ledger.errors import StoreDamaged
+from ledger.storage.durable_files import store_error_of
+from ledgerd.agent.building.pending_documents import read_waiting_rows
+from ledgerd.agent.dead_letters.queue import QueueEvent
+from ledgerd.agent.intake.call_journal import find_journals
+from ledgerd.agent.spool.frames import decode_frames
+from ledgerd.cdr.platforms.base import DocumentKind
+from ledgerd.runtime.spool_files import SpoolPosition
+from ledgerd.vault.vault import Vault
+
+StoredDocument = tuple[int, bytes, int]
+"""The kind, content and arrival time of a CDR. Kind and time are 0 for damaged data."""
+
+
+def documents_in_backup(folder: Path, vault: Vault) -> Iterator[StoredDocument]:
+    """Yield every CDR below ``folder`` that deleting keys does not erase. Raises StoreError.
+
+    vault: decrypts parts of incomplete calls and mirrored calls, for which only the member secret is needed.
+    """
+    for path in sorted(folder.rglob("*.seg")):
+        if (path.parent / "cursor").exists():
+            yield from _documents_in_segment(path)
+    for directory in sorted(folder.rglob("dead")):
+        yield from documents_in_dead_letters(directory)
+    for spool in sorted({path.parent for path in folder.rglob("calls-*")}):
+        for journal in find_journals(spool, vault):
+            yield from ((DocumentKind.HEP, *call) for call in journal.documents(include_ended=True))
+    for path in sorted(folder.rglob("vault.sqlite")):
+        yield from _waiting_documents(path, vault)
+
+
+def documents_in_dead_letters(directory: Path, skipped_ids: Container[str] = ()) -> Iterator[StoredDocument]:
+    """Yield the documents in a directory of dead letters, including dropped ones and a crash's temporary file."""
+    for path in sorted(directory.glob("letters.*")):
+        for line in _read(path).splitlines():
+            try:
+                letter = msgspec.json.decode(line, type=QueueEvent)
+                if letter.has_document and letter.id not in skipped_ids:
+                    yield letter.kind, letter.data, letter.time_ms
+            except (msgspec.DecodeError, ValueError, RecursionError):
+                yield 0, line, 0
+
+
+def _documents_in_segment(path: Path) -> Iterator[StoredDocument]:
+    data, first = _read(path), int(path.stem) if path.stem.isdecimal() else 0
+    frames, end, _ = decode_frames(data, SpoolPosition(first, 0, first), len(data), len(data), 0)
+    yield from ((frame.kind, frame.document, frame.time_ms) for frame in frames)
+    if end.offset < len(data):
+        yield 0, data[end.offset :], 0
+
+
+def _waiting_documents(database: Path, vault: Vault) -> Iterator[StoredDocument]:
+    try:
+        with closing(sqlite3.connect(f"{database.absolute().as_uri()}?immutable=1", uri=True)) as db:
+            rows = read_waiting_rows(db)
+        for kind, taken_ms, name, body in rows:
+            yield kind, vault.decrypt_with_member_secret(body, name), taken_ms
+    except (sqlite3.Error, StoreDamaged):
+        raise StoreDamaged(
+            "cannot be searched: it is damaged or belongs to another member", where=str(database)
+        ) from None
+
+
+def _read(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except OSError as error:
+        raise store_error_of(error, path) from error
