@@ -154,7 +154,7 @@ class DeadLetterQueue:
         """Return the number of open dead letters."""
         return len(self._places)
 
-    def __contains__(self, id_: str) -> bool:
+    def __contains__(self, id_: object) -> bool:
         return id_ in self._places
 
     def __iter__(self) -> Iterator[QueueEvent]:
