@@ -23,6 +23,7 @@ from ledger.errors import FieldError
 from ledgerd.cdr.platforms.base import decode_or_none
 from ledgerd.cdr.platforms.parsed_calls import (
     UNSTAGED,
+    VARIANT,
     PartRole,
     ReportStage,
     SourceCall,
@@ -34,6 +35,9 @@ from ledgerd.cdr.platforms.parsed_calls import (
 )
 
 RAW_LEFT_OUT: Final = "not all documents of the call fit into its raw record: the longest reports were left out"
+
+CANCELLING_MS: Final = 2000
+"""How long after an answer the other branches of a forked call may take to end."""
 
 _METHOD_RANK: Final = {
     # Figures that can be recomputed from network measurements rank before those that have to be trusted.
@@ -110,6 +114,25 @@ def merge_call(begin: SourcePart, end: SourcePart) -> SourceCall:
     return _require_ordered_times(call)
 
 
+def group_key(call: SourceCall) -> tuple[str, str]:
+    """Return the key that the documents share which ``merge_call_documents`` has to merge."""
+    return call.call_id, (VARIANT + call.from_tag if call.group.startswith(VARIANT) else call.group)
+
+
+def is_failed_attempt(attempt: SourceCall, other: SourceCall) -> bool:
+    """Return whether ``attempt`` is a failed try at the call that ``other`` describes, and ended before its outcome.
+
+    A challenge, a route that failed and a cancelled branch all have the Call-ID and From tag of the call itself.
+    """
+    if attempt.answer_ms or attempt.stream is not None:
+        return False
+    if (attempt.call_id, attempt.from_tag, attempt.leg) != (other.call_id, other.from_tag, other.leg):
+        return False
+    if other.answer_ms:
+        return attempt.end_ms <= other.answer_ms + CANCELLING_MS and attempt.end_ms < other.end_ms
+    return (attempt.end_ms, attempt.sip_code) < (other.end_ms, other.sip_code)
+
+
 def merge_call_documents(rows: Sequence[SourceCall]) -> list[SourceCall | None]:
     """Merge the documents that a platform wrote for one call, such as one for each telephone that rang.
 
@@ -120,8 +143,13 @@ def merge_call_documents(rows: Sequence[SourceCall]) -> list[SourceCall | None]:
     A call from another carrier always becomes a single call, even if several telephones answered in turn. It is the
     entry of the first document.
 
-    rows: the documents' calls, all with the same ``SourceCall.group``.
+    Of variants of a call (``VARIANT``), only the preferred one is kept.
+
+    rows: the documents' calls, all with the same ``group_key``.
     """
+    if rows[0].group.startswith(VARIANT):
+        best = min(range(len(rows)), key=lambda at: (rows[at].group, rows[at].raw))
+        return [row if at == best else None for at, row in enumerate(rows)]
     order = sorted(range(len(rows)), key=lambda at: rows[at].invite_cseq)
     if all(row.leg is Leg.TERMINATING for row in rows):
         whole = _merge_successive_connections([rows[at] for at in order])
@@ -389,6 +417,15 @@ def _to_raw_json(text: str) -> msgspec.Raw:
 def has_several_documents(raw: str | bytes) -> bool:
     """Return whether the private field ``raw`` has several merged documents, which no adapter can parse as one."""
     return decode_or_none(raw, _RawDocuments) is not None
+
+
+def first_document(raw: bytes) -> bytes:
+    """Return the platform's first document about the call itself, from the private field ``raw``."""
+    documents = decode_or_none(raw, _RawDocuments)
+    if documents is None or not documents.call:
+        return raw
+    text = decode_or_none(bytes(documents.call[0]), str)
+    return bytes(documents.call[0]) if text is None else text.encode()
 
 
 def _join_documents(begin: str, end: str) -> tuple[str, bool]:

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from ledger.errors import FieldError
 from ledgerd.agent.building.pending_documents import DocumentRole, PendingDocument
-from ledgerd.cdr.joining import add_quality_reports, may_belong_to_call, merge_call, merge_call_documents
+from ledgerd.cdr.joining import add_quality_reports, group_key, is_failed_attempt, may_belong_to_call, merge_call, merge_call_documents
 from ledgerd.cdr.platforms.parsed_calls import PartRole, Source, SourceCall, SourcePart
 from ledgerd.cdr.platforms.streaming_logs import may_be_partial_session, merge_sessions
 
@@ -102,9 +102,8 @@ def assemble_calls(
         for waiter, source in found
         if isinstance(source, SourceCall)
     ]
-    wholes = _merge_documents_of_same_call(_merge_streaming_sessions(wholes)) + _join_parts(
-        found, result, times, now_ms
-    )
+    wholes = _merge_documents_of_same_call(_merge_streaming_sessions(wholes))
+    wholes = _absorb_failed_attempts(wholes + _join_parts(found, result, times, now_ms))
     added: dict[int, list[SourcePart]] = {index: [] for index in range(len(wholes))}
     used: dict[int, list[PendingDocument]] = {index: [] for index in range(len(wholes))}
     unused = []
@@ -146,10 +145,10 @@ def _merge_documents_of_same_call(wholes: Sequence[_CompleteCall]) -> list[_Comp
 
     A merged call is due when the last of its documents is due.
     """
-    joined, groups = list[_CompleteCall](), dict[str, list[_CompleteCall]]()
+    joined, groups = list[_CompleteCall](), dict[tuple[str, str], list[_CompleteCall]]()
     for whole in wholes:
         if whole.call.group:
-            groups.setdefault(whole.call.group, []).append(whole)
+            groups.setdefault(group_key(whole.call), []).append(whole)
         else:
             joined.append(whole)
     for group in groups.values():
@@ -161,6 +160,20 @@ def _merge_documents_of_same_call(wholes: Sequence[_CompleteCall]) -> list[_Comp
                 joined.append(_CompleteCall(call, [*whole.parts, *rest], due_ms))
                 rest = []
     return joined
+
+
+def _absorb_failed_attempts(wholes: list[_CompleteCall]) -> list[_CompleteCall]:
+    """Add the documents of failed attempts to the answered call, or to the last attempt if none was answered."""
+    if len(wholes) < 2:
+        return wholes
+    kept: list[_CompleteCall] = []
+    for whole in sorted(wholes, key=lambda each: (not each.call.answer_ms, -each.call.end_ms, -each.call.sip_code)):
+        outcome = next((other for other in kept if is_failed_attempt(whole.call, other.call)), None)
+        if outcome is None or whole.call.group:
+            kept.append(whole)
+        else:
+            outcome.parts.extend(whole.parts)
+    return [whole for whole in wholes if any(whole is other for other in kept)]
 
 
 def _find_calls_of_report(report: SourcePart, wholes: Sequence[_CompleteCall]) -> list[int]:

@@ -95,6 +95,8 @@ class AccountingRequest(NamedTuple):
     """The attributes by name, as JSON."""
     digest: bytes
     """A hash that is the same if the request is sent again, although its delay attribute changes."""
+    is_keep_alive: bool
+    """The request is a Status-Server (RFC 5997), which only asks whether the server is running."""
 
 
 def parse_request(data: bytes, secret: bytes, names: Dictionary, arrival_s: int) -> AccountingRequest:
@@ -115,7 +117,7 @@ def parse_request(data: bytes, secret: bytes, names: Dictionary, arrival_s: int)
     same = {name: value for name, value in attributes.items() if name != "Acct-Delay-Time"}
     digest = hashlib.blake2b(msgspec.json.encode(same), digest_size=16).digest()
     document = msgspec.json.encode({**attributes, "Timestamp": arrival_s})
-    return AccountingRequest(packet, document, digest)
+    return AccountingRequest(packet, document, digest, packet.code == protocol.StatusServer)
 
 
 def _attributes_of(packet: AcctPacket, names: Dictionary) -> dict[str, Any]:

@@ -26,6 +26,7 @@ from ledgerd.agent.intake.radius_packets import (
     read_clients,
     read_dictionary,
 )
+from ledgerd.agent.intake.replying_port import Datagram, ReplyingPort
 from ledgerd.agent.intake.watches import DocumentSample, PacketCounters, StoreDocuments, WatchCounters, check_options
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 
@@ -74,7 +75,7 @@ def parse_radius_settings(name: str, table: Mapping[str, Any]) -> RadiusSettings
     return RadiusSettings(name, host.strip("[]"), int(port), Path(table["clients"]), own)
 
 
-class RadiusServer(asyncio.DatagramProtocol):
+class RadiusServer:
     """Receives accounting requests on a UDP port, and stores their documents.
 
     Attributes:
@@ -99,8 +100,8 @@ class RadiusServer(asyncio.DatagramProtocol):
         self._keep = keep
         self._clients: RadiusClients = read_clients(settings.clients)
         self._names: Dictionary = read_dictionary(settings.dictionary)
-        self._transport: asyncio.DatagramTransport | None = None
-        self._waiting: asyncio.Queue[tuple[bytes, Any, bytes]] = asyncio.Queue(WAITING_MAX)
+        self._port: ReplyingPort | None = None
+        self._waiting: asyncio.Queue[tuple[Datagram, bytes]] = asyncio.Queue(WAITING_MAX)
         self._answered: dict[bytes, float] = {}
         """The time at which each request was answered, by sender and content; the oldest first."""
         self._warned: set[tuple[str, str]] = set()
@@ -111,10 +112,9 @@ class RadiusServer(asyncio.DatagramProtocol):
 
         Always returns True, so that the next call follows at once. Raises StoreError, OSError if the port is taken.
         """
-        if self._transport is None:
-            at = (self._settings.host, self._settings.port)
-            self._transport, _ = await asyncio.get_running_loop().create_datagram_endpoint(lambda: self, local_addr=at)
-            self.address = self._transport.get_extra_info("sockname")[:2]
+        if self._port is None:
+            self._port = await ReplyingPort.open(self._settings.host, self._settings.port, self._queue_request)
+            self.address = self._port.address
             self._log.info("receiving RADIUS accounting", listen=f"{self.address[0]}:{self.address[1]}")
         try:
             async with asyncio.timeout(WAIT_S):
@@ -129,19 +129,20 @@ class RadiusServer(asyncio.DatagramProtocol):
 
     async def close(self) -> None:
         """Close the port. Devices send unanswered requests again."""
-        if self._transport is not None:
-            self._transport.close()
+        if self._port is not None:
+            self._port.close()
+            self._port = None
 
-    def datagram_received(self, data: bytes, addr: Any) -> None:
+    def _queue_request(self, datagram: Datagram) -> None:
         """Queue a request, or drop it if its sender is unknown or the queue is full."""
-        secret = self._clients.secret_of(addr[0])
+        secret = self._clients.secret_of(datagram.host)
         if secret is None:
             self._packets.refused += 1
-            self._warn_once(addr[0], "its address is not in the file of clients")
+            self._warn_once(datagram.host, "its address is not in the file of clients")
         elif self._waiting.full():
             self._packets.lost += 1
         else:
-            self._waiting.put_nowait((data, addr, secret))
+            self._waiting.put_nowait((datagram, secret))
 
     def _warn_once(self, host: str, why: str) -> None:
         """Log why a request gets no answer, once for each device and reason."""
@@ -149,20 +150,20 @@ class RadiusServer(asyncio.DatagramProtocol):
             self._warned.add((host, why))
             self._log.warning("RADIUS request dropped", client=host, why=why)
 
-    async def _store_and_answer(self, received: Sequence[tuple[bytes, Any, bytes]]) -> None:
+    async def _store_and_answer(self, received: Sequence[tuple[Datagram, bytes]]) -> None:
         """Store the documents of requests, and answer all of them. Raises StoreError; then none is answered."""
-        requests: list[tuple[AccountingRequest, Any]] = []
+        requests: list[tuple[AccountingRequest, Datagram]] = []
         until_s = time.monotonic() + TURN_S
-        for data, addr, secret in received:
+        for datagram, secret in received:
             try:
-                requests.append((parse_request(data, secret, self._names, int(time.time())), addr))
+                requests.append((parse_request(datagram.data, secret, self._names, int(time.time())), datagram))
             except EncodingError as error:
                 self._packets.invalid += 1
-                self._warn_once(addr[0], error.sentence())
+                self._warn_once(datagram.host, error.sentence())
             if time.monotonic() > until_s:
                 await asyncio.sleep(0)
                 until_s = time.monotonic() + TURN_S
-        new = {addr[0].encode() + request.digest: request.document for request, addr in requests}
+        new = {datagram.host.encode() + request.digest: request.document for request, datagram in requests if not request.is_keep_alive}
         found = [
             FoundDocument(document)
             for key, document in new.items()
@@ -172,9 +173,9 @@ class RadiusServer(asyncio.DatagramProtocol):
             self.counters.add_stored(await self._keep(self._adapter, found))
         self._packets.read += len(requests)
         self._remember_answered(list(new))
-        for request, addr in requests:
-            if self._transport is not None and self._answers:
-                self._transport.sendto(request.packet.CreateReply().ReplyPacket(), addr)
+        for request, datagram in requests:
+            if self._port is not None and self._answers:
+                self._port.reply(datagram, request.packet.CreateReply().ReplyPacket())
 
     def _remember_answered(self, keys: Sequence[bytes]) -> None:
         """Remember that requests were answered, for ten minutes."""

@@ -101,8 +101,8 @@ _EXACT: Final = re.compile(r"(?<![0-9.])1[0-9]{9}\.[0-9]{3}(?![0-9.])")
 _CLOUDFRONT: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}\t[0-9]{2}:[0-9]{2}:[0-9]{2}\t")
 
 _JSON_TIMES: Final = (
-    "msec", "time", "timestamp", "@timestamp", "time_iso8601", "time_local", "ts", "date", "requesttime", "reqtimesec",
-    "edgestarttimestamp",
+    "msec", "timestamp(ms)", "time", "timestamp", "@timestamp", "time_iso8601", "time_local", "ts", "date",
+    "requesttime", "reqtimesec", "edgestarttimestamp",
 )  # fmt: skip
 _JSON_OCTETS: Final = (
     "bytes_sent", "body_bytes_sent", "bytes", "resp_body_size", "responsesize", "edgeresponsebytes", "totalbytes",

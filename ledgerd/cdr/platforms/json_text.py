@@ -73,11 +73,13 @@ def has_object_per_line(begin: bytes) -> bool:
     """Return whether a text has one JSON object on each line, even if the first ones are damaged.
 
     An object that fills a line is a document of its own, unless the line before ends with a bracket, comma or colon.
+    It may be encoded as a JSON string, as Kafka Connect does.
     """
     lines = [line.strip(b" \t\r\x1e") for line in begin.split(b"\n", LINES_TRIED)[:LINES_TRIED]]
     before = b""
     for line in filter(None, lines):
-        if before[-1:] not in {b"[", b",", b":"} and is_json(_object_in_log_line(line).rstrip(b",")):
+        held = _object_in_log_line(line).rstrip(b",") or _object_in_string(line)
+        if before[-1:] not in {b"[", b",", b":"} and is_json(held):
             return True
         before = line
     return False

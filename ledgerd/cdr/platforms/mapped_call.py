@@ -6,10 +6,12 @@ are left out with a note. No I/O. docs/mapping.md describes the keys of a mappin
 
 from __future__ import annotations
 
+from fnmatch import fnmatchcase
 from typing import Final
 
 from ledger.cdr import AudioBand, ConferenceTopology, Leg, ReleasedBy, Service
 from ledger.errors import FieldError
+from ledgerd.cdr.platforms.asterisk_rows_of_call import is_inner_local_channel
 from ledgerd.cdr.platforms.audio_bands import band_of
 from ledgerd.cdr.platforms.base import U32_MAX
 from ledgerd.cdr.platforms.codec_names import rtp_encoding_name
@@ -18,9 +20,9 @@ from ledgerd.cdr.platforms.fields import NO_NUMBER, is_placeholder
 from ledgerd.cdr.platforms.ip_addresses import parse_ip_address
 from ledgerd.cdr.platforms.mapped_times import find_times
 from ledgerd.cdr.platforms.mapped_values import RowValues
-from ledgerd.cdr.platforms.mapping import COUNTERS, INTEGERS, CdrMapping, ColumnSource, QualitySource, QuantitySource
+from ledgerd.cdr.platforms.mapping import COUNTERS, INTEGERS, CdrMapping, ColumnSource, QualitySource, QuantitySource, SkipRule
 from ledgerd.cdr.platforms.named_row import decode_exact
-from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading, has_mos_or_inputs
+from ledgerd.cdr.platforms.parsed_calls import VARIANT, SourceCall, SourceQuality, SourceQualityReading, has_mos_or_inputs
 from ledgerd.tables.cell_values import normalize_word
 
 MOS_MILLI_MIN: Final = 1000
@@ -81,7 +83,7 @@ def make_mapped_call(mapping: CdrMapping, row: object, raw: str) -> SourceCall:
         time_step_ms=step_ms,
         topology=_topology(sources.get("topology"), values),
         participants=counter("participants") or 0,
-        group=values.identifier(sources["group"]) if "group" in sources else "",
+        group=_group(mapping, values),
         notes=tuple(notes),
     )
 
@@ -108,11 +110,25 @@ def _check_parties_present(mapping: CdrMapping, values: RowValues) -> None:
 def is_skipped(mapping: CdrMapping, row: object) -> bool:
     """Return whether a rule under ``[skip]`` excludes this decoded row."""
     values = RowValues(row, mapping, [])
-    for rule in mapping.skip_rules:
-        word = normalize_word(values.read_optional(rule.source, lambda rule=rule: values.text(rule.source)) or "")  # type: ignore[misc]
-        if (word in rule.words) != rule.is_except:
-            return True
-    return False
+    return any(_matches(rule, values) for rule in mapping.skip_rules)
+
+
+def _matches(rule: SkipRule, values: RowValues) -> bool:
+    def text(source: ColumnSource) -> str:
+        return values.read_optional(source, lambda: values.text(source)) or ""
+
+    cell = text(rule.source)
+    if rule.asterisk_ids:
+        return is_inner_local_channel(cell, *map(text, rule.asterisk_ids))
+    is_listed = normalize_word(cell) in rule.words or any(fnmatchcase(cell, pattern) for pattern in rule.patterns)
+    return is_listed != rule.is_except
+
+
+def _group(mapping: CdrMapping, values: RowValues) -> str:
+    """Return ``SourceCall.group``: not empty if the platform may write other rows for the same call."""
+    if "variant" in mapping.sources:
+        return VARIANT + values.text(mapping.sources["variant"])
+    return values.identifier(mapping.sources["group"]) if "group" in mapping.sources else ""
 
 
 def _released_by(source: ColumnSource | None, values: RowValues) -> ReleasedBy:

@@ -20,6 +20,7 @@ from ledgerd.cdr.platforms.identifier_times import (
 from ledgerd.cdr.platforms.local_times import EPOCH, CallTimes, choose_times, parse_time_in_format, refine_times
 from ledgerd.cdr.platforms.mapped_values import RowValues
 from ledgerd.cdr.platforms.mapping import CLOCKS, SPANS, TIMES, CdrMapping, ColumnSource, QuantitySource, TimeSource
+from ledgerd.cdr.redundant_figures import compare_durations
 from ledgerd.tables.dates import DateOrder, ParsedTime, parse_date
 
 SKIPPED: Final = "a local time of it was skipped by its clock: read with the offset before the change"
@@ -96,7 +97,9 @@ def find_times(mapping: CdrMapping, values: RowValues, order: DateOrder = "") ->
     # The call was answered, and ended within the precision of the clock: the answer counts as simultaneous with the
     # end.
     times = times._replace(answer_ms=times.end_ms) if answered == "true" and not times.answer_ms else times
-    return RowTimes(refine_times(times, durations.duration, durations.talk, step_ms), step_ms)
+    times = refine_times(times, durations.duration, durations.talk, step_ms)
+    values.notes += compare_durations(times, talk_ms=durations.talk, duration_ms=durations.duration, step_ms=step_ms)
+    return RowTimes(times, step_ms)
 
 
 def _check_talk_time(mapping: CdrMapping, durations: _Durations, step_ms: int) -> None:

@@ -34,7 +34,7 @@ from ledgerd.tables.cell_values import normalize_word
 from ledgerd.tables.column_names import normalize_name
 from ledgerd.tables.encodings import ENCODINGS
 
-TEXTS: Final = ("call_id", "from_tag", "to_tag", "caller", "callee", "source_address", "codec", "group")
+TEXTS: Final = ("call_id", "from_tag", "to_tag", "caller", "callee", "source_address", "codec", "group", "variant")
 INTEGERS: Final[Mapping[str, int]] = {
     "invite_cseq": U32_MAX, "sip_code": 699, "q850_cause": 127, "caller_packets": COUNTER_MAX,
     "caller_octets": OCTETS_MAX, "callee_packets": COUNTER_MAX, "callee_octets": OCTETS_MAX, "participants": 65_535,
@@ -85,6 +85,7 @@ YES_AND_NO: Final = {
 """The words that ``answered`` understands without a ``map``. Spreadsheets save truth values in the user's language."""
 
 _PLACE_KEYS: Final = ("column", "join", "constant", "map", "keep", "default", "null", "optional")
+_SKIP_TESTS: Final = ("is", "except", "like", "inner_local")
 _TOP_KEYS: Final = (
     "format", "header", "columns", "skip_lines", "ragged", "delimiter", "quoting", "encoding", "null", "decimal_comma",
     "thousands", "timezone", "time_step_ms", "call", "unanswered", "quality", "skip",
@@ -171,8 +172,12 @@ class SkipRule:
     source: ColumnSource
     words: frozenset[str]
     """The words to look for in a cell, as ``normalize_word`` returns them. An empty word matches an empty cell."""
-    is_except: bool
+    is_except: bool = False
     """The rule is reversed: it skips rows with any other word."""
+    patterns: tuple[str, ...] = ()
+    """Shell patterns, such as ``*_[0-9]*``, that are matched against the cell in addition to ``words``."""
+    asterisk_ids: tuple[ColumnSource, ...] = ()
+    """Asterisk's ``uniqueid`` and ``linkedid``, if the rule skips the inner half of a Local channel."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,7 +209,7 @@ class CdrMapping:
             *(clock.epoch_in for clock in self.clocks.values() if clock.epoch_in is not None),
             *(span.source for span in self.durations.values()),
             *(quantity.source for quality in self.qualities for quantity in quality.quantities.values()),
-            *(rule.source for rule in self.skip_rules),
+            *(source for rule in self.skip_rules for source in (rule.source, *rule.asterisk_ids)),
         ]
 
 
@@ -283,6 +288,8 @@ class _MappingParser(TomlTables):
         """Raise ConfigError if a mapping lacks required fields, or names a column that does not exist."""
         if "call_id" not in mapping.sources:
             raise self.error("call.call_id", "missing", expected="the column that identifies the call")
+        if {"group", "variant"} <= mapping.sources.keys():
+            raise self.error("call", "group and variant are mutually exclusive", expected="one of them")
         times, durations = set(mapping.clocks), set(mapping.durations)
         known = times | durations | ({"duration"} if {"ringing", "talk"} <= durations else set())
         has_end = "end" in times or {"setup", "duration"} <= known or {"answer", "talk"} <= known
@@ -457,10 +464,20 @@ class _MappingParser(TomlTables):
         return tuple(self._skip_rule(column, value, f"skip.{column}") for column, value in table.items())
 
     def _skip_rule(self, column: str, value: Any, key: str) -> SkipRule:
-        """Parse the skip rule of a column: a word, a list of words, or ``{ except = [...] }``."""
-        table = value if isinstance(value, dict) else {"words": value}
-        self.check_keys(table, ("except", "optional") if isinstance(value, dict) else ("words",), key)
-        words = table.get("except" if isinstance(value, dict) else "words")
-        words = self.texts(words if isinstance(words, list) else [words], key)
+        """Parse the skip rule of a column: a word, a list of words, or a table with one of _SKIP_TESTS."""
+        table = value if isinstance(value, dict) else {"is": value}
+        self.check_keys(table, (*_SKIP_TESTS, "optional"), key)
+        tests = [test for test in _SKIP_TESTS if test in table]
+        if len(tests) != 1:
+            raise self.error(key, "exactly one test is required", expected=", ".join(_SKIP_TESTS))
+        (test,) = tests
+        words = self.texts(table[test] if isinstance(table[test], list) else [table[test]], key)
         source = self._source("skip", {"column": column, "optional": table.get("optional", False)}, key)
-        return SkipRule(source, frozenset(normalize_word(word) for word in words), isinstance(value, dict))
+        if test == "like":
+            return SkipRule(source, frozenset(), patterns=tuple(words))
+        if test == "inner_local":
+            if len(words) != 2:
+                raise self.error(f"{key}.{test}", "two columns are required", expected='["uniqueid", "linkedid"]')
+            ids = tuple(self._source("skip", {"column": name, "optional": True}, key) for name in words)
+            return SkipRule(source, frozenset(), asterisk_ids=ids)
+        return SkipRule(source, frozenset(map(normalize_word, words)), is_except=test == "except")

@@ -165,7 +165,12 @@ class SourceCall(msgspec.Struct, array_like=True, gc=False, kw_only=True):
     """The greatest number of simultaneous participants of that conference; 0 if unknown."""
     group: str = ""
     """A text that is equal in all documents that a platform writes for one call, such as one for each telephone that
-    rang; empty if there is only one document."""
+    rang; empty if there is only one document. See also VARIANT."""
+
+
+VARIANT: Final = "\0variant "
+"""The beginning of ``SourceCall.group`` if a platform describes the whole call several times, such as once for each
+charging run. Of these documents, the one whose group sorts first is recorded."""
 
 
 class PartRole(IntEnum):

@@ -37,6 +37,7 @@ from ledgerd.cdr.platforms.parsed_calls import (
     SourceQualityReading,
 )
 from ledgerd.cdr.platforms.row_documents import split_json_lines
+from ledgerd.cdr.redundant_figures import TALK_DIFFERS, compare_durations
 
 NAME: Final = "radius"
 JOIN_WAIT_S: Final = 5
@@ -48,6 +49,10 @@ STOP: Final = "2"
 FAILED: Final = "15"
 """The Acct-Status-Type that Kamailio and OpenSIPS send for a failed INVITE."""
 _STATUSES: Final = {"3": "an Interim-Update", "7": "Accounting-On", "8": "Accounting-Off"}
+OF_A_CALL: Final = frozenset({START, STOP, FAILED})
+FAILED_CSEQ: Final = 1 << 32
+"""Added to the CSeq of an unanswered call, so that its record cannot take the place of a later attempt that is
+answered, even if the device reports the two to different agents. A real CSeq is below this."""
 _FRAMED: Final = "2"
 """The Service-Type of sessions that are not calls, such as those of a broadband line."""
 
@@ -111,10 +116,12 @@ class RadiusAdapter(Adapter):
         status = request.text("Acct-Status-Type")
         if status in _STATUSES:
             return f"{_STATUSES[status]} ends no call"
+        if (status.isdecimal() and status not in OF_A_CALL) or (request.is_of_proxy and not request.method):
+            return "this request neither begins nor ends a call"
         if request.is_of_proxy:
-            if status not in {START, STOP, FAILED} or not request.method:
-                return "this request neither begins nor ends a call"
             return _ACC.skip_reason(request.to_json())
+        if request.text("Acme-SIP-Status") in {"401", "407"} and request.text("Acct-Session-Time") in {"", "0"}:
+            return "the INVITE is repeated with credentials"
         if request.text("Service-Type") == _FRAMED:
             return "a session of packets is no call"
         return "the other leg of a call" if request.text("h323-call-origin").lower() == self._other_leg else ""
@@ -168,17 +175,24 @@ def read_request(mapping: CdrMapping, document: bytes) -> Source:
     """Parse the attributes of a request into a call, or a part of one. Raises EncodingError or FieldError."""
     request = _AccountingRequest(document)
     status = request.text("Acct-Status-Type")
-    if status not in {START, STOP, FAILED}:
+    if status not in OF_A_CALL:
         raise FieldError(
             "neither begins nor ends a call", where="Acct-Status-Type", expected="1, 2 or 15", actual=status
         )
     if request.is_of_proxy:
-        return _read_proxy(request, is_whole=status == STOP and request.method == "INVITE")
+        return _mark_if_failed(_read_proxy(request, is_whole=status == STOP and request.method == "INVITE"))
     call_id, begun = _call_id_and_time(request)
     if status == START:
         # A gateway's Start contains nothing to record. It only waits for the Stop, whose call includes it.
         return SourcePart(NAME, ("call-id", call_id), PartRole.QUALITY, None, (), None, "")
-    return _read_gateway(mapping, request, {"call_id": call_id, "begun": begun})
+    return _mark_if_failed(_read_gateway(mapping, request, {"call_id": call_id, "begun": begun}))
+
+
+def _mark_if_failed(source: Source) -> Source:
+    """Give an unanswered call an identity of its own, see FAILED_CSEQ."""
+    if isinstance(source, SourceCall) and not source.answer_ms:
+        return replace(source, invite_cseq=source.invite_cseq + FAILED_CSEQ)
+    return source
 
 
 def _call_id_and_time(request: _AccountingRequest) -> tuple[str, str]:
@@ -240,6 +254,9 @@ def _read_gateway(mapping: CdrMapping, request: _AccountingRequest, identity: Ma
         code = 487 if cause == 16 else sip_of_cause(cause)
     is_by_network = request.text("Acme-Disconnect-Initiator") == "3"
     released = ReleasedBy.NETWORK if is_by_network else ReleasedBy.UNKNOWN
+    # Some devices count the session time from the setup, so it may equal either duration.
+    stated_ms = int(talk) * 1000 if talk.isdecimal() and len(talk) <= 10 else None
+    differences = compare_durations((call.setup_ms, call.answer_ms, call.end_ms), talk_ms=stated_ms, duration_ms=stated_ms)
     return replace(
         call,
         platform=NAME,
@@ -247,6 +264,7 @@ def _read_gateway(mapping: CdrMapping, request: _AccountingRequest, identity: Ma
         q850_cause=cause,
         released_by=released if call.answer_ms or is_by_network else released_by_code(code),
         qualities=_qualities(request) if call.answer_ms else (),
+        notes=(*call.notes, TALK_DIFFERS) if len(differences) == 2 else call.notes,
     )
 
 

@@ -1,0 +1,67 @@
+"""Compares the durations that a platform states with the times that it states for the same call.
+
+If they disagree in most calls, a column is being misread, for example after a platform has changed its meaning.
+
+Source: docs/agent.md, "Times and durations that disagree".
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable
+from typing import Final
+
+DISAGREE: Final = "times and durations disagree"
+"""The beginning of every note about a disagreement."""
+TALK_DIFFERS: Final = f"{DISAGREE}: the stated talk time is not the time from answer to end"
+DURATION_DIFFERS: Final = f"{DISAGREE}: the stated duration is not the time from setup to end"
+ADVICE: Final = "Compare a call with the platform's own report, then correct the mapping or the platform's settings"
+
+TOLERANCE_MS: Final = 2000
+"""Up to four figures take part in a comparison, and each may have been rounded to a second."""
+WINDOW_CALLS: Final = 100
+
+
+def compare_durations(
+    times: tuple[int, int, int], *, talk_ms: int | None, duration_ms: int | None = None, step_ms: int = 1000
+) -> list[str]:
+    """Return a note for each stated duration that contradicts the times of an answered call.
+
+    Args:
+        times: setup, answer (0: never) and end, as they will be recorded.
+        talk_ms: the stated time from answer to end, None if there is none.
+        duration_ms: the stated time from setup to end, None if there is none.
+        step_ms: the precision of the platform's clock.
+    """
+    setup_ms, answer_ms, end_ms = times
+    if not answer_ms:
+        return []
+    tolerance_ms = max(TOLERANCE_MS, step_ms)
+    checks = ((TALK_DIFFERS, talk_ms, end_ms - answer_ms), (DURATION_DIFFERS, duration_ms, end_ms - setup_ms))
+    return [note for note, stated, actual in checks if stated is not None and abs(stated - actual) > tolerance_ms]
+
+
+class DisagreementWindow:
+    """Counts how many of a source's latest answered calls contradict themselves."""
+
+    def __init__(self) -> None:
+        self._latest: deque[bool] = deque(maxlen=WINDOW_CALLS)
+
+    def add(self, notes: Iterable[str]) -> None:
+        """Add an answered call by its notes."""
+        self._latest.append(any(note.startswith(DISAGREE) for note in notes))
+
+    @property
+    def calls(self) -> int:
+        """Return the number of calls in the window."""
+        return len(self._latest)
+
+    @property
+    def disagreeing(self) -> int:
+        """Return how many of them contradict themselves."""
+        return self._latest.count(True)
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Return whether most of them do."""
+        return 2 * self.disagreeing > self.calls
