@@ -44,8 +44,9 @@ def compare_durations(
 class DisagreementWindow:
     """Counts how many of a source's latest answered calls contradict themselves."""
 
-    def __init__(self) -> None:
-        self._latest: deque[bool] = deque(maxlen=WINDOW_CALLS)
+    def __init__(self, size: int | None = WINDOW_CALLS) -> None:
+        """size: the number of calls that are kept; None for all."""
+        self._latest: deque[bool] = deque(maxlen=size)
 
     def add(self, notes: Iterable[str]) -> None:
         """Add an answered call by its notes."""

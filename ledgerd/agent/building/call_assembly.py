@@ -13,7 +13,14 @@ from typing import Final, NamedTuple
 
 from ledger.errors import FieldError
 from ledgerd.agent.building.pending_documents import DocumentRole, PendingDocument
-from ledgerd.cdr.joining import add_quality_reports, group_key, is_failed_attempt, may_belong_to_call, merge_call, merge_call_documents
+from ledgerd.cdr.joining import (
+    add_quality_reports,
+    group_key,
+    is_failed_attempt,
+    may_belong_to_call,
+    merge_call,
+    merge_call_documents,
+)
 from ledgerd.cdr.platforms.parsed_calls import PartRole, Source, SourceCall, SourcePart
 from ledgerd.cdr.platforms.streaming_logs import may_be_partial_session, merge_sessions
 

@@ -93,7 +93,9 @@ class AttemptConflicts:
                 return source if isinstance(source, SourceCall) else source.call
         return None
 
-    def _possible_documents(self, record_key: bytes, raw: bytes, kind: int, platform: str) -> Iterator[tuple[int, bytes]]:
+    def _possible_documents(
+        self, record_key: bytes, raw: bytes, kind: int, platform: str
+    ) -> Iterator[tuple[int, bytes]]:
         """Yield the kind and the document that ``raw`` may have come from; first the one that its hash confirms."""
         content, text = self._vault.find([record_key])[record_key].content, raw.decode("utf-8", "replace")
         for other, adapter in self._builder.settings.adapters.items():

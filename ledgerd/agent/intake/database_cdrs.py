@@ -20,7 +20,7 @@ from ledgerd.cdr.databases.address import DatabaseAddress
 from ledgerd.cdr.databases.call_table import CallTable, TableReader, find_table
 from ledgerd.cdr.databases.session import Row, Session
 from ledgerd.cdr.platforms import kamailio_acc, opensips
-from ledgerd.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.cdr.platforms.base import Adapter, FoundDocument, NonCallRow
 from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter, preset_adapter
 from ledgerd.cdr.platforms.row_documents import encode_row
@@ -33,6 +33,7 @@ class RowDocuments(NamedTuple):
 
     adapter: Adapter
     found: list[FoundDocument]
+    left_out: list[NonCallRow]
 
 
 class DatabasePreview(NamedTuple):
@@ -108,7 +109,11 @@ def _text_to_documents(adapter: Adapter, text: bytes, table: CallTable) -> RowDo
         # The error concerns the whole table: it lacks columns that the mapping names.
         raise ConfigError(error.what, where=table.name, expected=error.expected, actual=error.actual) from None
     # Line numbers are removed, because the user never sees this text.
-    return RowDocuments(adapter, [one._replace(line=0) for chunk in chunks for one in chunk.found])
+    return RowDocuments(
+        adapter,
+        [one._replace(line=0) for chunk in chunks for one in chunk.found],
+        [one for chunk in chunks for one in chunk.left_out],
+    )
 
 
 CALLER: Final = (

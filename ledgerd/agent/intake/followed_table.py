@@ -3,7 +3,7 @@
 Rows are read in the order of an index. Some appear late: their transaction took longer than others, or the table is
 ordered by the start of calls, and a long call is written when it ends. So the newest part of the table is read again
 now and then, a short part often and a long one rarely, and rows that were read before are ignored. A row of a call that
-goes on is read again until the call has ended.
+goes on is read again until the call has ended. Rows that are later still are found by ``table_reconciliation``.
 
 If the newest row is gone, or its number belongs to another row, the database was restored or the table emptied. Reading
 then continues after the last row that is unchanged.
@@ -14,12 +14,14 @@ Source: docs/databases.md, "What can happen".
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
+from types import MappingProxyType
 from typing import Final
 
-from ledgerd.agent.intake.table_progress import MARK_S, ReadPosition, TableProgress
+from ledgerd.agent.intake.table_progress import MARK_S, ReadPosition, RowTally, TableProgress
+from ledgerd.agent.intake.table_reconciliation import Reconciliation, TableReconciler
 from ledgerd.cdr.databases.call_table import PAGE_ROWS, CallTable, KeyedRow, TableReader
 from ledgerd.cdr.databases.session import Row
 
@@ -49,7 +51,9 @@ BEGIN_DAYS: Final = 30
 class RowBatch:
     """Rows to be stored next, and the progress to be saved after that."""
 
-    rows: list[Row] = field(default_factory=list)
+    rows: list[KeyedRow] = field(default_factory=list)
+    passed: list[str] = field(default_factory=list)
+    """The keys of new rows that are not stored, such as failed attempts of an answered call."""
     read: list[bytes] = field(default_factory=list)
     """The checksums of ``rows``, and of other rows that need not be read again."""
     waiting: list[tuple[bytes, str, int]] = field(default_factory=list)
@@ -61,6 +65,8 @@ class RowBatch:
     back: str | None = None
     """The key from which the next batch goes on reading rows again; None if all of them were read again."""
     has_more: bool = False
+    late: int = 0
+    """How many of the rows only a reconciliation could find."""
 
 
 class TableFollower:
@@ -96,11 +102,25 @@ class TableFollower:
         self._back: str | None = None
         """The key from which the newest part of the table is being read again; None if it is not."""
         self._is_caught_up = False
+        self._is_rereading_next = False
+        self._order = table.key.order
+        unchecked = table.known.unchecked if table.known is not None else ()
+        self._checked = [place for place, name in enumerate(table.columns) if name.lower() not in unchecked]
+        self._reconciler = TableReconciler(reader, table, state)
+        self._page_to_reconcile: list[KeyedRow] | None = None
+
+    @property
+    def reconciliation(self) -> Reconciliation | None:
+        """Return the result of the last reconciliation, None before the first."""
+        return self._reconciler.result
 
     def next_batch(self, now_s: int) -> RowBatch:
         """Return the next rows that were not read yet. Raises DatabaseFailed."""
         if self._state.is_new:
             self._choose_start(now_s)
+        if self._is_rereading_next:
+            self._is_rereading_next = False
+            return self._read_late_rows(RowBatch(), now_s)
         state = self._state
         page = self._reader.read_page(state.key)
         if state.key and self.table.key.is_numbered and not self._is_last_row_unchanged(page[:1]):
@@ -109,16 +129,40 @@ class TableFollower:
         batch = self._select_new_rows(page, now_s)
         newest = self._newest_row(page, now_s)
         if newest is not None and newest.key != state.key:
-            batch.mark = newest.key, self._state.checksum(newest.cells)
+            batch.mark = newest.key, self._checksum(newest.cells)
         batch.back, batch.has_more = self._back, len(page) >= PAGE_ROWS and batch.mark is not None
-        if batch.has_more or batch.rows:
-            return batch
-        return self._read_late_rows(batch, now_s)
+        if not (batch.has_more or batch.read):
+            return self._read_late_rows(batch, now_s)
+        # A busy table has new rows at every look, and late rows must still get their turn.
+        self._is_rereading_next, batch.has_more = not batch.has_more, True
+        return batch
 
-    def save(self, batch: RowBatch, now_s: int) -> None:
-        """Save that the rows of a batch were read. Call it once they are stored: unsaved rows are read again."""
+    def reconcile(self, now_s: int) -> RowBatch:
+        """Continue the reconciliation if one is due, and return unread rows that it finds. Raises DatabaseFailed."""
+        until_s = time.monotonic() + AGAIN_S
+        while time.monotonic() < until_s:
+            # A page is kept until none of its rows is unread, because storing them may fail.
+            page = self._page_to_reconcile or self._reconciler.next_page(now_s)
+            if page is None:
+                break
+            batch = self._select_new_rows(page, now_s)
+            self._page_to_reconcile = page if batch.read or batch.waiting else None
+            if self._page_to_reconcile:
+                reread = self._order(self._start_of_part(max(self._parts_s), now_s) or "")
+                batch.late = sum(self._order(row.key) < reread for row in batch.rows)
+                batch.back, batch.has_more = self._back, True
+                return batch
+        return RowBatch(back=self._back)
+
+    def save(self, batch: RowBatch, now_s: int, tallies: Mapping[str, RowTally] = MappingProxyType({})) -> None:
+        """Save that the rows of a batch were read. Call it once they are stored: unsaved rows are read again.
+
+        tallies: what became of the rows, by segment.
+        """
         if batch.read or batch.waiting or batch.gone or batch.mark:
-            self._state.save(now_s, read=batch.read, waiting=batch.waiting, gone=batch.gone, mark=batch.mark)
+            self._state.save(
+                now_s, read=batch.read, waiting=batch.waiting, gone=batch.gone, mark=batch.mark, tallies=tallies
+            )
         self._back = batch.back
 
     def count_unread(self) -> int:
@@ -136,15 +180,15 @@ class TableFollower:
         recent = self._reader.last_rows(RECENT_ROWS)
         if self._begin != "end" or not recent:
             first = self._start_key(now_s)
-            if not recent or self._sort_key(first) <= self._sort_key(recent[-1].key):
+            if not recent or self._order(first) <= self._order(recent[-1].key):
                 self._start_at(first, recent, now_s)
                 return
         # Existing rows are not read, except for those of calls that go on.
         self._start_at(recent[0].key if len(recent) == RECENT_ROWS else "", recent, now_s)
-        rows = {self._state.checksum(row.cells): row for row in recent}
+        rows = {self._checksum(row.cells): row for row in recent}
         waiting = [(row, found.key, now_s) for row, found in rows.items() if not self._is_call_over(found.cells)]
         read = rows.keys() - {row for row, _, _ in waiting}
-        mark = recent[-1].key, self._state.checksum(recent[-1].cells)
+        mark = recent[-1].key, self._checksum(recent[-1].cells)
         self._state.save(now_s, read=read, waiting=waiting, mark=mark)
 
     def _start_at(self, first: str, recent: Sequence[KeyedRow], now_s: int) -> None:
@@ -155,7 +199,7 @@ class TableFollower:
         """
         back = recent[0].key if len(recent) == RECENT_ROWS else ""
         # It is unknown which row is at this position.
-        mark = ReadPosition(now_s - 2 * max(NUMBERED_S), max(first, back, key=self._sort_key), b"")
+        mark = ReadPosition(now_s - 2 * max(NUMBERED_S), max(first, back, key=self._order), b"")
         self._state.begin_at_key(first, mark)
 
     def _start_key(self, now_s: int) -> str:
@@ -171,14 +215,14 @@ class TableFollower:
         state = self._state
         if not state.has_read:
             return True
-        row = self._state.checksum(first[0].cells) if first and first[0].key == state.key else None
+        row = self._checksum(first[0].cells) if first and first[0].key == state.key else None
         return row is not None and (not state.unread([row]) or state.waiting_since(row) is not None)
 
     def _return_to_known_row(self, now_s: int) -> None:
         """Continue after the last row that is unchanged, or at the start of the table."""
         for mark in self._state.positions():
             there = self._reader.rows_with_keys([mark.key]) if mark.row else []
-            if any(self._state.checksum(row.cells) == mark.row for row in there):
+            if any(self._checksum(row.cells) == mark.row for row in there):
                 self._state.return_to(mark)
                 return
         self._start_at(self._start_key(now_s), self._reader.last_rows(RECENT_ROWS), now_s)
@@ -198,7 +242,7 @@ class TableFollower:
         is_due: the rows were already waiting, and it is time to look at them again.
         """
         batch = RowBatch()
-        by_sum = {self._state.checksum(row.cells): row for row in page}
+        by_sum = {self._checksum(row.cells): row for row in page}
         unread = self._state.unread(by_sum)
         due: list[tuple[bytes, KeyedRow]] = []
         for row, found in by_sum.items():
@@ -217,8 +261,13 @@ class TableFollower:
                 batch.waiting.append((row, found.key, next_s))
         if due:
             batch.read = [row for row, _ in due]
-            batch.rows = [found.cells for found in self._choose([found for _, found in due])]
+            batch.rows = self._choose([found for _, found in due])
+            chosen = set(batch.rows)
+            batch.passed = [found.key for _, found in due if found not in chosen]
         return batch
+
+    def _checksum(self, cells: Row) -> bytes:
+        return self._state.checksum([cells[place] for place in self._checked])
 
     def _is_call_over(self, cells: Row) -> bool:
         return not self._ends or any(cells[place] for place in self._ends)
@@ -233,24 +282,20 @@ class TableFollower:
         if waiting:
             page = self._reader.rows_with_keys(sorted({key for key, _ in waiting}))
             again = self._select_new_rows(page, now_s, is_due=True)
-            there = {self._state.checksum(row.cells) for row in page}
+            there = {self._checksum(row.cells) for row in page}
             again.gone = [row for _, row in waiting if row not in there]
             again.back, again.has_more = self._back, len(waiting) >= PAGE_ROWS
         else:
             again, back = RowBatch(), self._back or self._find_reread_start(now_s)
             until_s = time.monotonic() + AGAIN_S
-            while back is not None and not (again.rows or again.waiting) and time.monotonic() < until_s:
-                page = self._reader.read_page(max(back, self._state.first, key=self._sort_key))
+            while back is not None and not (again.read or again.waiting) and time.monotonic() < until_s:
+                page = self._reader.read_page(max(back, self._state.first, key=self._order))
                 again = self._select_new_rows(page, now_s)
                 back = page[-1].key if len(page) >= PAGE_ROWS else None
             again.back = back
         again.mark = batch.mark
         again.waiting += batch.waiting
         return again
-
-    def _sort_key(self, key: str) -> tuple[int, str]:
-        """Return the sort key of a row's key, which is a number or a time."""
-        return (len(key), key) if self.table.key.is_numbered else (0, key)
 
     def _find_reread_start(self, now_s: int) -> str | None:
         """Return the key from which the newest part is read again, None if that is not due.
@@ -264,13 +309,18 @@ class TableFollower:
             return None
         for part_s in due:
             self._due_s[part_s] = clock_s + self._parts_s[part_s]
+        start = self._start_of_part(due[-1], now_s)
+        self._is_caught_up |= start is not None
+        return start
+
+    def _start_of_part(self, part_s: int, now_s: int) -> str | None:
+        """Return the key at which the rows of the last ``part_s`` seconds begin, None if it is unknown."""
         if not self.table.key.is_numbered:
-            return _subtract_seconds(self._state.key, due[-1])
+            return _subtract_seconds(self._state.key, part_s)
         marks = list(self._state.positions())
         if not marks:
             return None
-        until_s = (now_s if self._is_caught_up else marks[0].at_s) - due[-1] - MARK_S
-        self._is_caught_up = True
+        until_s = (now_s if self._is_caught_up else marks[0].at_s) - part_s - MARK_S
         return next((mark.key for mark in marks if mark.at_s <= until_s), marks[-1].key)
 
 

@@ -163,7 +163,11 @@ class RadiusServer:
             if time.monotonic() > until_s:
                 await asyncio.sleep(0)
                 until_s = time.monotonic() + TURN_S
-        new = {datagram.host.encode() + request.digest: request.document for request, datagram in requests if not request.is_keep_alive}
+        new = {
+            datagram.host.encode() + request.digest: request.document
+            for request, datagram in requests
+            if not request.is_keep_alive
+        }
         found = [
             FoundDocument(document)
             for key, document in new.items()

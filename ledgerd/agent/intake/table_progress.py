@@ -15,6 +15,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from hashlib import blake2b
 from pathlib import Path
+from types import MappingProxyType
 from typing import Final, NamedTuple
 
 SEEN_MAX: Final = 2_000_000
@@ -26,13 +27,29 @@ MARK_S: Final = 10
 HOUR_S: Final = 3600
 MARKS_S: Final = 40 * 86_400
 PURGE_S: Final = 60
+SEGMENT_DAYS: Final = 35
+"""How many days back a table is reconciled: a chain accepts calls of the last 35 days."""
 
 _SCHEMA: Final = """
     CREATE TABLE IF NOT EXISTS position (name TEXT PRIMARY KEY, value TEXT NOT NULL);
     CREATE TABLE IF NOT EXISTS seen (number INTEGER PRIMARY KEY AUTOINCREMENT, row BLOB NOT NULL UNIQUE);
     CREATE TABLE IF NOT EXISTS waiting (row BLOB PRIMARY KEY, key TEXT NOT NULL, since_s INTEGER, next_s INTEGER);
     CREATE TABLE IF NOT EXISTS mark (at_s INTEGER PRIMARY KEY, key TEXT NOT NULL, row BLOB NOT NULL);
+    CREATE TABLE IF NOT EXISTS tally (
+        segment TEXT PRIMARY KEY, at_s INTEGER NOT NULL, recorded INTEGER NOT NULL DEFAULT 0,
+        skipped INTEGER NOT NULL DEFAULT 0, refused INTEGER NOT NULL DEFAULT 0, difference INTEGER NOT NULL DEFAULT 0
+    );
 """
+
+
+class RowTally(NamedTuple):
+    """What became of the rows in one segment of a table."""
+
+    recorded: int = 0
+    skipped: int = 0
+    refused: int = 0
+    difference: int = 0
+    """How many more rows the segment had than were counted, after it was last read again."""
 
 
 class ReadPosition(NamedTuple):
@@ -51,6 +68,7 @@ class TableProgress:
         key: the key of the newest row that was read; empty if there is none.
         first: the key before which nothing is read.
         has_read: at least one row was read since reading began at ``first``.
+        counted_from: the key before which nothing is reconciled, because it is no longer known which rows were read.
         is_new: it is not decided yet where reading begins.
     """
 
@@ -63,7 +81,7 @@ class TableProgress:
         self._db.executescript(_SCHEMA)
         kept = dict(self._db.execute("SELECT name, value FROM position"))
         if kept.get("table") != table:
-            for name in ("position", "seen", "waiting", "mark"):
+            for name in ("position", "seen", "waiting", "mark", "tally"):
                 self._db.execute(f"DELETE FROM {name}")  # noqa: S608 - fixed names
             kept = {"table": table, "salt": secrets.token_hex(16)}
             self._db.executemany("INSERT INTO position VALUES (?, ?)", kept.items())
@@ -73,6 +91,12 @@ class TableProgress:
         self._apply_position(kept)
         self.is_new = "first" not in kept
         self._purged_s = 0
+        if "counted_from" not in kept:
+            # Release 1.0 did not count rows. Its rows are only recognised if all their checksums were kept.
+            ((newest,),) = self._db.execute("SELECT MAX(number) FROM seen")
+            kept["counted_from"] = self.key if (newest or 0) > SEEN_MAX else ""
+            self._set_position(counted_from=kept["counted_from"])
+        self.counted_from = kept["counted_from"]
 
     def checksum(self, cells: Sequence[str | None]) -> bytes:
         """Return a checksum of a row, by which it is recognised when it is read again.
@@ -98,6 +122,27 @@ class TableProgress:
         query = "SELECT key, row FROM waiting WHERE next_s <= ? ORDER BY next_s LIMIT ?"
         return self._db.execute(query, (now_s, limit)).fetchall()
 
+    def waiting_keys(self) -> list[tuple[str, int]]:
+        """Return the keys of the waiting rows, each with the number of such rows."""
+        return self._db.execute("SELECT key, COUNT(*) FROM waiting GROUP BY key").fetchall()
+
+    def segments(self) -> list[str]:
+        """Return the segments that have a tally."""
+        return [segment for (segment,) in self._db.execute("SELECT segment FROM tally")]
+
+    def tally(self, segment: str) -> RowTally:
+        """Return what became of the rows in a segment."""
+        query = "SELECT recorded, skipped, refused, difference FROM tally WHERE segment = ?"
+        return RowTally(*self._db.execute(query, (segment,)).fetchone() or ())
+
+    def set_difference(self, segment: str, difference: int, now_s: int) -> None:
+        """Save by how many rows a segment differs from its tally although all of them were read."""
+        self._db.execute(
+            "INSERT INTO tally (segment, at_s, difference) VALUES (?, ?, ?)"
+            " ON CONFLICT (segment) DO UPDATE SET difference = excluded.difference",
+            (segment, now_s, difference),
+        )
+
     def save(
         self,
         now_s: int,
@@ -106,11 +151,13 @@ class TableProgress:
         waiting: Collection[tuple[bytes, str, int]] = (),
         gone: Collection[bytes] = (),
         mark: tuple[str, bytes] | None = None,
+        tallies: Mapping[str, RowTally] = MappingProxyType({}),
     ) -> None:
         """Save which rows were read, after they were stored.
 
         read: the checksums of these rows. waiting: rows to be read again, each with checksum, key and time. gone: the
         checksums of waiting rows that no longer exist. mark: key and checksum of the newest row, if it has changed.
+        tallies: what became of the rows, by segment.
         """
         db = self._db
         with self._transaction():
@@ -119,6 +166,12 @@ class TableProgress:
             db.executemany(
                 "INSERT INTO waiting VALUES (?, ?, ?, ?) ON CONFLICT (row) DO UPDATE SET next_s = excluded.next_s",
                 [(row, key, now_s, next_s) for row, key, next_s in waiting],
+            )
+            db.executemany(
+                "INSERT INTO tally (segment, at_s, recorded, skipped, refused) VALUES (?, ?, ?, ?, ?)"
+                " ON CONFLICT (segment) DO UPDATE SET at_s = excluded.at_s, recorded = recorded + excluded.recorded,"
+                " skipped = skipped + excluded.skipped, refused = refused + excluded.refused",
+                [(segment, now_s, *tally[:3]) for segment, tally in tallies.items()],
             )
             if mark is not None:
                 key, row = mark
@@ -134,8 +187,9 @@ class TableProgress:
         with self._transaction():
             self._set_position(key=key, first=key, has_read="")
             self._db.execute("DELETE FROM mark")
+            self._set_position(counted_from="")
             self._db.execute("INSERT INTO mark VALUES (?, ?, ?)", mark)
-        self.is_new = False
+        self.is_new, self.counted_from = False, ""
 
     def return_to(self, mark: ReadPosition) -> None:
         """Go back to an earlier position, one of ``positions``, and delete the positions after it."""
@@ -160,7 +214,8 @@ class TableProgress:
         self.has_read = bool(values.get("has_read", self.has_read))
 
     def _purge(self, now_s: int) -> None:
-        """Delete the oldest checksums and positions."""
+        """Delete the oldest checksums, positions and tallies."""
+        self._db.execute("DELETE FROM tally WHERE at_s < ?", (now_s - MARKS_S,))
         self._db.execute("DELETE FROM seen WHERE number <= (SELECT MAX(number) FROM seen) - ?", (SEEN_MAX,))
         self._db.execute(
             "DELETE FROM mark WHERE at_s < ? OR"

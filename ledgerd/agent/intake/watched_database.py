@@ -11,8 +11,9 @@ from __future__ import annotations
 import sqlite3
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -22,12 +23,13 @@ import structlog
 from ledger.errors import LedgerError, StoreError
 from ledgerd.agent.intake.database_cdrs import adapter_for_mapping, rows_to_documents
 from ledgerd.agent.intake.followed_table import RowBatch, TableFollower
-from ledgerd.agent.intake.table_progress import TableProgress
+from ledgerd.agent.intake.table_progress import RowTally, TableProgress
+from ledgerd.agent.intake.table_reconciliation import segment_of
 from ledgerd.agent.intake.watches import StoreDocuments, WatchCounters, check_options
 from ledgerd.cdr.databases.address import DatabaseAddress, parse_database_address
 from ledgerd.cdr.databases.call_table import CallTable, TableReader, final_failures, find_failures_table, find_table
-from ledgerd.cdr.databases.session import Session
-from ledgerd.cdr.platforms.base import Adapter
+from ledgerd.cdr.databases.session import Row, Session
+from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.runtime.threads import run_in_thread
 
 T = TypeVar("T")
@@ -39,6 +41,7 @@ STOP_S: Final = 5.0
 """How long a query may take to finish when the agent stops."""
 COUNT_S: Final = 10
 """The interval at which the unread rows are counted."""
+HOUR_MS: Final = 3_600_000
 
 _OPTIONS: Final = frozenset({"database", "source"})
 
@@ -82,6 +85,7 @@ class DatabaseWatch:
         self._session: Session | None = None
         self._tables: list[TableFollower] = []
         self._counted_s = 0.0
+        self._late = Counter[str]()
         self._log = structlog.get_logger().bind(part="watch", watch=settings.name)
         self._at_work = threading.Lock()
         """Held by the thread that uses the connection, even if the caller has stopped waiting for it."""
@@ -93,11 +97,8 @@ class DatabaseWatch:
                 await self._run_in_thread(self._connect)
             has_more = False
             for table in self._tables:
-                now_s = int(time.time())
-                batch = await self._run_in_thread(partial(table.next_batch, now_s))
-                await self._store(table.table, batch)
-                await self._run_in_thread(partial(table.save, batch, now_s))
-                has_more |= batch.has_more
+                has_more |= await self._store(table, table.next_batch) or await self._store(table, table.reconcile)
+            self._report_reconciliations()
             await self._update_unread_count(has_more=has_more)
         except StoreError:
             # The database works, and only the agent's disk is full: the same rows are read again later.
@@ -166,10 +167,48 @@ class DatabaseWatch:
             choose=list if calls_table is None else partial(final_failures, session, calls_table, table),
         )
 
-    async def _store(self, table: CallTable, batch: RowBatch) -> None:
-        """Store the documents of rows in the spool."""
-        for adapter, found in rows_to_documents(table, batch.rows, self._address, self._by_name, self._mapping):
-            self.counters.add_stored(await self._keep(adapter, found))
+    async def _store(self, follower: TableFollower, read: Callable[[int], RowBatch]) -> bool:
+        """Read a batch of rows, store their documents and save the progress; return whether there are more rows."""
+        now_s = int(time.time())
+        batch = await self._run_in_thread(partial(read, now_s))
+        tallies = await self._store_rows(follower.table, batch)
+        await self._run_in_thread(partial(follower.save, batch, now_s, tallies))
+        self._late[follower.table.name] += batch.late
+        return batch.has_more
+
+    async def _store_rows(self, table: CallTable, batch: RowBatch) -> dict[str, RowTally]:
+        """Store the documents of rows in the spool; return what became of the rows, by segment."""
+        rows: dict[str, list[Row]] = {}
+        for row in batch.rows:
+            rows.setdefault(segment_of(table, row.key), []).append(row.cells)
+        documents: dict[Adapter, list[tuple[str, FoundDocument]]] = {}
+        for segment, cells in rows.items():
+            for adapter, found, _ in rows_to_documents(table, cells, self._address, self._by_name, self._mapping):
+                documents.setdefault(adapter, []).extend((segment, one) for one in found)
+        recorded, refused = Counter[str](), Counter[str]()
+        for adapter, some in documents.items():
+            faults = await self._keep(adapter, [one for _, one in some]) if some else []
+            self.counters.add_stored(faults)
+            for (segment, _), fault in zip(some, faults, strict=True):
+                (recorded if fault is None else refused)[segment] += 1
+        total = Counter(segment_of(table, key) for key in (*batch.passed, *(row.key for row in batch.rows)))
+        return {
+            segment: RowTally(recorded[segment], count - recorded[segment] - refused[segment], refused[segment])
+            for segment, count in total.items()
+        }
+
+    def _report_reconciliations(self) -> None:
+        """Publish new results. Log them once an hour, and at once if late rows were found."""
+        for follower in self._tables:
+            name, result = follower.table.name, follower.reconciliation
+            before = self.counters.tables.get(name)
+            if result is None or result is before:
+                continue
+            self.counters.tables[name], result.late = result, self._late[name]
+            if result.late > (before.late if before is not None else 0):
+                self._log.warning("database: late rows found and read", table=name, **asdict(result))
+            elif before is None or result.at_ms // HOUR_MS != before.at_ms // HOUR_MS:
+                self._log.info("database: table reconciled", table=name, **asdict(result))
 
     async def _update_unread_count(self, *, has_more: bool) -> None:
         """Update the counter of rows that are not read yet."""

@@ -39,6 +39,10 @@ class KeyColumn(NamedTuple):
     index_name: str = ""
     """The index that begins with this column; MySQL needs a hint to use it."""
 
+    def order(self, key: str) -> tuple[int, str]:
+        """Return the sort key of a value of this column, which is a number or a time."""
+        return (len(key), key) if self.is_numbered else (0, key)
+
 
 @dataclass(frozen=True, slots=True)
 class CallTable:
@@ -107,8 +111,8 @@ def find_table(session: Session, mapping: CdrMapping | None = None, *, is_any: b
         wanted = {
             normalize_name(column.partition(".")[0]) for source in mapping.all_sources() for column in source.columns
         }
-        known_time = table.time if table is not None else ""
-        read = [column for column in columns if normalize_name(column) in wanted or column.lower() == known_time]
+        also = {table.time, *table.also_read} if table is not None else set()
+        read = [column for column in columns if normalize_name(column) in wanted or column.lower() in also]
         if table is None:
             times = [column for clock in mapping.clocks.values() for column in clock.source.columns]
     ends = _end_time_columns(mapping) if table is None and mapping is not None else set()
@@ -301,6 +305,28 @@ class TableReader:
             yield rows
             first = page[-1].key
             before = {row.cells for row in page if row.key == first}
+
+    def pages_between(self, first: str, end: str) -> Iterator[list[KeyedRow]]:
+        """Yield the rows from the key ``first`` up to, but without, ``end``. Successive pages overlap."""
+        order = self._table.key.order
+        while True:
+            page = self.read_page(first)
+            yield [row for row in page if order(row.key) < order(end)]
+            if not page or page[-1].key == first or order(page[-1].key) >= order(end):
+                return
+            first = page[-1].key
+
+    def next_key(self, first: str) -> str | None:
+        """Return the lowest key that is not below ``first``, None if there is none."""
+        key = self._session.text_expression(self._table.key.column)
+        sql = f"SELECT {key} FROM {self._source} WHERE {self._key} >= %s ORDER BY {self._key} LIMIT 1"  # noqa: S608
+        return next((_to_keyed_row(row).key for row in self._session.query(sql, [first])), None)
+
+    def count_between(self, first: str, end: str) -> int:
+        """Return how many rows have a key from ``first`` up to, but without, ``end``."""
+        sql = f"SELECT COUNT(*) FROM {self._source} WHERE {self._key} >= %s AND {self._key} < %s"  # noqa: S608
+        ((count,),) = self._session.query(sql, [first, end])
+        return int(count or 0)
 
     def last_rows(self, limit: int) -> list[KeyedRow]:
         """Return the newest rows, in the order of their keys."""

@@ -1,8 +1,7 @@
 """Lists the tables in which platforms store their calls, and how each is read.
 
-Sources: Kamailio's and OpenSIPS' ``acc-create.sql``; the tables ``cdrs`` of Siremis and kamcli; FreePBX's module cdr;
-FusionPBX's ``app_config.php`` of xml_cdr; CGRateS' ``create_cdrs_tables.sql``; A2Billing's schema 1.4 to 2.3; ASTPP's
-schema 6.0 and ``astpp.cdr.php``.
+Sources: Kamailio's and OpenSIPS' ``acc-create.sql``; the tables ``cdrs`` of Siremis and kamcli. For the others, the
+preset names the platform's version and source files.
 """
 
 from __future__ import annotations
@@ -35,6 +34,11 @@ class KnownTable:
     lacks: str = ""
     """A column that only an earlier version of the table has. Tables with it are not recognized, because their
     durations have other units."""
+    unchecked: tuple[str, ...] = ()
+    """Columns that release 1.0 did not read. They are left out of a row's checksum, so that an upgraded agent still
+    recognises the rows that it has read."""
+    also_read: tuple[str, ...] = ()
+    """Columns that the preset no longer uses, but that are part of the checksum."""
 
     @property
     def has_whole_calls(self) -> bool:
@@ -52,16 +56,32 @@ _KAMAILIO: Final = _columns("cdr_id src_username dst_username call_start_time du
 _ASTERISK: Final = _columns("calldate src dst channel dstchannel duration billsec disposition uniqueid")
 _FUSIONPBX: Final = _columns("xml_cdr_uuid caller_id_number start_epoch start_stamp billmsec hangup_cause")
 _CGRATES: Final = _columns("cgrid run_id origin_id tor setup_time answer_time usage")
-_A2BILLING: Final = _columns("uniqueid sessionid starttime sessiontime calledstation src terminatecauseid")
+_A2BILLING: Final = _columns("uniqueid sessionid starttime stoptime sessiontime calledstation src terminatecauseid")
 _ASTPP: Final = _columns("uniqueid accountid callerid callednum billseconds disposition callstart")
 KNOWN_TABLES: Final = (
     KnownTable("OpenSIPS", "acc", "opensips", _OPENSIPS, "time", is_local=True, failures_table="missed_calls"),
     KnownTable("Kamailio", "acc", "kamailio-acc", _ACC, "time", is_local=True, failures_table="missed_calls"),
     KnownTable("Kamailio", "cdrs", "kamailio-cdrs", _KAMAILIO, "call_start_time", is_local=True),
-    KnownTable("FreePBX, Issabel or Asterisk", "cdr", "freepbx", _ASTERISK, "calldate"),
-    KnownTable("FusionPBX", "v_xml_cdr", "fusionpbx", _FUSIONPBX, "start_stamp"),
+    KnownTable("FreePBX, Issabel or Asterisk", "cdr", "freepbx", _ASTERISK, "calldate", unchecked=("linkedid",)),
+    KnownTable(
+        "FusionPBX",
+        "v_xml_cdr",
+        "fusionpbx",
+        _FUSIONPBX,
+        "start_stamp",
+        unchecked=("end_epoch", "originating_leg_uuid", "cc_side"),
+        also_read=("mduration",),
+    ),
     KnownTable("CGRateS", "cdrs", "cgrates", _CGRATES, "setup_time", is_local=True, lacks="pdd"),
-    KnownTable("A2Billing", "cc_call", "a2billing", _A2BILLING, "starttime", is_local=True),
+    KnownTable(
+        "A2Billing",
+        "cc_call",
+        "a2billing",
+        _A2BILLING,
+        "starttime",
+        is_local=True,
+        unchecked=("stoptime", "real_sessiontime", "sipiax"),
+    ),
     KnownTable("ASTPP", "cdrs", "astpp", _ASTPP, "callstart", is_utc=True),
 )
 """The known tables in the order in which they are tried: OpenSIPS' ``acc`` also has all columns of Kamailio's."""

@@ -20,9 +20,23 @@ from ledgerd.cdr.platforms.fields import NO_NUMBER, is_placeholder
 from ledgerd.cdr.platforms.ip_addresses import parse_ip_address
 from ledgerd.cdr.platforms.mapped_times import find_times
 from ledgerd.cdr.platforms.mapped_values import RowValues
-from ledgerd.cdr.platforms.mapping import COUNTERS, INTEGERS, CdrMapping, ColumnSource, QualitySource, QuantitySource, SkipRule
+from ledgerd.cdr.platforms.mapping import (
+    COUNTERS,
+    INTEGERS,
+    CdrMapping,
+    ColumnSource,
+    QualitySource,
+    QuantitySource,
+    SkipRule,
+)
 from ledgerd.cdr.platforms.named_row import decode_exact
-from ledgerd.cdr.platforms.parsed_calls import VARIANT, SourceCall, SourceQuality, SourceQualityReading, has_mos_or_inputs
+from ledgerd.cdr.platforms.parsed_calls import (
+    VARIANT,
+    SourceCall,
+    SourceQuality,
+    SourceQualityReading,
+    has_mos_or_inputs,
+)
 from ledgerd.tables.cell_values import normalize_word
 
 MOS_MILLI_MIN: Final = 1000

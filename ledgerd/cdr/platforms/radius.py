@@ -256,7 +256,9 @@ def _read_gateway(mapping: CdrMapping, request: _AccountingRequest, identity: Ma
     released = ReleasedBy.NETWORK if is_by_network else ReleasedBy.UNKNOWN
     # Some devices count the session time from the setup, so it may equal either duration.
     stated_ms = int(talk) * 1000 if talk.isdecimal() and len(talk) <= 10 else None
-    differences = compare_durations((call.setup_ms, call.answer_ms, call.end_ms), talk_ms=stated_ms, duration_ms=stated_ms)
+    differences = compare_durations(
+        (call.setup_ms, call.answer_ms, call.end_ms), talk_ms=stated_ms, duration_ms=stated_ms
+    )
     return replace(
         call,
         platform=NAME,

@@ -111,8 +111,8 @@ def _sample_database(
     calls = preview_database(address, adapters, source, rows=SAMPLE_DOCUMENTS_MAX)
     results = [
         result
-        for adapter, some in calls.documents
-        for result in convert_documents(adapter, _number_documents(some), trial)
+        for adapter, some, left_out in calls.documents
+        for result in convert_documents(adapter, [*_number_documents(some), *left_out], trial)
     ]
     watch = {name: {**call_source.watch[name], "database": str(address)}}
     return CallSample(

@@ -203,30 +203,6 @@ def find_field_value(document: bytes, where: str) -> str:
     return ", ".join(str(value) for value in values if not isinstance(value, dict | list))
 
 
-def guess_platforms(begin: bytes, adapters: Mapping[str, Adapter]) -> list[str]:
-    """Return the platforms that may have written a file, the most likely first. ``begin``: the first bytes."""
-    begin = begin[: begin.rfind(b"\n") + 1] or begin
-    read: dict[str, tuple[int, int]] = {}
-    for name, adapter in adapters.items():
-        try:
-            piece = next(read_documents(adapter, io.BytesIO(begin).read), None)
-        except EncodingError:
-            continue
-        sources = [_parse_or_none(adapter, found.document) for found in piece.found] if piece is not None else []
-        parts = sum(source is not None for source in sources)
-        if parts:
-            # An adapter that finds whole calls is more likely right than one that finds parts of calls.
-            read[name] = sum(isinstance(source, SourceCall) for source in sources), parts
-    return sorted(read, key=lambda name: read[name], reverse=True)
-
-
-def _parse_or_none(adapter: Adapter, document: bytes) -> Source | None:
-    try:
-        return adapter.parse(document)
-    except EncodingError:
-        return None
-
-
 def read_beginning(read: Read) -> tuple[bytes, Read]:
     """Read the first bytes of a file; return them, and a function that reads the whole file."""
     begin = bytearray()

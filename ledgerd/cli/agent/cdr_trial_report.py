@@ -14,6 +14,7 @@ from ledger.errors import EncodingError, LedgerError
 from ledger.readable_json import to_readable
 from ledgerd.cdr.platforms.masked_errors import mask_values
 from ledgerd.cdr.record_quality import LEFT_OUT_PREFIX
+from ledgerd.cdr.redundant_figures import ADVICE, DISAGREE, DisagreementWindow
 from ledgerd.cli.agent.cdr_trial import ConvertedCall, IncompleteCall, RefusedCdr, TrialResult
 from ledgerd.cli.output import escape_unprintable, format_cell, print_line, print_table
 from ledgerd.tables.cell_values import mask_text
@@ -24,7 +25,7 @@ LINES_SHOWN_MAX: Final = 3
 VALUE_CHARACTERS_MAX: Final = 60
 CARRIER_FIELDS: Final = ("version", "party_commitment", "call_commitment", "energy")
 """Fields of a record that do not come from the CDR."""
-REMARK_KINDS: Final = ("refused", "left out", "waiting", "again", "not recorded", "MOS")
+REMARK_KINDS: Final = ("refused", "left out", "waiting", "again", "in doubt", "not recorded", "MOS")
 """The kinds of remarks about CDRs, in the order of the report."""
 
 
@@ -53,7 +54,8 @@ class TrialReport:
         self._is_masked = is_masked
         self._first: list[ConvertedCall] = []
         self._calls = 0
-        self._seen: dict[tuple[bytes, int], int] = {}
+        self._seen: dict[tuple[bytes, int, bool], int] = {}
+        self._figures = DisagreementWindow(size=None)
         self._kinds: dict[str, dict[str, _RepeatedProblem]] = {sort: {} for sort in REMARK_KINDS}
 
     @property
@@ -65,6 +67,14 @@ class TrialReport:
     def is_empty(self) -> bool:
         """Return whether the file had no CDRs."""
         return not self._calls and not any(self._kinds.values())
+
+    @property
+    def doubt(self) -> str:
+        """Return a warning if the times and durations of most answered calls disagree, else an empty text."""
+        figures = self._figures
+        if not figures.is_in_doubt:
+            return ""
+        return f"{DISAGREE} in {figures.disagreeing:,} of {figures.calls:,} answered calls. {ADVICE}"
 
     def add_result(self, result: TrialResult) -> None:
         """Add the result for the next CDR."""
@@ -81,12 +91,16 @@ class TrialReport:
         self._calls += 1
         if len(self._first) < self._rows:
             self._first.append(call)
-        for add_result in call.notes:
-            if not (call.rating and add_result.startswith(LEFT_OUT_PREFIX)):
-                self._add_remark("not recorded", call.line, add_result)
+        if call.record.answer_ms:
+            self._figures.add(call.notes)
+        for note in call.notes:
+            if not (call.rating and note.startswith(LEFT_OUT_PREFIX)):
+                self._add_remark("in doubt" if note.startswith(DISAGREE) else "not recorded", call.line, note)
         if call.rating:
             self._add_remark("MOS", call.line, call.rating)
-        first = self._seen.setdefault((call.record.call_commitment, int(call.record.leg)), call.line)
+        # An answered call is recorded even if a failed attempt has the same identity.
+        identity = call.record.call_commitment, int(call.record.leg), bool(call.record.answer_ms)
+        first = self._seen.setdefault(identity, call.line)
         if first != call.line:
             self._add_remark("again", call.line, "the same call as before: the ledger counts one of them")
 
@@ -122,6 +136,8 @@ class TrialReport:
             if len(kinds) > KINDS_SHOWN_MAX:
                 print_line(f"{sort}: and {len(kinds) - KINDS_SHOWN_MAX:,} more reasons")
         print_line("")
+        if self.doubt:
+            print_line(f"warning: {self.doubt}")
         print_line(self.summary())
 
     def summary(self) -> str:

@@ -28,8 +28,9 @@ from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter, read_mapping
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.platforms.table_header import find_column_names
 from ledgerd.cdr.sensitive_calls import parse_sensitive
-from ledgerd.cli.agent.cdr_trial import TrialSettings, convert_file, guess_platforms, read_beginning
+from ledgerd.cli.agent.cdr_trial import TrialSettings, convert_file, read_beginning
 from ledgerd.cli.agent.cdr_trial_report import TrialReport, result_to_json
+from ledgerd.cli.agent.platform_guess import guess_platforms
 from ledgerd.cli.output import print_line, read_file
 from ledgerd.setup.config import AgentConfig, load_agent_config
 from ledgerd.setup.founding import DEFAULT_PARAMETERS

@@ -76,9 +76,10 @@ def connect(
     sample, oldest_ms = _read_sample(found, known, zone, wait)
     calls = [result for result in sample.results if isinstance(result, ConvertedCall)]
     is_old = any(call.record.end_ms < oldest_ms for call in calls)
-    _print_sample(sample, calls)
+    doubt = _print_sample(sample, calls)
     has_reports = any(isinstance(result, IncompleteCall) and result.why == REPORT_NOTE for result in sample.results)
     remarks = [
+        *(["durations: most calls contradict themselves, so they may be billed wrongly"] if doubt else []),
         *_notes_on_missing_data(calls, settings.get("region", ""), has_reports=has_reports),
         *_notes_on_source(sample.source, zone, is_old=is_old),
     ]
@@ -149,7 +150,8 @@ def _read_sample(source: CallSource, settings: Mapping[str, Any], zone: str, wai
     return read_sample(source, options, zone, trial.accept_old_calls(), wait_s), oldest_ms
 
 
-def _print_sample(sample: CallSample, calls: Sequence[ConvertedCall]) -> None:
+def _print_sample(sample: CallSample, calls: Sequence[ConvertedCall]) -> bool:
+    """Print the calls, and return whether their durations are in doubt. Raises ConfigError if none can be recorded."""
     if not sample.results:
         if any(
             {"follow", "directory", "topic"} & table.keys() and not table.get("source")
@@ -157,7 +159,7 @@ def _print_sample(sample: CallSample, calls: Sequence[ConvertedCall]) -> None:
         ):
             raise ConfigError("no calls are there yet", where="--source", expected="the platform that will write them")
         print_line("no calls are there yet")
-        return
+        return False
     report = TrialReport(CALLS_MAX, is_masked=not sys.stdout.isatty())
     for result in sample.results:
         report.add_result(result)
@@ -165,6 +167,7 @@ def _print_sample(sample: CallSample, calls: Sequence[ConvertedCall]) -> None:
     report.print_report(", ".join(str(table.get("source") or name) for name, table in watch.items()))
     if not calls:
         raise ConfigError("none of these can be recorded", where=sample.source.found, expected="see the reasons above")
+    return bool(report.doubt)
 
 
 def _notes_on_missing_data(calls: Sequence[ConvertedCall], region: str, *, has_reports: bool) -> Iterator[str]:
