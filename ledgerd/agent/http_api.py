@@ -166,6 +166,8 @@ class AgentHttpApi:
             "disk_free_bytes": agent.disk_free_bytes,
             "version": program_version(),
         }
+        if in_doubt := agent.intake.figures.in_doubt:
+            health["sources_in_doubt"] = in_doubt
         if self._watches:
             health["watches"] = {watch.name: _watch_status(watch.counters) for watch in self._watches}
         return Reply(200 if is_well else 503, msgspec.json.encode(health))
@@ -179,6 +181,8 @@ def _watch_status(counters: WatchCounters) -> dict[str, Any]:
     found: dict[str, Any] = {"waiting": counters.waiting, "unit": counters.waiting_unit, "error": counters.error}
     if counters.packets is not None:
         found["packets"] = asdict(counters.packets)
+    if counters.tables:
+        found["tables"] = {name: asdict(result) for name, result in counters.tables.items()}
     return found if counters.partitions is None else {**found, "partitions": counters.partitions}
 
 
@@ -241,6 +245,7 @@ class Metrics:
             ("dead_letters", "Dead letters that wait for a person", agent.dead_letter_count),
             ("disk_free_bytes", "Room on the disk of the spool", agent.disk_free_bytes),
             ("has_room", "1 while the disk has room for more", int(agent.has_room)),
+            ("sources_in_doubt", "Sources whose times and durations disagree", len(agent.intake.figures.in_doubt)),
             ("vault_damaged", "Places in the vault that cannot be read", agent.vault_damaged()),
         )
         for name, text, value in gauges:

@@ -34,6 +34,7 @@ from ledgerd.agent.building.build_results import (
     RejectedDocument,
 )
 from ledgerd.agent.building.call_assembly import JoinTimeouts, assemble_calls
+from ledgerd.agent.building.failed_attempts import SUPERSEDED, AttemptConflicts
 from ledgerd.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocument, PendingDocuments
 from ledgerd.agent.building.read_ahead import ReadAhead
 from ledgerd.agent.building.record_builder import ChainRules, RecordBuilder
@@ -385,27 +386,37 @@ class SpoolProcessor:
         keys += [candidate.made.onward.entry.record_key for candidate in candidates if candidate.made.onward]
         rows = self._vault.find(keys)
         contents = {key: row.content for key, row in rows.items() if row.tx_id is not None}
+        added: dict[bytes, Sequence[Frame | PendingDocument]] = {}
+        rebuilt: list[_CandidateRecord] = []
+        attempts = AttemptConflicts(self._maker, self._vault)
         for candidate in candidates:
             made, documents = candidate.made, candidate.documents
             entry, first = made.entry, documents[0]
             known = contents.get(entry.record_key)
+            is_same = known is not None and known in {entry.content, b""}
+            if known is not None and not is_same:
+                outcome = attempts.resolve(entry.record_key, documents, added.get(entry.record_key), results.now_ms)
+                if isinstance(outcome, BuiltRecord):
+                    rebuilt.append(_CandidateRecord(outcome, documents))
+                    continue
+                is_same = outcome == SUPERSEDED
             if known is None and made.refusal:
                 results.reject(documents, made.refusal)
                 continue
             if known is None:
-                contents[entry.record_key] = entry.content
+                contents[entry.record_key], added[entry.record_key] = entry.content, documents
                 results.items.append(SignableRecord(made.data, entry.record_key, first.kind, _arrival_ms(first)))
                 results.entries.append(entry)
                 if made.warning:
                     results.warnings.append(made.warning)
                 results.flags += made.flags
-            elif known in {entry.content, b""} or (
+            elif is_same or (
                 isinstance(first, PendingDocument)
                 and self._nobody in {entry.caller_subject, entry.callee_subject}
                 and not is_reduced(first.document)
             ):
-                # The record exists with the same content, or was erased and has none. Or this document lacks caller or
-                # callee, and the record was made from a corrected document that arrived meanwhile.
+                # The record exists with the same content, was erased, or supersedes this failed attempt. Or this
+                # document lacks caller or callee, and the record was made from a corrected one that arrived meanwhile.
                 results.known += entry.record_key not in self._hurried
                 self._hurried.discard(entry.record_key)
             else:
@@ -424,6 +435,8 @@ class SpoolProcessor:
                 results.items.append(SignableRecord(onward.data, key, first.kind, _arrival_ms(first)))
                 results.entries.append(onward.entry)
             results.finished += [part.number for part in documents if isinstance(part, PendingDocument)]
+        if rebuilt:
+            self._select_new_records(rebuilt, results)
 
 
 def _arrival_ms(document: Frame | PendingDocument) -> int:

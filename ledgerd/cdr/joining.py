@@ -11,7 +11,8 @@ No I/O. Quantities are integers whose names end with the unit.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections import OrderedDict
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 import msgspec
@@ -36,6 +37,7 @@ from ledgerd.cdr.platforms.parsed_calls import (
 
 RAW_LEFT_OUT: Final = "not all documents of the call fit into its raw record: the longest reports were left out"
 
+OPEN_GROUPS: Final = 20_000
 CANCELLING_MS: Final = 2000
 """How long after an answer the other branches of a forked call may take to end."""
 
@@ -129,7 +131,8 @@ def is_failed_attempt(attempt: SourceCall, other: SourceCall) -> bool:
     if (attempt.call_id, attempt.from_tag, attempt.leg) != (other.call_id, other.from_tag, other.leg):
         return False
     if other.answer_ms:
-        return attempt.end_ms <= other.answer_ms + CANCELLING_MS and attempt.end_ms < other.end_ms
+        # The end is 0 if ``other`` is only the beginning of a call.
+        return attempt.end_ms <= other.answer_ms + CANCELLING_MS and not 0 < other.end_ms <= attempt.end_ms
     return (attempt.end_ms, attempt.sip_code) < (other.end_ms, other.sip_code)
 
 
@@ -164,6 +167,21 @@ def merge_call_documents(rows: Sequence[SourceCall]) -> list[SourceCall | None]:
     calls[kept[-1]] = replace(call, **found)
     calls[kept[0]] = replace(calls[kept[0]] or call, setup_ms=min(row.setup_ms for row in rows))
     return calls
+
+
+def merge_groups(calls: Iterable[SourceCall]) -> Iterator[SourceCall]:
+    """Yield the calls of a table's rows, with the rows of each group merged; OPEN_GROUPS others may lie in between."""
+    groups: OrderedDict[tuple[str, str], list[SourceCall]] = OrderedDict()
+    for call in calls:
+        if not call.group:
+            yield call
+            continue
+        groups.setdefault(group_key(call), []).append(call)
+        groups.move_to_end(group_key(call))
+        if len(groups) > OPEN_GROUPS:
+            yield from filter(None, merge_call_documents(groups.popitem(last=False)[1]))
+    for rows in groups.values():
+        yield from filter(None, merge_call_documents(rows))
 
 
 def _merge_successive_connections(rows: Sequence[SourceCall]) -> SourceCall:

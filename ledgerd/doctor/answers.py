@@ -211,6 +211,8 @@ class CdrSourceAnswer(msgspec.Struct, frozen=True):
     """Number of the topic's partitions that this agent reads; None for other sources."""
     packets: dict[str, int] = {}
     """Number of packets of mirrored traffic by result, such as ``read``, ``lost`` or ``refused``."""
+    tables: dict[str, dict[str, int]] = {}
+    """The last reconciliation of each table of a database: its ``rows``, and how many were ``recorded``, and so on."""
 
 
 class HealthAnswer(msgspec.Struct, frozen=True):
@@ -225,6 +227,8 @@ class HealthAnswer(msgspec.Struct, frozen=True):
     disk_free_bytes: int
     watches: dict[str, CdrSourceAnswer] = {}
     unread_numbers: int = 0
+    sources_in_doubt: dict[str, dict[str, int]] = {}
+    """Sources whose times and durations disagree, with the number of ``calls`` and of ``disagreeing`` ones."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from ledgerd.cdr.redundant_figures import ADVICE, DISAGREE
 from ledgerd.doctor.answers import AgentAnswers, Answers
 from ledgerd.doctor.chain_findings import findings_of_chain
 from ledgerd.doctor.findings import Finding, bad, bytes_text, duration_text, good, sort_findings, warn
@@ -46,6 +47,8 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[Finding]:
         )
     yield from _check_topics(agent)
     yield from _check_ports(agent)
+    yield from _check_tables(agent)
+    yield from _check_durations(agent)
     if agent.metrics_fault:
         what = f"its metrics cannot be read ({agent.metrics_fault}), so faults of its vault and files do not show here"
         yield warn("agent", about, what, f"Open {agent.url}/metrics, and see its log")
@@ -96,6 +99,30 @@ def _check_ports(agent: AgentAnswers) -> Iterator[Finding]:
         else:
             todo = f"Have your servers send there: {page}"
             yield warn("agent", about, f"port {name}: no packet has come yet", todo)
+
+
+def _check_tables(agent: AgentAnswers) -> Iterator[Finding]:
+    """Yield the result of the last reconciliation of each database table."""
+    about = f"agent {agent.url}"
+    for watch in agent.health.watches.values():
+        for name, counts in watch.tables.items():
+            outcomes = ("recorded", "skipped", "refused", "waiting", "known", "removed")
+            figures = ", ".join(f"{counts[outcome]:,} {outcome}" for outcome in outcomes if counts.get(outcome))
+            what = f"table {name}: {format_count(counts.get('rows', 0), 'row')}" + (f", {figures}" if figures else "")
+            what += f"; {counts['late']:,} arrived late" if counts.get("late") else ""
+            if counts.get("refused") and agent.health.dead_letters:
+                yield warn("agent", about, what, "Refused rows became dead letters: ledger-agent dead list says why")
+            elif counts.get("skipped") and not counts.get("recorded") and not name.endswith("missed_calls"):
+                yield warn("agent", about, what, "No row counts as a call: ledger-agent connect shows why")
+            else:
+                yield good("agent", about, what)
+
+
+def _check_durations(agent: AgentAnswers) -> Iterator[Finding]:
+    """Yield a warning for each source in which the times and durations of most calls disagree."""
+    for name, counts in agent.health.sources_in_doubt.items():
+        share = f"{counts.get('disagreeing')} of the last {counts.get('calls')} answered calls"
+        yield warn("agent", f"agent {agent.url}", f"source {name}: {DISAGREE} in {share}", ADVICE)
 
 
 def _check_topics(agent: AgentAnswers) -> Iterator[Finding]:

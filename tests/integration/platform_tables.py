@@ -82,82 +82,108 @@ def _opensips() -> tuple[str, ...]:
 
 
 def _cdr(time: str) -> tuple[str, ...]:
+    """FreePBX's cdr module 16.0: the call rings a group of two Local channels, and each half of them has a row."""
     texts = "clid src dst dcontext channel dstchannel lastapp lastdata disposition accountcode uniqueid userfield"
-    columns = ", ".join(f"{name} VARCHAR(80) NOT NULL DEFAULT ''" for name in texts.split())
-    names = "calldate, src, dst, channel, dstchannel, lastapp, duration, billsec, disposition, uniqueid"
+    columns = ", ".join(f"{name} VARCHAR(80) NOT NULL DEFAULT ''" for name in (*texts.split(), "linkedid"))
+    names = "calldate, src, dst, lastapp, channel, dstchannel, duration, billsec, disposition, uniqueid, linkedid"
+    start, first = f"'{local(-5)}', '{CALLER}', '{CALLEE}', 'Dial'", f"{ANSWER_S - 5}.17"
     return (
         f"""CREATE TABLE cdr (calldate {time} NOT NULL, {columns}, duration INT NOT NULL DEFAULT 0,
             billsec INT NOT NULL DEFAULT 0, amaflags INT NOT NULL DEFAULT 0)""",
         "CREATE INDEX calldate ON cdr (calldate)",
-        f"""INSERT INTO cdr ({names}) VALUES ('{local(-5)}', '{CALLER}', '{CALLEE}', 'PJSIP/101-01', 'PJSIP/gw-02',
-            'Dial', 66, 61, 'ANSWERED', '{ANSWER_S - 5}.17')""",
-        f"""INSERT INTO cdr ({names}) VALUES ('{local()}', '{CALLER}', '{CALLEE}', 'PJSIP/101-03', 'PJSIP/gw-04',
-            'Dial', 9, 0, 'BUSY', '{ANSWER_S}.19')""",
+        f"""INSERT INTO cdr ({names}) VALUES
+            ({start}, 'PJSIP/gw-01', 'Local/1@phones-01;1', 66, 61, 'ANSWERED', '{first}', '{first}'),
+            ({start}, 'PJSIP/gw-01', 'Local/2@phones-02;1', 5, 0, 'NO ANSWER', '{first}', '{first}'),
+            ({start}, 'Local/1@phones-01;2', 'PJSIP/1-02', 66, 61, 'ANSWERED', '{ANSWER_S - 5}.19', '{first}'),
+            ({start}, 'Local/2@phones-02;2', 'PJSIP/2-03', 5, 0, 'NO ANSWER', '{ANSWER_S - 5}.21', '{first}'),
+            ('{local()}', '{CALLER}', '{CALLEE}', 'Dial', 'PJSIP/101-04', 'PJSIP/gw-05', 9, 0, 'BUSY',
+                '{ANSWER_S}.24', '{ANSWER_S}.24')""",
     )
 
 
-def _fusionpbx(kinds: tuple[str, str, str]) -> tuple[str, ...]:
+def _fusionpbx(kinds: tuple[str, str, str], mduration: int) -> tuple[str, ...]:
+    """FusionPBX 5.6, xml_cdr.php: mduration is billmsec; before October 2023 it included the ringing.
+
+    The call has further rows for a leg b, two telephones of a ring group, and a queue's agent.
+    """
     uuid, moment, json = kinds
     texts = "caller_id_number caller_destination destination_number hangup_cause sip_hangup_disposition read_codec"
     numbers = (
         "start_epoch answer_epoch end_epoch duration mduration billsec billmsec hangup_cause_q850 rtp_audio_in_mos"
     )
     columns = [f"{name} VARCHAR(80)" for name in texts.split()] + [f"{name} NUMERIC(20,2)" for name in numbers.split()]
-    names = "xml_cdr_uuid, leg, start_stamp, caller_id_number, destination_number, hangup_cause"
-    names += ", start_epoch, answer_epoch, mduration, billmsec, hangup_cause_q850, json"
-    known = f"'{utc(-5)}', '{CALLER}', '{CALLEE}'"
+    names = "xml_cdr_uuid, leg, originating_leg_uuid, cc_side, hangup_cause, answer_epoch, end_epoch, mduration"
+    names += ", billmsec, hangup_cause_q850, start_stamp, start_epoch, caller_id_number, destination_number, json"
+    prefix = "8d0c1e7a-5f63-4a3b-9c1b-00000000000"
+    answered = f"'NORMAL_CLEARING', {ANSWER_S}, {ANSWER_S + 61}, {mduration}, 61000, 16"
+    rows = (
+        f"'a', NULL, 'member', {answered}",
+        f"'a', NULL, NULL, 'USER_BUSY', 0, {ANSWER_S + 4}, 0, 0, 17",
+        f"'b', NULL, NULL, {answered}",
+        f"'a', '{prefix}0', NULL, {answered}",
+        f"'a', '{prefix}0', NULL, 'LOSE_RACE', 0, {ANSWER_S}, 0, 0, 26",
+        f"'a', NULL, 'agent', {answered}",
+    )
+    same = f"'{utc(-5)}', {ANSWER_S - 5}, '{CALLER}', '{CALLEE}', '{{}}'"
     return (
         f"""CREATE TABLE v_xml_cdr (xml_cdr_uuid {uuid} PRIMARY KEY, start_stamp {moment}, leg CHAR(1),
-            {", ".join(columns)}, json {json})""",
+            originating_leg_uuid {uuid}, cc_side VARCHAR(80), {", ".join(columns)}, json {json})""",
         "CREATE INDEX index_start_stamp ON v_xml_cdr (start_stamp)",
-        f"""INSERT INTO v_xml_cdr ({names}) VALUES ('8d0c1e7a-5f63-4a3b-9c1b-000000000001', 'a', {known},
-            'NORMAL_CLEARING', {ANSWER_S - 5}, {ANSWER_S}, 66000, 61000, 16, '{{}}')""",
-        f"""INSERT INTO v_xml_cdr ({names}) VALUES ('8d0c1e7a-5f63-4a3b-9c1b-000000000002', 'a', {known}, 'USER_BUSY',
-            {ANSWER_S - 5}, 0, 9000, 0, 17, '{{}}')""",
+        *(f"INSERT INTO v_xml_cdr ({names}) VALUES ('{prefix}{n}', {row}, {same})" for n, row in enumerate(rows)),
     )
 
 
-def _cgrates(number: str, time: str, usage: str, at: tuple[str, str]) -> tuple[str, ...]:
+def _cgrates(number: str, time: str, usage: str, at: tuple[str, str], runs: tuple[str, str]) -> tuple[str, ...]:
+    """CGRateS 0.11, create_cdrs_tables.sql: a row for each charging run; the first run has a supplier's account."""
     texts = "cgrid run_id origin_host source origin_id tor request_type tenant category account subject destination"
     columns = ", ".join(f"{name} VARCHAR(128) NOT NULL DEFAULT ''" for name in texts.split())
-    names = f"cgrid, run_id, origin_id, tor, account, destination, setup_time, answer_time, {usage}, cost"
+    names = f"cgrid, origin_id, run_id, account, tor, destination, setup_time, answer_time, {usage}, cost"
     setup, answer = at
-    row = f"'*voice', '{CALLER}', '{CALLEE}', '{setup}'"
+    row = f"'*voice', '{CALLEE}', '{setup}'"
     return (
         f"""CREATE TABLE cdrs (id {number}, {columns}, setup_time {time} NOT NULL, answer_time {time} NULL,
             {usage} BIGINT NOT NULL, cost DECIMAL(20,4) NOT NULL)""",
-        f"INSERT INTO cdrs ({names}) VALUES ('aa', '*raw', 'one', {row}, '{answer}', 61000000000, -1)",
-        f"INSERT INTO cdrs ({names}) VALUES ('aa', '*default', 'one', {row}, '{answer}', 61000000000, 0.12)",
-        f"INSERT INTO cdrs ({names}) VALUES ('ab', '*default', 'two', {row}, NULL, 0, 0)",
+        f"""INSERT INTO cdrs ({names}) VALUES
+            ('aa', 'one', '{runs[0]}', 'supplier-1', {row}, '{answer}', 61000000000, 0.08),
+            ('aa', 'one', '{runs[1]}', '{CALLER}', {row}, '{answer}', 61000000000, 0.12),
+            ('ab', 'two', '{runs[1]}', '{CALLER}', {row}, NULL, 0, 0)""",
     )
 
 
 def _a2billing() -> tuple[str, ...]:
-    names = "sessionid, uniqueid, starttime, stoptime, sessiontime, calledstation, src, terminatecauseid, sessionbill"
+    """A2Billing 2.3, Class.RateEngine.php: 61 s are billed as 120, and starttime is stoptime minus that.
+
+    The row with sipiax 7 charges for the incoming leg of the same call.
+    """
+    names = "sessionid, uniqueid, starttime, stoptime, sessiontime, real_sessiontime, sipiax, terminatecauseid"
+    stop, parties = f"FROM_UNIXTIME({ANSWER_S + 61})", f"'{CALLEE}', '{CALLER}'"
     return (
         """CREATE TABLE cc_call (id BIGINT AUTO_INCREMENT PRIMARY KEY, sessionid VARCHAR(40) NOT NULL,
             uniqueid VARCHAR(30) NOT NULL, card_id BIGINT NOT NULL DEFAULT 0, starttime TIMESTAMP NOT NULL DEFAULT
             CURRENT_TIMESTAMP, stoptime TIMESTAMP NULL, sessiontime INT, calledstation VARCHAR(100) NOT NULL,
-            sessionbill FLOAT, src VARCHAR(40) NOT NULL, terminatecauseid INT DEFAULT 1, KEY (starttime))""",
+            sessionbill FLOAT, src VARCHAR(40) NOT NULL, terminatecauseid INT DEFAULT 1, sipiax INT DEFAULT 0,
+            real_sessiontime INT, KEY (starttime))""",
         "SET time_zone = '+03:00'",
-        f"""INSERT INTO cc_call ({names}) VALUES ('SIP/a-1', '{ANSWER_S - 5}.17', FROM_UNIXTIME({ANSWER_S}),
-            FROM_UNIXTIME({ANSWER_S + 61}), 61, '{CALLEE}', '{CALLER}', 1, 0.12)""",
-        f"""INSERT INTO cc_call ({names}) VALUES ('SIP/a-2', '{ANSWER_S}.18', FROM_UNIXTIME({ANSWER_S}),
-            FROM_UNIXTIME({ANSWER_S}), 0, '{CALLEE}', '{CALLER}', 2, 0)""",
+        f"""INSERT INTO cc_call ({names}, calledstation, src) VALUES
+            ('SIP/a-1', '{ANSWER_S - 5}.17', FROM_UNIXTIME({ANSWER_S - 59}), {stop}, 120, 61, 2, 1, {parties}),
+            ('SIP/a-1', '{ANSWER_S - 5}.17', FROM_UNIXTIME({ANSWER_S - 5}), {stop}, 66, 66, 7, 1, {parties}),
+            ('SIP/a-2', '{ANSWER_S}.18', {stop}, {stop}, 0, 0, 0, 2, {parties})""",
     )
 
 
 def _astpp() -> tuple[str, ...]:
+    """ASTPP 6.0, astpp.cdr.php: a DID call has a second row, whose id ends with the call type and the account."""
     names = "uniqueid, accountid, callerid, callednum, billseconds, disposition, callstart, end_stamp"
-    parties = f"7, 'Alice <{CALLER}>', '{CALLEE}'"
+    parties = f"'Alice <{CALLER}>', '{CALLEE}'"
+    answered = f"{parties}, 61, 'NORMAL_CLEARING [16]', '{utc()}', '{utc(61)}'"
     return (
         """CREATE TABLE cdrs (uniqueid VARCHAR(60) NOT NULL DEFAULT '', accountid INT DEFAULT 0,
             callerid VARCHAR(120) NOT NULL, callednum VARCHAR(30) NOT NULL, billseconds SMALLINT NOT NULL DEFAULT 0,
             callerip VARCHAR(15) NOT NULL DEFAULT '', disposition VARCHAR(45) NOT NULL, callstart DATETIME NOT NULL,
             reseller_id INT NOT NULL DEFAULT 0, debit DECIMAL(20,6) NOT NULL DEFAULT 0, end_stamp DATETIME NOT NULL,
             KEY cdr_index (callstart, reseller_id))""",
-        f"INSERT INTO cdrs ({names}) VALUES ('u1', {parties}, 61, 'NORMAL_CLEARING [16]', '{utc()}', '{utc(61)}')",
-        f"INSERT INTO cdrs ({names}) VALUES ('u2', {parties}, 0, 'USER_BUSY [17]', '{utc()}', '{utc()}')",
+        f"""INSERT INTO cdrs ({names}) VALUES ('5f63-4a3b', 7, {answered}), ('5f63-4a3bDID_9', 9, {answered}),
+            ('5f63-4a3c', 7, {parties}, 0, 'USER_BUSY [17]', '{utc()}', '{utc()}')""",
     )
 
 
@@ -181,14 +207,22 @@ TABLES: Final = (
     PlatformTable("opensips", "OpenSIPS", "opensips", _opensips(), _ZONE),
     PlatformTable("freepbx", "FreePBX, Issabel or Asterisk", "freepbx", _cdr("DATETIME")),
     PlatformTable("asterisk_pg", "FreePBX, Issabel or Asterisk", "freepbx", _cdr("TIMESTAMP"), _ZONE, True),
-    PlatformTable("fusionpbx", "FusionPBX", "fusionpbx", _fusionpbx(("CHAR(36)", "TIMESTAMP NULL", "TEXT"))),
-    PlatformTable("fusionpbx_pg", "FusionPBX", "fusionpbx", _fusionpbx(("UUID", "TIMESTAMPTZ", "JSONB")), "", True),
-    PlatformTable("cgrates", "CGRateS", "cgrates", _cgrates(_AUTO, "DATETIME", "`usage`", (local(-5), local())), _ZONE),
+    PlatformTable("fusionpbx", "FusionPBX", "fusionpbx", _fusionpbx(("CHAR(36)", "TIMESTAMP NULL", "TEXT"), 66_000)),
+    PlatformTable(
+        "fusionpbx_pg", "FusionPBX", "fusionpbx", _fusionpbx(("UUID", "TIMESTAMPTZ", "JSONB"), 61_000), "", True
+    ),
+    PlatformTable(
+        "cgrates",
+        "CGRateS",
+        "cgrates",
+        _cgrates(_AUTO, "DATETIME", "`usage`", (local(-5), local()), ("*raw", "*default")),
+        _ZONE,
+    ),
     PlatformTable(
         "cgrates_pg",
         "CGRateS",
         "cgrates",
-        _cgrates(_SERIAL, "TIMESTAMPTZ", "usage", (f"{utc(-5)}+00", f"{utc()}+00")),
+        _cgrates(_SERIAL, "TIMESTAMPTZ", "usage", (f"{utc(-5)}+00", f"{utc()}+00"), ("supplier", "customer")),
         "",
         True,
     ),

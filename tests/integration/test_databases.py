@@ -9,6 +9,7 @@ import signal
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing
+from dataclasses import asdict
 from datetime import datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -18,15 +19,17 @@ from typer.testing import CliRunner
 
 from ledger.errors import ConfigError, LedgerError, StoreFull
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue
-from ledgerd.agent.intake import followed_table, watched_database
+from ledgerd.agent.intake import followed_table, table_reconciliation, watched_database
 from ledgerd.agent.intake.database_cdrs import preview_database
+from ledgerd.agent.intake.intake import find_fault
 from ledgerd.agent.intake.watched_database import DatabaseWatch, parse_database_settings
 from ledgerd.cdr.databases.address import parse_database_address
 from ledgerd.cdr.databases.session import DatabaseFailed, Row, Session
-from ledgerd.cdr.joining import merge_call
+from ledgerd.cdr.joining import merge_call, merge_groups
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.cdr.platforms.parsed_calls import PartRole, Source, SourceCall, SourcePart
 from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cdr.redundant_figures import DISAGREE
 from ledgerd.cli.settle import settle
 from tests.integration.database_kit import PASSWORD, USER, MariaDB, PostgreSQL, Server, missing_programs
 from tests.integration.platform_tables import (
@@ -76,7 +79,7 @@ def calls_of(sources: list[Source]) -> list[SourceCall]:
     """Return the calls; one that came in two parts is put together."""
     parts = {one.role: one for one in sources if isinstance(one, SourcePart)}
     merged = [merge_call(parts[PartRole.BEGIN], parts[PartRole.END])] if parts else []
-    return merged + [one for one in sources if isinstance(one, SourceCall)]
+    return merged + list(merge_groups(one for one in sources if isinstance(one, SourceCall)))
 
 
 @pytest.mark.parametrize("table", TABLES, ids=lambda table: table.name)
@@ -91,9 +94,10 @@ def test_tables_of_platforms_are_recognised(table: PlatformTable, servers: dict[
     assert {each.adapter.name.partition("@")[0] for each in found.documents} == {table.source}
     documents = [(each.adapter, one) for each in found.documents for one in each.found]
     assert [one.fault for _, one in documents if one.fault] == []
-    (answered,) = (
-        call for call in calls_of([adapter.parse(one.document) for adapter, one in documents]) if call.answer_ms
-    )
+    calls = calls_of([adapter.parse(one.document) for adapter, one in documents])
+    (answered,) = (call for call in calls if call.answer_ms)
+    assert len(calls) == (1 if table.platform in {"Kamailio", "OpenSIPS"} else 2)
+    assert [note for note in answered.notes if note.startswith(DISAGREE)] == []
     assert (answered.answer_ms // 1000, round(answered.end_ms / 1000)) == (ANSWER_S, ANSWER_S + 61)
     assert (CALLER in answered.caller, CALLEE in answered.callee, answered.sip_code) == (True, True, 200)
 
@@ -118,13 +122,14 @@ class Reader:
     async def _keep(self, adapter: Adapter, found: Sequence[FoundDocument]) -> list[LedgerError | None]:
         if self.failure is not None:
             raise self.failure
-        for one in found:
+        faults = [find_fault(adapter, one.document) for one in found]
+        for one in (one for one, fault in zip(found, faults, strict=True) if fault is None):
             source = adapter.parse(one.document)
             of_call = source.call if isinstance(source, SourcePart) else source
             assert of_call is not None
             is_sip = isinstance(source, SourcePart) or adapter.name == "kamailio-acc"
             self.stored.append(f"{of_call.call_id} {of_call.sip_code}" if is_sip else of_call.call_id)
-        return [None] * len(found)
+        return faults
 
     async def restart(self) -> None:
         await self.watch.close()
@@ -234,6 +239,46 @@ async def test_long_calls_are_written_late(
     while "6" not in found:
         found += names(await reader.read())
     assert sorted(found) == ["4", "5", "6"]
+    await reader.watch.close()
+
+
+@KINDS
+async def test_a_backlog_of_any_age_is_found_and_every_row_is_accounted_for(
+    kind: type[Server], servers: dict[str, Server], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After an outage, rows are imported whose calls began days before the newest row that was read."""
+    monkeypatch.setattr(table_reconciliation, "INTERVAL_MAX_S", 0)
+    server = server_of(kind, servers)
+    server.make_database("backlog", *_cdr("TIMESTAMP" if kind is PostgreSQL else "DATETIME")[:2])
+    reader = Reader(server, "backlog", tmp_path, timezone="UTC")
+
+    def row(number: int, hours_ago: int, channel: str = "x", state: str = "ANSWERED") -> str:
+        began = DAY + timedelta(hours=24 - hours_ago)
+        return f"""INSERT INTO cdr (calldate, src, dst, channel, duration, billsec, disposition, uniqueid, linkedid)
+            VALUES ('{began:%Y-%m-%d %H:%M:%S}', '1', '2', '{channel}', 9, 9, '{state}',
+            '{int(began.timestamp())}.{number}', '1.0')"""
+
+    async def reconciled() -> dict[str, int]:
+        before = reader.watch.counters.tables.get("cdr")
+        for _ in range(2):
+            while reader.watch.counters.tables.get("cdr") is before:
+                await reader.watch.poll()
+            before = reader.watch.counters.tables["cdr"]
+        return {name: count for name, count in asdict(before).items() if count and name != "at_ms"}
+
+    server.execute(row(1, 0), row(2, 70), database="backlog")
+    assert await reconciled() == {"rows": 2, "recorded": 2}
+    late = (row(3, 70), row(4, 50), row(4, 50), row(5, 600), row(6, 50, "Local/1@a;2"), row(7, 50, state="odd"))
+    server.execute(*late, database="backlog")
+    reader.failure = StoreFull("the disk is nearly full", where="spool")
+    with pytest.raises(StoreFull):
+        await reconciled()
+    reader.failure = None
+    expected = {"rows": 8, "recorded": 5, "skipped": 1, "refused": 1, "known": 1}
+    assert await reconciled() == expected | {"late": 5}
+    await reader.restart()
+    assert await reconciled() == expected
+    assert sorted(name.partition(".")[2] for name in reader.stored) == ["1", "2", "3", "4", "5"]
     await reader.watch.close()
 
 
@@ -386,7 +431,7 @@ async def test_whoever_is_killed_each_call_counts_once(
     letters.close()
 
 
-@pytest.mark.parametrize("name", ["kamailio", "fusionpbx_pg"])
+@pytest.mark.parametrize("name", ["kamailio", "fusionpbx_pg", "cgrates_pg"])
 def test_a_month_is_compared_with_a_partners_file(name: str, servers: dict[str, Server], tmp_path: Path) -> None:
     """Seconds and amounts are those of the same calls in a CSV file."""
     (table,) = (table for table in TABLES if table.name == name)

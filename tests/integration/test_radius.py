@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import re
 import shutil
+import socket
+import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator
@@ -17,9 +19,11 @@ from typing import cast
 
 import aiohttp
 import pytest
+from pyrad.packet import AcctPacket, StatusServer
 
 from ledger.errors import StoreFull
 from ledgerd.agent.agent import Agent
+from ledgerd.agent.intake.radius_packets import read_dictionary
 from ledgerd.programs.ledger_agent import running_agent
 from ledgerd.setup.config import Address
 from tests.integration.test_agent import FakeNode, configure, serving
@@ -141,6 +145,41 @@ async def test_strangers_and_senders_to_a_full_disk_get_no_answer(
         sent, _ = await radclient(port, stop("a@cisco"))
         await until(lambda: agent.backlog == 0 and len(node.taken) == 1)
     assert (silent, sent) == (1, 0)
+
+
+async def test_keep_alives_are_answered_and_not_stored(tmp_path: Path) -> None:
+    request = AcctPacket(code=StatusServer, secret=SECRET.encode(), dict=read_dictionary())
+    async with receiving(tmp_path) as (agent, _, port, url):
+        await metrics(url)
+        with socket.socket(type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as device:
+            device.connect(("127.0.0.1", port))
+            device.send(request.RequestPacket())
+            reply = await asyncio.wait_for(asyncio.get_running_loop().sock_recv(device, 4096), 20)
+        assert request.VerifyReply(request.CreateReply(packet=reply), reply)
+        assert (agent.intake.counters.spooled, agent.dead_letter_count) == (0, 0)
+
+
+ECHO_ON_WILDCARD = """
+import asyncio, socket, sys
+from ledgerd.agent.intake.replying_port import ReplyingPort
+async def main():
+    port = await ReplyingPort.open(sys.argv[1], 0, lambda datagram: port.reply(datagram, datagram.data))
+    device = socket.socket(type=socket.SOCK_DGRAM)
+    device.bind(("127.0.0.1", 0))
+    device.sendto(b"x", ("127.0.0.9", port.address[1]))
+    print((await asyncio.to_thread(device.recvfrom, 9))[1][0])
+asyncio.run(main())
+"""
+
+
+@pytest.mark.parametrize("host", ["0.0.0.0", "::"])
+def test_replies_leave_from_the_address_that_was_asked(host: str) -> None:
+    """By its routes, the kernel would answer 127.0.0.1 from 127.0.0.1."""
+    isolated = ["unshare", "-rn", "sh", "-c", 'ip link set lo up && exec "$@"', "-"]
+    if not shutil.which("unshare") or subprocess.run([*isolated, "true"], check=False, capture_output=True).returncode:
+        pytest.skip("cannot create a network namespace")
+    command = [*isolated, sys.executable, "-c", ECHO_ON_WILDCARD, host]
+    assert subprocess.run(command, check=True, capture_output=True, text=True, timeout=60).stdout == "127.0.0.9\n"
 
 
 async def refuse(*_: object) -> None:

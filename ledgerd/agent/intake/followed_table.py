@@ -65,6 +65,8 @@ class RowBatch:
     back: str | None = None
     """The key from which the next batch goes on reading rows again; None if all of them were read again."""
     has_more: bool = False
+    is_rereading_next: bool = False
+    """The next batch looks for late rows instead of new ones."""
     late: int = 0
     """How many of the rows only a reconciliation could find."""
 
@@ -119,7 +121,6 @@ class TableFollower:
         if self._state.is_new:
             self._choose_start(now_s)
         if self._is_rereading_next:
-            self._is_rereading_next = False
             return self._read_late_rows(RowBatch(), now_s)
         state = self._state
         page = self._reader.read_page(state.key)
@@ -134,7 +135,7 @@ class TableFollower:
         if not (batch.has_more or batch.read):
             return self._read_late_rows(batch, now_s)
         # A busy table has new rows at every look, and late rows must still get their turn.
-        self._is_rereading_next, batch.has_more = not batch.has_more, True
+        batch.is_rereading_next, batch.has_more = not batch.has_more, True
         return batch
 
     def reconcile(self, now_s: int) -> RowBatch:
@@ -163,7 +164,7 @@ class TableFollower:
             self._state.save(
                 now_s, read=batch.read, waiting=batch.waiting, gone=batch.gone, mark=batch.mark, tallies=tallies
             )
-        self._back = batch.back
+        self._back, self._is_rereading_next = batch.back, batch.is_rereading_next
 
     def count_unread(self) -> int:
         """Return how many rows come after the newest one that was read."""

@@ -17,6 +17,7 @@ import msgspec
 
 from ledger.errors import EncodingError, LedgerError, StoreError, StoreFull
 from ledgerd.agent.intake.document_reader import GZIP_MAGIC, gunzip_body, read_documents
+from ledgerd.agent.intake.figure_monitor import FigureMonitor
 from ledgerd.agent.intake.sensitive_documents import remove_sensitive_parties
 from ledgerd.agent.spool.spool import FREE_ROOM
 from ledgerd.agent.spool.writer import SpoolWriter
@@ -166,6 +167,7 @@ class Intake:
 
     Attributes:
         counters: counts of received documents since the start.
+        figures: shows the sources whose times and durations disagree.
     """
 
     def __init__(
@@ -180,6 +182,7 @@ class Intake:
     ) -> None:
         """where: the spool's path, for errors. on_stored: called with the kind and the documents that were stored."""
         self.counters = IntakeCounters()
+        self.figures = FigureMonitor()
         self._writer = writer
         self._add_dead_letters = add_dead_letters
         self._has_room = has_room
@@ -210,6 +213,7 @@ class Intake:
             task.add_done_callback(self._tasks.discard)
             return
         result = IntakeResult(post.is_array, len(found), warnings=missing_party_warnings(found))
+        self.figures.add(adapter.name, found)
         self._write_post(
             int(adapter.kind), [one.document for one in found], _encode_parsed_documents(found), result, answer
         )
@@ -332,6 +336,7 @@ class Intake:
             self.counters.refused += len(found)
             raise
         self.counters.spooled += len(good)
+        self.figures.add(adapter.name, good)
         self._on_stored(kind, [one.document for one in good])
         return [one.fault for one in validated]
 

@@ -8,13 +8,14 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final, Literal, Protocol
 
 import structlog
 
 from ledger.errors import ConfigError, LedgerError
 from ledger.storage.durable_files import store_error_of
+from ledgerd.agent.intake.table_reconciliation import Reconciliation
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 
 LOOK_S: Final = 1.0
@@ -62,6 +63,8 @@ class WatchCounters:
     """The number of a Kafka topic's partitions that this agent reads; None for other sources."""
     packets: PacketCounters | None = None
     """The packet counts of mirrored traffic and RADIUS; None for other sources."""
+    tables: dict[str, Reconciliation] = field(default_factory=dict)
+    """The last reconciliation of each table of a database."""
     is_failing: bool = False
     """Whether the last reading ended with an error."""
     error: str = ""

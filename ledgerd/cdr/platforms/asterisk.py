@@ -51,6 +51,7 @@ from ledgerd.cdr.platforms.local_times import CallTimes, choose_times, parse_tim
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading, has_mos_or_inputs
 from ledgerd.cdr.platforms.row_documents import read_row, split_json_lines
 from ledgerd.cdr.platforms.table_format import ASTERISK, asterisk_table
+from ledgerd.cdr.redundant_figures import compare_durations
 from ledgerd.tables.cell_values import clean_cell, parse_identifier, parse_party
 from ledgerd.tables.dates import DateOrder, ParsedTime
 from ledgerd.tables.durations import parse_duration_ms
@@ -309,7 +310,9 @@ def _times(values: Values, settings: AsteriskSettings, is_answered: bool) -> tup
             raise FieldError("missing", where="answer", expected="a time, or billsec within the call", actual="none")
         times = times._replace(answer_ms=times.end_ms - talk_ms)
         values.notes.append("answered without an answer time: the talk time counted back from the end")
-    return refine_times(times, duration_ms, talk_ms, step_ms), step_ms
+    times = refine_times(times, duration_ms, talk_ms, step_ms)
+    values.notes.extend(compare_durations(times, talk_ms=talk_ms, duration_ms=duration_ms, step_ms=step_ms))
+    return times, step_ms
 
 
 def _has_answer_time(values: Values) -> bool:

@@ -24,6 +24,7 @@ from ledgerd.cdr.platforms.fields import Values, check_options, choose_option, d
 from ledgerd.cdr.platforms.freeswitch_encodings import decode_post, decode_variables, parse_xml, repair_json
 from ledgerd.cdr.platforms.freeswitch_hangup import failure_code, q850_of_channel, released_by
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, SourceQuality, SourceQualityReading
+from ledgerd.cdr.redundant_figures import compare_durations
 
 MEDIA_TYPES_OF_FORMS: Final = frozenset(
     {"application/x-www-form-urlencoded", "application/x-www-form-base64-encoded", "application/x-www-form-plaintext"}
@@ -298,6 +299,8 @@ def _times(channel: Channel) -> tuple[int, int, int]:
     if answer_ms and setup_ms - CLOCK_SET_MS <= answer_ms < setup_ms:
         channel.variables.notes.append("the clock was set back while it rang: the call begins with its answer")
         setup_ms = answer_ms
+    elif (billed := channel.variables.text("billsec")).isdecimal() and len(billed) <= 10:
+        channel.variables.notes.extend(compare_durations((setup_ms, answer_ms, end_ms), talk_ms=int(billed) * 1000))
     if not setup_ms <= (answer_ms or setup_ms) <= end_ms:
         actual = f"start {setup_ms}, answer {answer_ms}, end {end_ms} ms"
         where = channel.variables.path("end_uepoch")

@@ -52,7 +52,8 @@ def _fits_positions(
     """Return whether a file has the columns of a mapping that knows them only by their positions.
 
     Any table with times in the right places can be parsed by such a mapping. So its header must not name other columns,
-    most calls must have a number, the rows must be about as wide as the mapping says, and a column of states must contain a known one.
+    most calls must have a number, the rows must be about as wide as the mapping says, and a column of states must
+    contain a known one.
     """
     mapping = adapter.mapping
     columns = [normalize_name(name) for name in mapping.table.columns]

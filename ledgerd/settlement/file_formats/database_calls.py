@@ -21,7 +21,7 @@ from ledgerd.agent.intake.database_cdrs import rows_to_documents
 from ledgerd.cdr.databases.address import DatabaseAddress
 from ledgerd.cdr.databases.call_table import CallTable, KeyedRow, TableReader, find_table
 from ledgerd.cdr.databases.session import Session
-from ledgerd.cdr.joining import may_belong_to_call, merge_call
+from ledgerd.cdr.joining import may_belong_to_call, merge_call, merge_groups
 from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.cdr.platforms.parsed_calls import PartRole, Source, SourceCall, SourcePart
 from ledgerd.cdr.platforms.registry import Adapters
@@ -64,7 +64,7 @@ def export_database_calls(address: DatabaseAddress, days: tuple[date, date], fol
             else:
                 writer.writerow(COLUMN_NAMES)
                 zone = parse_zone(address.timezone or "UTC", "timezone")
-                for call in _join_call_parts(_parse_rows(pages, table, address, skipped), skipped):
+                for call in merge_groups(_join_call_parts(_parse_rows(pages, table, address, skipped), skipped)):
                     if days[0] <= datetime.fromtimestamp(call.setup_ms / 1000, zone).date() <= days[1]:
                         writer.writerow(_csv_row(call))
     return ExportedCalls(path, skipped.notes())
@@ -107,7 +107,7 @@ def _parse_rows(
     """Yield the parsed rows: whole calls, and parts of calls."""
     by_name = Adapters().by_name
     for page in pages:
-        for adapter, found in rows_to_documents(table, [row.cells for row in page], address, by_name):
+        for adapter, found, _ in rows_to_documents(table, [row.cells for row in page], address, by_name):
             for one in found:
                 try:
                     yield adapter.parse(one.document)

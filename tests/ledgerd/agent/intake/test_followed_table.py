@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import tempfile
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,7 @@ from ledgerd.agent.intake import followed_table
 from ledgerd.agent.intake.followed_table import TableFollower
 from ledgerd.agent.intake.table_progress import TableProgress
 from ledgerd.cdr.databases.call_table import CallTable, KeyColumn, KeyedRow
+from ledgerd.cdr.databases.known_tables import KNOWN_TABLES
 
 TABLE = CallTable("calls", ("call", "end"), KeyColumn("id", is_numbered=True), "", None, ("end",))
 PAGE = 7
@@ -104,7 +106,7 @@ def test_each_row_is_stored_once(steps: list[tuple[str, int]]) -> None:
                 batch = followed.next_batch(now_s)
                 if is_crash:
                     return
-                stored.extend(row[0] for row in batch.rows)
+                stored.extend(row.cells[0] for row in batch.rows)
                 followed.save(batch, now_s)
                 if not (batch.rows or batch.has_more or batch.back):
                     return
@@ -152,7 +154,7 @@ def test_only_new_rows_are_read_from_the_end_on(tmp_path: Path, monkeypatch: pyt
     found: list[str | None] = []
     for _ in range(5):
         batch = followed.next_batch(1_800_000_001)
-        found += [row[0] for row in batch.rows]
+        found += [row.cells[0] for row in batch.rows]
         followed.save(batch, 1_800_000_001)
     assert sorted(map(str, found)) == ["call-10", "call-6"]
     followed.close()
@@ -167,7 +169,43 @@ def test_the_order_of_rows_does_not_matter(tmp_path: Path) -> None:
         if chance.random() < 0.8:
             table.commit(chance.randrange(9))
         batch = followed.next_batch(1_800_000_000 + second)
-        stored += [row[0] for row in batch.rows]
+        stored += [row.cells[0] for row in batch.rows]
         followed.save(batch, 1_800_000_000 + second)
     followed.close()
     assert len(stored) == len(set(stored)) > 100
+
+
+def test_late_rows_are_found_in_a_table_that_has_new_rows_at_every_look(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(followed_table, "NUMBERED_S", dict.fromkeys(followed_table.NUMBERED_S, 0))
+    table, stored = Table(), []
+    followed = TableFollower(table, TABLE, TableProgress(tmp_path / "state", "calls"), begin="start")  # type: ignore[arg-type]
+    table.begin(1, is_over=True)
+    for second in range(8):
+        table.begin(1, is_over=True)
+        table.commit(-1)
+        if second == 3:
+            table.commit(0)
+        batch = followed.next_batch(1_800_000_000 + second)
+        stored += [row.cells[0] for row in batch.rows]
+        followed.save(batch, 1_800_000_000 + second)
+    followed.close()
+    assert "call-1" in stored
+
+
+def test_rows_are_still_recognised_when_a_preset_reads_more_columns(tmp_path: Path) -> None:
+    """Otherwise an upgrade would read a day of rows again, and each would conflict with its record."""
+    freepbx = next(known for known in KNOWN_TABLES if known.source == "freepbx")
+    table, counts = Table(), []
+    table.begin(3, is_over=True)
+    table.commit(0)
+    for columns in (TABLE.columns, (*TABLE.columns, "linkedid")):
+        table.rows = {number: (*row, "1.0")[: len(columns)] for number, row in table.rows.items()}  # type: ignore[misc]
+        described = replace(TABLE, columns=columns, known=freepbx)
+        followed = TableFollower(table, described, TableProgress(tmp_path / "state", "calls"), begin="start")  # type: ignore[arg-type]
+        batch = followed.next_batch(1_800_000_000)
+        followed.save(batch, 1_800_000_000)
+        followed.close()
+        counts.append(len(batch.rows))
+    assert counts == [3, 0]

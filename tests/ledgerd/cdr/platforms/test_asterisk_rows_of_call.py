@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 from pathlib import Path
 
 import pytest
@@ -10,12 +11,15 @@ from msgspec.structs import replace
 from ledger.cdr import ReleasedBy
 from ledgerd.agent.building.call_assembly import JoinTimeouts, assemble_calls, document_role
 from ledgerd.agent.building.pending_documents import PendingDocument
-from ledgerd.cdr.joining import merge_call_documents
+from ledgerd.agent.intake.document_reader import read_documents
+from ledgerd.cdr.joining import merge_call_documents, merge_groups
 from ledgerd.cdr.platforms.asterisk import make_asterisk
 from ledgerd.cdr.platforms.asterisk_rows_of_call import is_inner_local_channel
 from ledgerd.cdr.platforms.base import Adapter
+from ledgerd.cdr.platforms.mapping_adapter import preset_adapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cdr.platforms.table_format import ASTERISK
 from tests.ledgerd.cdr.documents import split_documents
 
 ROWS = (Path(__file__).parents[2] / "fixtures" / "asterisk" / "Master-22-groups.csv").read_bytes()
@@ -96,3 +100,14 @@ def test_a_call_that_rtp_timeout_ended_lost_its_bye() -> None:
     assert isinstance(refused, SourceCall)
     assert (answered.q850_cause, answered.released_by) == (102, ReleasedBy.NETWORK)
     assert refused.q850_cause == 44
+
+
+def test_the_table_of_freepbx_gives_the_same_calls_as_the_file() -> None:
+    header = ",".join(ASTERISK.columns).replace("start", "calldate").encode()
+    talk_ms = []
+    for adapter, text in ((make_asterisk({}), ROWS), (preset_adapter("freepbx@UTC"), header + b"\n" + ROWS)):
+        found = [one for chunk in read_documents(adapter, io.BytesIO(text).read) for one in chunk.found]
+        calls = merge_groups(adapter.parse(one.document) for one in found)
+        talk_ms.append([call.answer_ms and call.end_ms - call.answer_ms for call in calls])
+    assert [len(each) for each in talk_ms] == [4, 4]
+    assert all(abs(file - table) <= 1000 for file, table in zip(*talk_ms, strict=True))

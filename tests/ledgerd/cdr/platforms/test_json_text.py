@@ -180,3 +180,11 @@ def test_a_list_under_a_usual_name_is_one_of_calls_whatever_stands_beside_it() -
 def test_an_answer_without_calls(text: bytes, is_empty: bool) -> None:
     """A program that asks every hour hands in many of them; a call with an empty list is none."""
     assert is_empty_response(JsonFragment(text, 1)) is is_empty
+
+
+def test_a_line_may_be_an_object_encoded_as_a_string():
+    """Kafka Connect's JsonConverter writes a document that is already JSON this way."""
+    line = json.dumps(json.dumps({"call_id": "a"})).encode()
+    assert has_object_per_line(line)
+    assert [one.text for one in split_json_objects(line + b"\n" + line, by_lines=True)] == [b'{"call_id": "a"}'] * 2
+    assert not has_object_per_line(b'{\n"inner":\n' + line + b"\n}")

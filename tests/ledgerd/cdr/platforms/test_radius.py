@@ -14,6 +14,7 @@ from ledger.errors import ConfigError, FieldError
 from ledgerd.cdr.joining import add_quality_reports, merge_call
 from ledgerd.cdr.platforms.parsed_calls import PartRole, SourceCall, SourcePart
 from ledgerd.cdr.platforms.radius import make_radius
+from ledgerd.cdr.redundant_figures import TALK_DIFFERS
 
 FIXTURE = Path(__file__).parents[2] / "fixtures" / "radius" / "accounting.jsonl"
 START, STOP, BUSY, CISCO, RIBBON, ORACLE = (json.loads(line) for line in FIXTURE.read_text().splitlines())
@@ -122,3 +123,20 @@ def test_what_ends_no_call_is_left_out() -> None:
     assert outgoing.skip_reason(json.dumps(CISCO).encode())
     with pytest.raises(ConfigError, match="answer or originate"):
         make_radius({"call_origin": "both"})
+
+
+def test_a_challenge_at_a_border_controller_is_no_call() -> None:
+    assert "credentials" in why_left_out(ORACLE, Acme_SIP_Status=407, Acct_Session_Time=0)
+
+
+def test_a_failed_route_and_the_answered_call_have_different_identities() -> None:
+    """They may be reported to different agents, which know nothing of each other."""
+    failed = read({name: value for name, value in ORACLE.items() if name != "h323-connect-time"}, Acme_SIP_Status=503)
+    assert failed.invite_cseq != read(ORACLE).invite_cseq
+    missed = read(START, Acct_Status_Type=15, Sip_Response_Code=503)
+    assert missed.invite_cseq != read(START, Acct_Status_Type=2, Sip_Call_Duration=65).invite_cseq
+
+
+def test_a_session_time_that_fits_neither_duration_is_noted() -> None:
+    notes = [read(CISCO, Acct_Session_Time=seconds).notes for seconds in (40, 45, 400)]
+    assert notes == [(), (), (TALK_DIFFERS,)]

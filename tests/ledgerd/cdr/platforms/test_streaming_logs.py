@@ -359,3 +359,8 @@ def test_viewers_of_a_playlist_that_was_cached_are_apart() -> None:
     ]
     lines.append(line('ot=m,sid="first"') + r' "br=3200,d=4000,ot=v" "sid=\x22third\x22"')
     assert [call.call_id for call in sessions("\n".join(lines).encode())] == ["first", "second", "third"]
+
+
+def test_cloudfront_may_log_only_the_time_in_milliseconds():
+    line = '{"timestamp(ms)":"1795514400400","cs-uri-query":"CMCD=br%253D1","date":"2026-11-24","time":"10:00:00"}'
+    assert parse_request(line).at_ms == 1795514400400

@@ -1,0 +1,76 @@
+"""A column that is misread shows as a disagreement between times and durations, wherever an operator looks."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from structlog.testing import capture_logs
+from typer.testing import CliRunner
+
+from ledgerd.agent.intake.figure_monitor import FigureMonitor
+from ledgerd.cdr.platforms.base import FoundDocument
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.redundant_figures import DURATION_DIFFERS, TALK_DIFFERS, compare_durations
+from ledgerd.cli.agent.agent import app
+from ledgerd.doctor.answers import AgentAnswers, CdrSourceAnswer, HealthAnswer
+from ledgerd.doctor.examine import findings_of_agent
+
+MAPPING = """
+[call]
+call_id = "id"
+caller = "from"
+callee = "to"
+setup = { column = "start", time = "epoch" }
+answer = { column = "answer", time = "epoch" }
+duration = "duration"
+talk = "billsec"
+"""
+
+
+def test_rounding_is_no_disagreement() -> None:
+    times = (1_000, 13_000, 73_000)
+    assert compare_durations(times, talk_ms=62_000, duration_ms=70_000) == []
+    assert compare_durations(times, talk_ms=120_000, duration_ms=60_000) == [TALK_DIFFERS, DURATION_DIFFERS]
+    assert compare_durations(times, talk_ms=100_000, step_ms=60_000) == []
+    assert compare_durations((1_000, 0, 73_000), talk_ms=5_000) == []
+
+
+@pytest.mark.parametrize(("duration", "is_warned"), [(72, False), (60, True)])
+def test_connect_warns_if_the_duration_lacks_the_ringing(duration: int, is_warned: bool, tmp_path: Path) -> None:
+    rows = [f"{n},+442079460101,+12125550142,1790000000,1790000012,{duration},60\n" for n in range(1, 4)]
+    (tmp_path / "calls.csv").write_text("id,from,to,start,answer,duration,billsec\n" + "".join(rows))
+    (tmp_path / "pbx.toml").write_text(MAPPING)
+    (tmp_path / "agent.toml").write_text(f'[sources.mapped.pbx]\nfile = "{tmp_path / "pbx.toml"}"\n')
+    words = ["connect", str(tmp_path / "calls.csv"), "--source", "pbx", "--config", str(tmp_path / "agent.toml")]
+    done = CliRunner().invoke(app, [*words, "--yes"])
+    assert done.exit_code == 0, done.output
+    assert ("disagree in 3 of 3 answered calls" in done.output, "- durations:" in done.output) == (is_warned,) * 2
+
+
+def test_the_agent_warns_once_and_recovers() -> None:
+    def calls(count: int, *notes: str) -> list[FoundDocument]:
+        return [FoundDocument(b"", source=SourceCall(call_id="a", raw="", answer_ms=1, notes=notes))] * count
+
+    with capture_logs() as logs:
+        monitor = FigureMonitor()
+        monitor.add("pbx", calls(100) + calls(50, TALK_DIFFERS))
+        assert monitor.in_doubt == {}
+        for _ in range(2):
+            monitor.add("pbx", calls(1, TALK_DIFFERS))
+        assert monitor.in_doubt == {"pbx": {"calls": 100, "disagreeing": 52}}
+        monitor.add("pbx", calls(60))
+    assert (monitor.in_doubt, [entry["source"] for entry in logs]) == ({}, ["pbx"])
+
+
+def test_the_doctor_shows_doubts_and_reconciliations() -> None:
+    tables = {"cdr": {"rows": 7, "recorded": 4, "skipped": 3, "late": 2}, "cdrs": {"rows": 5, "skipped": 5}}
+    more = {
+        "watches": {"db": CdrSourceAnswer(0, "rows", "", tables=tables)},
+        "sources_in_doubt": {"pbx": {"calls": 100, "disagreeing": 97}},
+    }
+    health = HealthAnswer("ok", 0, 0, 0, 0, "1", 10**12, **more)
+    findings = {each.what: bool(each.todo) for each in findings_of_agent(AgentAnswers("http://agent", health))}
+    assert findings["table cdr: 7 rows, 4 recorded, 3 skipped; 2 arrived late"] is False
+    assert findings["table cdrs: 5 rows, 5 skipped"] is True
+    assert findings["source pbx: times and durations disagree in 97 of the last 100 answered calls"] is True

@@ -1,0 +1,34 @@
+"""A file is only taken for a platform's if there is evidence for that."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from ledger.errors import ConfigError
+from ledgerd.cli.agent.check import choose_adapter
+from ledgerd.setup.config import load_agent_config
+
+OPTIONS = load_agent_config({}, {}, None)
+TIMES = "2026-11-24 10:00:00,2026-11-24 10:00:06,2026-11-24 10:01:06"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"id,caller,callee,start,answer,end\n1,+442079460101,+12125550142,{TIMES}\n",
+        f"1,+442079460101,+12125550142,{TIMES}\n",
+        f"1,+442079460101,+12125550142,{TIMES},60,0.01,0.01,EUR,7,8,9,10,11\n",
+        f"id,caller,callee,start,answer,end,state,rate,cost\n1,+442079460101,+12125550142,{TIMES},busy,0.01,0.01\n",
+        "2026-11-24 10:00:00,60,6,+442079460101,out,+12125550142\n",
+    ],
+)
+def test_a_plain_table_is_not_taken_for_a_pbx(text: str) -> None:
+    with pytest.raises(ConfigError, match="cannot be recognised"):
+        choose_adapter("", OPTIONS, text.encode())
+
+
+def test_a_log_of_3cx_is_recognised() -> None:
+    log = Path(__file__).parents[1] / "fixtures" / "mapped" / "3cx-cdr.log"
+    assert choose_adapter("", OPTIONS, log.read_bytes())[0] == "3cx"
