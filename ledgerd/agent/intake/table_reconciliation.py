@@ -139,9 +139,7 @@ class TableReconciler:
         """Return the key from which rows are reconciled. A chain refuses the calls of older rows."""
         order = self._table.key.order
         if self._table.key.is_numbered:
-            oldest = min(self._state.segments(), key=order, default=None) or segment_of(
-                self._table, self._state.key or "0"
-            )
+            oldest = min([*self._state.segments(), segment_of(self._table, self._state.key or "0")], key=order)
         else:
             oldest = (datetime.fromtimestamp(now_s, UTC) - timedelta(days=SEGMENT_DAYS)).strftime("%Y-%m-%d 00:00:00")
         return max(oldest, self._state.first, self._state.counted_from, key=order)

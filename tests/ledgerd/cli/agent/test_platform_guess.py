@@ -30,5 +30,5 @@ def test_a_plain_table_is_not_taken_for_a_pbx(text: str) -> None:
 
 
 def test_a_log_of_3cx_is_recognised() -> None:
-    log = Path(__file__).parents[1] / "fixtures" / "mapped" / "3cx-cdr.log"
+    log = Path(__file__).parents[2] / "fixtures" / "mapped" / "3cx-cdr.log"
     assert choose_adapter("", OPTIONS, log.read_bytes())[0] == "3cx"
