@@ -29,6 +29,7 @@ from ledger.errors import FieldError, LedgerError
 from ledgerd.agent.agent import Agent
 from ledgerd.agent.intake.intake import IntakeResult
 from ledgerd.agent.intake.watches import Watch, WatchCounters
+from ledgerd.cdr.invalid_record_limit import too_many_invalid_error
 from ledgerd.cdr.platforms.base import ANY_TYPES, BODY_BYTES_MAX
 from ledgerd.http import errors
 from ledgerd.http.errors import ApiError, Internal, SomeRecordsRefused, TooLarge, UnsupportedMediaType, status_of
@@ -166,6 +167,8 @@ class AgentHttpApi:
             "disk_free_bytes": agent.disk_free_bytes,
             "version": program_version(),
         }
+        if in_doubt := agent.intake.figures.in_doubt:
+            health["sources_in_doubt"] = in_doubt
         if self._watches:
             health["watches"] = {watch.name: _watch_status(watch.counters) for watch in self._watches}
         return Reply(200 if is_well else 503, msgspec.json.encode(health))
@@ -174,11 +177,35 @@ class AgentHttpApi:
         return Reply(200, generate_latest(self._registry), b"text/plain; version=0.0.4; charset=utf-8")
 
 
+def _sip_metrics(watches: Sequence[Watch]) -> Iterator[Metric]:
+    """Yield what became of the SIP messages in mirrored traffic, and how many of their records are in doubt."""
+    messages = CounterMetricFamily(
+        "ledger_agent_watch_sip_messages", "Mirrored SIP messages, by outcome", labels=["watch", "outcome"]
+    )
+    doubts = CounterMetricFamily(
+        "ledger_agent_watch_sip_doubts",
+        "Records from mirrored SIP that may be wrong, by kind",
+        labels=["watch", "kind"],
+    )
+    for watch in watches:
+        if watch.counters.sip is not None:
+            counts = asdict(watch.counters.sip)
+            for outcome in ("in_calls", "outside_calls", "unmatched", "late", "flooded"):
+                messages.add_metric([watch.name, outcome], counts[outcome])
+            for kind in ("uncertain", "guessed_ends", "late_byes", "twins"):
+                doubts.add_metric([watch.name, kind], counts[kind])
+    yield from (messages, doubts)
+
+
 def _watch_status(counters: WatchCounters) -> dict[str, Any]:
     """Return the status of a watched source of CDRs as JSON; for a Kafka topic, with the number of partitions."""
     found: dict[str, Any] = {"waiting": counters.waiting, "unit": counters.waiting_unit, "error": counters.error}
     if counters.packets is not None:
         found["packets"] = asdict(counters.packets)
+    if counters.sip is not None:
+        found["sip"] = asdict(counters.sip)
+    if counters.tables:
+        found["tables"] = {name: asdict(result) for name, result in counters.tables.items()}
     return found if counters.partitions is None else {**found, "partitions": counters.partitions}
 
 
@@ -241,6 +268,7 @@ class Metrics:
             ("dead_letters", "Dead letters that wait for a person", agent.dead_letter_count),
             ("disk_free_bytes", "Room on the disk of the spool", agent.disk_free_bytes),
             ("has_room", "1 while the disk has room for more", int(agent.has_room)),
+            ("sources_in_doubt", "Sources whose times and durations disagree", len(agent.intake.figures.in_doubt)),
             ("vault_damaged", "Places in the vault that cannot be read", agent.vault_damaged()),
         )
         for name, text, value in gauges:
@@ -299,6 +327,7 @@ class Metrics:
             for outcome, count in asdict(counters.packets).items() if counters.packets is not None else ():
                 packets.add_metric([watch.name, outcome], count)
         yield from (files, documents, *waiting.values(), partitions, packets, failing)
+        yield from _sip_metrics(self._watches)
 
 
 def check_content_type(types: frozenset[str], headers: Mapping[bytes, bytes]) -> None:
@@ -333,7 +362,7 @@ def parse_content_type(content_type: bytes) -> tuple[str, str]:
 
 
 def reply_to_post(result: IntakeResult) -> Reply:
-    """Return the reply to a post whose CDRs were all stored, in the spool or as dead letters."""
+    """Return the reply to a post whose CDRs were stored in the spool or as dead letters, as far as it was read."""
     count = result.kept + result.refused
     if not result.refused:
         if 0 < count <= RESULTS_MAX and not result.left_out:
@@ -347,7 +376,9 @@ def reply_to_post(result: IntakeResult) -> Reply:
     error = result.refusals[0].fault
     if not result.is_array:
         return problem_reply(error)
-    if count > 1:
+    if result.is_stopped:
+        error = too_many_invalid_error(TooLarge, valid=result.kept, invalid=result.refused)
+    elif count > 1:
         others = "the others are on disk" if result.kept else "nothing else was in it"
         error = SomeRecordsRefused(
             f"{result.refused:,} of {count:,} were refused and are dead letters, {others}",

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from ledgerd.cdr.redundant_figures import ADVICE, DISAGREE
 from ledgerd.doctor.answers import AgentAnswers, Answers
 from ledgerd.doctor.chain_findings import findings_of_chain
 from ledgerd.doctor.findings import Finding, bad, bytes_text, duration_text, good, sort_findings, warn
@@ -17,6 +18,30 @@ from ledgerd.runtime.count_format import format_count
 BACKLOG_AGE_WARN_MS: Final = 60_000
 BACKLOG_AGE_BAD_MS: Final = 300_000
 """Age of an agent's oldest record from which on a backlog is urgent, as in the alert in docs/metrics.md."""
+UNMATCHED_RARE: Final = 100
+"""One unmatched SIP message in this many is normal, for example from scanners and from calls older than the agent."""
+_SIP_FINDINGS: Final = (
+    (
+        "unmatched",
+        "SIP message",
+        "matched no call",
+        "Check that the servers mirror both directions and are all senders",
+    ),
+    ("uncertain", "record", "marked as uncertain", "The `uncertain` field of each CDR gives the reason"),
+    ("guessed_ends", "call", "ended by a guess", "Check that BYE requests pass through a mirroring server"),
+    (
+        "late_byes",
+        "BYE",
+        "arrived after the record",
+        "These records are too short; compare them with the platform's CDRs",
+    ),
+    (
+        "twins",
+        "record",
+        "may duplicate another leg",
+        "List every server address in senders, or set correlation_headers",
+    ),
+)
 
 
 def examine(answers: Answers) -> list[Finding]:
@@ -46,6 +71,9 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[Finding]:
         )
     yield from _check_topics(agent)
     yield from _check_ports(agent)
+    yield from _check_mirrored_calls(agent)
+    yield from _check_tables(agent)
+    yield from _check_durations(agent)
     if agent.metrics_fault:
         what = f"its metrics cannot be read ({agent.metrics_fault}), so faults of its vault and files do not show here"
         yield warn("agent", about, what, f"Open {agent.url}/metrics, and see its log")
@@ -96,6 +124,41 @@ def _check_ports(agent: AgentAnswers) -> Iterator[Finding]:
         else:
             todo = f"Have your servers send there: {page}"
             yield warn("agent", about, f"port {name}: no packet has come yet", todo)
+
+
+def _check_tables(agent: AgentAnswers) -> Iterator[Finding]:
+    """Yield the result of the last reconciliation of each database table."""
+    about = f"agent {agent.url}"
+    for watch in agent.health.watches.values():
+        for name, counts in watch.tables.items():
+            outcomes = ("recorded", "skipped", "refused", "waiting", "known", "removed")
+            figures = ", ".join(f"{counts[outcome]:,} {outcome}" for outcome in outcomes if counts.get(outcome))
+            what = f"table {name}: {format_count(counts.get('rows', 0), 'row')}" + (f", {figures}" if figures else "")
+            what += f"; {counts['late']:,} arrived late" if counts.get("late") else ""
+            if counts.get("refused") and agent.health.dead_letters:
+                yield warn("agent", about, what, "Refused rows became dead letters: ledger-agent dead list says why")
+            elif counts.get("skipped") and not counts.get("recorded") and not name.endswith("missed_calls"):
+                yield warn("agent", about, what, "No row counts as a call: ledger-agent connect shows why")
+            else:
+                yield good("agent", about, what)
+
+
+def _check_durations(agent: AgentAnswers) -> Iterator[Finding]:
+    """Yield a warning for each source in which the times and durations of most calls disagree."""
+    for name, counts in agent.health.sources_in_doubt.items():
+        share = f"{counts.get('disagreeing')} of the last {counts.get('calls')} answered calls"
+        yield warn("agent", f"agent {agent.url}", f"source {name}: {DISAGREE} in {share}", ADVICE)
+
+
+def _check_mirrored_calls(agent: AgentAnswers) -> Iterator[Finding]:
+    """Yield the findings about SIP messages that belong to no call, and about records that may be wrong."""
+    for name, watch in agent.health.watches.items():
+        for key, noun, problem, advice in _SIP_FINDINGS:
+            if count := watch.sip.get(key, 0):
+                what = f"port {name}: {format_count(count, noun)} {problem}"
+                is_rare = key == "unmatched" and count * UNMATCHED_RARE <= watch.sip.get("messages", 0)
+                about = f"agent {agent.url}"
+                yield good("agent", about, what) if is_rare else warn("agent", about, what, f"{advice}: docs/hep.md")
 
 
 def _check_topics(agent: AgentAnswers) -> Iterator[Finding]:

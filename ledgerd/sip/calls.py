@@ -31,7 +31,7 @@ class Doubt(StrEnum):
     STRAY_ANSWER = "stray_answer"
     """The answer first came from an address to which no INVITE went."""
     LEGS_DIFFER = "legs_differ"
-    """The legs on either side of a server differ in both callee and duration."""
+    """The caller's leg lasted longer than the leg to the callee, for example because of a menu or a transfer."""
     CONTINUED = "continued"
     """The remainder of a leg that outlived the call with which it was recorded."""
     TWIN = "twin"

@@ -69,6 +69,9 @@ def find_hangup(
     accepted_ms = min((bye.time_ms for bye in byes if bye.is_accepted), default=0)
     byes = [bye for bye in byes if bye.is_accepted or bye.time_ms + timers.RETRY_MS >= accepted_ms]
     first = min(byes, key=lambda bye: (bye.doubt is not None, bye.wait_ms, bye.time_ms))
+    # Of two BYEs that cross, the earlier one shows who hung up, whatever became of it.
+    crossing = [bye for bye in byes if abs(bye.time_ms - first.time_ms) <= BRIEF_MS]
+    first = first._replace(side=min(crossing, key=lambda bye: bye.time_ms).side)
     if len({bye.side for bye in byes}) == 1 or any(bye.is_from_party for bye in byes):
         return first
     if expects_reports and alive_ms + SILENT_MEDIA_MS < first.time_ms:

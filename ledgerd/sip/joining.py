@@ -11,6 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from ledgerd.sip import timers
 from ledgerd.sip.calls import BRIEF_MS, GUESSED_ENDS, Call, Doubt, Side
 from ledgerd.sip.legs import Leg, last_digits
 
@@ -44,7 +45,7 @@ def distance_ms(inbound: Call, outbound: Call, *, by_id: bool) -> int | None:
     both_answered = inbound.answer_ms and outbound.answer_ms
     answer_ms = abs(inbound.answer_ms - outbound.answer_ms) if both_answered else 0
     end_ms = abs(inbound.end_ms - outbound.end_ms) if inbound.has_end and outbound.has_end else 0
-    if not by_id and not _is_one_host(inbound, outbound):
+    if not by_id and not is_one_host(inbound, outbound):
         # Across the two addresses of a border controller, only the times show that the legs belong together.
         began_later = 0 < inbound.answer_ms < outbound.setup_ms
         are_parallel = inbound.server == outbound.server or inbound.destination == outbound.destination
@@ -98,17 +99,18 @@ def _may_feed(inbound: Call, outbound: Call) -> bool:
     is_same_sender = outbound.source == inbound.source or (
         outbound.source.address == inbound.source.address != inbound.server.address
     )
+    # The clocks of two servers may differ. Without the INVITE, the setup time is that of a response.
+    tolerance_ms = timers.RINGING_MS if Doubt.NO_INVITE in inbound.doubts else BRIEF_MS
     return (
         inbound.ends_at_server
         and not outbound.is_received
         and not is_same_sender
-        # The clocks of two servers may differ.
-        and inbound.setup_ms - BRIEF_MS <= outbound.setup_ms
+        and inbound.setup_ms - tolerance_ms <= outbound.setup_ms
         and (not inbound.has_end or outbound.setup_ms <= inbound.end_ms)
     )
 
 
-def _is_one_host(inbound: Call, outbound: Call) -> bool:
+def is_one_host(inbound: Call, outbound: Call) -> bool:
     """Return whether the outbound leg begins where the inbound leg ends. Within one address, the port decides."""
     return inbound.destination == outbound.source or (
         inbound.source.address != inbound.destination.address == outbound.source.address
@@ -150,6 +152,13 @@ def _with_both_ends(call: Call, inbound: Call, outbound: Call) -> Call:
         # The server sent a BYE to both sides.
         call = replace(call, ended_by=Side.NETWORK)
     is_other_callee = last_digits(inbound.request_uri or inbound.callee) != last_digits(call.request_uri)
-    if is_other_callee and outbound.has_end and not are_simultaneous(inbound, outbound):
+    if outbound.has_end:
+        # A server often answers early, to play a ringing tone; that alone is no reason for doubt.
+        differ = inbound.end_ms > outbound.end_ms + BRIEF_MS or (
+            is_other_callee and not are_simultaneous(inbound, outbound)
+        )
+    else:
+        differ = any(name == "Refer-To" for name, _ in outbound.headers)
+    if differ:
         call = replace(call, doubts=(*call.doubts, Doubt.LEGS_DIFFER))
     return call

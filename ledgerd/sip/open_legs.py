@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from ledgerd.sip.calls import Call
-from ledgerd.sip.joining import are_simultaneous, distance_ms, share_id, share_numbers
+from ledgerd.sip.joining import are_simultaneous, distance_ms, is_one_host, share_id, share_numbers
 from ledgerd.sip.legs import Leg
 from ledgerd.sip.messages import Message, digest
 from ledgerd.sip.outcomes import Outcome, decide
@@ -197,9 +197,12 @@ def _fit(inbound: OpenLeg, outbound: OpenLeg) -> tuple[bool, int] | None:
     first, second = inbound.joinable_call, outbound.joinable_call
     if first is None or second is None:
         return None
-    # Between two servers, the order decides which leg is inbound. That also rules out cycles.
-    if not first.is_received and (first.setup_ms, inbound.number) > (second.setup_ms, outbound.number):
-        return None
+    if not first.is_received:
+        # If both could be the inbound leg, the addresses decide, or else the order.
+        is_forward, is_backward = is_one_host(first, second), is_one_host(second, first)
+        is_later = (first.setup_ms, inbound.number) > (second.setup_ms, outbound.number)
+        if is_later if is_forward == is_backward else is_backward:
+            return None
     by_id = share_id(inbound.leg, outbound.leg)
     distance = distance_ms(first, second, by_id=by_id)
     return None if distance is None else (not by_id, distance)

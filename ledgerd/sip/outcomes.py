@@ -181,13 +181,15 @@ def _infer_answer(leg: Leg, routes: Routes) -> Iterator[_Answer]:
     refused = {hop.failure.tag for hop in routes.hops if hop.failure}
     proven = []
     for dialog in leg.dialogs:
-        byes = [bye for bye in read_byes(leg, dialog, path) if bye.is_accepted]
+        byes = read_byes(leg, dialog, path)
         is_acknowledged = bool(dialog.ack_ms) and dialog.ack_branch not in branches and dialog.tag not in refused
         # A caller can send ACK and BYE without any answer, so someone else must have taken part.
         is_confirmed = any(bye.answers for bye in dialog.caller_byes if bye.has_request or bye.to_server)
         if is_acknowledged and (is_confirmed or (dialog.is_ack_from_server and not leg.cancels)):
             proven.append((dialog.ack_ms, dialog.tag))
-        elif callee_ms := [bye.time_ms for bye in byes if bye.side is Side.CALLEE]:
+        elif callee_ms := [
+            bye.time_ms for bye in byes if bye.side is Side.CALLEE and (bye.is_accepted or is_acknowledged)
+        ]:
             # Only the caller may send a BYE before the answer (RFC 3261, 15).
             proven.append((dialog.ack_ms or min(callee_ms), dialog.tag))
     for time_ms, tag in proven:
@@ -282,10 +284,13 @@ def _decide_unanswered(leg: Leg, routes: Routes) -> Outcome:
     refusers = [hop for hop in below if hop.failure and hop.failure.code == response.code]
     path = routes.path_to((refusers or below or [head])[-1])
     if not any(hop.has_request for hop in path):
-        if head.failure is None or (head.responses == 1 and not below and not head.to_server):
+        if head.failure is None and not leg.dialogs:
             return Outcome([], leg.touched_ms + timers.RINGING_MS, routes.stray_responses)
         doubts.append(Doubt.NO_INVITE)
-    if any(dialog.ack_ms and dialog.is_ack_from_server for dialog in leg.dialogs) and head.failure is not None:
+    refused = {hop.failure.tag for hop in routes.hops if hop.failure}
+    if any(dialog.tag not in refused and (dialog.is_ack_from_server or dialog.callee_byes) for dialog in leg.dialogs):
+        # A dialog was in use, so an answer may have been missed.
+        doubts.append(Doubt.NO_ANSWER)
         wait_ms = max(wait_ms, timers.UNCONFIRMED_MS)
     if response.code in CHALLENGES:
         return Outcome([], leg.touched_ms + wait_ms, routes.stray_responses, is_challenged=True)

@@ -24,8 +24,10 @@ class Routes:
         self.stray_responses = 0
         self.stray_tags: set[str] = set()
         requested = len(self.hops)
+        reinvite_cseqs = {dialog.reinvite_cseq for dialog in leg.dialogs}
         for invite in leg.invites:
-            if not invite.has_request:
+            # A response that overtook its re-INVITE looked like one to an initial INVITE when it arrived.
+            if not invite.has_request and invite.cseq not in reinvite_cseqs:
                 self._judge(invite, leg, requested)
         self.hops.sort(key=lambda hop: (hop.time_ms, len(hop.via)))
         self._parents: dict[int, Transaction] = {}

@@ -630,6 +630,28 @@ def test_ports_are_told_with_what_is_lost() -> None:
     ]
 
 
+@pytest.mark.parametrize(("messages", "level"), [(1000, Level.OK), (100, Level.WARN)])
+def test_doubts_about_mirrored_calls_are_reported(messages: int, level: Level) -> None:
+    sip = {
+        "messages": messages,
+        "unmatched": 5,
+        "late": 9,
+        "uncertain": 3,
+        "guessed_ends": 2,
+        "late_byes": 1,
+        "twins": 1,
+    }
+    health = changed(HEALTH, watches={"a": CdrSourceAnswer(2, "calls", "", sip=sip)})
+    findings = findings_of_agent(AgentAnswers("http://agent:8090", health))
+    assert [(finding.level, finding.what) for finding in findings if finding.what.startswith("port")] == [
+        (level, "port a: 5 SIP messages matched no call"),
+        (Level.WARN, "port a: 3 records marked as uncertain"),
+        (Level.WARN, "port a: 2 calls ended by a guess"),
+        (Level.WARN, "port a: 1 BYE arrived after the record"),
+        (Level.WARN, "port a: 1 record may duplicate another leg"),
+    ]
+
+
 def test_topics_are_told_with_what_is_wrong() -> None:
     watches = {
         "a": CdrSourceAnswer(12, "messages", "", 3),
