@@ -178,11 +178,12 @@ def _infer_answer(leg: Leg, routes: Routes) -> Iterator[_Answer]:
     head, branches = heads[-1], {hop.branch for hop in routes.hops}
     open_hops = [hop for hop in routes.below(head) if hop.failure is None]
     path = routes.path_to(open_hops[-1] if open_hops else head)
-    refused = {hop.failure.tag for hop in routes.hops if hop.failure}
     proven = []
     for dialog in leg.dialogs:
         byes = read_byes(leg, dialog, path)
-        is_acknowledged = bool(dialog.ack_ms) and dialog.ack_branch not in branches and dialog.tag not in refused
+        is_acknowledged = (
+            bool(dialog.ack_ms) and dialog.ack_branch not in branches and dialog.tag not in routes.false_tags
+        )
         # A caller can send ACK and BYE without any answer, so someone else must have taken part.
         is_confirmed = any(bye.answers for bye in dialog.caller_byes if bye.has_request or bye.to_server)
         if is_acknowledged and (is_confirmed or (dialog.is_ack_from_server and not leg.cancels)):
@@ -284,11 +285,11 @@ def _decide_unanswered(leg: Leg, routes: Routes) -> Outcome:
     refusers = [hop for hop in below if hop.failure and hop.failure.code == response.code]
     path = routes.path_to((refusers or below or [head])[-1])
     if not any(hop.has_request for hop in path):
-        if head.failure is None and not leg.dialogs:
+        if head.failure is None and (routes.stray_tags or not leg.dialogs):
             return Outcome([], leg.touched_ms + timers.RINGING_MS, routes.stray_responses)
         doubts.append(Doubt.NO_INVITE)
-    refused = {hop.failure.tag for hop in routes.hops if hop.failure}
-    if any(dialog.tag not in refused and (dialog.is_ack_from_server or dialog.callee_byes) for dialog in leg.dialogs):
+    dialogs = [dialog for dialog in leg.dialogs if dialog.tag not in routes.false_tags]
+    if any(dialog.is_ack_from_server or dialog.callee_byes for dialog in dialogs):
         # A dialog was in use, so an answer may have been missed.
         doubts.append(Doubt.NO_ANSWER)
         wait_ms = max(wait_ms, timers.UNCONFIRMED_MS)
@@ -344,7 +345,8 @@ def _call_on(leg: Leg, path: list[Transaction], response: Response) -> Call:
     """Return the call that took this path, as if it ended with the response."""
     head, tail = path[0], path[-1]
     described = [hop.parties or _NOBODY for hop in [hop for hop in path if hop.has_request] or [head]]
-    caller, headers = "", {}
+    caller = ""
+    headers: dict[str, str] = {}
     for parties in described:
         headers.update(parties.headers)
         # Towards an untrusted party, servers only remove the asserted identity if the caller wants privacy (RFC 3325,

@@ -17,12 +17,14 @@ class Routes:
         hops: the credible transactions, in order of time.
         stray_responses: the number of responses that did not come from where a request went.
         stray_tags: the To tags of stray 2xx responses that a proxy may have passed on.
+        false_tags: the To tags that cannot be those of an answer: of failures, and of responses that the caller sent.
     """
 
     def __init__(self, leg: Leg) -> None:
         self.hops = [invite for invite in leg.invites if invite.has_request]
         self.stray_responses = 0
         self.stray_tags: set[str] = set()
+        self.false_tags = {invite.failure.tag for invite in leg.invites if invite.failure}
         requested = len(self.hops)
         reinvite_cseqs = {dialog.reinvite_cseq for dialog in leg.dialogs}
         for invite in leg.invites:
@@ -61,6 +63,8 @@ class Routes:
                     self.hops[index] = replace(hop, failure=hop.failure or unrequested.failure, answers=answers)
                 else:
                     self.stray_responses += unrequested.responses
+                    if is_same_host(hop, unrequested.server):
+                        self.false_tags.update(answer.tag for answer in unrequested.answers)
                 return
         callers = [hop for hop in leg.invites if hop is not unrequested and not hop.from_server] or self.hops[:1]
         is_from_caller = any(
@@ -82,9 +86,8 @@ class Routes:
                     parent = other
         if parent is None and hop.from_server:
             # A server that hides the topology removes the Via headers.
-            for other in self.hops:
-                if other is not hop and _may_feed(other, hop):
-                    parent = other
+            feeders = [other for other in self.hops if other is not hop and _may_feed(other, hop)]
+            parent = max(feeders, key=lambda other: (other.cseq == hop.cseq, other.time_ms), default=None)
         return parent
 
 
