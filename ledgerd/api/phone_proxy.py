@@ -44,9 +44,12 @@ class PhoneProxy:
         parts = urlsplit(self.url)
         return f"{parts.scheme}://{parts.netloc}"
 
-    def credentials(self, digits: str, until_ms: int) -> dict[str, Any]:
-        """Return the user name and password with which a phone number registers at the proxy until ``until_ms``."""
-        username = f"{until_ms // 1000}:+{digits}"
+    def credentials(self, digits: str, until_ms: int, link_id: str = "") -> dict[str, Any]:
+        """Return the user name and password with which a phone number registers at the proxy until ``until_ms``.
+
+        link_id: the customer's link, so that the proxy can refuse the password once that link is revoked.
+        """
+        username = f"{until_ms // 1000}:+{digits}" + (f":{link_id}" if link_id else "")
         password = b64encode(hmac.digest(self.secret, username.encode(), "sha1")).decode()
         return {"username": username, "password": password, "until_ms": until_ms}
 

@@ -9,7 +9,7 @@ Source: docs/protocol.md, "Registrations".
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Annotated, Final, NamedTuple
 
 from cryptography.exceptions import InvalidTag
@@ -21,6 +21,7 @@ from ledger.codec import Bytes16, Bytes20, Bytes33, Bytes64, MemberId, TimeMs, W
 from ledger.crypto import PrivateKey, hash_of, is_valid_signature
 from ledger.errors import BadSignature, FieldError
 from ledger.state_entries import KeyEntry
+from ledgerd.calls.revoked_certificates import Revocation, RevokedCertificates
 from ledgerd.calls.ttl_cache import TTLCache
 
 LIFE_MS_MAX: Final = 3_600_000
@@ -169,6 +170,7 @@ class Registrations:
 
     Attributes:
         changes: how many were added since the start.
+        revoked: the certificates that this member has revoked; None if it keeps no such list.
     """
 
     def __init__(self, chain_id: bytes, certificate_key: CertificateKey) -> None:
@@ -176,6 +178,17 @@ class Registrations:
         self._certificate_key = certificate_key
         self._kept: TTLCache[KeptRegistration] = TTLCache(REGISTRATIONS_MAX)
         self.changes = 0
+        self.revoked: RevokedCertificates | None = None
+        self._revoked_numbers: dict[bytes, str] = {}
+
+    def set_revocations(self, revocations: Iterable[Revocation]) -> None:
+        """Replace the list of revoked certificates; registrations that were made with them no longer count."""
+        self.revoked = RevokedCertificates(revocations)
+        self._revoked_numbers = {number_hash(self.chain_id, digits): digits for digits in self.revoked.numbers}
+
+    def _is_revoked(self, certificate: NumberCertificate) -> bool:
+        digits = self._revoked_numbers.get(certificate.number)
+        return bool(digits and self.revoked and self.revoked.is_revoked(digits, certificate.public_key))
 
     def __len__(self) -> int:
         return len(self._kept)
@@ -221,6 +234,8 @@ class Registrations:
         ):
             hint = "The carrier names these keys in the option certificate_keys of its nodes"
             raise BadSignature("not signed by a key for number certificates", where="card.signature", hint=hint)
+        if self._is_revoked(certificate):
+            raise FieldError("the certificate has been revoked", where="card", hint="Ask your carrier for a new one")
         return key.member_id
 
     def add(self, kept: KeptRegistration, *, now_ms: int) -> bool:
@@ -268,7 +283,9 @@ class Registrations:
             return None
         certificate = kept.registration.card
         if certificate is not None and (
-            certificate.until_ms <= now_ms or self._certificate_key(certificate.key_id) is None
+            certificate.until_ms <= now_ms
+            or self._certificate_key(certificate.key_id) is None
+            or self._is_revoked(certificate)
         ):
             return None
         return kept

@@ -255,7 +255,7 @@ def private_fields(call: SourceCall, region: str = "") -> dict[str, str]:
     """Return the private fields of ``call`` by name. Numbers without a country code belong to ``region``."""
     return {
         "caller": normalize_party(call.caller, region),
-        "callee": normalize_party(find_callee(call.callee, call.request_uri), region),
+        "callee": normalize_party(find_callee(call.callee, call.request_uri, region), region),
         "call_id": call.call_id,
         "from_tag": call.from_tag,
         "to_tag": call.to_tag,

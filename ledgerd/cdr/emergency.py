@@ -10,10 +10,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Final
 
-_URN: Final = re.compile(r"(?:\A|<)\s*urn:service:sos(?![\w-])", re.ASCII | re.IGNORECASE)
+from ledgerd.cdr.numbers import normalize_party
+
+_NAME: Final = r'(?:(?:\s*"(?:[^"\\]|\\.)*"\s*|[^<>":@]*)<)?\s*'
+"""Matches an optional display name. Neither it nor a URI parameter can make a call an emergency call."""
+_URN: Final = re.compile(_NAME + r"urn:service:sos(?![\w-])", re.ASCII | re.IGNORECASE)
 """Matches ``urn:service:sos`` and the services below it, such as ``urn:service:sos.police``."""
 _SHORT_NUMBER: Final = re.compile(
-    r"(?:.*<)?\s*(?:(?:sips?|tel):)?([0-9]{2,6})(?:[@;>].*)?", re.ASCII | re.IGNORECASE | re.DOTALL
+    _NAME + r"(?:(?:sips?|tel):)?([0-9]{2,6})(?:[@;>].*)?", re.ASCII | re.IGNORECASE | re.DOTALL
 )
 DIGITS_MAX: Final = 6
 _SHORT_END: Final = len("sips:") + DIGITS_MAX + 1
@@ -32,12 +36,22 @@ def emergency_numbers(region: str) -> frozenset[str]:
 def is_emergency_call(callee: str, request_uri: str, region: str) -> bool:
     """Return whether a call went to an emergency service, by its callee and request URI."""
     # Nearly all parties are SIP URIs with longer numbers, and comparing a few characters is faster than a search.
-    if (callee[:4] != "sip:" and _URN.search(callee)) or (request_uri[:4] != "sip:" and _URN.search(request_uri)):
+    if request_uri[:4] != "sip:" and _URN.match(request_uri):
         return True
+    if callee[:4] != "sip:" and _URN.match(callee):
+        return not _is_abroad(request_uri, region)
     if not region or (callee[:4] == "sip:" and callee.find("@", 0, _SHORT_END) < 0):
         return False
     found = _SHORT_NUMBER.fullmatch(callee)
-    return found is not None and found[1] in emergency_numbers(region)
+    return found is not None and found[1] in emergency_numbers(region) and not _is_abroad(request_uri, region)
+
+
+def _is_abroad(request_uri: str, region: str) -> bool:
+    """Return whether a call was sent to another country. The caller chooses ``To``, and may name 112 there."""
+    import phonenumbers as library
+
+    number = normalize_party(request_uri, region)
+    return bool(region) and number[:1] == "+" and not number.startswith(f"+{library.country_code_for_region(region)}")
 
 
 def emergency_search_texts(region: str) -> dict[bytes, tuple[bytes, ...]]:

@@ -41,7 +41,7 @@ _E164: Final = re.compile(
     r"(?:(?:sips?|tel):)?(\+[1-9][0-9]{6,14})(?:@[^;?@]*)?(?:;user=phone)?", re.ASCII | re.IGNORECASE
 )
 """The format that most platforms write, which needs no library."""
-_USER_NUMBER: Final = re.compile(r"(?:sips?|tel):(\+?(?:[0-9][().-]*){7,})(?:[;@]|$)", re.ASCII | re.IGNORECASE)
+_USER_NUMBER: Final = re.compile(r"(?:sips?|tel):(\+?(?:[0-9][().-]*){7,})(?:[;@:]|$)", re.ASCII | re.IGNORECASE)
 """A URI to a telephone number; extensions have fewer digits."""
 _UNREAD_NUMBER: Final = re.compile(rb"(?:sip:)?(?:[0-9][ ().-]*){7,15}(?:@|$)")
 _URI: Final = re.compile(r"(sips?|tel):(.*)", re.ASCII | re.IGNORECASE | re.DOTALL)
@@ -110,21 +110,43 @@ def national_forms(party: str, region: str) -> list[str]:
     return list(dict.fromkeys(forms))
 
 
-def find_callee(to: str, request_uri: str) -> str:
+def find_callee(to: str, request_uri: str, region: str = "") -> str:
     """Return where a call was sent: the Request-URI if it has another telephone number than ``to``, else ``to``.
 
     The Request-URI is ignored if it is only the address of a telephone. It is also ignored if it has the number of
-    ``to`` in national form, or after a carrier's prefix.
+    ``to`` in national form, or after a carrier's prefix. The caller chooses ``to``, so a Request-URI that is a complete
+    number counts even if one of the two ends in the other. region: the country of national numbers.
     """
-    sent = _USER_NUMBER.match(request_uri) if request_uri != to else None
+    sent = _USER_NUMBER.match(unquote(request_uri)) if request_uri != to else None
     if sent is None:
         return to
-    asked = _USER_NUMBER.match(to)
+    asked = _USER_NUMBER.match(unquote(to))
     if asked is None:
         return request_uri
-    digits, others = (_SPACING.sub("", found[1]).lstrip("+0") for found in (sent, asked))
-    is_same = digits.endswith(others) or others.endswith(digits)
-    return to if is_same and (asked[1][0] == "+" or sent[1][0] != "+") else request_uri
+    sent_number, asked_number = _SPACING.sub("", sent[1]), _SPACING.sub("", asked[1])
+    if sent_number == asked_number:
+        return to
+    digits, others = sent_number.lstrip("+0"), asked_number.lstrip("+0")
+    if sent_number[0] == "+":
+        is_prefixed = asked_number[0] == "+" and digits.endswith(others) and not _is_complete(sent_number, region)
+        return to if is_prefixed else request_uri
+    if not (digits.endswith(others) or others.endswith(digits)):
+        return request_uri
+    if asked_number[0] == "+" and digits == others and not re.match("0[1-9]", sent_number):
+        return to
+    is_same = normalize_party(sent_number, region) == normalize_party(asked_number, region)
+    return to if is_same or not _is_complete(sent_number, region) else request_uri
+
+
+def _is_complete(number: str, region: str) -> bool:
+    """Return whether a number can be dialled as it stands, internationally or within ``region``."""
+    import phonenumbers as library
+
+    if number.startswith(("+", "00")):
+        parsed = _parse_with_library("+" + number.lstrip("+0"), region)
+        return parsed is not None and library.is_possible_number(parsed)
+    readings = (_parse_with_library(text, region) for text in (number, "+" + number)) if region else ()
+    return any(parsed is not None and library.is_valid_number(parsed) for parsed in readings)
 
 
 def normalize_party(text: str, region: str = "") -> str:

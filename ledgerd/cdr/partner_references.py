@@ -52,11 +52,14 @@ TRUNK_CHARACTERS_MAX: Final = 100
 LINKS_SINCE_VERSION: Final = 2
 """The first version of the protocol whose records have partner references."""
 
-_ANNOUNCEMENT: Final = re.compile(r"""announcement(?:"\s*:\s*"|>)([0-9a-f]{32})["<]""", re.ASCII | re.IGNORECASE)
+_ANNOUNCEMENT: Final = re.compile(r'announcement"\s*:\s*"([0-9a-f]{32})"', re.ASCII | re.IGNORECASE)
 """Matches the id with which a call was announced to the called carrier before it arrived.
 
-It is in a JSON or XML field whose name ends with ``announcement``, such as ``sip_h_X-Call-Announcement``. In texts that
-callers can choose, quotes and angle brackets are escaped, so they cannot imitate such a field."""
+It is in a JSON field whose name ends with ``announcement``, such as ``sip_h_X-Call-Announcement``. Quotes in a caller's
+text are escaped in JSON, so it cannot imitate such a field. It could in XML, and it could imitate XML in JSON."""
+_XML_ANNOUNCEMENT: Final = re.compile(r"announcement>([0-9a-f]{32})<", re.ASCII | re.IGNORECASE)
+_XML_STARTS: Final = ("<", '{"call":["<')
+"""How a CDR in XML begins: alone, and joined with quality reports."""
 _SENT_TO: Final = re.compile(r'"dst_ip"\s*:\s*"([0-9A-Fa-f.:]+)"', re.ASCII)
 
 
@@ -164,7 +167,8 @@ class PartnerReferences:
         source = self.partner_at(address)
         if source and len(self.partners) == 1:
             return CallPartners(source)
-        target = self.partner_at(sent_to[1]) if (sent_to := _SENT_TO.search(raw)) else ""
+        sent_to = None if raw.startswith("<") else _SENT_TO.search(raw)
+        target = self.partner_at(sent_to[1]) if sent_to else ""
         if source and target:
             return CallPartners(source, "" if target == source else target)
         if (target and len(self.partners) == 1) or not any(each.fields for each in self.partners):
@@ -254,7 +258,11 @@ def _referenced_call(call: SourceCall, called: bytes) -> ReferencedCall:
 
 def announcement_id(document: str) -> str:
     """Return the id of the message that announced a CDR's call to the called carrier; empty if there was none."""
-    found = _ANNOUNCEMENT.search(document)
+    if document.startswith(_XML_STARTS):
+        # FreeSWITCH escapes its variables, but not always the caller's name that follows them.
+        found = _XML_ANNOUNCEMENT.search(document.partition("</variables>")[0])
+    else:
+        found = _ANNOUNCEMENT.search(document)
     return found[1].lower() if found else ""
 
 

@@ -16,11 +16,13 @@ from typing import Any, Final, TypeVar, cast
 import msgspec
 from msgspec.structs import replace
 
-from ledger.errors import ConfigError, EncodingError
+from ledger.errors import ConfigError, EncodingError, LedgerError
 from ledgerd.cdr.emergency import is_emergency_call
 from ledgerd.cdr.numbers import normalize_party
 from ledgerd.cdr.partner_references import PartnerReferences, announcement_id
 from ledgerd.cdr.platforms.base import Adapter, decode_or_none
+from ledgerd.cdr.platforms.fields import UNSET, decode_object
+from ledgerd.cdr.platforms.freeswitch_encodings import parse_json_or_xml_cdr
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, SourcePart
 
 MINUTE_MS: Final = 60_000
@@ -28,8 +30,9 @@ PRICE_STEP_MS: Final = 900_000
 """Prices change at full hours of local time, and time zones differ from UTC by multiples of a quarter of an hour."""
 MARKING_FIELD: Final = b"sensitive"
 """Name of the CDR field with which a platform marks a sensitive call."""
-_MARKED: Final = re.compile(r'(?:"sensitive"\s*:\s*"?|<sensitive>)([^"<,}\s]*)', re.ASCII)
-_UNMARKED: Final = frozenset({"", "0", "no", "n", "false", "off", "null", "none"})
+_UNMARKED: Final = frozenset({"", "0", "no", "n", "false", "off", "null", "none", *UNSET})
+_HEADERS: Final = re.compile("header", re.IGNORECASE)
+"""Matches the names of objects in which platforms copy a request's headers."""
 _PREFIX: Final = re.compile(r"\+[1-9][0-9]{1,13}", re.ASCII)
 _REDUCED: Final = b'{"sensitive_call":'
 
@@ -69,21 +72,23 @@ class SensitiveCallDetector:
 
     def is_sensitive(self, source: Source) -> bool:
         """Return whether a call, or part of one, is sensitive by its parties or by its CDR's field ``sensitive``."""
-        if any(value.lower() not in _UNMARKED for value in _MARKED.findall(source.raw)):
+        if MARKING_FIELD.decode() in source.raw and is_marked(parse_fields(source.raw)):
             return True
         call = source if isinstance(source, SourceCall) else source.call
         return call is not None and (
             call.is_sensitive or any(map(self.is_listed_party, {call.caller, call.callee, call.request_uri} - {""}))
         )
 
-    def remove_parties(self, source: S) -> S:
+    def remove_parties(self, source: S, *, marks_call: bool = True) -> S:
         """Return a sensitive call without caller and callee; ``raw`` becomes a document that ``read_reduced`` reads.
 
+        marks_call: False for a part whose document must not be kept, but which does not make its call sensitive.
         Raises EncodingError for a call with values that cannot be written.
         """
         announcement = announcement_id(source.raw)
         if isinstance(source, SourcePart):
             call = source.call and self._without_parties(replace(source.call, raw=source.raw))
+            call = call and replace(call, is_sensitive=marks_call)
             reduced = _ReducedDocument(None, replace(source, call=call, raw=""), announcement)
         else:
             reduced = _ReducedDocument(self._without_parties(source), None, announcement)
@@ -93,7 +98,7 @@ class SensitiveCallDetector:
             if source.levels is None:
                 raise
             # The signal levels are out of bounds, and are left out.
-            return self.remove_parties(replace(source, levels=None))
+            return self.remove_parties(replace(source, levels=None), marks_call=marks_call)
         except (ValueError, OverflowError):
             # The call contains invalid Unicode, or a number of more than 64 bits.
             raise EncodingError("a value that cannot be kept", where="cdr") from None
@@ -117,6 +122,33 @@ class SensitiveCallDetector:
 
 NO_LIST: Final = SensitiveCallDetector()
 """Detector of a carrier without a list: only calls whose CDR has a field ``sensitive`` are sensitive."""
+
+
+def parse_fields(document: str) -> Mapping[str, object] | None:
+    """Return the fields of a document in JSON or XML; None if it is neither."""
+    if document.lstrip().startswith("<"):
+        return parse_json_or_xml_cdr(document.lstrip())
+    try:
+        return decode_object(document.encode("utf-8", "replace"))
+    except LedgerError:
+        return None
+
+
+def is_marked(fields: Mapping[str, object] | None) -> bool:
+    """Return whether a CDR has a field ``sensitive`` that is set. The text within other fields never counts."""
+    if fields is not None and "callflow" in fields:
+        # FreeSWITCH does not always escape the caller's name in a call flow.
+        fields = {name: value for name, value in fields.items() if name != "callflow"}
+    pending: list[object] = [fields]
+    while pending:
+        value = pending.pop()
+        if isinstance(value, list):
+            pending += value
+        elif isinstance(value, Mapping):
+            if str(value.get(MARKING_FIELD.decode())).strip().lower() not in _UNMARKED:
+                return True
+            pending += [member for name, member in value.items() if not _HEADERS.search(name)]
+    return False
 
 
 def _without_extension(party: str) -> str:

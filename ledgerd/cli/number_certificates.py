@@ -1,16 +1,20 @@
-"""``ledgerctl numbers certificate``: issues the certificate with which a customer uses its number with its own key.
+"""``ledgerctl numbers certificate`` and ``revoke-certificate``: let a customer use a number with a key, or stop that.
 
 Source: docs/own-number.md and docs/protocol.md, "Registrations".
 """
 
 from __future__ import annotations
 
+import fcntl
+import os
 import re
 import time
-from base64 import b64decode, urlsafe_b64encode
+from base64 import b64decode, urlsafe_b64decode, urlsafe_b64encode
+from pathlib import Path
 from typing import Annotated, Final
 from urllib.parse import urlsplit
 
+import msgspec
 import typer
 
 from ledger.codec import encode
@@ -20,6 +24,7 @@ from ledger.number_entries import PREFIX_DIGITS_MAX
 from ledger.readable_json import to_readable
 from ledgerd.calls.numbers import digits_of
 from ledgerd.calls.registrations import NumberCertificate, make_certificate
+from ledgerd.calls.revoked_certificates import FILE_BYTES_MAX, Revocation, read_revocations
 from ledgerd.cli.formatting import format_time
 from ledgerd.cli.options import Nodes
 from ledgerd.cli.output import print_json, print_line
@@ -82,8 +87,67 @@ def certificate(
     print_line(page + LINK_PATH + encode_phone_link(digits, user, made))
     print_line(
         f"\nWhoever has this link can use +{digits} until {format_time(until_ms)}. Give it to this customer alone:\n"
-        "as a QR code on the spot or in an encrypted message, not by SMS or e-mail."
+        "as a QR code on the spot or in an encrypted message, not by SMS or e-mail.\n"
+        f"Its public key, by which you can revoke it: {point.hex()}"
     )
+
+
+def revoke_certificate(
+    target: Annotated[str, typer.Argument(metavar="LINK|NUMBER", help="The link to revoke, or the customer's number.")],
+    file: Annotated[Path, typer.Option(help="The file in the node's option revoked_certificates.")],
+    public_key: Annotated[
+        str, typer.Argument(metavar="[PUBLIC-KEY]", help="With a number: the key of the link or certificate to revoke.")
+    ] = "",
+    is_all: Annotated[bool, typer.Option("--all", help="Revoke all of the number's links, even future ones.")] = False,
+    keep: Annotated[
+        list[str] | None, typer.Option(metavar="PUBLIC-KEY", help="With --all: a key that stays valid. Repeatable.")
+    ] = None,
+) -> None:
+    """Revoke a phone link or number certificate before it expires.
+
+    Run this on each of your nodes. It takes effect within a minute, without a restart.
+    """
+    is_link = LINK_PATH in target
+    if is_link + bool(public_key) + is_all != 1:
+        raise ConfigError("expected a link, a number with a public key, or a number with --all", where="LINK|NUMBER")
+    if keep and not is_all:
+        raise ConfigError("--keep requires --all", where="--keep")
+    if is_link:
+        revocation = Revocation(*_decode_phone_link(target))
+    elif digits := digits_of(target):
+        key = _parse_public_key(public_key) if public_key else None
+        revocation = Revocation(digits, key, tuple(map(_parse_public_key, keep or ())))
+    else:
+        raise ConfigError("invalid number", where="NUMBER", expected="e.g. +442071838750", actual=target)
+    # Refuses a missing or invalid file: no node would apply it.
+    read_revocations(file)
+    try:
+        with file.open("a+b") as stream:
+            fcntl.flock(stream, fcntl.LOCK_EX)
+            stream.seek(0)
+            before = stream.read()
+            line = (b"\n" if before[-1:] not in b"\n" else b"") + revocation.line().encode() + b"\n"
+            if len(before) + len(line) > FILE_BYTES_MAX:
+                raise ConfigError("the file is full", where=str(file), hint="Remove lines for expired certificates")
+            stream.write(line)
+            stream.flush()
+            os.fsync(stream.fileno())
+    except OSError as error:
+        raise ConfigError(f"cannot be written: {error.strerror}", where=str(file)) from None
+    print_line(f"Added to {file}: {revocation.line()}\nRepeat this on each of your other nodes.")
+
+
+def _decode_phone_link(link: str) -> tuple[str, bytes]:
+    """Return the number and public key of a link. Raises ConfigError."""
+    text = link.partition(LINK_PATH)[2].strip()
+    try:
+        data = urlsafe_b64decode(text + "=" * (-len(text) % 4))
+        digits, _, made = msgspec.msgpack.decode(data, type=tuple[str, bytes, NumberCertificate])
+    except (ValueError, msgspec.DecodeError):
+        digits = ""
+    if not digits or digits_of(f"+{digits}") != digits:
+        raise ConfigError("the link is incomplete or damaged", where="LINK")
+    return digits, made.public_key
 
 
 def encode_phone_link(digits: str, key: PrivateKey, certificate: NumberCertificate) -> str:

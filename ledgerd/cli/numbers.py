@@ -19,7 +19,7 @@ from ledgerd.calls.prefixes import format_prefix, parse_prefix
 from ledgerd.cli.command_groups import command_group
 from ledgerd.cli.formatting import format_time
 from ledgerd.cli.govern import MemberArgument, validate_payload
-from ledgerd.cli.number_certificates import certificate
+from ledgerd.cli.number_certificates import certificate, revoke_certificate
 from ledgerd.cli.number_lists import REASONS, list_numbers, lookup
 from ledgerd.cli.signing import Change, SubmitKeyOptions, signing_command
 from ledgerd.remote.governance import TransactionSubmitter
@@ -206,4 +206,5 @@ numbers_app.command("list")(list_numbers)
 numbers_app.command("lookup")(lookup)
 numbers_app.command("who", hidden=True)(lookup)
 numbers_app.command("certificate")(certificate)
+numbers_app.command("revoke-certificate")(revoke_certificate)
 numbers_app.command("card", hidden=True)(certificate)

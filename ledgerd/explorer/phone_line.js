@@ -84,7 +84,8 @@ export class PhoneLine {
         problem: "Your carrier's telephone server does not accept this telephone. This page keeps trying; if it goes on, tell your carrier.",
         detail: `REGISTER: ${response?.status_code ?? ""} ${cause}`,
       });
-      setTimeout(() => this.register(), RETRY_PAUSE_MS);
+      // The proxy may refuse a password before it expires, after a link of this number was revoked.
+      setTimeout(() => this.own.register().catch(() => {}).then(() => this.register()), RETRY_PAUSE_MS);
     });
     this.ua.on("newRTCSession", ({ originator, session, request }) => {
       if (originator === "remote") this.onSession(session, request);

@@ -232,6 +232,9 @@ class NodeConfig:
     certificate_keys: tuple[str, ...] = option(
         (), parse_key_ids, "Ids of the submit keys that may sign number certificates."
     )
+    revoked_certificates: Path | None = option(
+        None, parse_path, "File that lists revoked number certificates and phone links."
+    )
     phone_url: str = option("", parse_text, "wss://HOST:PORT of your SIP proxy for telephones in browsers.")
     phone_address: str = option("", parse_text, "HOST:PORT of that proxy, under which others call these telephones.")
     phone_secret: Path | None = option(None, parse_path, "File with the secret that proxy and node share.", secret=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable
+from email.utils import parsedate_to_datetime
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -232,6 +233,11 @@ async def test_calls_are_signed_for_other_networks_with_a_key(carriers):
         return passport
 
     assert (await signed(alfa, **call))[:4] == (ALFA[1:], [NOBODY[1:]], "", True)
+    # Verifiers compare the signature with To, and its time with Date.
+    answer = await alfa.ask("announce", **call, to=f"sip:{BRAVO}@alfa.example")
+    (passport,) = parse_passports(answer["identity"])
+    assert passport.callees == [BRAVO[1:]]
+    assert 0 <= parsedate_to_datetime(answer["date"]).timestamp() - passport.signed_s <= 1
     # Neither for somebody else's number, nor for one that is withheld.
     assert not (await signed(alfa, caller=BRAVO, callee=NOBODY)).is_full
     assert "identity" not in await alfa.ask("announce", **call, privacy="id")

@@ -5,11 +5,20 @@ Source: docs/privacy.md, "Sensitive calls".
 
 from __future__ import annotations
 
+import json
+from typing import Final
+
 from ledger.errors import LedgerError
 from ledgerd.agent.dead_letters.erasure import CANDIDATES_MAX, is_text, possible_parties_in
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
-from ledgerd.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.cdr.sensitive_calls import MARKING_FIELD, SensitiveCallDetector, is_reduced
+from ledgerd.cdr.platforms.parsed_calls import PartRole, Source, SourceCall
+from ledgerd.cdr.sensitive_calls import MARKING_FIELD, SensitiveCallDetector, is_marked, is_reduced, parse_fields
+
+_CALLERS_TEXT: Final = frozenset({
+    "call_id", "callid", "from_tag", "to_tag", "bye_from", "cseq", "headers", "privacy", "reason", "sip_reason",
+    "diversion", "history_info", "referred_by", "refer_to", "replaces",
+})  # fmt: skip
+"""Fields of Kamailio's and OpenSIPS's CDRs that hold a telephone's own text, and never the caller or callee."""
 
 
 def remove_sensitive_parties(calls: SensitiveCallDetector, adapter: Adapter, one: FoundDocument) -> FoundDocument:
@@ -22,18 +31,39 @@ def remove_sensitive_parties(calls: SensitiveCallDetector, adapter: Adapter, one
         return one
     try:
         source = one.source or adapter.parse(one.document)
-        call = source if isinstance(source, SourceCall) else source.call
-        # A quality report, or a field with a mistyped name, may contain a party that the adapter did not recognize.
-        is_unclear = call is None or not (call.caller and call.callee)
-        is_sensitive = calls.is_sensitive(source) or (is_unclear and _may_name_sensitive_party(calls, one.document))
-        return one._replace(document=calls.remove_parties(source).raw.encode(), source=None) if is_sensitive else one
+        if calls.is_sensitive(source):
+            reduced = calls.remove_parties(source)
+        elif _may_hide_sensitive_party(calls, source, one.document):
+            # The caller writes a BYE and its reports, so only the beginning of a call decides whether it is sensitive.
+            is_beginning = isinstance(source, SourceCall) or source.role is PartRole.BEGIN
+            reduced = calls.remove_parties(source, marks_call=is_beginning)
+        else:
+            return one
+        return one._replace(document=reduced.raw.encode(), source=None)
     except LedgerError as error:
         return one._replace(fault=error)
 
 
 def empty_if_sensitive(calls: SensitiveCallDetector, document: bytes) -> bytes:
     """Return the content that a dead letter stores: ``document``, or nothing if it may be of a sensitive call."""
-    return b"" if MARKING_FIELD in document or _may_name_sensitive_party(calls, document) else document
+    if MARKING_FIELD in document:
+        fields = parse_fields(document.decode("utf-8", "replace"))
+        if fields is None or is_reduced(document) or is_marked(fields):
+            return b""
+    return b"" if _may_name_sensitive_party(calls, document) else document
+
+
+def _may_hide_sensitive_party(calls: SensitiveCallDetector, source: Source, document: bytes) -> bool:
+    """Return whether a sensitive party may be in a field that the adapter does not read, e.g. a mistyped one."""
+    call = source if isinstance(source, SourceCall) else source.call
+    if call is not None and call.caller and call.callee:
+        return False
+    has_destination = call is not None and bool(call.callee or call.request_uri)
+    if has_destination and (fields := parse_fields(source.raw)) is not None:
+        # A caller can make its own address unreadable, and could then name a sensitive number in any header.
+        own = {name: value for name, value in fields.items() if name not in _CALLERS_TEXT}
+        document = json.dumps(own, default=str).encode()
+    return _may_name_sensitive_party(calls, document)
 
 
 def _may_name_sensitive_party(calls: SensitiveCallDetector, document: bytes) -> bool:

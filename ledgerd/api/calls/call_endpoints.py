@@ -15,6 +15,7 @@ import asyncio
 import re
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from email.utils import formatdate
 from typing import Annotated, Any, Final, Literal, NamedTuple, TypeAlias
 
 import msgspec
@@ -69,6 +70,8 @@ class AnnounceRequest(msgspec.Struct, forbid_unknown_fields=True):
     """The headers ``Identity`` of the INVITE, separated by commas."""
     locate: bool = False
     """The response shall also have the SIP address at which the called user is registered."""
+    to: str = ""
+    """The URI in the INVITE's header ``To``, if its number is not the callee's."""
 
 
 class VerdictRequest(msgspec.Struct, forbid_unknown_fields=True):
@@ -113,6 +116,7 @@ class AnnounceResponse(Response, gc=False):
     identity: str | msgspec.UnsetType = msgspec.UNSET
     user: dict[str, Any] | msgspec.UnsetType | None = msgspec.UNSET
     own: bool | msgspec.UnsetType = msgspec.UNSET
+    date: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class VerdictResponse(Response, gc=False):
@@ -137,6 +141,7 @@ class KeepAliveResponse(Response, gc=False):
     """Confirms the keep-alive request of a SIP proxy."""
 
     name: str
+    revoked: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class ApiReply(NamedTuple):
@@ -163,8 +168,10 @@ class CallEndpoints:
         verification: CallVerification,
         tokens: Sequence[Token],
         find_user: Callable[[str, float], Awaitable[UserLocation | None]] | None = None,
+        revoked_links: Callable[[], str | None] = lambda: None,
     ) -> None:
-        """tokens: those with the role ``calls`` are accepted. find_user: see ``UserRegistrations.find``."""
+        """tokens: those with the role ``calls`` are accepted. find_user, revoked_links: see ``UserRegistrations``."""
+        self._revoked_links = revoked_links
         self._verification = verification
         self._find_user = find_user
         self._token_check = TokenCheck(tokens, ROLE)
@@ -260,7 +267,7 @@ class CallEndpoints:
             return self._verdict(VerdictRequest(*_parse_numbers(query), *texts))
         if path == "announce":
             query = self._query(head, "announce")
-            named = {name: query.get(name, "") for name in ("call_id", "route", "id", "privacy", "identity")}
+            named = {name: query.get(name, "") for name in ("call_id", "route", "id", "privacy", "identity", "to")}
             return self._announce(msgspec.structs.replace(AnnounceRequest(*_parse_numbers(query)), **named))
         name, _, event = path.partition("/")
         if name == "proxies":
@@ -290,6 +297,7 @@ class CallEndpoints:
             _parse_announcement_id(call.id),
             identity=call.identity,
             is_withheld=is_number_withheld(call.privacy),
+            to_header=restore_plus(call.to),
         )
         return AnnounceResponse(
             result.announcement_id.hex() if result.announcement_id else None,
@@ -299,6 +307,7 @@ class CallEndpoints:
             [_warning_view(warning) for warning in result.warnings] if result.warnings else [],
             result.is_refused,
             result.identity or msgspec.UNSET,
+            date=formatdate(usegmt=True) if result.identity else msgspec.UNSET,
         )
 
     def _verdict(self, request: VerdictRequest) -> Answer:
@@ -341,7 +350,7 @@ class CallEndpoints:
             expected = "1 to 64 letters, digits, . _ -"
             raise EncodingError("not the name of a proxy", where="name", expected=expected, actual=name)
         self.proxies.add_keep_alive(name)
-        return KeepAliveResponse(name)
+        return KeepAliveResponse(name, self._revoked_links() or msgspec.UNSET)
 
     def _query(self, head: Head, endpoint: str) -> dict[str, str]:
         """Return the query parameters of a request. Raises FieldError for unknown and repeated ones."""

@@ -23,6 +23,7 @@ from ledgerd.api.records.record_table import RecordTable
 from ledgerd.calls.interconnection_ranking import HALF, GridZoneQuality, RankedPoint, rank_points
 from ledgerd.calls.numbers import restore_plus
 from ledgerd.calls.registrations import Registration
+from ledgerd.calls.revoked_certificates import link_id
 from ledgerd.calls.service.user_registrations import UserRegistrations
 from ledgerd.cdr.carbon_routing import (
     CALL_DURATION_S,
@@ -216,7 +217,9 @@ async def _phone_credentials(context: Context, number: str, registration: Regist
     key = await calls.request(UserRegistrations.user_key, digits)
     if registration.card is None or key != registration.card.public_key:
         return None
-    return phone.credentials(digits, registration.until_ms)
+    # Only with a list of revoked links, because the proxy configuration of 1.0.0 refuses a user name with an id.
+    is_revocable = await calls.request(UserRegistrations.revoked_links) is not None
+    return phone.credentials(digits, registration.until_ms, link_id(key) if is_revocable else "")
 
 
 def _registration_response(until_ms: int | None, **fields: Any) -> web.Response:

@@ -21,6 +21,7 @@ class CallOptions(msgspec.Struct, frozen=True):
     sensitive: dict[str, Any]
     refuse_calls: tuple[str, ...]
     certificate_keys: tuple[str, ...]
+    revoked_certificates: Path | None
     number_status: str
     stir_roots: Path | None
     stir_key: Path | None

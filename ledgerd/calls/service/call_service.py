@@ -14,6 +14,7 @@ from ledger.genesis import Role
 from ledgerd.calls.alarms import Alarm
 from ledgerd.calls.fraud.countries import region_country_code
 from ledgerd.calls.messages import CallAnnouncement, CallMessage
+from ledgerd.calls.revoked_certificates import read_revocations
 from ledgerd.calls.service.call_messenger import CallMessenger
 from ledgerd.calls.service.call_options import CallOptions
 from ledgerd.calls.service.call_results import CallFigures
@@ -27,7 +28,9 @@ from ledgerd.calls.service.registration_file import RegistrationFile
 from ledgerd.calls.service.rpc import LocalObjects, RpcObjects
 from ledgerd.calls.service.user_registrations import UserRegistrations
 from ledgerd.cdr.sensitive_calls import parse_sensitive
+from ledgerd.runtime.keyfile import ReloadableFile
 from ledgerd.runtime.logs import get_log, run_in_background
+from ledgerd.setup.reloading import watch_file
 from p2p.messages import decode_message
 from p2p.peer_scores import PeerId
 
@@ -124,6 +127,11 @@ class CallService:
         await calls.subscriptions.decisions.load(data)
         users.keys.own = frozenset(map(bytes.fromhex, options.certificate_keys))
         stack.callback(run_in_background(users.keys.keep_publishing(self.messenger.publish_notice)).cancel)
+        if options.revoked_certificates is not None:
+            revoked = ReloadableFile(options.revoked_certificates, read_revocations)
+            users.registrations.set_revocations(revoked.value)
+            watching = watch_file(revoked, "revoked certificates", users.registrations.set_revocations)
+            stack.callback(run_in_background(watching).cancel)
         calls.responder.suspend_denials_after_restart(data)
         if options.number_status:
             use_number_status_source(stack, options.number_status, calls.responder)

@@ -136,11 +136,13 @@ class CallVerification:
         *,
         identity: str = "",
         is_withheld: bool = False,
+        to_header: str = "",
     ) -> AnnouncementResult:
         """Announce a call to the callee's carrier, before the proxy sends it.
 
         came_by: the announcement id of a call that another carrier sent and that is now forwarded.
         identity: the headers ``Identity`` that the call has. is_withheld: no other carrier is told the caller's number.
+        to_header: the URI in ``To``, which the signature names; empty if it is the callee.
         """
         to, by, name = self.numbers.digits(callee), self.numbers.digits(caller), secrets.token_bytes(16)
         if to is None and self.numbers.is_emergency(callee):
@@ -157,7 +159,9 @@ class CallVerification:
             self._request_confirmation_to_next_carrier(
                 IncomingCall(by, None, call_id_hash, came_by), name, to, numbering
             )
-        signed = self.signatures.sign(by, to, identity) if self.signatures is not None and by and to else ""
+        signed = ""
+        if self.signatures is not None and by and to:
+            signed = self.signatures.sign(by, to, identity, self.numbers.digits(to_header) if to_header else None)
         result = AnnouncementResult(name, "", "", *self._warnings(numbering, by, to), signed)
         member_id, also_id = self._carriers_of(to, numbering) if to else ("", "")
         # Of a SIP URI only the host: a route is shown to people who must not see phone numbers.

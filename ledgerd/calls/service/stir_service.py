@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from ledgerd.calls.announcements import IncomingCall
@@ -40,10 +41,11 @@ class StirService:
         self.services: PlacementClient | None = None
         self._serves = serves
 
-    def sign(self, caller: str, callee: str, identity: str) -> str:
+    def sign(self, caller: str, callee: str, identity: str, dialled: str | None = None) -> str:
         """Return the header ``Identity`` to add to a call that this carrier sends; empty if it needs none.
 
         identity: the headers ``Identity`` that the call already has.
+        dialled: the number in ``To``, with which verifiers compare the signature (RFC 8224, 6.2); None: the callee.
         """
         if self.signer is None:
             return ""
@@ -59,9 +61,11 @@ class StirService:
                 if one.caller == caller and callee in one.callees:
                     self._publish(callee, one.token)
             return ""
-        signed = self.signer.sign(caller, callee, is_own=self._serves(caller), now_s=int(time.time()))
+        sign = partial(self.signer.sign, caller, is_own=self._serves(caller), now_s=int(time.time()))
+        signed = sign(callee)
+        # A call placement service knows a call only by the number at which it arrives.
         self._publish(callee, signed)
-        return signed
+        return sign(dialled) if dialled and dialled != callee else signed
 
     def _publish(self, callee: str, header: str) -> None:
         if self.services is not None:

@@ -138,6 +138,11 @@ class UserRegistrations:
         """Return the key with which the user of a number has registered at this member's nodes, or None."""
         return self.registrations.user_key(digits, self._carrier_of(digits), self._member_id() or "", now_ms=now_ms())
 
+    def revoked_links(self) -> str | None:
+        """Return the revoked phone links in the form for proxies; None if this node keeps no such list."""
+        revoked = self.registrations.revoked
+        return None if revoked is None else revoked.for_proxies
+
     # -- registering ---------------------------------------------------------------------------------------------------
 
     def register(self, digits: str, address: str, life_ms: int) -> int:

@@ -246,13 +246,15 @@ def _caller(channel: Channel) -> str:
     """Return the caller: ``P-Asserted-Identity`` if there is one, else ``From``.
 
     ``P-Asserted-Identity`` is ignored if a telephone sent it. A telephone is recognized by the user name with which it
-    authenticated. The caller is then ``From``, or this user name if the number is withheld.
+    authenticated. The caller is then ``From``, or this user name if the number is withheld or the name is itself an
+    international number.
     """
     variables = channel.variables
     shown = _party(variables.text("sip_from_uri"), channel.profile.text("caller_id_number"))
     user, realm = variables.text("sip_auth_username"), variables.text("sip_auth_realm")
     if user and realm:
-        return f"sip:{user}@{realm}" if normalize_party(shown) == ANONYMOUS else shown
+        account = f"sip:{user}@{realm}"
+        return account if normalize_party(shown) == ANONYMOUS or normalize_party(account)[:1] == "+" else shown
     asserted = variables.text("sip_P-Asserted-Identity") if channel.is_inbound else ""
     return (_party(asserted, "") if "@" in asserted and "<" not in asserted else asserted) or shown
 

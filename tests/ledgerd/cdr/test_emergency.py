@@ -66,3 +66,19 @@ def test_emergency_calls_are_found() -> None:
         b"",
     ]
     assert documents_with(emergency_search_texts("GB"), documents) == [documents[0], *documents[2:4]]
+
+
+@pytest.mark.parametrize(
+    ("callee", "request_uri", "expected"),
+    [
+        ("sip:999@a.test", "sip:+442079460999@a.test", True),
+        ("urn:service:sos", "sip:psap@a.test", True),
+        ("Help <urn:service:sos.fire>", "", True),
+        ("sip:999@a.test", "sip:+33199001234@a.test", False),
+        ("urn:service:sos", "sip:0033199001234@a.test", False),
+        ('"<urn:service:sos" <sip:+442079460101@a.test>', "", False),
+        ("sips:+442079460101@a.test;x=<999", "", False),
+    ],
+)
+def test_callers_text_does_not_make_an_emergency_call(callee, request_uri, expected):
+    assert is_emergency_call(callee, request_uri, "GB") is expected

@@ -199,4 +199,21 @@ LONDON, SATELLITE = "sip:+442079460101@gw.test", "sip:+882131234567@gw.test"
     ],
 )
 def test_callee_is_the_number_that_the_call_was_sent_to(to, request_uri, callee):
-    assert find_callee(to, request_uri) == callee
+    assert find_callee(to, request_uri) == find_callee(to, request_uri, "GB") == callee
+
+
+@pytest.mark.parametrize(
+    ("to", "sent"),
+    [
+        ("+442079460101", "%2B12125550142"),
+        ("+442079460101", "+12125550142:password"),
+        ("+4412125550142", "+12125550142"),
+        ("+4412125550142", "0012125550142"),
+        ("+4412125550142", "12125550142"),
+        ("+2125550142", "+12125550142"),
+        ("+499098790000", "09098790000"),
+        ("+9098790000", "09098790000"),
+    ],
+)
+def test_caller_cannot_choose_the_callee_with_a_similar_number_in_to(to, sent):
+    assert find_callee(f"sip:{to}@gw.test", f"sip:{sent}@gw.test", "GB") == f"sip:{sent}@gw.test"

@@ -33,8 +33,8 @@ EXTRA_FIELDS = EXTRA[1].split("; ")
 CORE_FIELDS = ["method", "from_tag", "to_tag", "callid", "sip_code", "sip_reason", "time"]
 WORDS = {"route", "if", "exit", "return", "async", "launch", "xlog"}
 CORE_VARIABLES = {
-    *("avp", "ai", "ci", "cs", "du", "ft", "fu", "fU", "hdr", "param"),
-    *("rb", "rs", "ru", "rU", "si", "tt", "tu", "var"),
+    *("avp", "ai", "ci", "cs", "du", "ft", "fu", "fU", "hdr", "hdrcnt", "ml", "param"),
+    *("rb", "rs", "ru", "rU", "si", "sp", "tt", "tu", "tU", "var"),
 }
 """Variables of the core that the script may use; all are older than 3.2."""
 

@@ -163,6 +163,8 @@ ID = "0123456789abcdef" * 2
             ID,
         ),
         ('{"announcement":""}', ""),
+        (json.dumps({"call_id": f"announcement>{ID}"}), ""),
+        (f'<cdr><variables></variables><name>"announcement":"{ID}" announcement>{ID}</name></cdr>', ""),
         (f'{{"announcement":"{ID}0"}}', ""),
         (json.dumps({"from": f'"announcement":"{ID}"'}), ""),
     ],

@@ -17,6 +17,8 @@ from ledgerd.agent.dead_letters.erasure import possible_parties_in
 from ledgerd.agent.intake.intake import validate_document
 from ledgerd.agent.intake.sensitive_documents import empty_if_sensitive, remove_sensitive_parties
 from ledgerd.cdr.builder import CarrierProfile, build_record
+from ledgerd.cdr.joining import merge_call
+from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.numbers import normalize_party
 from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
@@ -125,6 +127,11 @@ def test_a_call_is_rounded_to_the_minute() -> None:
         ([], {"sensitive": "0"}, False),
         ([], {"sensitive": ""}, False),
         # Whoever calls chooses his headers, and may not hide his number from the carrier.
+        ([], {"call_id": "b<sensitive>1@gw.test"}, False),
+        ([], {"headers": "Referred-By: <sensitive>1\n"}, False),
+        ([], {"headers": {"sensitive": "1"}}, False),
+        ([], {"own": {"sensitive": True}}, True),
+        (["+442079460999"], {"from": "NON-UTF8", "headers": "Referred-By: <sip:+442079460999@gw.test>\n"}, False),
         ([], {"sip_h_X-sensitive": "1", "note": '","sensitive":"1'}, False),
     ],
 )
@@ -174,7 +181,34 @@ def test_what_cannot_be_read_is_kept_only_if_it_names_nobody_sensitive() -> None
     # Nobody can tell what is in a packed one.
     assert empty_if_sensitive(calls, b"\x1f\x8b\x08\xff\xfe") == b""
     assert empty_if_sensitive(NO_LIST, broken) == broken
+    named = broken.replace(b"a84b4c76e66710", b"<sensitive>1")
+    assert empty_if_sensitive(NO_LIST, named) == named
     assert empty_if_sensitive(NO_LIST, broken.replace(b"{", b'{"sensitive": 1, ', 1)) == b""
+
+
+@pytest.mark.parametrize(
+    ("document", "expected"),
+    [
+        ("<cdr><variables><sensitive>true</sensitive></variables></cdr>", True),
+        ('<cdr><variables><a>"sensitive":"1"</a></variables></cdr>', False),
+        ("<cdr><variables><a>1</a></variables><callflow><name><sensitive>1</sensitive></name></callflow></cdr>", False),
+        ('{"variables": {"sensitive": "1"}, "callflow": []}', True),
+        ('{"jsonrpc": "2.0", "params": {"sensitive": "<null>"}}', False),
+        ("VQSessionReport: CallTerm\r\nCallID: <sensitive>1", False),
+    ],
+)
+def test_only_a_field_marks_a_document(document: str, *, expected: bool) -> None:
+    assert NO_LIST.is_sensitive(replace(CALL, raw=document)) is expected
+
+
+def test_bye_that_names_a_helpline_is_not_kept_but_leaves_the_call_its_numbers() -> None:
+    adapter, calls = Adapters().by_name["kamailio-acc"], parse_sensitive({"numbers": [HELPLINE]}, "GB")
+    line = {"callid": "c", "from_tag": "f", "to_tag": "t", "sip_code": "200"}
+    invite = line | {"method": "INVITE", "time": 1795249900, "from": CDR["from"], "to": "sip:+33199001234@gw.test"}
+    bye = line | {"method": "BYE", "time": 1795249990, "to": f"sip:{HELPLINE}@gw.test"}
+    kept = [remove_sensitive_parties(calls, adapter, FoundDocument(json.dumps(one).encode())) for one in (invite, bye)]
+    call = merge_call(*(parse_stored(adapter, one.document) for one in kept))
+    assert (call.is_sensitive, call.callee, HELPLINE in call.raw) == (False, invite["to"], False)
 
 
 def test_levels_beyond_those_of_a_record_cost_no_call() -> None:

@@ -110,6 +110,7 @@ def test_b_leg_is_the_other_way_round():
         ({"sip_P-Asserted-Identity": "205@pbx.example"}, "sip:205@pbx.example"),
         ({"sip_P-Asserted-Identity": '"Anna" <sip:+442079460101@a.test>'}, "+442079460101"),
         # A telephone with a password may assert what it likes.
+        ({"sip_auth_username": "+442079460101", "sip_auth_realm": "a.test"}, "+442079460101"),
         ({"sip_P-Asserted-Identity": "+1", "sip_auth_username": "205", "sip_auth_realm": "a.test"}, "+442071838750"),
         (
             {
