@@ -58,8 +58,8 @@ _ANNOUNCEMENT: Final = re.compile(r'announcement"\s*:\s*"([0-9a-f]{32})"', re.AS
 It is in a JSON field whose name ends with ``announcement``, such as ``sip_h_X-Call-Announcement``. Quotes in a caller's
 text are escaped in JSON, so it cannot imitate such a field. It could in XML, and it could imitate XML in JSON."""
 _XML_ANNOUNCEMENT: Final = re.compile(r"announcement>([0-9a-f]{32})<", re.ASCII | re.IGNORECASE)
-_XML_STARTS: Final = ("<", '{"call":["<')
-"""How a CDR in XML begins: alone, and joined with quality reports."""
+_XML_STARTS: Final = ("<", '"<', '{"call":["<')
+"""How a CDR in XML begins: alone, as a JSON string, and joined with quality reports."""
 _SENT_TO: Final = re.compile(r'"dst_ip"\s*:\s*"([0-9A-Fa-f.:]+)"', re.ASCII)
 
 

@@ -164,13 +164,13 @@ def test_one_link_is_revoked_while_the_node_runs(node: DevNode, tmp_path: Path, 
     def revoke(command: list[str], entry: str) -> None:
         node.ctl(*(known.get(word, word) for word in command))
         deadline = time.monotonic() + 30
-        while entry not in node.client.get("/v1/calls/proxies/p").json().get("revoked", "").split():
+        while entry not in node.client.get("/v1/calls/proxies/p").get("revoked", "").split():
             assert time.monotonic() < deadline
             time.sleep(0.1)
 
     stolen.register()
     revoke(documented("ledgerctl numbers revoke-certificate .* PUBLIC")[1:], f"{number}:{link_id(keys['stolen'])}")
-    assert node.client.get("/v1/route", params={"callee": number}).json()["user"] is None
+    assert node.client.get(f"/v1/route?callee=%2B{number[1:]}")["user"] is None
     with pytest.raises(NodeError, match="revoked"):
         stolen.register()
     other.register()

@@ -116,6 +116,7 @@ async def browsers(folder: Path, count: int) -> AsyncIterator[tuple[Proxy, StubN
             for browser in connected:
                 browser.ring_s = 0
             yield proxy, node, connected
+            await asyncio.gather(*(task for browser in connected for task in browser._transport._sent))
 
 
 async def test_browser_cannot_choose_caller_or_callee_of_its_record(tmp_path: Path) -> None:
@@ -162,7 +163,29 @@ def test_default_barring_covers_premium_numbers_and_no_ordinary_ones() -> None:
         return bool(text and re.match(pattern, text))
 
     kinds = phonenumbers.PhoneNumberType
-    covered = ["US", "CA", "AU", "NZ", "AT", "BE", "CH", "CZ", "DE", "DK", "ES", "FI", "FR", "GB", "IE", "IT", "NL", "NO", "PL", "PT", "SE"]
+    covered = [
+        "US",
+        "CA",
+        "AU",
+        "NZ",
+        "AT",
+        "BE",
+        "CH",
+        "CZ",
+        "DE",
+        "DK",
+        "ES",
+        "FI",
+        "FR",
+        "GB",
+        "IE",
+        "IT",
+        "NL",
+        "NO",
+        "PL",
+        "PT",
+        "SE",
+    ]
     assert [region for region in covered if not is_barred(region, kinds.PREMIUM_RATE)] == []
     ordinary = (kinds.FIXED_LINE, kinds.MOBILE, kinds.TOLL_FREE)
     assert [(r, kind) for r in phonenumbers.SUPPORTED_REGIONS for kind in ordinary if is_barred(r, kind)] == []
@@ -337,11 +360,11 @@ async def test_call_of_a_revoked_link_is_ended(tmp_path: Path) -> None:
 
 
 async def test_answer_with_a_hidden_address_is_not_taken_for_hold(tmp_path: Path) -> None:
-    """Firefox writes 0.0.0.0 with the real port of a candidate whose address it hides."""
+    """Firefox writes 0.0.0.0 if it hides the addresses of its candidates."""
     async with browsers(tmp_path, 1) as (proxy, _, (ben,)):
         assert await ben.register(BEN, *credentials(BEN)) == 200
-        hidden = browser_offer().replace("127.0.0.1", "0.0.0.0").replace("audio 9 ", "audio 50000 ")
-        hidden += "a=ice-options:trickle\r\na=mid:1\r\na=candidate:0 1 UDP 2122252543 a-b.local 50000 typ host\r\n"
+        hidden = browser_offer().replace("127.0.0.1", "0.0.0.0")
+        hidden += "a=mid:1\r\na=candidate:0 1 UDP 2122252543 a-b.local 50000 typ host\r\n"
         body = hidden.replace("actpass", "active")
         ben.handle_request = lambda request, _address: (
             request.method == "INVITE" and ben.send(reply(request, 200, "OK", tag="b", body=body, contact=ben.contact))

@@ -18,11 +18,11 @@ from ledgerd.agent.intake.intake import validate_document
 from ledgerd.agent.intake.sensitive_documents import empty_if_sensitive, remove_sensitive_parties
 from ledgerd.cdr.builder import CarrierProfile, build_record
 from ledgerd.cdr.joining import merge_call
-from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.numbers import normalize_party
 from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall
+from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import (
     NO_LIST,
     SensitiveCallDetector,
