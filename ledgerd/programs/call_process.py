@@ -100,12 +100,7 @@ class CallProcess:
         self._stack.callback(running.cancel)
         await service.set_up(self._stack, options)
         tokens = ReloadableFile(options.tokens, read_tokens) if options.tokens else None
-        endpoints = CallEndpoints(
-            service.verification,
-            tokens.value if tokens is not None else [],
-            service.users.find,
-            service.users.revoked_links,
-        )
+        endpoints = CallEndpoints.of_service(service, tokens.value if tokens is not None else [])
         service.objects.add(endpoints)
         if tokens is not None:
             self._stack.callback(

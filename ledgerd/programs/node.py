@@ -159,10 +159,7 @@ class Node:
         self.calls = CallClient(self.identity, self.driver)
         self.calls.actions.alarms.listeners.append(lambda alarm: self.events.publish(alarm.public_event()))
         self.call_service: CallService | None = CallService(self.chain_id, key, LocalObjects(self.calls.actions))
-        users = self.call_service.users
-        self.call_service.objects.add(
-            CallEndpoints(self.call_service.verification, [], users.find, users.revoked_links)
-        )
+        self.call_service.objects.add(CallEndpoints.of_service(self.call_service, []))
         self.calls.connect(self.call_service.objects)
         self._packer: RecordPacker | None = None
         self._keys = [key] if next_key is None else [key, next_key]

@@ -30,6 +30,7 @@ from ledgerd.calls.numbering import CallWarning
 from ledgerd.calls.numbers import is_number_withheld, restore_plus
 from ledgerd.calls.registrations import UserLocation
 from ledgerd.calls.service.call_results import VERDICT_NAMES, VerdictResult
+from ledgerd.calls.service.call_service import CallService
 from ledgerd.calls.service.call_verification import CallVerification
 from ledgerd.calls.service.proxy_monitor import ProxyMonitor
 from ledgerd.http.access import read_body
@@ -182,6 +183,11 @@ class CallEndpoints:
         }
         """Query parameters by the last part of a path."""
         self._tasks: set[asyncio.Task[None]] = set()
+
+    @classmethod
+    def of_service(cls, service: CallService, tokens: Sequence[Token]) -> CallEndpoints:
+        """Return the endpoints of a node's call service."""
+        return cls(service.verification, tokens, service.users.find, service.users.revoked_links)
 
     @property
     def proxies(self) -> ProxyMonitor:
