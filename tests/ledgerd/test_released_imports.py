@@ -16,7 +16,7 @@ import ledgerd.remote
 @pytest.mark.parametrize(
     ("module", "names", "now"),
     [
-        ("node.client", ["Client", "ApiFault"], ledgerd.remote),
+        ("node.client", ["ApiFault", "Handed"], ledgerd.remote),
         ("audit.light", ledgerd.audit.light.__all__, ledgerd.audit.light),
     ],
 )
@@ -27,6 +27,18 @@ def test_earlier_modules_have_what_was_documented(
     with pytest.warns(DeprecationWarning, match=f"{module} is now ledgerd"):
         earlier = import_module(module)
     assert [getattr(earlier, name) for name in names] == [getattr(now, name) for name in names]
+
+
+@pytest.mark.filterwarnings("ignore:node.client is now")
+def test_the_earlier_client_keeps_its_names(monkeypatch):
+    monkeypatch.setattr(ledgerd.remote.Client, "submit", lambda _self, records, **options: [*records, options["path"]])
+    monkeypatch.setattr(ledgerd.remote.Client, "stream_body", lambda _self, path: f"body of {path}")
+    client = import_module("node.client").Client("http://127.0.0.1:1")
+    assert client.submit([1]) == client.submit(documents=[1]) == client.submit(records=[1]) == [1, "/v1/records"]
+    assert client.submit(documents=[], path="/v1/ingest/kamailio") == ["/v1/ingest/kamailio"]
+    assert client.pieces("/v1/export") == "body of /v1/export"
+    with pytest.raises(TypeError, match="either documents or records"):
+        client.submit()
 
 
 def test_the_independent_audit_runs_under_its_earlier_name() -> None:

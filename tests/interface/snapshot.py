@@ -1,0 +1,220 @@
+"""Lists the interface that programs may rely on: commands, configuration keys, routes, metrics, errors, signatures.
+
+Each entry maps a name, such as ``command ledgerctl keygen``, to the set of its parts. A later release may add entries
+and parts, but keeps those that are listed. To add a release, run this in its working copy:
+
+    python -m tests.interface.snapshot tests/interface/released.json
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import inspect
+import json
+import re
+import sys
+import warnings
+from collections import defaultdict
+from importlib import import_module
+from pathlib import Path
+
+import typer
+
+PROGRAMS = {
+    "ledgerd": "ledgerd",
+    "ledgerctl": "ledgerctl",
+    "ledger-agent": "agent.agent",
+    "ledger-settle": "settle.settle",
+    "ledger-verify": "verify.verify",
+    "ledger-verify TARGET": "verify.earlier_command_line",
+}
+PUBLIC_MODULES = (
+    "ledgerd",
+    "ledgerd.own_number",
+    "ledgerd.remote",
+    "ledgerd.audit.light",
+    "node.client",
+    "audit.light",
+)
+REQUIRED = "required by "
+"""Prefix of the entries that may shrink, but not grow: the arguments that a command or function cannot do without."""
+
+
+def take_snapshot(root):
+    """Return the interface of the working copy at ``root``, which must be the one that is installed."""
+    entries = defaultdict(set)
+    sources = (commands(), configuration(), routes(root), metrics(root), errors(root), documented_imports(root))
+    for source in (*sources, *map(signatures, PUBLIC_MODULES)):
+        for name, parts in source:
+            entries[name].update(parts)
+    return entries
+
+
+def breaks(released, current):
+    """Return a line for each released name or part that ``current`` lacks, and for each new requirement."""
+    lines = []
+    for name, parts in released.items():
+        if name.startswith(REQUIRED):
+            lines += [f"{name}: {part} is new" for part in sorted(current.get(name, set()) - set(parts))]
+        elif name not in current:
+            lines.append(f"{name} is missing")
+        else:
+            lines += [f"{name}: {part} is missing" for part in sorted(set(parts) - current[name])]
+    return lines
+
+
+# -- commands and configuration ----------------------------------------------------------------------------------------
+
+
+def all_commands():
+    """Yield every command and group of every program, with the words that lead to it."""
+    remaining = [
+        (program, typer.main.get_command(import_module(f"ledgerd.cli.{module}").app))
+        for program, module in PROGRAMS.items()
+    ]
+    while remaining:
+        words, command = remaining.pop()
+        yield words, command
+        remaining += [(f"{words} {name}", child) for name, child in getattr(command, "commands", {}).items()]
+
+
+def commands():
+    for words, command in all_commands():
+        arguments = [each for each in command.params if each.param_type_name == "argument"]
+        options = [each for each in command.params if each.param_type_name == "option"]
+        parts = [f"argument {place}" for place in range(len(arguments))]
+        for option in options:
+            names = [*option.opts, *option.secondary_opts]
+            parts += names if option.is_flag else [f"{name}=" for name in names]
+            parts += [f"{name}=..." for name in names if option.multiple]
+            variables = [option.envvar] if isinstance(option.envvar, str) else option.envvar or []
+            parts += [f"${name}" for name in variables]
+        yield f"command {words}", parts
+        required = [f"argument {place}" for place, each in enumerate(arguments) if each.required]
+        yield f"{REQUIRED}{words}", [*required, *(option.opts[0] for option in options if option.required)]
+
+
+def configuration():
+    from ledgerd.setup import config, energy_options, renamed_options
+
+    for name, kind, renamed in (
+        ("node", config.NodeConfig, renamed_options.RENAMED_NODE_OPTIONS),
+        ("agent", config.AgentConfig, renamed_options.RENAMED_AGENT_OPTIONS),
+    ):
+        yield f"configuration {name}", [*(field.name for field in dataclasses.fields(kind)), *renamed]
+    yield "configuration energy", energy_options.FIELDS
+
+
+# -- HTTP, metrics and errors ------------------------------------------------------------------------------------------
+
+
+def routes(root):
+    document = json.loads((root / "ledgerd" / "api" / "openapi.json").read_text())
+
+    def resolve(part):
+        while "$ref" in part:
+            steps, part = part["$ref"].split("/")[1:], document
+            for step in steps:
+                part = part[step]
+        return part
+
+    def fields(schema, prefix=""):
+        """Yield the fields of a schema, down to those of named schemas, which have entries of their own."""
+        if "$ref" in schema:
+            yield f"{prefix}<{schema['$ref'].rpartition('/')[2]}>"
+        for name, field in schema.get("properties", {}).items():
+            yield prefix + name
+            yield from fields(field, f"{prefix}{name}.")
+        inner = [schema.get("items"), schema.get("additionalProperties")]
+        for part in (*inner, *schema.get("oneOf", ()), *schema.get("anyOf", ()), *schema.get("allOf", ())):
+            if isinstance(part, dict):
+                yield from fields(part, prefix)
+
+    for name, schema in document["components"]["schemas"].items():
+        yield f"schema {name}", fields(schema)
+    for path, methods in document["paths"].items():
+        for method in methods.keys() - {"parameters"}:
+            operation = methods[method]
+            parameters = map(resolve, [*methods.get("parameters", ()), *operation.get("parameters", ())])
+            parts = [f"{parameter['in']} {parameter['name']}" for parameter in parameters]
+            bodies = {"request": operation.get("requestBody", {})}
+            bodies |= {status: body for status, body in operation["responses"].items() if status.startswith("2")}
+            for status, body in bodies.items():
+                for content in resolve(body).get("content", {}).values():
+                    parts += fields(content.get("schema", {}), f"{status} ")
+            yield f"route {method.upper()} {path}", parts
+    yield "routes of the agent", re.findall(r'_PATH: Final = b?"(/v1/[^"]*)"', source_text(root, "agent", "programs"))
+
+
+def metrics(root):
+    """Yield the metrics in the tables of the manual, which other tests compare with what the services export."""
+    rows = re.findall(
+        r"^\| (`ledger[^|]*)\| (gauge|counter|histogram)", (root / "docs/metrics.md").read_text(), re.MULTILINE
+    )
+    for names, kind in rows:
+        for name in re.findall(r"`(\w+)", names):
+            yield f"metric {name}", [kind]
+
+
+def errors(root):
+    yield (
+        "error codes",
+        re.findall(r'^    code = "([a-z-]+)"', source_text(root, "", "../ledger", "../p2p"), re.MULTILINE),
+    )
+    logs = (root / "docs/messages.md").read_text().partition("\n## Logs\n")[2]
+    for part, events in re.findall(r"^\| `(\w+)` \| (.+?) \|", logs, re.MULTILINE):
+        yield f"log events of {part}", re.findall(r"`([^`]+)`", events)
+
+
+def source_text(root, *packages):
+    return "".join(path.read_text() for package in packages for path in (root / "ledgerd" / package).rglob("*.py"))
+
+
+# -- Python ------------------------------------------------------------------------------------------------------------
+
+
+def documented_imports(root):
+    """Yield the names that pages of the manual import from the project, as far as they exist."""
+    text = "".join(path.read_text() for path in (root / "README.md", *(root / "docs").glob("*.md")))
+    for module, names in re.findall(r"^from ((?:ledgerd?|consensus|p2p)[\w.]*) import (.+)", text, re.MULTILINE):
+        yield f"module {module}", [name for name in names.split(", ") if hasattr(import_module(module), name)]
+
+
+def signatures(module_name):
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", DeprecationWarning)
+        module = import_module(module_name)
+    names = getattr(module, "__all__", None) or import_module(f"ledgerd.{module_name}").__all__
+    yield f"module {module_name}", names
+    for name in names:
+        value, full_name = getattr(module, name), f"{module_name}.{name}"
+        if inspect.isfunction(value):
+            yield from parameters_of(full_name, value)
+        elif inspect.isclass(value):
+            members = [member for member in dir(value) if not member.startswith("_") and not hasattr(Exception, member)]
+            yield f"class {full_name}", members
+            for member in ("__init__", *members):
+                if inspect.isfunction(method := getattr(value, member, None)):
+                    yield from parameters_of(f"{full_name}.{member}", method)
+
+
+def parameters_of(name, function):
+    parameters = list(inspect.signature(function).parameters.values())
+    named = [each for each in parameters if each.kind in {each.POSITIONAL_OR_KEYWORD, each.KEYWORD_ONLY}]
+    places = [f"{place}: {each.name}" for place, each in enumerate(named) if each.kind is each.POSITIONAL_OR_KEYWORD]
+    yield f"function {name}", [*(each.name for each in named), *places]
+    yield f"{REQUIRED}{name}", [each.name for each in named if each.default is each.empty]
+
+
+def add_release(file):
+    """Add the interface of the working copy in the current directory to ``file``, one entry to a line."""
+    released = json.loads(file.read_text()) if file.exists() else {}
+    for name, parts in take_snapshot(Path.cwd()).items():
+        known = set(released.get(name, parts))
+        released[name] = sorted(known & parts if name.startswith(REQUIRED) else known | parts)
+    lines = (f"{json.dumps(name)}: {json.dumps(parts)}" for name, parts in sorted(released.items()))
+    file.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+
+
+if __name__ == "__main__":
+    add_release(Path(sys.argv[1]))
