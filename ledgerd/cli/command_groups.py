@@ -13,6 +13,7 @@ from typer.core import TyperGroup
 
 from ledger.errors import LedgerError
 from ledgerd.cli.ca_file import add_ca_file_option
+from ledgerd.cli.input_protection import protect_input_files
 from ledgerd.cli.output import print_error
 
 
@@ -54,6 +55,7 @@ def _load_command(name: str, import_path: str) -> Any:
     else:
         app.command(name)(found)
     add_ca_file_option(app)
+    protect_input_files(app)
     return typer.main.get_group(app).commands[name]
 
 

@@ -11,6 +11,7 @@ from typing import Annotated
 import typer
 
 from ledgerd.cli.command_groups import CommandGroup, Version, accept_old_options, run_program
+from ledgerd.cli.input_protection import protect_input_files
 from ledgerd.cli.options import expand_option_classes, warn_unused_options
 from ledgerd.cli.settle import agreement, arbiter, balance, dispute, invoice, run, statement
 from ledgerd.cli.settle.file_options import FileOptions, ReportOptions, prepare_call_files, print_report
@@ -103,6 +104,9 @@ def files(
         print_report(
             Report(comparison.title, describe_clock_offset(comparison), report_tables(comparison), notes, files)
         )
+
+
+protect_input_files(app)
 
 
 def main() -> None:

@@ -12,6 +12,7 @@ import typer
 from ledger.errors import ConfigError
 from ledgerd.cli.ca_file import add_ca_file_option
 from ledgerd.cli.command_groups import Version
+from ledgerd.cli.input_protection import protect_input_files
 from ledgerd.cli.options import refuse_unused_options
 from ledgerd.cli.verify import subcommands
 from ledgerd.cli.verify.subcommands import (
@@ -87,3 +88,4 @@ def verify(
 
 
 add_ca_file_option(app)
+protect_input_files(app)

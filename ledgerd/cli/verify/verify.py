@@ -14,6 +14,7 @@ import typer
 from ledger.errors import LedgerError, StoreDamaged, WorkInterrupted
 from ledgerd.cli.ca_file import add_ca_file_option
 from ledgerd.cli.command_groups import CommandGroup, Version
+from ledgerd.cli.input_protection import protect_input_files
 from ledgerd.cli.verify import earlier_command_line
 from ledgerd.cli.verify.subcommands import archive, chain, compare, consistency, export, note, receipt, reference
 from ledgerd.cli.verify.target_detection import NOT_OK, UNREADABLE
@@ -59,6 +60,7 @@ app = typer.Typer(
 for _subcommand in (chain, receipt, export, consistency, compare, archive, note, reference):
     app.command()(_subcommand)
 add_ca_file_option(app)
+protect_input_files(app)
 
 
 @app.callback()
