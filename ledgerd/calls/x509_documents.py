@@ -111,7 +111,10 @@ def _decode_base64(text: bytes) -> bytes:
 
 def _without_null_parameters(der: bytes) -> bytes:
     """Remove the parameter from both signature algorithms of a document, if it is ECDSA. Raises ValueError."""
-    signed, algorithm, signature = _sequence_members(der)
+    try:
+        signed, algorithm, signature = _sequence_members(der)
+    except ValueError:
+        raise ValueError("invalid or truncated DER encoding") from None
     return _sequence(_replace_parameter(signed, b""), _ecdsa_algorithm(algorithm, b""), signature)
 
 
