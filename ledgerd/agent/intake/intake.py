@@ -17,9 +17,11 @@ import msgspec
 
 from ledger.errors import EncodingError, LedgerError, StoreError, StoreFull
 from ledgerd.agent.intake.document_reader import GZIP_MAGIC, gunzip_body, read_documents
+from ledgerd.agent.intake.figure_monitor import FigureMonitor
 from ledgerd.agent.intake.sensitive_documents import remove_sensitive_parties
 from ledgerd.agent.spool.spool import FREE_ROOM
 from ledgerd.agent.spool.writer import SpoolWriter
+from ledgerd.cdr.invalid_record_limit import check_line_count, check_skipped_rows, has_too_many_invalid
 from ledgerd.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter, FoundDocument
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, encode_call
 from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector
@@ -125,6 +127,8 @@ class IntakeResult:
     """The first REFUSALS_MAX rejected documents."""
     warnings: Sequence[IntakeWarning] = ()
     """The first WARNINGS_MAX warnings."""
+    is_stopped: bool = False
+    """Too many documents were invalid, so the rest of the post was not read."""
 
     def add_results(self, found: Sequence[FoundDocument], faults: Sequence[LedgerError | None]) -> None:
         """Add the results for the next documents."""
@@ -166,6 +170,7 @@ class Intake:
 
     Attributes:
         counters: counts of received documents since the start.
+        figures: shows the sources whose times and durations disagree.
     """
 
     def __init__(
@@ -180,6 +185,7 @@ class Intake:
     ) -> None:
         """where: the spool's path, for errors. on_stored: called with the kind and the documents that were stored."""
         self.counters = IntakeCounters()
+        self.figures = FigureMonitor()
         self._writer = writer
         self._add_dead_letters = add_dead_letters
         self._has_room = has_room
@@ -210,6 +216,7 @@ class Intake:
             task.add_done_callback(self._tasks.discard)
             return
         result = IntakeResult(post.is_array, len(found), warnings=missing_party_warnings(found))
+        self.figures.add(adapter.name, found)
         self._write_post(
             int(adapter.kind), [one.document for one in found], _encode_parsed_documents(found), result, answer
         )
@@ -288,15 +295,20 @@ class Intake:
 
         Raises EncodingError if the post is empty or invalid. An empty list is valid.
         """
+        check_line_count(body)
         result = IntakeResult(is_array)
         has_lines = body.find(b"\n", 0, -1) >= 0 or body.find(b"\r", 0, -2) >= 0
         waiting: list[FoundDocument] = []
         for chunk in read_documents(adapter, io.BytesIO(body).read):
             result.left_out += len(chunk.left_out)
             waiting += chunk.found if has_lines else [one._replace(line=0) for one in chunk.found]
+            check_skipped_rows(calls=result.kept + result.refused + len(waiting), skipped=result.left_out)
             while len(waiting) > BATCH_RECORDS:
                 some, waiting = await _validate_all(adapter, waiting[:BATCH_RECORDS]), waiting[BATCH_RECORDS:]
                 result.add_results(some, await self.keep(adapter, some))
+                if has_too_many_invalid(valid=result.kept, invalid=result.refused):
+                    result.is_stopped = result.is_array = True
+                    return result
             await asyncio.sleep(0)
         if not waiting and not result.kept + result.refused + result.left_out:
             check_post_without_cdrs(body)
@@ -332,6 +344,7 @@ class Intake:
             self.counters.refused += len(found)
             raise
         self.counters.spooled += len(good)
+        self.figures.add(adapter.name, good)
         self._on_stored(kind, [one.document for one in good])
         return [one.fault for one in validated]
 
@@ -375,7 +388,7 @@ def check_post_without_cdrs(body: bytes) -> None:
         raise EncodingError("no CDR in it", where="body", expected="at least one")
     if text[:1] in {b"[", b"{"}:
         try:
-            msgspec.json.decode(text)
+            msgspec.json.decode(text, type=msgspec.Raw)
         except (msgspec.DecodeError, RecursionError):
             raise EncodingError("the body is not JSON", where="body", expected="a CDR or an array") from None
 
