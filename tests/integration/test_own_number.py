@@ -8,6 +8,7 @@ import re
 import shlex
 import subprocess
 import sys
+import time
 from base64 import urlsafe_b64decode
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -18,6 +19,7 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_der_private_key
 
 from ledgerd.audit.receipts.receipt import verify_receipt
+from ledgerd.calls.revoked_certificates import link_id
 from ledgerd.cli.verify.verify_joint_call import describe_signatures
 from ledgerd.client.call_record import CallRecord
 from ledgerd.client.errors import NodeError, NotFound, TokenRefused, WrongArgument
@@ -37,7 +39,13 @@ PAGE = (ROOT / "docs" / "own-number.md").read_text()
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevNode]:
     """A carrier that serves all numbers of Britain."""
-    with running_node(tmp_path_factory.mktemp("own") / "data", "--calls", "127.0.0.1:0") as node:
+    folder = tmp_path_factory.mktemp("own")
+    (folder / "revoked").touch()
+    (folder / "phone.secret").write_text("0123456789abcdef")
+    (folder / "phone.secret").chmod(0o600)
+    options = ["--revoked-certificates", str(folder / "revoked"), "--phone-secret", str(folder / "phone.secret")]
+    options += ["--phone-url", "ws://127.0.0.1:9", "--phone-address", "127.0.0.1:9"]
+    with running_node(folder / "data", "--calls", "127.0.0.1:0", *options) as node:
         node.ctl("numbers", "grant", "dev", "+44", "--key", node.home / "govern.pem")
         yield node
 
@@ -143,6 +151,41 @@ def user(node: DevNode, folder: Path, number: str) -> OwnNumber:
     key = UserKey.make(folder / f"{number}.pem")
     certificate = certificate_of(node, key.public_key.hex(), number)
     return OwnNumber(node.url, number, ADDRESS, key=folder / f"{number}.pem", certificate=certificate)
+
+
+def test_one_link_is_revoked_while_the_node_runs(node: DevNode, tmp_path: Path, tmp_path_factory) -> None:
+    (file,) = tmp_path_factory.getbasetemp().glob("own[0-9]*/revoked")
+    number = "+442071838799"
+    stolen, other, new = (user(node, tmp_path / name, number) for name in ("stolen", "other", "new"))
+    keys = {name: UserKey.read(tmp_path / name / f"{number}.pem").public_key for name in ("stolen", "new")}
+    known = {NUMBER: number, "PUBLIC-KEY": keys["stolen"].hex(), "NEW-KEY": keys["new"].hex()}
+    known["revoked-certificates"] = str(file)
+
+    def revoke(command: list[str], entry: str) -> None:
+        node.ctl(*(known.get(word, word) for word in command))
+        deadline = time.monotonic() + 30
+        while entry not in node.client.get("/v1/calls/proxies/p").get("revoked", "").split():
+            assert time.monotonic() < deadline
+            time.sleep(0.1)
+
+    stolen.register()
+    revoke(documented("ledgerctl numbers revoke-certificate .* PUBLIC")[1:], f"{number}:{link_id(keys['stolen'])}")
+    assert node.client.get(f"/v1/route?callee=%2B{number[1:]}")["user"] is None
+    with pytest.raises(NodeError, match="revoked"):
+        stolen.register()
+    other.register()
+    revoke(documented("ledgerctl numbers revoke-certificate .* --all")[1:], f"{number}:*")
+    with pytest.raises(NodeError, match="revoked"):
+        other.register()
+    new.register()
+
+    command = ["numbers", "certificate", number, "--link", "https://a.example/", "--key", node.home / "submit.pem"]
+    link, *_, last = node.ctl(*command).splitlines()
+    entry = f"{number}:{link_id(bytes.fromhex(last.split()[-1]))}"
+    revoke(["numbers", "revoke-certificate", link, "--file", str(file)], entry)
+    for wrong, reason in ((link[:-9], "incomplete"), (number, "expected a link")):
+        with pytest.raises(AssertionError, match=reason):
+            node.ctl("numbers", "revoke-certificate", wrong, "--file", file)
 
 
 def test_programs_that_say_card_keep_working(node: DevNode, tmp_path: Path) -> None:

@@ -73,11 +73,13 @@ def has_object_per_line(begin: bytes) -> bool:
     """Return whether a text has one JSON object on each line, even if the first ones are damaged.
 
     An object that fills a line is a document of its own, unless the line before ends with a bracket, comma or colon.
+    It may be encoded as a JSON string, as Kafka Connect does.
     """
     lines = [line.strip(b" \t\r\x1e") for line in begin.split(b"\n", LINES_TRIED)[:LINES_TRIED]]
     before = b""
     for line in filter(None, lines):
-        if before[-1:] not in {b"[", b",", b":"} and is_json(_object_in_log_line(line).rstrip(b",")):
+        held = _object_in_log_line(line).rstrip(b",") or _object_in_string(line)
+        if before[-1:] not in {b"[", b",", b":"} and is_json(held):
             return True
         before = line
     return False
@@ -119,7 +121,7 @@ def split_json_objects(text: bytes, line: int = 1, *, by_lines: bool) -> Iterato
         until = text.find(b"\n", at) if by_lines else -1
         until = len(text) if until < 0 else until
         # Most calls contain no nested objects, so the first closing brace is their end.
-        end = text.find(b"}", at, until) + 1
+        end = text.find(b"}", at, until) + 1 if text.startswith(b"{", at) else 0
         element = text[at:end]
         if not end or text.find(b"{", at + 1, end) >= 0 or not is_json(element):
             end = find_object_end(text, at, until)
