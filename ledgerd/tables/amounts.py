@@ -19,6 +19,7 @@ DIGITS_MAX: Final = 15
 CURRENCY_SIGNS: Final = {"€": "EUR", "US$": "USD", "$": "USD", "£": "GBP"}
 _BLANKS: Final = re.compile(r"(?<=[0-9])[\s'\u2019](?=[0-9]{3}(?![0-9]))")
 _NUMBER: Final = re.compile(r"([^0-9.,]*)([0-9]+(?:[.,][0-9]+)*|[.,][0-9]+)([^0-9]*)")
+_GROUPED: Final = re.compile(r"[0-9]{1,3}(?:([.,])[0-9]{2,3})??(?:([.,])[0-9]{3})+(?:(?!\2)[.,][0-9]+)?")
 _AROUND: Final = re.compile(r"[^\W0-9_]{0,4}[-()€$£¥₹%\s]*")
 """Matches the text before or after the number of an amount: a sign, brackets and a currency."""
 
@@ -56,6 +57,9 @@ def _split_sign(text: str) -> tuple[str, bool]:
     before, number, behind = found.groups()
     if not (_AROUND.fullmatch(before.lstrip("-( ")) and _AROUND.fullmatch(behind.lstrip("-) "))):
         return "", False
+    if len(re.findall("[.,]", number)) > 1 and not _GROUPED.fullmatch(number):
+        # A date or a version.
+        return "", False
     # A credit may be in brackets, or have its sign or CR behind it.
     return number, "-" in before + behind or "(" in before or behind.strip() == "CR"
 
@@ -78,9 +82,15 @@ def detect_decimal_separator(texts: Iterable[str]) -> str:
 def read_amount(text: str, separator: str) -> Decimal | None:
     """Return the number in a cell, None if it is no amount. separator: the column's decimal separator."""
     number, is_negative = _split_sign(text)
-    if not number:
+    thousands = "," if separator == "." else "."
+    # In a column with decimal commas, 12.50 is not 1250.
+    if (
+        not number
+        or number.count(separator) > 1
+        or re.search(rf"[{thousands}](?![0-9]{{3}}(?![0-9])|[0-9]{{2}},)", number)
+    ):
         return None
-    value = Decimal(number.replace("," if separator == "." else ".", "").replace(separator, "."))
+    value = Decimal(number.replace(thousands, "").replace(separator, "."))
     if value.adjusted() >= DIGITS_MAX:
         return None
     return -value if is_negative else value

@@ -59,6 +59,10 @@ _ALIASES: Final = {
     "MM": ("burma",),
     "TL": ("east timor",),
 }
+_LANGUAGES: Final = re.findall(
+    "[a-z]+", "ar bg ca cs da de el es et fi fr he hr hu id it ja ko lt lv nb nl no pl pt ro ru sk sl sr sv tr uk zh"
+)
+"""In other languages, too many names of countries are ordinary English words: ``Sip`` is Cyprus."""
 _WORD: Final = re.compile(r"[^\W_]+")
 
 
@@ -109,6 +113,16 @@ def country_codes_of(text: str) -> tuple[str, ...]:
     return tuple(str(country_code_for_region(country)) for country in parse_destination_name(text).countries)
 
 
+def country_of_code(code: str) -> str:
+    """Return a name of the country with an ISO code such as ``DE``; empty if there is none."""
+    return _names_by_country().get(code.upper(), "")
+
+
+@cache
+def _names_by_country() -> dict[str, str]:
+    return {code: names["en"] for code, names in _country_names().items() if not names["en"].startswith("*")}
+
+
 def _split_words(text: str) -> list[str]:
     plain = "".join(one for one in unicodedata.normalize("NFKD", text.lower()) if not unicodedata.combining(one))
     # A name may begin with its prefix: "+44 United Kingdom".
@@ -117,8 +131,8 @@ def _split_words(text: str) -> list[str]:
 
 
 @cache
-def _countries_by_words() -> dict[tuple[str, ...], str]:
-    """Return the code of each country by the words of its names, from the library ``phonenumbers``."""
+def _country_names() -> dict[str, dict[str, str]]:
+    """Return the names of each country by language, from the library ``phonenumbers``."""
     import phonenumbers
 
     # An ordinary import of this module loads the whole package around it, which takes seconds.
@@ -129,12 +143,19 @@ def _countries_by_words() -> dict[tuple[str, ...], str]:
     module = module_from_spec(spec)
     spec.loader.exec_module(module)
     countries: dict[str, dict[str, str]] = module.LOCALE_DATA
+    return countries
+
+
+@cache
+def _countries_by_words() -> dict[tuple[str, ...], str]:
+    """Return the code of each country by the words of its names."""
+    countries = _country_names()
     found: dict[tuple[str, ...], str] = {}
     for is_english in (False, True):
         for code, names in countries.items():
             english = names["en"]
             english = names[english[1:]] if english.startswith("*") else english
-            for name in [english] if is_english else names.values():
+            for name in [english] if is_english else [names[language] for language in _LANGUAGES if language in names]:
                 if not name.startswith("*"):
                     found[tuple(_split_words(name))] = code
     found |= {tuple(name.split()): code for code, names in _ALIASES.items() for name in names}

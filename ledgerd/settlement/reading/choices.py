@@ -76,6 +76,11 @@ class Choices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, for
     rate_unit: str = ""
     call_rounding: str = ""
 
+    # Invoices.
+    invoice_timezone: str = ""
+    include_lines: tuple[str, ...] = ()
+    exclude_lines: tuple[str, ...] = ()
+
     # Matching and resources.
     talk_tolerance: float = 2.0
     time_tolerance: float = 0.0
@@ -93,7 +98,7 @@ class Choices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, for
         for name, allowed in ALLOWED_VALUES.items():
             if (value := getattr(self, name)) and value not in allowed:
                 raise ConfigError("invalid value", where=option_name(name), expected=", ".join(allowed), actual=value)
-        for name in ("timezone", "theirs_timezone"):
+        for name in ("timezone", "theirs_timezone", "invoice_timezone"):
             if zone := getattr(self, name):
                 parse_zone(zone, option_name(name))
         for name in ("talk_tolerance", "time_tolerance"):
@@ -105,8 +110,8 @@ class Choices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, for
                 raise ConfigError("invalid prefix", where="--strip-prefix", expected="digits, e.g. 4401", actual=prefix)
         for condition in self.where:
             parse_condition(condition)
-        if self.period:
-            parse_period(self.period, "--period")
+        for end in self.period.split("..", 1) if self.period else ():
+            parse_period(end, "--period")
         return msgspec.structs.replace(
             self, country=_parse_country(self.country), holiday=tuple(map(parse_holiday, self.holiday))
         )

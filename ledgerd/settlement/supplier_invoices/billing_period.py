@@ -32,8 +32,7 @@ _MONTH_NAMES: Final = (
     "september sep sept septembre septiembre settembre setembro wrzesień września září сентябрь сентября",
     "october oct oktober okt octobre octubre ottobre outubro październik października říjen октябрь октября",
     "november nov novembre noviembre novembro listopad listopada ноябрь ноября",
-    "december dec dezember dez décembre déc diciembre dic dicembre dezembro desember grudzień grudnia prosinec декабрь "
-    "декабря",
+    "december dec dezember dez décembre déc diciembre dic dicembre dezembro desember grudzień grudnia декабрь декабря",
 )
 _MONTHS: Final = {name: number for number, names in enumerate(_MONTH_NAMES, 1) for name in names.split()}
 _MONTH: Final = rf"(?:{'|'.join(sorted(_MONTHS, key=len, reverse=True))})\b\.?"
@@ -45,22 +44,23 @@ _DATE: Final = re.compile(
     rf"|(?P<numbers>[0-9]{{1,2}}(?P<sign>[-/.]) ?[0-9]{{1,2}}(?P=sign) ?(?:{_YEAR}|[0-9]{{2}}))"
     rf"|(?P<day_first>{_DAY}[ /-]?(?:of |de )?{_MONTH},?[ /-]?(?:de )?(?:{_YEAR}|[0-9]{{2}}(?!:)))"
     rf"|(?P<month_first>{_MONTH} {_DAY},? {_YEAR})"
-    rf"|(?P<month>{_MONTH},?[ /-]?(?:de |')?{_YEAR}|{_MONTH}[-'][2-9][0-9]|[01]?[0-9][/.]{_YEAR}|{_YEAR}[-/][01][0-9](?![-/][0-9])))"
+    rf"|(?P<month>{_MONTH},?[ /-]?(?:de |')?{_YEAR}|{_MONTH}[-'][2-9][0-9]"
+    rf"|[01]?[0-9][/.]{_YEAR}|{_YEAR}[-/][01][0-9](?![-/][0-9])))"
     r"(?:[ t,]{1,2}(?P<time>[0-9]{1,2}:[0-9]{2}(?::[0-9]{2})?)(?:\.[0-9]+)?(?P<half> ?[ap]m)?)?(?![0-9]|[.,][0-9])"
 )
 _SHORT_RANGES: Final = (
-    (re.compile(rf"(?<![\w./:-])({_DAY}){_JOIN}({_DAY}) ?({_MONTH},? (?:de )?{_YEAR}|de {_MONTH} de {_YEAR})"), r"\1 \3 - \2 \3"),
-    (re.compile(rf"(?<![\w./:-])({_DAY} ?{_MONTH}){_JOIN}({_DAY} ?{_MONTH}),? ({_YEAR})"), r"\1 \3 - \2 \3"),
-    (re.compile(rf"\b({_MONTH} {_DAY}){_JOIN}({_MONTH} {_DAY}),? ({_YEAR})"), r"\1 \3 - \2 \3"),
-    (re.compile(rf"\b({_MONTH}) ({_DAY}){_JOIN}({_DAY}),? ({_YEAR})"), r"\1 \2 \4 - \1 \3 \4"),
-    (re.compile(rf"(?<![\w./-])([0-9]{{1,2}}([./])[0-9]{{1,2}})\.?{_JOIN}([0-9]{{1,2}}\2[0-9]{{1,2}})\2({_YEAR})"), r"\1\2\4 - \3\2\4"),
-    (re.compile(rf"(?<![\w./-])([0-9]{{1,2}})\.{_JOIN}([0-9]{{1,2}})(\.[0-9]{{1,2}}\.{_YEAR})"), r"\1\3 - \2\3"),
-)  # fmt: skip
+    (rf"({_DAY}){_JOIN}({_DAY}) ?((?:de )?{_MONTH},? (?:de )?{_YEAR})", r"\1 \3 - \2 \3"),
+    (rf"({_DAY} ?{_MONTH}){_JOIN}({_DAY} ?{_MONTH}),? ({_YEAR})", r"\1 \3 - \2 \3"),
+    (rf"({_MONTH} {_DAY}){_JOIN}({_MONTH} {_DAY}),? ({_YEAR})", r"\1 \3 - \2 \3"),
+    (rf"({_MONTH}) ({_DAY}){_JOIN}({_DAY}),? ({_YEAR})", r"\1 \2 \4 - \1 \3 \4"),
+    (rf"([0-9]{{1,2}}([./])[0-9]{{1,2}})\.?{_JOIN}([0-9]{{1,2}}\2[0-9]{{1,2}})\2({_YEAR})", r"\1\2\4 - \3\2\4"),
+    (rf"([0-9]{{1,2}})\.{_JOIN}([0-9]{{1,2}})(\.[0-9]{{1,2}}\.{_YEAR})", r"\1\3 - \2\3"),
+)
 """Ranges that name the month or the year only once, and how to complete them."""
 _NOT_PERIOD: Final = re.compile(
     r"issue|due|pay|invoice date|date of invoice|dated|tax point|print|creat|generat|next|contract|previous|since|"
     r"advance|rental|subscription|recurring|rechnungsdatum|fällig|zahl|ausgestellt|émission|échéance|date de factur|"
-    r"emisión|vencimiento|fecha de factura|scadenza|factuurdatum|verval|(?:no|nr|number|nummer|ref)\b|#|^\W*invoice\W*$"
+    r"emisión|vencimiento|fecha de factura|scadenza|factuurdatum|verval|(?:no|nr|number|nummer|ref)\b|#"
 )
 _PERIOD: Final = re.compile(
     r"p[eé]r[ií]od|month|usage|calls|traffic|cycle|zeitraum|monat|mois|\bmes[e]?\b|maand|okres|období|период"
@@ -155,7 +155,7 @@ def find_dates(text: str) -> tuple[WrittenDate, ...]:
     text = " ".join(text.lower().split())
     text = re.sub(r"([-/.]20[0-9]{2}|20[0-9]{2}-[0-9]{2}-[0-9]{2})[-\u2013](?=[0-9]+[-/.])", r"\1 - ", text)
     for pattern, whole in _SHORT_RANGES:
-        text = pattern.sub(whole, text)
+        text = re.sub(rf"(?<![\w./:-]){pattern}", whole, text)
     dates, end = [], 0
     for match in _DATE.finditer(text):
         if readings := _read_date(match):
@@ -179,7 +179,10 @@ def _read_date(match: re.Match[str]) -> dict[str, Period]:
     elif named:
         orders = {"day-first": (numbers[1], named[0], numbers[0])}
     else:
-        orders = {"day-first": (numbers[2], numbers[1], numbers[0]), "month-first": (numbers[2], numbers[0], numbers[1])}
+        orders = {
+            "day-first": (numbers[2], numbers[1], numbers[0]),
+            "month-first": (numbers[2], numbers[0], numbers[1]),
+        }
         orders |= {"year-first": (numbers[0], numbers[1], numbers[2])} if numbers[2] < 100 else {}
     readings = {}
     for order in ("day-first", "month-first", "year-first"):
@@ -196,9 +199,13 @@ def find_periods(lines: Iterable[str], order: str = "") -> list[StatedPeriod]:
     dates = [written for line in lines for written in _labelled_dates(line)]
     periods, paired = list[StatedPeriod](), set[int]()
     for index, (first, last) in enumerate(pairwise(dates)):
-        between = re.sub(r"\(?(?:utc|gmt|ces?t|[ecmp][sd]t|z)\b[-+0-9:]*\)?|^ ?[-+][0-9]{2}:?[0-9]{2}", "", last.label).strip()
+        between = re.sub(
+            r"\(?(?:utc|gmt|ces?t|[ecmp][sd]t|z)\b[-+0-9:]*\)?|^ ?[-+][0-9]{2}:?[0-9]{2}", "", last.label
+        ).strip()
         is_range = re.fullmatch(_JOIN, between) or (not between and _PERIOD.search(first.label))
-        is_labelled = _START.search(first.label[-40:]) and _END.search(between[-40:]) and not _NOT_PERIOD.search(between[-40:])
+        is_labelled = (
+            _START.search(first.label[-40:]) and _END.search(between[-40:]) and not _NOT_PERIOD.search(between[-40:])
+        )
         if (is_range or is_labelled) and index not in paired:
             paired |= {index, index + 1}
             periods += _spans(first, last, order, 2 + _weight(first.label))
@@ -232,7 +239,11 @@ def _spans(first: WrittenDate, last: WrittenDate, given_order: str, rank: int) -
         is_round = not last.is_month and final.start.day == start.day and final.start.month != start.month
         is_midnight = last.time == timedelta() and final.end.day != 1 and final.start > start
         if last.time:
-            ends = [final.start + last.time + timedelta(seconds=-last.time.seconds % 60 or 60 * (last.time.seconds % 3600 == 3540))]
+            ends = [
+                final.start
+                + last.time
+                + timedelta(seconds=-last.time.seconds % 60 or 60 * (last.time.seconds % 3600 == 3540))
+            ]
         elif is_round and last.time is not None:
             ends = [final.start]
         else:
@@ -244,7 +255,9 @@ def find_zone(lines: Sequence[str]) -> tzinfo | None:
     """Return the time zone that is named beside a date, or as the time zone of the invoice."""
     for line in lines:
         match = _ZONE.search(line)
-        if match is None or not (find_dates(line) or re.search(r"zone|times?\b|zeit|horaire|horari", line, re.IGNORECASE)):
+        if match is None or not (
+            find_dates(line) or re.search(r"zone|times?\b|zeit|horaire|horari", line, re.IGNORECASE)
+        ):
             continue
         if offset := match["offset"] or match["iso"]:
             hours, minutes = int(offset[1:]), int(match["minutes"] or match["iso_minutes"] or 0)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from datetime import date, tzinfo
 from operator import add
 from pathlib import Path
@@ -18,7 +18,6 @@ from ledgerd.tables.table_file import TableFile
 
 PARTY_DIGITS: Final = 8
 """Telephone numbers are compared by this many last digits, so that national and international forms match."""
-FETCHED_CALLS: Final = 10_000
 
 
 class CallSums(NamedTuple):
@@ -90,7 +89,11 @@ def party_key(text: str) -> str:
 def day_sql(milliseconds: str, zone: tzinfo) -> str:
     """Return the SQL of the day of a time in a time zone."""
     offset = zone.utcoffset(None)
-    local = local_time_sql(milliseconds, str(zone)) if offset is None else f"{milliseconds} + {round(offset.total_seconds() * 1000)}"
+    local = (
+        local_time_sql(milliseconds, str(zone))
+        if offset is None
+        else f"{milliseconds} + {round(offset.total_seconds() * 1000)}"
+    )
     return f"CAST(make_timestamp(({local}) * 1000) AS DATE)"
 
 
@@ -127,14 +130,16 @@ def sum_calls(files: PricedFiles, lines: Sequence[InvoiceLine], zone: tzinfo, wh
                     coalesce(sum(price), 0), count(*) FILTER (price IS NULL)] AS sums, [{rounded}] AS rounded,
                 [coalesce(sum((price + 50) // 100), 0) * 100, coalesce(sum((price + 99) // 100), 0) * 100] AS in_cents
             FROM {side}_invoiced GROUP BY ALL ORDER BY ALL""")
-        for key, *keys, party_digits, code, sums, by_increment, in_cents in files.db.execute(f"SELECT rowid, * FROM {side}_group").fetchall():
+        for key, *keys, party_digits, code, sums, by_increment, in_cents in files.db.execute(
+            f"SELECT rowid, * FROM {side}_group"
+        ).fetchall():
             totals = CallSums._make([*sums, tuple(by_increment), tuple(in_cents)])
             groups.append(CallGroup._make([side, *keys, totals, party_digits, code, key]))
     return groups
 
 
-def calls_of_groups(files: PricedFiles, keys: Sequence[int]) -> Iterator[RatedCall]:
-    """Yield our calls in the groups with these keys, in the order of time."""
+def calls_of_groups(files: PricedFiles, keys: Sequence[int]) -> list[RatedCall]:
+    """Return our calls in the groups with these keys, in the order of time."""
     same = " AND ".join(f"call.{key} IS NOT DISTINCT FROM chosen.{key}" for key in _KEYS.split(", "))
     rows = files.db.execute(
         f"""SELECT row, answer_ms, CASE WHEN caller_number > 0 THEN CAST(caller_number AS VARCHAR) ELSE '' END,
@@ -144,7 +149,7 @@ def calls_of_groups(files: PricedFiles, keys: Sequence[int]) -> Iterator[RatedCa
         ORDER BY answer_ms, row""",
         [",".join(map(str, keys))],
     ).fetchall()
-    return map(RatedCall._make, rows)
+    return list(map(RatedCall._make, rows))
 
 
 def _party_sql(files: PricedFiles, lines: Sequence[InvoiceLine]) -> str:
@@ -152,9 +157,15 @@ def _party_sql(files: PricedFiles, lines: Sequence[InvoiceLine]) -> str:
     parties = {party_key(line.party) for line in lines} - {""}
     if not parties:
         return "''"
-    files.db.execute("CREATE OR REPLACE TEMP TABLE invoiced_party AS SELECT unnest(string_split(?, ',')) AS digits", [",".join(parties)])
+    files.db.execute(
+        "CREATE OR REPLACE TEMP TABLE invoiced_party AS SELECT unnest(string_split(?, ',')) AS digits",
+        [",".join(parties)],
+    )
     columns = [f"CAST({column} % {10**PARTY_DIGITS} AS VARCHAR)" for column in ("caller", "number")]
-    matches = [files.first_row(f"SELECT count(*) FROM invoiced_party WHERE digits IN (SELECT {column} FROM ours)")[0] for column in columns]
+    matches = [
+        files.first_row(f"SELECT count(*) FROM invoiced_party WHERE digits IN (SELECT {column} FROM ours)")[0]
+        for column in columns
+    ]
     if max(matches) < len(parties) / 2:
         return "''"
     column = columns[matches.index(max(matches))]
@@ -170,12 +181,15 @@ def _load_prefixes(files: PricedFiles, cells: Sequence[str], where: str) -> list
         # Invoices write prefixes, lists and ranges as rate decks do.
         sheet = TableFile(where, Path(), ",", ("prefix", "rate"), -1, has_quotes=True)
         with duckdb.connect() as db, name_option_in_hints("--invoice-columns"):
-            db.execute("CREATE TABLE price_list_text AS SELECT unnest(string_split(?, chr(10))) AS c0, '1' AS c1", ["\n".join(cells)])
+            db.execute(
+                "CREATE TABLE price_list_text AS SELECT unnest(string_split(?, chr(10))) AS c0, '1' AS c1",
+                ["\n".join(cells)],
+            )
             PriceListReader(db, sheet, {"prefix": [0], "rate": [1]}, "").load_rows()
             pairs = db.execute("SELECT line, prefix FROM price_list_row").fetchall()
     files.db.execute(
-        """CREATE OR REPLACE TEMP TABLE invoiced_prefix AS SELECT string_split($1, chr(10)) AS cells,
-            unnest(string_split($2, ',')) AS prefix, unnest(string_split($3, ',')) AS line""".replace("string_split($1, chr(10)) AS cells", "unnest(string_split($1, chr(10))) AS cell").replace(", unnest(string_split($3, ',')) AS line", ""),
+        """CREATE OR REPLACE TEMP TABLE invoiced_prefix AS
+        SELECT unnest(string_split($1, chr(10))) AS cell, unnest(string_split($2, ',')) AS prefix""",
         ["\n".join(cells[line] for line, _ in pairs), ",".join(prefix for _, prefix in pairs)],
     )
     return sorted({len(prefix) for _, prefix in pairs}) or [1]

@@ -19,9 +19,11 @@ INVOICE_COLUMNS: Final = ColumnVocabulary(
         destination: destination destinationname dest destinations codename description descriptionofservice
             service servicedescription item product details detail calltype traffic route routename zone
             zonename network region area country countryname name category type ziel zielname beschreibung
-            leistung bezeichnung destino descripcion concepto designation libelle descrizione направление 目的地 地区
+            omschrijving bestemming destinazione descricao kierunek leistung bezeichnung
+            destino descripcion concepto designation libelle descrizione направление 目的地 地区
         prefix: prefix prefixes dstprefix destinationprefix destinationprefixes code codes dialcode dialcodes
             dialingcode areacode areacodes destinationcode breakout vorwahl indicatif prefijo prefisso
+        number: caller callerid callernumber callingnumber cli ani extension ext anumber callednumber
         calls: calls callscount callcount totalcalls numberofcalls noofcalls nrofcalls nocalls nbcalls qtycalls
             billedcalls successfulcalls successfulcallscount answeredcalls completedcalls connectedcalls anrufe
             anzahlanrufe anzahl gesprache verbindungen appels nombreappels llamadas chiamate count звонки 通话次数
@@ -39,14 +41,15 @@ INVOICE_COLUMNS: Final = ColumnVocabulary(
         rate: rate rateperminute ratemin ratepermin priceperminute pricepermin pricemin costperminute costpermin
             unitprice unitcost unitrate averagerate avgrate price cost tariff tarif minutenpreis preis
             einzelpreis prixunitaire preciounitario prezzounitario цена 费率
-        valid_from: from fromdate datefrom start startdate periodstart periodfrom begin validfrom ratefrom
-            effectivefrom effective effectivedate von desde
+        valid_from: date day calldate period datum from
+            fromdate datefrom start startdate periodstart periodfrom begin validfrom
+            ratefrom effectivefrom effective effectivedate von desde
         valid_to: to todate dateto until end enddate periodend periodto validto validuntil rateto effectiveto
             bis hasta
         currency: currency currencycode curr ccy waehrung wahrung devise moneda valuta
         """
     ),
-    (("destination", "prefix"), ("amount",)),
+    (),
     {
         "destination": name_patterns(r"dest\w*|description", "prefix|codes?|id|currency"),
         "calls": name_patterns(r"(?:number|no|nr|count|total) (?:of )?calls\b|calls count", "failed|charge|cost"),
@@ -63,5 +66,4 @@ INVOICE_COLUMNS: Final = ColumnVocabulary(
             r"(?:rate|price|cost|charge|tariff)\b", r"total|date|plan|exchange|tax|vat|amount|id|group|call|from|to"
         ),
     },
-    prefers_known_columns=True,
 )

@@ -70,7 +70,9 @@ class InvoiceColumns:
         rate_factor: converts the rates to whole units of the currency per minute.
     """
 
-    def __init__(self, names: Sequence[str], rows: Sequence[Sequence[str]], given: Mapping[str, str], where: str) -> None:
+    def __init__(
+        self, names: Sequence[str], rows: Sequence[Sequence[str]], given: Mapping[str, str], where: str
+    ) -> None:
         """Choose the columns. given: those that the user named. Raises ConfigError if there are no amounts."""
         self.names, self._rows, self._given = names, rows, given
         named = {field: name for field, name in given.items() if name.lower() != NO_COLUMN}
@@ -104,7 +106,9 @@ class InvoiceColumns:
         separator = detect_decimal_separator(cells)
         if not any(re.search(r"[.,](?![0-9]{3}(?![0-9]))", cell) for cell in cells):
             # 1,234 alone is ambiguous, and the other columns show the convention.
-            figures = [cell for at in self._sample for cell in self._rows[at] if re.search(r"[0-9][.,][0-9]{2}\W*$", cell)]
+            figures = [
+                cell for at in self._sample for cell in self._rows[at] if re.search(r"[0-9][.,][0-9]{2}\W*$", cell)
+            ]
             figures = [cell for cell in figures if not find_dates(cell)]
             separator = detect_decimal_separator(figures) if figures else separator
         return [read_amount(cell, separator) for cell in cells]
@@ -113,12 +117,16 @@ class InvoiceColumns:
         return [value for at in self._sample if (value := self.numbers(column)[at]) is not None]
 
     def _is_numeric(self, column: int) -> bool:
-        return len(self._values(column)) > len(self._cells(column)) / 2 and not self._share(column, lambda cell: "%" in cell)
+        return len(self._values(column)) > len(self._cells(column)) / 2 and not self._share(
+            column, lambda cell: "%" in cell
+        )
 
     def _free(self, fits: Callable[[str], object] = bool) -> list[int]:
         """Return the columns that no field has, and most of whose cells fit."""
         taken = {*self.chosen.values(), *(self._named["talk"] if "talk" in self._given else ())}
-        return [column for column in range(len(self.names)) if column not in taken and self._share(column, fits) > 1 / 2]
+        return [
+            column for column in range(len(self.names)) if column not in taken and self._share(column, fits) > 1 / 2
+        ]
 
     def _candidates(self, field: str, free: Sequence[int]) -> list[int]:
         """Return those of the columns ``free`` whose name suggests a field."""
@@ -135,9 +143,13 @@ class InvoiceColumns:
         dates = self._free(lambda cell: len(cell) < 50 and find_dates(cell) and not country_codes_of(cell))
         dates = [column for column in dates if not re.search("invoice|due|issue|rechnung", self.names[column].lower())]
         self._choose("valid_to", self._candidates("valid_to", dates))
-        self._choose("valid_from", self._candidates("valid_from", dates) or [c for c in dates if c not in self.chosen.values()])
+        self._choose(
+            "valid_from", self._candidates("valid_from", dates) or [c for c in dates if c not in self.chosen.values()]
+        )
         self._choose("valid_to", [column for column in dates if column == self.chosen.get("valid_from", -2) + 1])
-        numbers = [column for column in self._free(_PHONE_NUMBER.fullmatch) if column not in self._named.get("talk", ())]
+        numbers = [
+            column for column in self._free(_PHONE_NUMBER.fullmatch) if column not in self._named.get("talk", ())
+        ]
         parties = [*self._candidates("number", self._free(str.isdecimal)), *numbers]
         self._choose("number", [column for column in parties if len(set(self._cells(column))) > 1])
         words = self._free(_has_words)
@@ -156,21 +168,30 @@ class InvoiceColumns:
             agreeing = sum(row[column].lstrip("+0").startswith(code) for row, code in known)
             is_alone = column == 0 and self.chosen.keys().isdisjoint({"destination", "number", "valid_from"})
             is_unclaimed = not any(column in columns for columns in self._named.values())
-            if known and agreeing >= AGREEING_SHARE * len(known) and (column in named or (is_unclaimed and len({code for _, code in known}) > 1)):
-                self._choose("prefix", [column])
-            elif not known and (column in named or (is_alone and is_unclaimed and not self._is_counter(column))):
+            if (
+                known
+                and agreeing >= AGREEING_SHARE * len(known)
+                and (column in named or (is_unclaimed and len({code for _, code in known}) > 1))
+            ) or (not known and (column in named or (is_alone and is_unclaimed and not self._is_counter(column)))):
                 self._choose("prefix", [column])
 
     def _is_counter(self, column: int) -> bool:
         values = self._values(column)
-        return len(values) > 1 and values[0] <= 1 and all(b > a for a, b in pairwise(values)) and values[-1] <= len(self._rows)
+        return (
+            len(values) > 1
+            and values[0] <= 1
+            and all(b > a for a, b in pairwise(values))
+            and values[-1] <= len(self._rows)
+        )
 
     # -- amounts, rates and minutes ------------------------------------------------------------------------------------
 
     def _choose_figures(self) -> list[MinutesReading]:
         """Choose the amount, the rate and the number of calls, and return the possible readings of the minutes."""
         numeric = [column for column in self._free() if self._is_numeric(column)]
-        claimed = {column for field in ("amount", "rate", "talk", "calls", "prefix") for column in self._named.get(field, ())}
+        claimed = {
+            column for field in ("amount", "rate", "talk", "calls", "prefix") for column in self._named.get(field, ())
+        }
         unnamed = [column for column in numeric if column not in claimed and not self._is_counter(column)]
         unnamed = unnamed[-NUMBER_COLUMNS_MAX:]
         clocks = [column for column in self._free(_clock_seconds) if column not in claimed and column not in numeric]
@@ -184,9 +205,17 @@ class InvoiceColumns:
         self._choose("rate", [c for c in self._candidates("rate", numeric) if c != self.chosen.get("amount")])
         if confirmed is None and "rate" in self.chosen:
             self.rate_factor = self._rate_factors(self.chosen["rate"])[0]
-        whole = [c for c in numeric if all(value == int(value) for value in self._values(c)) and c not in self.chosen.values()]
+        whole = [
+            c
+            for c in numeric
+            if all(value == int(value) for value in self._values(c)) and c not in self.chosen.values()
+        ]
         whole = [column for column in whole if not (confirmed and column == confirmed.column)]
-        others = [column for column in whole if column in unnamed and any(r.column != column for r in readings if r.column not in self.chosen.values())]
+        others = [
+            column
+            for column in whole
+            if column in unnamed and any(r.column != column for r in readings if r.column not in self.chosen.values())
+        ]
         self._choose("calls", self._candidates("calls", whole) or others)
         readings = [reading for reading in readings if reading.column not in self.chosen.values()]
         if confirmed is None and "amount" not in self._given:
@@ -203,7 +232,12 @@ class InvoiceColumns:
             later = [column for column in unnamed if named[0] in rates and column > named[0]]
             return [*named, *later]
         decimals = [c for c in reversed(unnamed) if self._share(c, re.compile(r"[.,][0-9]").search)] or unnamed[::-1]
-        taxed = {column for net, tax, gross in permutations(decimals, 3) if net < tax and self._is_sum(net, tax, gross) for column in (tax, gross)}
+        taxed = {
+            column
+            for net, tax, gross in permutations(decimals, 3)
+            if net < tax and self._is_sum(net, tax, gross)
+            for column in (tax, gross)
+        }
         taxed |= {gross for net, gross in permutations(decimals, 2) if self._has_tax(net, gross)}
         return [column for column in decimals if column not in taxed]
 
@@ -213,27 +247,43 @@ class InvoiceColumns:
         return bool(rows) and sum(holds(*values) for values in rows) >= AGREEING_SHARE * len(rows)
 
     def _is_sum(self, *columns: int) -> bool:
-        return self._agree([self.numbers(column) for column in columns], lambda a, b, c: abs(a + b - c) <= Decimal("0.011"))
+        return self._agree(
+            [self.numbers(column) for column in columns], lambda a, b, c: abs(a + b - c) <= Decimal("0.011")
+        )
 
     def _has_tax(self, net: int, gross: int) -> bool:
         """Return whether a column is the one to its left with a percentage added."""
         ratio = sum(self._values(gross), Decimal(0)) / (sum(self._values(net)) or 1)
         columns = [self.numbers(net), self.numbers(gross)]
-        return net < gross and 1.02 < ratio < 1.3 and self._agree(columns, lambda a, b: abs(a * ratio - b) < Decimal("0.015"))
+        return (
+            net < gross
+            and 1.02 < ratio < 1.3
+            and self._agree(columns, lambda a, b: abs(a * ratio - b) < Decimal("0.015"))
+        )
 
     def _is_rival_amount(self, column: int) -> bool:
         amount = self.chosen["amount"]
-        if column in self.chosen.values() or self._values(column) == self._values(amount) or self._has_tax(amount, column):
+        if (
+            column in self.chosen.values()
+            or self._values(column) == self._values(amount)
+            or self._has_tax(amount, column)
+        ):
             return False
         name = split_column_name(self.names[column])
-        return not re.search(r"vat|tax|mwst|tva|iva|btw", name) and not _NOT_NET.search(name) and "total" not in self.names[amount].lower()
+        return (
+            not re.search(r"vat|tax|mwst|tva|iva|btw", name)
+            and not _NOT_NET.search(name)
+            and "total" not in self.names[amount].lower()
+        )
 
     def _rate_factors(self, column: int) -> list[Decimal]:
         unit = detect_rate_unit(self.names[column], self._cells(column))
         stated = Decimal(60) / (unit.seconds or 60) / (100 if unit.is_in_cents else 1)
         return [stated] if stated != 1 else [stated, Decimal("0.01")]
 
-    def _find_product(self, amounts: Sequence[int], rates: Sequence[int], readings: Sequence[MinutesReading]) -> MinutesReading | None:
+    def _find_product(
+        self, amounts: Sequence[int], rates: Sequence[int], readings: Sequence[MinutesReading]
+    ) -> MinutesReading | None:
         """Choose the amount and the rate if they agree with some minutes, and return these minutes."""
         for amount, rate, reading in product(amounts, rates, self._sort_minutes(readings)):
             if len({amount, rate, reading.column}) < 3 or self._is_swapped(rate, reading):
@@ -242,7 +292,9 @@ class InvoiceColumns:
                 scale = factor / 60 * self.amount_divisor(amount)
                 columns = [reading.seconds, self.numbers(rate), self.numbers(amount)]
                 total = sum((s * r * scale for s, r in zip(*columns[:2], strict=True) if s and r), Decimal(0))
-                if total > Decimal("0.05") and self._agree(columns, lambda s, r, a, scale=scale: abs(s * r * scale - a) <= abs(a) / 100 + Decimal("0.006")):
+                if total > Decimal("0.05") and self._agree(
+                    columns, lambda s, r, a, scale=scale: abs(s * r * scale - a) <= abs(a) / 100 + Decimal("0.006")
+                ):
                     self.chosen |= {"amount": amount, "rate": rate}
                     self.rate_factor = factor
                     return reading
@@ -250,7 +302,11 @@ class InvoiceColumns:
 
     def _is_swapped(self, rate: int, reading: MinutesReading) -> bool:
         """Return whether two unnamed columns are taken the wrong way round: a rate is smaller, or has more decimals."""
-        if rate in self._named.get("rate", ()) or reading.column in self._named.get("talk", ()) or not self._is_numeric(reading.column):
+        if (
+            rate in self._named.get("rate", ())
+            or reading.column in self._named.get("talk", ())
+            or not self._is_numeric(reading.column)
+        ):
             return False
         rates, minutes = self._values(rate), self._values(reading.column)
         return (-_decimals(rates), median(rates)) > (-_decimals(minutes), median(minutes))
@@ -261,12 +317,22 @@ class InvoiceColumns:
 
     def _read_minutes(self, column: int) -> Iterator[MinutesReading]:
         cells, name = [row[column] for row in self._rows], split_column_name(self.names[column])
-        if self._share(column, _clock_seconds) > 1 / 2 and not self._share(column, re.compile(r"[0-9][.,][0-9]+ ?[^\W\d]").search):
+        if self._share(column, _clock_seconds) > 1 / 2 and not self._share(
+            column, re.compile(r"[0-9][.,][0-9]+ ?[^\W\d]").search
+        ):
             seconds = [_clock_seconds(cell) for cell in cells]
             is_short = all(cell.count(":") == 1 for cell in self._cells(column))
-            yield MinutesReading(column, "minutes:seconds" if is_short else "hours:minutes:seconds", seconds, Decimal(60 if not any(":" in cell or "s" in cell for cell in cells) else 1), not is_short)
+            yield MinutesReading(
+                column,
+                "minutes:seconds" if is_short else "hours:minutes:seconds",
+                seconds,
+                Decimal(60 if not any(":" in cell or "s" in cell for cell in cells) else 1),
+                not is_short,
+            )
             if is_short:
-                yield MinutesReading(column, "hours:minutes", [s and s * 60 for s in seconds], Decimal(60), is_certain=False)
+                yield MinutesReading(
+                    column, "hours:minutes", [s and s * 60 for s in seconds], Decimal(60), is_certain=False
+                )
         elif self._is_numeric(column):
             text = f"{name} {self._cells(column)[0].lower().lstrip('0123456789., ')}".strip()
             stated = [unit for unit, pattern in _UNIT_NAMES.items() if pattern.search(text)][:1]
@@ -278,13 +344,20 @@ class InvoiceColumns:
     def _sort_minutes(self, readings: Sequence[MinutesReading]) -> list[MinutesReading]:
         """Return the readings with the billed durations first, and without the actual ones if both are named."""
         names = {reading.column: split_column_name(self.names[reading.column]) for reading in readings}
-        if billed := [reading for reading in readings if _BILLED.search(names[reading.column]) and reading.column in self._named.get("talk", ())]:
+        if billed := [
+            reading
+            for reading in readings
+            if _BILLED.search(names[reading.column]) and reading.column in self._named.get("talk", ())
+        ]:
             return billed
         return sorted(readings, key=lambda reading: bool(_ACTUAL.search(names[reading.column])))
 
     def is_quantity(self, column: int) -> bool:
         """Return whether a column may count anything: minutes in one line, messages or numbers in the next."""
-        return not any(reading.column == column and _UNIT_NAMES["minutes"].search(self.names[column].lower()) for reading in self.minutes) and (
+        return not any(
+            reading.column == column and _UNIT_NAMES["minutes"].search(self.names[column].lower())
+            for reading in self.minutes
+        ) and (
             bool(_QUANTITY.search(split_column_name(self.names[column]))) or column not in self._named.get("talk", ())
         )
 

@@ -30,7 +30,9 @@ CELL_CHARACTERS_MAX: Final = 2_000
 SAMPLE_LINES: Final = 200
 """Number of lines by which the delimiter is chosen."""
 
-_NUMBER: Final = re.compile(r"\W{0,2}(?:[A-Z]{1,3} ?)?\W{0,2}[0-9][0-9.,:' \u00a0\u202f\u2019]*(?:[^\W\d_]{0,7}\W{0,3})")
+_NUMBER: Final = re.compile(
+    r"\W{0,2}(?:[A-Z]{1,3} ?)?\W{0,2}[0-9][0-9.,:' \u00a0\u202f\u2019]*(?:[^\W\d_]{0,7}\W{0,3})"
+)
 
 
 class Row(NamedTuple):
@@ -81,7 +83,9 @@ def read_document(files: Files) -> Document:
                 if is_pdf(file):
                     has_pdf = True
                     rows = enumerate(read_pdf_rows(file), 1)
-                    sections += _split([Row(at, tuple(cells), f"{name} page {page}".strip()) for at, (page, cells) in rows])
+                    sections += _split(
+                        [Row(at, tuple(cells), f"{name} page {page}".strip()) for at, (page, cells) in rows]
+                    )
                     continue
                 sheets = extract_tables(file, Path(tempfile.mkdtemp(dir=folder)))
                 for title, path in sheets:
@@ -95,7 +99,9 @@ def _read_rows(file: Path, path: Path, part: str) -> Iterator[Row]:
     with path.open(encoding="utf-8-sig", errors="replace", newline="") as text:
         head = [line[:CELL_CHARACTERS_MAX] for line in islice(text, SAMPLE_LINES)]
         text.seek(0)
-        reader = csv.reader(text, delimiter=max(DELIMITERS, key=lambda mark: _count_numbers(head, mark)), skipinitialspace=True)
+        reader = csv.reader(
+            text, delimiter=max(DELIMITERS, key=lambda mark: _count_numbers(head, mark)), skipinitialspace=True
+        )
         try:
             for cells in reader:
                 if reader.line_num > ROWS_MAX:
@@ -140,7 +146,9 @@ def _split(rows: Sequence[Row]) -> list[Section]:
 
 def _is_header(row: Row, data: Row, section: Section) -> bool:
     """Return whether a row of words names the columns of the row of numbers below it."""
-    named = {column for column, cell in enumerate(row.cells) if any(map(str.isalpha, cell)) or cell in {"#", "€", "£", "$"}}
+    named = {
+        column for column, cell in enumerate(row.cells) if any(map(str.isalpha, cell)) or cell in {"#", "€", "£", "$"}
+    }
     numbers = data.numbers
     if len(named) < 2 or len(named.intersection(numbers)) < len(numbers) * 2 / 3:
         return False
@@ -148,7 +156,9 @@ def _is_header(row: Row, data: Row, section: Section) -> bool:
         return True
     # Within a table, a row such as "Freephone, included, included" is not a header.
     cells = [row.cells[column] for column in named]
-    return len(guess_columns(row.cells, INVOICE_COLUMNS)) > 1 or (len(set(cells)) == len(cells) > 2 and len(named) >= sum(map(bool, data.cells)))
+    return len(guess_columns(row.cells, INVOICE_COLUMNS)) > 1 or (
+        len(set(cells)) == len(cells) > 2 and len(named) >= sum(map(bool, data.cells))
+    )
 
 
 def _join_header(header: Row, below: list[Row]) -> tuple[tuple[str, ...], list[Row]]:

@@ -48,7 +48,12 @@ class Fit(NamedTuple):
             factor = 5 if self.lines >= FEW_LINES else 50
             if self.usage_gap <= USAGE_GAP_MAX and other.usage_gap >= factor * self.usage_gap + NOISE:
                 return "your calls then agree with the invoice's minutes"
-            if self.paired_gap is not None and other.paired_gap is not None and self.paired_gap <= 0.3 and other.paired_gap >= GROSS_GAP:
+            if (
+                self.paired_gap is not None
+                and other.paired_gap is not None
+                and self.paired_gap <= 0.3
+                and other.paired_gap >= GROSS_GAP
+            ):
                 return "otherwise your calls would be nowhere near the invoice's minutes"
             if self.usage_gap > other.usage_gap + NOISE:
                 return ""
@@ -86,7 +91,10 @@ def _usage_gap(pairs: Pairs) -> float | None:
         invoiced, ours = [billed.calls or 0 for billed, _ in pairs], [[sums.calls] for _, sums in pairs]
     else:
         return None
-    gaps = [sum(abs(a - b) for a, b in zip(invoiced, column, strict=True)) / max(sum(invoiced), sum(column)) for column in zip(*ours, strict=True)]
+    gaps = [
+        sum(abs(a - b) for a, b in zip(invoiced, column, strict=True)) / max(sum(invoiced), sum(column))
+        for column in zip(*ours, strict=True)
+    ]
     # Among so many increments, one may fit fairly well by chance.
     return min(gaps[0], *(gap for gap in gaps if gap < NOISE), 1.0)
 
@@ -97,8 +105,15 @@ def settle_increment(guess: Guess, pairs: Pairs, fit: Fit) -> Guess:
     Only billing per second is ever confirmed. If the minutes show another increment, it is offered and not adopted:
     whether the supplier may round up is a matter of the contract.
     """
-    timed = [(float(billed.seconds), (billed.calls or ours.calls) / ours.calls, ours) for billed, ours in pairs if billed.seconds and ours.calls]
-    gaps = [sum(abs(seconds - share * ours.rounded[index]) for seconds, share, ours in timed) for index in range(len(COMMON_INCREMENTS))]
+    timed = [
+        (float(billed.seconds), (billed.calls or ours.calls) / ours.calls, ours)
+        for billed, ours in pairs
+        if billed.seconds and ours.calls
+    ]
+    gaps = [
+        sum(abs(seconds - share * ours.rounded[index]) for seconds, share, ours in timed)
+        for index in range(len(COMMON_INCREMENTS))
+    ]
     own_gap = sum(abs(seconds - share * ours.billed) for seconds, share, ours in timed)
     total = sum(seconds for seconds, _, _ in timed)
     best = COMMON_INCREMENTS[gaps.index(min(gaps))]
@@ -114,7 +129,11 @@ def unit_guesses(fit: Fit, guesses: Sequence[Guess], *, is_unit_given: bool) -> 
     if fit.paired_gap is not None and fit.paired_gap >= GROSS_GAP:
         advice = "check the unit of the durations in both files, and name yours with --duration-unit"
         yield Guess("duration unit", f"the invoice's minutes and yours differ by a factor of ten or more: {advice}")
-    if is_unit_given or not fit.price_ratio or any(guess.subject == RATE_UNIT and not guess.evidence for guess in guesses):
+    if (
+        is_unit_given
+        or not fit.price_ratio
+        or any(guess.subject == RATE_UNIT and not guess.evidence for guess in guesses)
+    ):
         return
     reading = f"the invoice charges {fit.price_ratio:.3g} times the deck's rates"
     if _gap(fit.price_ratio, 1 / 100) < 0.5:

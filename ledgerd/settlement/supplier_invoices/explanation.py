@@ -1,56 +1,37 @@
 """Explains why lines of an invoice differ from what our calls cost.
 
-The reasons add up to the difference; the rest is called unexplained. Amounts are in 10^-4 of the currency, prices per
+A reason is given only if the figures rule out simpler ones, and the rest is called unexplained. The reasons add up to
+the difference. Amounts are in 10^-4 of the currency, prices per
 minute in 10^-8.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from decimal import Decimal
 from fractions import Fraction
-from operator import add
 from typing import Final, NamedTuple
 
 from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.money import CALL_PLACES, RATE_PLACES
+from ledgerd.settlement.prices.increments import COMMON_INCREMENTS, Increment
 from ledgerd.settlement.prices.price_conditions import describe_condition
-from ledgerd.settlement.supplier_invoices.invoice_file import InvoiceLine
+from ledgerd.settlement.supplier_invoices.call_sums import CallSums
+from ledgerd.settlement.supplier_invoices.invoice_table import InvoiceLine
 
-COMMON_BILLING_STEPS: Final = ((1, 1), (6, 6), (30, 6), (60, 1), (30, 30), (60, 6), (60, 30), (60, 60))
-"""Billing steps that carriers often use: the seconds of the minimum, and of each step after it."""
 TALK_NOISE_S: Final = Fraction(1, 2)
 """By how many seconds the talk times of a call in two carriers' records differ, on average."""
-CLOSER_FACTOR: Final = 3
-"""Other billing steps than those of the price list are given as a reason only if the minutes that they result in are
-this many times closer to the invoice's.
+CLOSER_ALONE: Final = 200
+CLOSER_TOGETHER: Final = 8
+"""Another increment than the deck's is given as a reason only if its minutes are this many times closer to those of a
+line: for a line alone, and if most lines that differ show the same increment.
 """
 INVOICED_AMOUNTS: Final = frozenset({"credit", "charge", "no calls", "no price"})
 """Kinds of reasons whose amounts are on the invoice itself. Differences from rounding are not added to them."""
 PRICE_TOLERANCE: Final = Fraction(1, 200)
 """Prices that differ by no more than this share are equal, because invoices round them."""
 _UNITS: Final = 60 * 10 ** (RATE_PLACES - CALL_PLACES)
-
-
-class CallSums(NamedTuple):
-    """The totals of answered calls, priced by the price list."""
-
-    calls: int = 0
-    seconds: int = 0
-    billed: int = 0
-    """Billed seconds: those of each call, rounded by the steps of the price list."""
-    worth: int = 0
-    """Sum of billed seconds times price per minute."""
-    price: int = 0
-    unpriced: int = 0
-    """Number of calls without a price in the list."""
-    rounded: tuple[int, ...] = (0,) * len(COMMON_BILLING_STEPS)
-    """Billed seconds by each of COMMON_BILLING_STEPS."""
-
-    def add(self, other: CallSums) -> CallSums:
-        """Return the sum of these totals and ``other``."""
-        calls, seconds, billed, worth, price, unpriced = map(add, self[:6], other[:6])
-        return CallSums(calls, seconds, billed, worth, price, unpriced, tuple(map(add, self.rounded, other.rounded)))
 
 
 class ListedPrice(NamedTuple):
@@ -78,6 +59,7 @@ class LineSums(NamedTuple):
     seconds: Fraction | None
     rate: Fraction | None
     """Average price per minute."""
+    lines: int = 1
 
     @classmethod
     def from_lines(cls, lines: Sequence[InvoiceLine]) -> LineSums:
@@ -88,48 +70,146 @@ class LineSums(NamedTuple):
         rate = None
         if total and all(line.rate is not None for line in lines):
             rate = sum(Fraction(line.rate or 0) * Fraction(line.seconds or 0) for line in lines) / total
-        return cls(sum(line.amount for line in lines), sum(calls) if len(calls) == len(lines) else None, total, rate)
+        count = sum(calls) if len(calls) == len(lines) else None
+        return cls(sum(line.amount for line in lines), count, total, rate, len(lines))
+
+
+class InvoiceStyle(NamedTuple):
+    """How an invoice states and calculates its figures, as its lines show together."""
+
+    step_s: Fraction = Fraction(1)
+    """The precision of its minutes, in seconds."""
+    decimals: int = 2
+    """Of its amounts."""
+    increments: frozenset[Increment] = frozenset()
+    """Increments that give the minutes of most lines that differ."""
+    has_talk_minutes: bool = False
+    """Its minutes are the actual ones, before they are rounded up for billing."""
+    call_rounding: int | None = None
+    """The index in ``CallSums.in_cents`` that gives the amounts of most lines that differ."""
+    is_opaque: bool = False
+    """It prints no rates, and the amounts of most lines differ in no common way from minutes times the deck's rate."""
+
+    def precision(self, billed: LineSums, rate: Fraction) -> Fraction:
+        """Return by how much the amount of some lines may differ because their amounts and minutes are rounded."""
+        return (Fraction(10 ** (CALL_PLACES - self.decimals), 2) + _cost(rate, self.step_s)) * billed.lines + 1
+
+
+def find_style(pairs: Sequence[tuple[LineSums, CallSums]], step_s: Fraction, decimals: int) -> InvoiceStyle:
+    """Return what the lines of an invoice, each with its calls, have in common."""
+    style = InvoiceStyle(step_s, decimals)
+    pairs = [(billed, ours) for billed, ours in pairs if ours.billed and not ours.unpriced]
+    half = 10 ** (CALL_PLACES - decimals) // 2
+    differing = [(billed, ours) for billed, ours in pairs if abs(billed.amount - ours.price) > half * billed.lines]
+    for index in (0, 1):
+        if _are_most(sum(billed.amount == ours.in_cents[index] for billed, ours in differing), len(differing)):
+            style = style._replace(call_rounding=index)
+    timed = [(billed, billed.seconds, ours) for billed, ours in pairs if billed.seconds]
+    off = [
+        (billed, seconds, ours) for billed, seconds, ours in timed if abs(seconds - ours.billed) > step_s * billed.lines
+    ]
+    votes = Counter(
+        increment for billed, _, ours in off for increment in _fitting_increments(billed, ours, step_s, CLOSER_TOGETHER)
+    )
+    style = style._replace(
+        increments=frozenset(increment for increment, count in votes.items() if _are_most(count, len(off)))
+    )
+    # The amounts then follow the billed minutes, and not those that are printed.
+    is_talk = [
+        abs(seconds - ours.seconds) < abs(seconds - ours.billed)
+        and abs(billed.amount - ours.price) < abs(billed.amount - ours.price * seconds / ours.billed)
+        for billed, seconds, ours in off
+    ]
+    style = style._replace(has_talk_minutes=sum(is_talk) > len(off) / 2)
+    shares = []
+    for billed, _, ours in timed:
+        rest, precision = price_deviation(billed, ours, style)
+        if billed.rate is None and abs(rest) > precision:
+            shares.append(
+                ((rest - precision) / max(billed.amount - rest, 1), (rest + precision) / max(billed.amount - rest, 1))
+            )
+    is_uniform = max((low for low, _ in shares), default=0) <= min((high for _, high in shares), default=0)
+    return style._replace(is_opaque=_are_most(len(shares), len(timed)) and not is_uniform)
+
+
+def _are_most(count: int, total: int) -> bool:
+    return count > max(total / 2, 1)
+
+
+def billed_seconds(billed: LineSums, our_calls: CallSums, style: InvoiceStyle) -> Fraction | None:
+    """Return the seconds that lines are billed for: if they state actual minutes, with our calls' rounding added."""
+    if billed.seconds is None or not style.has_talk_minutes or not our_calls.calls:
+        return billed.seconds
+    return billed.seconds + Fraction(
+        (our_calls.billed - our_calls.seconds) * (billed.calls or our_calls.calls), our_calls.calls
+    )
+
+
+def price_deviation(billed: LineSums, our_calls: CallSums, style: InvoiceStyle) -> tuple[Fraction, Fraction]:
+    """Return by how much lines exceed what their own minutes cost at our calls' rates, and how precise that is."""
+    rate, seconds = Fraction(our_calls.worth, our_calls.billed), billed_seconds(billed, our_calls, style)
+    fees = _average_fee(our_calls, rate) * (billed.calls or our_calls.calls)
+    cost = our_calls.price if seconds is None else fees + _cost(rate, seconds)
+    # The price of each call is rounded too.
+    return Fraction(billed.amount - cost), style.precision(billed, rate) + abs(
+        _cost(rate, our_calls.billed) + _average_fee(our_calls, rate) * our_calls.calls - our_calls.price
+    )
 
 
 def explain_lines(
-    lines: Sequence[InvoiceLine], our_calls: CallSums, listed: Sequence[ListedPrice], *, step_s: Decimal, decimals: int
+    lines: Sequence[InvoiceLine], our_calls: CallSums, listed: Sequence[ListedPrice], style: InvoiceStyle
 ) -> list[Reason]:
-    """Return the reasons why lines of an invoice differ from what their calls cost by the price list.
+    """Return the reasons why lines of an invoice differ from what their calls cost by the rate deck.
 
-    listed: prices of the list for these calls. step_s: precision of the invoice's minutes, in seconds. decimals: number
-    of decimals of the invoice's amounts.
+    listed: the prices that the deck has for these calls.
     """
-    usage = [line for line in lines if line.seconds or line.calls] or list(lines)
-    others = [line for line in lines if line not in usage]
+    usage = usage_lines(lines)
+    others = [line for line in lines if not (line.seconds or line.calls)] if len(usage) < len(lines) else []
     reasons = [
         Reason("credit" if line.amount < 0 else "charge", line.amount, f"{line.name}: an amount without minutes")
         for line in others
     ]
     billed = LineSums.from_lines(usage)
     if not our_calls.calls:
-        return [*reasons, Reason("no calls", billed.amount, "no such calls are known")]
+        return [*reasons, Reason("no calls", billed.amount, "you have no such calls")]
     if our_calls.unpriced:
-        text = "the price list has no price for it"
-        text += f", or only for some: {our_calls.unpriced:,} of {our_calls.calls:,} calls have none" * (
-            our_calls.unpriced < our_calls.calls
-        )
+        text = f"the rate deck has no rate for {our_calls.unpriced:,} of {format_count(our_calls.calls, 'call')}"
         return [*reasons, Reason("no price", billed.amount - our_calls.price, text)]
+    difference = billed.amount - our_calls.price
+    if style.call_rounding is not None and billed.amount == our_calls.in_cents[style.call_rounding]:
+        how = ("to the nearest", "up to a whole")[style.call_rounding]
+        return [*reasons, Reason("rounding", difference, f"each call is rounded {how} cent")]
+    if abs(difference) <= 10 ** (CALL_PLACES - style.decimals) // 2 * len(usage):
+        return [*reasons, Reason("rounding", difference, "amounts are rounded")]
     if billed.seconds is None or not our_calls.billed:
-        rest = billed.amount - our_calls.price
-        return [*reasons, Reason("unexplained", rest, "the invoice has no minutes for it")] if rest else reasons
+        return [*reasons, Reason("unexplained", difference, "the invoice has no minutes for it")]
+    rest, precision = price_deviation(billed, our_calls, style)
+    printed, billed = billed, billed._replace(seconds=billed_seconds(billed, our_calls, style))
     rate = Fraction(our_calls.worth, our_calls.billed)
-    more = _explain_minutes(billed, our_calls, rate, listed, Fraction(step_s) * len(usage))
-    half = Fraction(10 ** (CALL_PLACES - decimals), 2) * len(usage)
-    precision = half + _cost(rate, Fraction(step_s) * len(usage)) + 1
-    more += _explain_price(billed, our_calls, rate, listed, precision)
-    reasons += [Reason(kind, round(amount), text) for kind, amount, text in more]
-    if rest := billed.amount - our_calls.price - sum(reason.amount for reason in reasons[len(others) :]):
-        # Rounding the price of each call, and of each line, may leave a small difference.
-        by_calls = Fraction() if _average_fee(our_calls, rate) else _cost(rate, our_calls.billed) - our_calls.price
-        is_small = abs(rest - by_calls) <= precision + len(more)
-        kind, text = ("rounding", "amounts are rounded") if is_small else ("unexplained", "not explained")
-        reasons.append(Reason(kind, rest, text))
-    return reasons
+    parts = _explain_minutes(billed, our_calls, listed, style)
+    # If other calls are billed than ours, and their rates vary, the average rate says nothing about the prices.
+    is_comparable = len({price.rate for price in listed}) == 1 or not parts or _has_other_rate(printed, listed)
+    if abs(rest) > precision and billed.seconds and is_comparable and not (style.is_opaque and billed.rate is None):
+        parts += _explain_price(billed, our_calls, rate, listed, precision)
+    explained = [Reason(kind, round(amount), text) for kind, amount, text in parts]
+    if left := difference - sum(reason.amount for reason in explained):
+        is_small = abs(left) <= precision + len(parts)
+        kind, text = ("rounding", "amounts are rounded") if is_small else ("unexplained", "the figures show no reason")
+        explained.append(Reason(kind, left, text))
+    return [*reasons, *explained]
+
+
+def usage_lines(lines: Sequence[InvoiceLine]) -> list[InvoiceLine]:
+    """Return the lines that have minutes or calls, or all if none has."""
+    return [line for line in lines if line.seconds or line.calls] or list(lines)
+
+
+def _has_other_rate(billed: LineSums, listed: Sequence[ListedPrice]) -> bool:
+    """Return whether lines print a rate that no mixture of the deck's rates gives."""
+    rates = [price.rate for price in listed]
+    if billed.rate is None or not rates:
+        return False
+    return not min(rates) * (1 - PRICE_TOLERANCE) <= billed.rate <= max(rates) * (1 + PRICE_TOLERANCE)
 
 
 def round_reasons(reasons: Sequence[Reason], total: int, decimals: int) -> list[Reason]:
@@ -171,57 +251,52 @@ def _average_fee(our_calls: CallSums, rate: Fraction) -> Fraction:
 
 
 def _explain_minutes(
-    billed: LineSums, our_calls: CallSums, rate: Fraction, listed: Sequence[ListedPrice], precision_s: Fraction
+    billed: LineSums, our_calls: CallSums, listed: Sequence[ListedPrice], style: InvoiceStyle
 ) -> list[_ExactReason]:
-    """Return why the invoiced minutes and numbers of calls differ from ours, with amounts by the price list."""
+    """Return why the invoiced minutes and numbers of calls differ from ours, with amounts by the rate deck."""
     assert billed.seconds is not None
-    parts: list[_ExactReason] = []
-    count = our_calls.calls if billed.calls is None else billed.calls
-    seconds: int = our_calls.billed
-    if rule := _find_other_billing_steps(billed.seconds, count, our_calls, precision_s):
-        steps, seconds = rule
-        own = " or ".join(sorted({_describe_steps(price.minimum_s, price.increment_s) for price in listed}))
-        text = f"the minutes are those of calls billed by {steps}; the price list says {own}"
+    rate, parts, seconds = Fraction(our_calls.worth, our_calls.billed), list[_ExactReason](), our_calls.billed
+    fitting = [
+        one for one in _fitting_increments(billed, our_calls, style.step_s, CLOSER_TOGETHER) if one in style.increments
+    ]
+    if not style.has_talk_minutes and (
+        fitting := fitting or _fitting_increments(billed, our_calls, style.step_s, CLOSER_ALONE)
+    ):
+        seconds = our_calls.rounded[COMMON_INCREMENTS.index(fitting[0])]
+        same = [str(one) for one in fitting if our_calls.rounded[COMMON_INCREMENTS.index(one)] == seconds]
+        own = " or ".join(sorted({f"{price.minimum_s}/{price.increment_s}" for price in listed}))
+        text = f"the minutes are those of calls billed by {' or '.join(same)} s instead of {own} s"
         parts.append(("rounding rule", _cost(rate, seconds - our_calls.billed), text))
-    more_s, more = billed.seconds - seconds, count - our_calls.calls
+    more_s, more = billed.seconds - seconds, 0 if billed.calls is None else billed.calls - our_calls.calls
     minutes = f"{abs(float(more_s)) / 60:,.1f} minutes {'more' if more_s > 0 else 'fewer'}"
     if more:
         text = f"{format_count(abs(more), 'call')} {'more' if more > 0 else 'fewer'}, and {minutes}"
         parts.append(("calls", _cost(rate, more_s) + _average_fee(our_calls, rate) * more, text))
-    elif abs(more_s) > precision_s:
-        parts.append(("minutes", _cost(rate, more_s), f"{minutes} for the same number of calls"))
+    elif abs(more_s) > style.step_s * billed.lines:
+        text = "than your calls" if billed.calls is None else "for the same number of calls"
+        parts.append(("minutes", _cost(rate, more_s), f"{minutes} {text}"))
     return parts
 
 
-def _find_other_billing_steps(
-    seconds: Fraction, count: int, our_calls: CallSums, precision_s: Fraction
-) -> tuple[str, int] | None:
-    """Return the billing steps by which the supplier rounded calls, if they are not those of the price list.
+def _fitting_increments(billed: LineSums, our_calls: CallSums, step_s: Fraction, closer: int) -> list[Increment]:
+    """Return the increments by which our calls have the invoiced minutes, the closest first.
 
-    Returns the steps as text, such as ``60/60 s``, and the seconds of our calls rounded by them. Returns None if the
-    steps of the price list explain the invoice's minutes as well, or if none of COMMON_BILLING_STEPS do.
+    closer: how many times closer than by the deck's increments they must be.
     """
-    share = Fraction(count, our_calls.calls)
-    noise_s = (
-        precision_s
-        + our_calls.calls * TALK_NOISE_S
-        + abs(count - our_calls.calls) * Fraction(2 * our_calls.billed, our_calls.calls)
-    )
-    off_s = abs(seconds - our_calls.billed * share)
-    fitting = [
-        (steps, rounded)
-        for steps, rounded in zip(COMMON_BILLING_STEPS, our_calls.rounded, strict=True)
-        if abs(seconds - rounded * share) <= min(noise_s, off_s / CLOSER_FACTOR) and off_s > precision_s
+    assert billed.seconds is not None
+    more = 0 if billed.calls is None else abs(billed.calls - our_calls.calls)
+    # Calls that only one side has may be long ones, which would be the simpler explanation.
+    unknown_s = step_s * billed.lines + more * Fraction(3 * our_calls.billed, our_calls.calls)
+    off_s = abs(billed.seconds - our_calls.billed)
+    gaps = sorted((abs(billed.seconds - seconds), index) for index, seconds in enumerate(our_calls.rounded))
+    noise_s = unknown_s + our_calls.calls * TALK_NOISE_S
+    # Whole minutes look imprecise, but not if they are exactly right in most lines.
+    is_exact = closer == CLOSER_TOGETHER and not more and off_s > unknown_s
+    return [
+        COMMON_INCREMENTS[index]
+        for gap, index in gaps
+        if (is_exact and not gap) or (gap <= noise_s and max(gap, unknown_s) * closer <= off_s)
     ]
-    if not fitting:
-        return None
-    best = min(rounded for _, rounded in fitting)
-    names = [_describe_steps(*steps) for steps, rounded in fitting if rounded == best]
-    return " or ".join(names), best
-
-
-def _describe_steps(minimum_s: int, increment_s: int) -> str:
-    return f"{minimum_s}/{increment_s} s"
 
 
 def _explain_price(
@@ -232,29 +307,27 @@ def _explain_price(
     count = our_calls.calls if billed.calls is None else billed.calls
     fees = _average_fee(our_calls, rate) * count
     rest = billed.amount - fees - _cost(rate, billed.seconds)
-    if abs(rest) <= precision or not billed.seconds:
-        return []
     is_one_price = len({price.rate for price in listed}) == 1
     own = _describe_rate(rate if is_one_price else round(rate, 4 - RATE_PLACES))
     own += "" if is_one_price else " on average"
     if billed.rate is None:
         made = round((billed.amount - fees) * _UNITS / billed.seconds, 4 - RATE_PLACES)
-        return [("price", rest, f"a minute costs {_describe_rate(made)} on average; in the price list {own}")]
+        return [("price", rest, f"the rate is {_describe_rate(made)} on average; the deck has {own}")]
     off = billed.amount - fees - _cost(billed.rate, billed.seconds)
     is_made = abs(off) <= precision + abs(billed.amount) * PRICE_TOLERANCE
     parts: list[_ExactReason] = []
     if abs(billed.rate - rate) > rate * PRICE_TOLERANCE or (is_made and billed.rate != rate):
         elsewhere = next((one for one in listed if abs(billed.rate - one.rate) <= one.rate * PRICE_TOLERANCE), None)
-        text = f"a minute costs {_describe_rate(billed.rate)}; in the price list {own}"
+        text = f"the rate is {_describe_rate(billed.rate)}; the deck has {own}"
         if elsewhere is not None and len(listed) > 1:
             text += (
-                f", and this price {describe_condition(elsewhere.condition)}"
+                f", and this rate {describe_condition(elsewhere.condition)}"
                 if elsewhere.condition
-                else ", at other times this price"
+                else ", and this rate at other times"
             )
         parts.append(("price", rest if is_made else _cost(billed.rate - rate, billed.seconds), text))
     if not is_made:
-        parts.append(("sum", off, "the amount is not the minutes times the price on the invoice"))
+        parts.append(("sum", off, "the amount is not the minutes times the rate on the invoice"))
     return parts
 
 

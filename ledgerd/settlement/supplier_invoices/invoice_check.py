@@ -157,7 +157,10 @@ class _Trials:
                 totals, fit = self.run(alternative.apply(check.choices))
             except ConfigError:
                 continue
-            moves = (abs(totals.amounts[label] - amount) > abs(amount) * MATERIAL_SHARE for label, amount in check.totals().amounts.items())
+            moves = (
+                abs(totals.amounts[label] - amount) > abs(amount) * MATERIAL_SHARE
+                for label, amount in check.totals().amounts.items()
+            )
             results.append((alternative, fit, any(moves)))
         return results
 
@@ -202,7 +205,9 @@ def check_invoice(
 
 def _open_guesses(check: LineCheck) -> list[Guess]:
     fit = measure_fit(check.pairs, check.style)
-    guesses = [settle_increment(guess, check.pairs, fit) if guess.subject == INCREMENT else guess for guess in check.guesses()]
+    guesses = [
+        settle_increment(guess, check.pairs, fit) if guess.subject == INCREMENT else guess for guess in check.guesses()
+    ]
     return [*guesses, *unit_guesses(fit, guesses, is_unit_given=bool(check.choices.rate_unit))]
 
 
@@ -212,7 +217,13 @@ def _find_better_reading(check: LineCheck, trials: _Trials) -> tuple[Alternative
     for guess in _open_guesses(check):
         for alternative, other, _ in trials.alternatives(guess, check):
             if may_adopt(guess, alternative) and (evidence := other.outweighs(fit)):
-                settled = Guess(guess.subject, f"{guess.subject}: assumed that {alternative.reading}", (), evidence, alternative.options)
+                settled = Guess(
+                    guess.subject,
+                    f"{guess.subject}: assumed that {alternative.reading}",
+                    (),
+                    evidence,
+                    alternative.options,
+                )
                 better.append(((other.usage_gap or 0, -other.agreeing), alternative, settled))
     return min(better, key=lambda option: option[0])[1:] if better else None
 
@@ -222,7 +233,9 @@ def _settle(guess: Guess, check: LineCheck, trials: _Trials) -> Guess:
     if guess.subject == INCREMENT:
         return guess
     fit = measure_fit(check.pairs, check.style)
-    material = [(alternative, fit.outweighs(other)) for alternative, other, moves in trials.alternatives(guess, check) if moves]
+    material = [
+        (alternative, fit.outweighs(other)) for alternative, other, moves in trials.alternatives(guess, check) if moves
+    ]
     if material and all(evidence for _, evidence in material):
         return guess._replace(evidence=material[0][1])
     left = tuple(alternative for alternative, evidence in material if not evidence)
@@ -242,7 +255,7 @@ def _result(check: LineCheck, assumptions: list[Assumption]) -> InvoiceCheck:
         zone=check.zone,
         choices=check.choices,
         assumptions=assumptions,
-        readings=[check.invoice.reading(), *check.files.readings()],
+        readings=[check.invoice.reading(), *check.files.price_list.readings],
         invoice=check.reconciliation,
         calls=check.files.reconciliations(),
         is_pdf=check.invoice.is_pdf,

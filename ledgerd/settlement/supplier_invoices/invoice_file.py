@@ -32,7 +32,12 @@ from ledgerd.settlement.supplier_invoices.line_kinds import (
     UNREADABLE,
     mentions_calls,
 )
-from ledgerd.settlement.supplier_invoices.totals import InvoiceReconciliation, is_equal, mark_unnamed_totals, sums_by_kind
+from ledgerd.settlement.supplier_invoices.totals import (
+    InvoiceReconciliation,
+    is_equal,
+    mark_unnamed_totals,
+    sums_by_kind,
+)
 
 LINE_KIND: Final = "invoice lines"
 AMOUNT_COLUMN: Final = "invoice column"
@@ -98,14 +103,20 @@ class InvoiceFile:
         charged = {(line.kind, line.amount) for line in main if line.kind != CALLS}
         lines = [
             line._replace(kind=RESTATED)
-            if line.kind != TOTAL and ((line.kind, line.amount) in charged or (len(lines) < 20 and any(is_equal(line.amount, total, len(main)) for total in sums)))
+            if line.kind != TOTAL
+            and (
+                (line.kind, line.amount) in charged
+                or (len(lines) < 20 and any(is_equal(line.amount, total, len(main)) for total in sums))
+            )
             else line
             for line in lines
         ]
         usage = [line for line in lines if line.kind == CALLS or (line.kind == OTHER and line.is_doubtful)]
         amount = sum(line.amount for line in usage)
         is_same = any(is_equal(amount, total, len(usage) + len(main)) for total in sums)
-        is_further = not is_same and not _is_itemised(usage) and any(line.seconds and line.seconds != 60 for line in usage)
+        is_further = (
+            not is_same and not _is_itemised(usage) and any(line.seconds and line.seconds != 60 for line in usage)
+        )
         if is_further or not usage:
             return lines
         if not is_same and not _is_itemised(usage):
@@ -116,7 +127,11 @@ class InvoiceFile:
         restated = set(map(id, usage))
         has_only_usage = all(id(line) in restated or line.kind == TOTAL for line in lines)
         return [
-            line._replace(kind=RESTATED) if id(line) in restated or (has_only_usage and _is_itemised(usage)) else line._replace(kind=OTHER, is_doubtful=False) if line.kind == CALLS else line
+            line._replace(kind=RESTATED)
+            if id(line) in restated or (has_only_usage and _is_itemised(usage))
+            else line._replace(kind=OTHER, is_doubtful=False)
+            if line.kind == CALLS
+            else line
             for line in lines
         ]
 
@@ -124,11 +139,18 @@ class InvoiceFile:
         """Return the text of the invoice that may state its period and time zone."""
         rows: list[Sequence[str]] = []
         for section in self._document.sections:
-            rows += [section.names, *(row.cells if len(row.cells) > 1 else row.cells[0].split("  ") for row in section.rows)]
+            rows += [
+                section.names,
+                *(row.cells if len(row.cells) > 1 else row.cells[0].split("  ") for row in section.rows),
+            ]
         lines = []
         for above, cells in pairwise([(), *([cell for cell in row if cell] for row in rows if any(row))]):
             is_labelled = len(above) == len(cells) < 8 and not any(re.search("[0-9]", cell) for cell in above)
-            if is_labelled and any(map(find_dates, cells)) and not any(":" in re.sub("[0-9]:", "", cell) for cell in cells):
+            if (
+                is_labelled
+                and any(map(find_dates, cells))
+                and not any(":" in re.sub("[0-9]:", "", cell) for cell in cells)
+            ):
                 lines += [f"{label}: {cell}" for label, cell in zip(above, cells, strict=True)]
             else:
                 lines.append("  ".join(cells))
@@ -143,13 +165,19 @@ class InvoiceFile:
         """Yield what is in doubt about the invoice's columns, lines and totals."""
         columns, names = self.table.columns, self.table.names
         amount = names[columns.chosen["amount"]]
-        rivals = [names[at] for at in columns.rival_amounts if not self.table.minutes or at != self.table.minutes.column]
+        rivals = [
+            names[at] for at in columns.rival_amounts if not self.table.minutes or at != self.table.minutes.column
+        ]
         if rivals:
             others = [Alternative(f"they are in {name}", {"invoice_columns": {"amount": name}}) for name in rivals]
             confirm = {"invoice_columns": {"amount": amount}}
-            yield Guess(AMOUNT_COLUMN, f"{self.name}: the amounts are read from {amount}", tuple(others), confirm=confirm)
+            yield Guess(
+                AMOUNT_COLUMN, f"{self.name}: the amounts are read from {amount}", tuple(others), confirm=confirm
+            )
         if columns.includes_tax:
-            yield Guess(AMOUNT_COLUMN, f"{self.name}: the amounts in {amount} include tax, which rate decks usually exclude")
+            yield Guess(
+                AMOUNT_COLUMN, f"{self.name}: the amounts in {amount} include tax, which rate decks usually exclude"
+            )
         for kind, reading, other, options in (
             (CALLS, "is counted as calls", "it is another charge", ("exclude_lines", "include_lines")),
             (OTHER, "is not counted as calls", "it is for calls", ("include_lines", "exclude_lines")),
@@ -157,13 +185,20 @@ class InvoiceFile:
             if labels := tuple(dict.fromkeys(line.label for line in lines if line.is_doubtful and line.kind == kind)):
                 alternative = Alternative(other, {options[0]: labels[:NAMED_MAX]})
                 named = ", ".join(f'"{label}"' for label in labels[:NAMED_MAX])
-                yield Guess(LINE_KIND, f"{self.name}: {named} {reading}", (alternative,), confirm={options[1]: labels[:NAMED_MAX]})
+                yield Guess(
+                    LINE_KIND,
+                    f"{self.name}: {named} {reading}",
+                    (alternative,),
+                    confirm={options[1]: labels[:NAMED_MAX]},
+                )
         if unread := [str(line.number) for line in lines if line.kind == UNREADABLE]:
             yield Guess(LINE_KIND, f"{self.name}: no amount can be read in line {', '.join(unread[:NAMED_MAX])}")
         for line, closest in reconciliation.wrong_totals[:NAMED_MAX]:
             where = line.part if line.part.startswith("page") else f"line {line.number}"
             printed = f"{line.name or 'a total'} is {format_total(line.amount)}"
-            yield Guess(PRINTED_TOTAL, f"{self.name}, {where}: {printed}, but the lines add up to {format_total(closest)}")
+            yield Guess(
+                PRINTED_TOTAL, f"{self.name}, {where}: {printed}, but the lines add up to {format_total(closest)}"
+            )
         for summary, detail in self._summaries:
             amounts = f"{format_total(summary)} for calls, but its detailed lines add up to {format_total(detail)}"
             yield Guess(PRINTED_TOTAL, f"{self.name}: the summary has {amounts}")
@@ -179,7 +214,15 @@ def _rank(table: InvoiceTable) -> tuple[int, ...]:
     lines = [line for line in table.read_lines() if line.kind == CALLS]
     placed = sum(bool(line.prefixes or parse_destination_name(line.name).countries) for line in lines)
     has_usage = any(line.calls or (line.seconds and line.seconds != 60) for line in lines)
-    return bool(lines), has_usage or bool(placed), not _is_itemised(lines), bool(placed), has_usage, len(table.columns.chosen), len(lines)
+    return (
+        bool(lines),
+        has_usage or bool(placed),
+        not _is_itemised(lines),
+        bool(placed),
+        has_usage,
+        len(table.columns.chosen),
+        len(lines),
+    )
 
 
 def _is_itemised(lines: Sequence[InvoiceLine]) -> bool:
@@ -191,7 +234,13 @@ def _with_calls(lines: list[InvoiceLine]) -> list[InvoiceLine]:
     """Return the lines; if none is for calls, one such as ``Total outbound minutes`` or ``Call charges`` becomes so."""
     if any(line.kind == CALLS for line in lines):
         return lines
-    usage = [line for line in lines if line.kind == OTHER and line.is_doubtful and (mentions_calls(line.name) or parse_destination_name(line.name).countries)]
+    usage = [
+        line
+        for line in lines
+        if line.kind == OTHER
+        and line.is_doubtful
+        and (mentions_calls(line.name) or parse_destination_name(line.name).countries)
+    ]
     usage = usage or [line for line in lines if line.kind == TOTAL and (line.seconds or mentions_calls(line.name))][:1]
     chosen = set(map(id, usage))
     return [line._replace(kind=CALLS, is_doubtful=False) if id(line) in chosen else line for line in lines]

@@ -63,6 +63,7 @@ class InvoiceTable:
         columns: which column has what.
         minutes: the reading of the durations that is used; None if there are none.
         places: the number of decimals of the amounts.
+        money_rows: the numbers of the rows whose amount is written with cents.
     """
 
     def __init__(self, sections: Sequence[Section], choices: Choices, where: str, calls: Period) -> None:
@@ -79,6 +80,9 @@ class InvoiceTable:
         amounts = [amount.normalize() for amount in self._numbers("amount") if amount]
         decimals = max((-int(amount.as_tuple().exponent) for amount in amounts), default=0)
         self.places = min(max(decimals + 2 * (self._divisor > 1), 2), CALL_PLACES)
+        self.money_rows = {
+            row.number for at, row in enumerate(self._rows) if re.search(r"[.,][0-9]", self._cell(at, "amount"))
+        }
         # A column that is the same in all rows, such as the customer's name, says nothing about any of them.
         self._labels = [at for at in self.columns.labels if len({row[at] for row in self._cells if row[at]}) > 1]
 
@@ -92,6 +96,10 @@ class InvoiceTable:
 
     def _cell(self, index: int, field: str) -> str:
         return self._cells[index][self.columns.chosen[field]] if field in self.columns.chosen else ""
+
+    def seconds_by_row(self, reading: MinutesReading) -> dict[tuple[str, int], Decimal | None]:
+        """Return the seconds in each row, by its part and number."""
+        return {(row.part, row.number): seconds for row, seconds in zip(self._rows, reading.seconds, strict=True)}
 
     def describe_columns(self) -> tuple[ColumnReading, ...]:
         """Return which columns were read."""
@@ -115,21 +123,26 @@ class InvoiceTable:
         for index, (row, line) in enumerate(parsed):
             if id(row) in self._titles:
                 # The header is repeated on each page; a title above it begins something new.
-                section = self._heading_kind(self._titles[id(row)]) or (section if row.part.startswith("page") and not self._titles[id(row)] else "")
+                section = self._heading_kind(self._titles[id(row)]) or (
+                    section if row.part.startswith("page") and not self._titles[id(row)] else ""
+                )
                 country = self._titles[id(row)] if _is_country(self._titles[id(row)]) else country
             if line is None:
                 if _is_country(row.text):
                     country = row.text
-                elif len(row.text.split()) <= HEADING_WORDS_MAX and (self._heading_kind(row.text) or line_kinds.mentions_calls(row.text)):
+                elif len(row.text.split()) <= HEADING_WORDS_MAX and (
+                    self._heading_kind(row.text) or line_kinds.mentions_calls(row.text)
+                ):
                     country, section = "", self._heading_kind(row.text)
                 continue
-            if _is_country(line.name) and _is_heading_with_total(line, [below for _, below in parsed[index + 1 : index + 30]]):
+            if _is_country(line.name) and _is_heading_with_total(
+                line, [below for _, below in parsed[index + 1 : index + 30]]
+            ):
                 country = line.name
                 lines.append(line._replace(kind=TOTAL))
                 continue
-            line = line if line.kind else self._classify(line, self._cells[index], country, section)
-            section = "" if line.kind == TOTAL and not country else section
-            lines.append(line)
+            lines.append(line if line.kind else self._classify(line, self._cells[index], country, section))
+            section = "" if lines[-1].kind == TOTAL and not country else section
         return lines
 
     def _heading_kind(self, text: str) -> str:
@@ -142,13 +155,19 @@ class InvoiceTable:
         """Yield each row with its line, whose kind is still empty unless it is unreadable; None for text."""
         amounts, rates, calls = (self._numbers(field) for field in ("amount", "rate", "calls"))
         seconds = self.minutes.seconds if self.minutes else [None] * len(self._rows)
-        heading, days, divisor = find_currency(self.names[self.columns.chosen["amount"]]), self._read_days(), self._divisor
+        heading, days, divisor = (
+            find_currency(self.names[self.columns.chosen["amount"]]),
+            self._read_days(),
+            self._divisor,
+        )
         country = ""
         for index, row in enumerate(self._rows):
             amount, rate, count, cell = amounts[index], rates[index], calls[index], self._cell(index, "amount")
             name, country = self._line_name(index, country)
             # Figures without an amount show a line that could not be read, unless they are free or a total.
-            has_figures = bool(re.search("[0-9]|^#", cell)) or (bool(seconds[index]) and not cell and not line_kinds.is_total(name))
+            has_figures = bool(re.search("[0-9]|^#", cell)) or (
+                bool(seconds[index]) and not cell and not line_kinds.is_total(name)
+            )
             if amount is None and (not has_figures or find_dates(cell)):
                 yield row, None
                 continue
@@ -173,16 +192,30 @@ class InvoiceTable:
         labels = [(self.names[column], cells[column]) for column in self.columns.labels]
         if not name:
             # The label of a total or a tax may stand in any column.
-            words = (cell for cell in cells if re.search(r"[^\W\d]{3}", cell) and not find_currency(cell) and not find_dates(cell))
+            words = (
+                cell
+                for cell in cells
+                if re.search(r"[^\W\d]{3}", cell) and not find_currency(cell) and not find_dates(cell)
+            )
             return next(words, ""), country_above
         if total := next((cell for cell in cells if cell != name and line_kinds.is_total(cell)), ""):
             return f"{total} {name}", ""
-        countries = [country_of_code(cell) if re.search("country|iso|land", title, re.IGNORECASE) and len(cell) == 2 else cell for title, cell in labels]
+        countries = [
+            country_of_code(cell) if re.search("country|iso|land", title, re.IGNORECASE) and len(cell) == 2 else cell
+            for title, cell in labels
+        ]
         # A country may be named only in the first of its lines.
         country = next(filter(_is_country, countries), country_above if any(not cell for _, cell in labels) else "")
         parsed = parse_destination_name(name)
         if not parsed.is_mobile:
-            name += next((f" {cell}" for _, cell in labels if parse_destination_name(cell).words == {MOBILE} and not parse_destination_name(cell).countries), "")
+            name += next(
+                (
+                    f" {cell}"
+                    for _, cell in labels
+                    if parse_destination_name(cell).words == {MOBILE} and not parse_destination_name(cell).countries
+                ),
+                "",
+            )
         is_other = line_kinds.is_total(name) or (country not in countries and not line_kinds.mentions_calls(name))
         return (name if parsed.countries or is_other else f"{country} {name}".strip()), country
 
@@ -193,10 +226,24 @@ class InvoiceTable:
             return line._replace(kind=TOTAL)
         kind = line_kinds.kind_by_words(line.name) or line_kinds.kind_by_words(text) or section
         has_minutes = bool(line.seconds and self.minutes and not self.columns.is_quantity(self.minutes.column))
-        has_calls = bool(line.calls and (line.seconds or not self.columns.is_quantity(self.columns.chosen["calls"]) or self.columns.is_named("calls", self.columns.chosen["calls"])))
-        if (kind == INBOUND and self._choices.direction in {"inbound", "all"}) or (kind in {OTHER, line_kinds.BALANCE, line_kinds.TAX} and has_minutes and line.seconds != 60):
+        has_calls = bool(
+            line.calls
+            and (
+                line.seconds
+                or not self.columns.is_quantity(self.columns.chosen["calls"])
+                or self.columns.is_named("calls", self.columns.chosen["calls"])
+            )
+        )
+        if (kind == INBOUND and self._choices.direction in {"inbound", "all"}) or (
+            kind in {OTHER, line_kinds.BALANCE, line_kinds.TAX} and has_minutes and line.seconds != 60
+        ):
             kind = ""
-        if country and not kind and not parse_destination_name(line.name).countries and (line.seconds or line.calls or line_kinds.mentions_calls(line.name)):
+        if (
+            country
+            and not kind
+            and not parse_destination_name(line.name).countries
+            and (line.seconds or line.calls or line_kinds.mentions_calls(line.name))
+        ):
             line = line._replace(name=f"{country} {line.name}".strip())
         for texts, chosen in ((self._choices.exclude_lines, OTHER), (self._choices.include_lines, CALLS)):
             if any(part.lower() in line.label.lower() for part in texts):
@@ -208,14 +255,21 @@ class InvoiceTable:
             return line._replace(kind=CALLS)
         if line_kinds.mentions_credit(line.name):
             return line._replace(kind=OTHER)
-        looks_like_calls = is_placed or line_kinds.mentions_calls(text) or (not line.name and bool(line.days or line.party))
+        looks_like_calls = (
+            is_placed or line_kinds.mentions_calls(text) or (not line.name and bool(line.days or line.party))
+        )
         if self.minutes is None and "calls" not in self.columns.chosen:
-            return line._replace(kind=CALLS if line.label != f"line {line.number}" else OTHER, is_doubtful=not looks_like_calls)
+            return line._replace(
+                kind=CALLS if line.label != f"line {line.number}" else OTHER, is_doubtful=not looks_like_calls
+            )
         if not line.seconds:
             return line._replace(kind=OTHER, is_doubtful=looks_like_calls and bool(line.amount))
         # A quantity with decimals is one of minutes.
         is_whole = line.seconds % 60 == 0
-        return line._replace(kind=CALLS if looks_like_calls or not is_whole else OTHER, is_doubtful=is_whole and not looks_like_calls and line.seconds > 60)
+        return line._replace(
+            kind=CALLS if looks_like_calls or not is_whole else OTHER,
+            is_doubtful=is_whole and not looks_like_calls and line.seconds > 60,
+        )
 
     # -- days ----------------------------------------------------------------------------------------------------------
 
@@ -223,17 +277,38 @@ class InvoiceTable:
         """Return the first and the last day of the calls in each row; None if it does not state them."""
         if "valid_from" not in self.columns.chosen:
             return [None] * len(self._rows)
-        dates = [[*find_dates(self._cell(at, "valid_from")), *find_dates(self._cell(at, "valid_to"))] for at in range(len(self._rows))]
+        dates = [
+            [*find_dates(self._cell(at, "valid_from")), *find_dates(self._cell(at, "valid_to"))]
+            for at in range(len(self._rows))
+        ]
         written = [one for row in dates for one in row]
-        orders = [order for order in ("day-first", "month-first", "year-first") if all(order in one.readings for one in written)]
+        orders = [
+            order
+            for order in ("day-first", "month-first", "year-first")
+            if all(order in one.readings for one in written)
+        ]
         if not orders:
-            raise ConfigError("dates in different orders", where=f"{self._where}, column {self.names[self.columns.chosen['valid_from']]}")
-        order = self._choices.dates if self._choices.dates in orders else max(orders, key=lambda order: sum(self._calls.overlap(one.readings[order]).total_seconds() > 0 for one in written))
+            raise ConfigError(
+                "dates in different orders",
+                where=f"{self._where}, column {self.names[self.columns.chosen['valid_from']]}",
+            )
+        order = (
+            self._choices.dates
+            if self._choices.dates in orders
+            else max(
+                orders,
+                key=lambda order: sum(self._calls.overlap(one.readings[order]).total_seconds() > 0 for one in written),
+            )
+        )
         days: list[tuple[date, date] | None] = []
         for index, row in enumerate(dates):
             if not row:
                 # A day may be named only in the first of its lines.
-                days.append(days[-1] if days and not self._cell(index, "valid_from") and "valid_to" not in self.columns.chosen else None)
+                days.append(
+                    days[-1]
+                    if days and not self._cell(index, "valid_from") and "valid_to" not in self.columns.chosen
+                    else None
+                )
                 continue
             first, last = row[0].readings[order].days[0], row[-1].readings[order].days[1]
             is_exclusive = last > first and last.day == first.day == 1 and not row[-1].is_month
@@ -253,7 +328,12 @@ def _is_heading_with_total(line: InvoiceLine, below: Sequence[InvoiceLine | None
     """Return whether the line of a country is the sum of the lines below it, such as Fixed and Mobile."""
     parts = []
     for other in below:
-        if other is None or not other.name or parse_destination_name(other.name).countries or line_kinds.is_total(other.name):
+        if (
+            other is None
+            or not other.name
+            or parse_destination_name(other.name).countries
+            or line_kinds.is_total(other.name)
+        ):
             break
         parts.append(other.amount)
         if line.rate is None and abs(sum(parts) - line.amount) <= 50 * len(parts) * (len(parts) > 1) and line.amount:
@@ -263,5 +343,3 @@ def _is_heading_with_total(line: InvoiceLine, below: Sequence[InvoiceLine | None
 
 def _to_units(value: Decimal, decimals: int) -> int:
     return int(value.scaleb(decimals).quantize(Decimal(1), ROUND_HALF_UP))
-
-

@@ -41,7 +41,7 @@ LISTED_PRICES_MAX: Final = 100
 NAMES_MAX: Final = 3
 """Number of names or line numbers that are shown of a long list."""
 CLEARER: Final = 3
-"""Another reading of the invoice's durations replaces the likeliest one if it is this many times closer to our calls."""
+"""Another reading of the invoice's durations replaces the likeliest one if it is this many times closer."""
 _DOLLARS: Final = frozenset({"AUD", "CAD", "NZD", "SGD", "HKD", "MXN"})
 
 _CALL_REASONS: Final = {
@@ -157,19 +157,23 @@ class LineCheck:
         named = named or sorted({line.currency for line in lines if line.currency})[:1]
         if wanted and named and wanted not in named:
             hint = "Use the deck in the invoice's currency; amounts are not converted"
-            raise ConfigError("the invoice is not in the currency of the rate deck", where, wanted, ", ".join(named), hint)
+            raise ConfigError(
+                "the invoice is not in the currency of the rate deck", where, wanted, ", ".join(named), hint
+            )
         if not wanted and len(named) > 1:
             hint = f"Name the currency of the rate deck: --currency {named[0]}"
             raise ConfigError("an invoice in several currencies", where, actual=", ".join(named), hint=hint)
         self.currency = wanted or next(iter(named), "")
         self.invoice_lines = [
-            line._replace(kind=OTHER_CURRENCY) if line.kind in CHARGE_KINDS and line.currency not in {"", self.currency} else line
+            line._replace(kind=OTHER_CURRENCY)
+            if line.kind in CHARGE_KINDS and line.currency not in {"", self.currency}
+            else line
             for line in lines
         ]
         return [line for line in self.invoice_lines if line.kind == CALLS]
 
     def _choose_minutes(self, calls: Sequence[CallGroup]) -> bool:
-        """Choose the reading of the invoice's durations that agrees with the calls; return whether it is another one."""
+        """Choose the reading of the invoice's durations that agrees with the calls; return whether it changed."""
         table = self.invoice.table
         readings, first = table.columns.minutes, table.minutes
         if first is None or (len(readings) == 1 and first.is_certain):
@@ -183,7 +187,9 @@ class LineCheck:
             gaps.append(float(gap / max(sum(invoiced), sum(sums.billed for _, sums in paired), 1)))
         best = min(gaps)
         chosen = readings[gaps.index(best)] if best * CLEARER < gaps[0] else first
-        is_trusted = chosen.is_certain or (table.columns.is_named("talk", chosen.column) and not table.columns.is_quantity(chosen.column))
+        is_trusted = chosen.is_certain or (
+            table.columns.is_named("talk", chosen.column) and not table.columns.is_quantity(chosen.column)
+        )
         # Figures that are nowhere near our minutes are probably something else.
         table.minutes = chosen if is_trusted or gaps[readings.index(chosen)] < 0.7 or not calls else None
         return table.minutes is not first
@@ -200,7 +206,11 @@ class LineCheck:
 
     def guesses(self) -> list[Guess]:
         """Return the choices between plausible readings that were made, in any of the files."""
-        return [*self.files.guesses(), *self._period_guesses, *self.invoice.guesses(self.invoice_lines, self.reconciliation)]
+        return [
+            *self.files.guesses(),
+            *self._period_guesses,
+            *self.invoice.guesses(self.invoice_lines, self.reconciliation),
+        ]
 
     def totals(self) -> Totals:
         """Return the results that a guess may move."""
@@ -209,24 +219,35 @@ class LineCheck:
     # -- differences ---------------------------------------------------------------------------------------------------
 
     def explain(self) -> list[CheckedLines]:
-        """Return each group of lines with the reasons for its difference, the largest first. They add up to the totals."""
+        """Return each group of lines with the reasons for its difference, the largest first."""
         checked = [self._explain_group(group, self._listed) for group in self._groups]
         checked = sorted((one for one in checked if one.lines or one.calls_ours), key=lambda one: -abs(one.difference))
         amount = self.amount - sum(one.amount for one in checked)
         amount_ours = self.amount_ours - sum(one.amount_ours for one in checked)
         if amount or amount_ours:
             reasons = (Reason("rounding", amount - amount_ours, "the total is rounded once, and each line by itself"),)
-            checked.append(CheckedLines((), "Rounding", None, 0, None, 0, amount, amount_ours, reasons * (amount != amount_ours)))
+            checked.append(
+                CheckedLines((), "Rounding", None, 0, None, 0, amount, amount_ours, reasons * (amount != amount_ours))
+            )
         return checked
 
     def _explain_group(self, group: LineGroup, listed: Mapping[str, list[ListedPrice]]) -> CheckedLines:
         lines, places = group.lines, self.style.decimals
         ours, known = group.sums("ours"), group.sums(self._base)
         destinations = shorten_list(sorted({call.destination for call in group.calls}), ", ")
-        labels = dict.fromkeys(f"{line.label}: {destinations}" if line.prefixes and not line.name and destinations else line.label for line in lines)
+        labels = dict.fromkeys(
+            f"{line.label}: {destinations}" if line.prefixes and not line.name and destinations else line.label
+            for line in lines
+        )
         amount, price = (round_amount(units, places) for units in (sum(line.amount for line in lines), ours.price))
         if not lines:
-            reasons = [Reason("not on the invoice", -known.price, f"{format_count(known.calls, 'call')} that the invoice does not have")]
+            reasons = [
+                Reason(
+                    "not on the invoice",
+                    -known.price,
+                    f"{format_count(known.calls, 'call')} that the invoice does not have",
+                )
+            ]
         elif not group.is_listed:
             reasons = [Reason("no price", amount, "the rate deck has no destination of this name")]
         else:
@@ -259,7 +280,13 @@ def _prices_of(group: LineGroup, listed: Mapping[str, list[ListedPrice]]) -> lis
     for call in group.calls:
         rates[call.destination].update(() if call.rate is None else (call.rate,))
     # Without a name, the deck's other prices cannot be told from those of other destinations.
-    return [price for name, own in rates.items() for price in listed.get(name) or [price for price in listed.get("", ()) if price.rate in own] or [ListedPrice(rate, "", 1, 1) for rate in own]]
+    return [
+        price
+        for name, own in rates.items()
+        for price in listed.get(name)
+        or [price for price in listed.get("", ()) if price.rate in own]
+        or [ListedPrice(rate, "", 1, 1) for rate in own]
+    ]
 
 
 def _explain_calls(group: LineGroup) -> list[Reason]:
@@ -268,8 +295,12 @@ def _explain_calls(group: LineGroup) -> list[Reason]:
     for outcome in dict.fromkeys(call.outcome for call in group.calls):
         ours, theirs = group.sums("ours", outcome), group.sums("theirs", outcome)
         if theirs.price != ours.price:
-            kind, text = _CALL_REASONS.get(outcome, ("unexplained", f"{{}} that the two files record differently"))
-            reasons.append(Reason(kind, theirs.price - ours.price, text.format(format_count(max(ours.calls, theirs.calls), "call"))))
+            kind, text = _CALL_REASONS.get(outcome, ("unexplained", "{} that the two files record differently"))
+            reasons.append(
+                Reason(
+                    kind, theirs.price - ours.price, text.format(format_count(max(ours.calls, theirs.calls), "call"))
+                )
+            )
     return reasons
 
 

@@ -14,7 +14,11 @@ from dataclasses import dataclass, field
 from functools import reduce
 from itertools import pairwise
 
-from ledgerd.settlement.prices.destination_names import country_codes_of, match_destination_names, parse_destination_name
+from ledgerd.settlement.prices.destination_names import (
+    country_codes_of,
+    match_destination_names,
+    parse_destination_name,
+)
 from ledgerd.settlement.supplier_invoices.call_sums import CallGroup, CallSums, party_key
 from ledgerd.settlement.supplier_invoices.explanation import PRICE_TOLERANCE
 from ledgerd.settlement.supplier_invoices.invoice_table import InvoiceLine
@@ -46,7 +50,9 @@ def group_lines(lines: Sequence[InvoiceLine], calls: Sequence[CallGroup], listed
     return groups
 
 
-def _group_by_destination(lines: Sequence[InvoiceLine], calls: Sequence[CallGroup], listed: Iterable[str]) -> list[LineGroup]:
+def _group_by_destination(
+    lines: Sequence[InvoiceLine], calls: Sequence[CallGroup], listed: Iterable[str]
+) -> list[LineGroup]:
     known = {call.destination for call in calls} | set(listed)
     related = match_destination_names([line.name for line in lines if line.name], known)
     parent: dict[tuple[str, str], tuple[str, str]] = {}
@@ -120,7 +126,11 @@ def _has_room(group: LineGroup, calls: Sequence[CallGroup]) -> bool:
         return False
     own, more = group.sums("ours"), LineGroup(calls=list(calls)).sums("ours")
     seconds = sum(line.seconds or 0 for line in group.lines)
-    return seconds > own.billed + more.billed // 2 if seconds else sum(line.amount for line in group.lines) > own.price + more.price // 2
+    return (
+        seconds > own.billed + more.billed // 2
+        if seconds
+        else sum(line.amount for line in group.lines) > own.price + more.price // 2
+    )
 
 
 def _split_by_party(group: LineGroup) -> list[LineGroup]:

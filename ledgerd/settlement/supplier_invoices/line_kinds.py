@@ -29,7 +29,8 @@ _TOTAL: Final = re.compile(
     r"suma|razem|celkem|toplam|yhteensä|összesen|i alt|итого|всего)\b|合计|\b(?:sub)?total:?$|"
     r"\b(?:amount|balance) (?:due|payable)\b|\bto pay\b|^(?:carried|brought) forward|^übertrag|^(?:à )?reporter\b|"
     r"^(?:netto|brutto|rechnungs|end|zahl)betrag|^net(?:to)?(?: amount)?:?$|^gross\b|^base imponible|^imponibile|"
-    r"\bà payer\b|\ba pagar\b|\bzu zahlen\b|\bte betalen\b|^(?:new|closing) balance|^(?:new|current) charges|^montant (?:ht|ttc)",
+    r"\bà payer\b|\ba pagar\b|\bzu zahlen\b|\bte betalen\b|"
+    r"^(?:new|closing) balance|^(?:new|current) charges|^montant (?:ht|ttc)",
     re.IGNORECASE,
 )
 _KINDS: Final = (
@@ -51,17 +52,20 @@ _KINDS: Final = (
     (
         INBOUND,
         _words(
-            r"inbound|incoming|(?<!eea )(?<!eu )origination|received calls|calls received|(?:ein|an)(?:gehend|kommend)\w*|"
+            r"inbound|incoming|(?<!eea )(?<!eu )origination|received calls|calls received|"
+            r"(?:ein|an)(?:gehend|kommend)\w*|"
             r"entrant\w*|in entrata|inkomend\w*|inkommande|przychodz\w+|входящ\w+"
         ),
     ),
     (
         OTHER,
         _words(
-            r"rentals?|rent|subscriptions?|monthly(?! (?:calls?|usage|traffic))|recurring|mrc|nrc|licen[cs]es?|dids?|ddis?|channels?(?! island)|"
+            r"rentals?|rent|subscriptions?|monthly(?! (?:calls?|usage|traffic))|recurring|"
+            r"mrc|nrc|licen[cs]es?|dids?|ddis?|channels?(?! island)|"
             r"phone numbers?|number (?:fee|charge)s?|porting|recordings?|transcriptions?|lookups?|cnam|e911|support|"
-            r"installation|maintenance|storage|seats?|late fee|interest|shortfall|commitment|pcs|months?|gb of|"
-            r"\w*miete|grund(?:gebühr|preis)|monatlich\w*|abonnement|mensuel\w*|cuota|alquiler|mensual|canone|huur|abonament"
+            r"installation|maintenance|storage|seats?|late fee|interest|shortfall|commitment|pcs|months?|"
+            r"\w*miete|grund(?:gebühr|preis)|monatlich\w*|abonnement|mensuel\w*|cuota|alquiler|mensual|"
+            r"canone|huur|abonament"
         ),
     ),
 )
@@ -70,7 +74,9 @@ _CALL_WORDS: Final = _words(
     r"international|local|mobile|fixed|landlines?|zone|\w*verbindung\w*|\w*gespräch\w*|anrufe|minuten|appels?|"
     r"communications|llamadas|tráfico|chiamate|traffico|gesprekken|chamadas|połączenia|звонки"
 )
-_CREDIT: Final = _words(r"credits?|refunds?|discounts?|rebates?|adjustments?|gutschrift\w*|rabatt|avoir|remise|descuento")
+_CREDIT: Final = _words(
+    r"credits?|refunds?|discounts?|rebates?|adjustments?|gutschrift\w*|rabatt|avoir|remise|descuento"
+)
 
 
 def is_total(name: str) -> bool:

@@ -32,7 +32,8 @@ LEADING_MAX: Final = 1.75
 """In font sizes: lines that are further apart do not belong to one cell."""
 
 _NUMBER: Final = re.compile(
-    r"[-\u2212(]?(?:[A-Z]{0,3} ?[$€£¥]? ?)[-\u2212]?[0-9][0-9.,:' \u00a0\u202f\u2019]*(?: ?(?:[^\W\d_]{1,4}\.?|[$€£%]))?[-)]?"
+    r"[-\u2212(]?(?:[A-Z]{0,3} ?[$€£¥]? ?)[-\u2212]?[0-9][0-9.,:' \u00a0\u202f\u2019]*"
+    r"(?: ?(?:[^\W\d_]{1,4}\.?|[$€£%]))?[-)]?"
 )
 _FRACTION: Final = re.compile(r"[0-9][.,:][0-9]{2}")
 _THOUSANDS: Final = re.compile(r"(?<![0-9.,:])[0-9]{1,3} [0-9]{3}(?:[.,][0-9]+)?$")
@@ -123,7 +124,9 @@ def _read_lines(file: Path) -> list[_Line]:
                 text = list(_page_lines(page))
                 if _is_scan(page, text):
                     where = f"{file}, page {page.page_number}"
-                    raise ConfigError("this is a scanned image, whose figures cannot be read reliably", where, hint=hint)
+                    raise ConfigError(
+                        "this is a scanned image, whose figures cannot be read reliably", where, hint=hint
+                    )
                 lines += text
                 page.close()
     except (PSException, PdfminerException, MalformedPDFException, LookupError, TypeError, ValueError):
@@ -219,7 +222,9 @@ def _is_header(lines: Sequence[_Line], index: int) -> bool:
 def _header_start(lines: Sequence[_Line], index: int, headers: Sequence[int]) -> int:
     """Return the first line of the header that ends above the next row of data."""
     end = next(at for at in range(index, len(lines)) if lines[at].is_data)
-    start = max(headers[bisect_left(headers, index) : bisect_left(headers, end)], key=lambda at: (len(lines[at].phrases), at))
+    start = max(
+        headers[bisect_left(headers, index) : bisect_left(headers, end)], key=lambda at: (len(lines[at].phrases), at)
+    )
     while start and _continues_header(lines[start - 1], lines[start]):
         start -= 1
     return start

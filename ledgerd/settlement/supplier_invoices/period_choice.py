@@ -49,12 +49,18 @@ def span_of(hours: Sequence[HourSums]) -> Period:
     return Period.of_days(*(datetime.fromtimestamp(hours[at].hour_ms / 1000, UTC).date() for at in (0, -1)))
 
 
-def choose_period(texts: Sequence[str], lines: Sequence[InvoiceLine], hours: Sequence[HourSums], choices: Choices) -> PeriodChoice:
+def choose_period(
+    texts: Sequence[str], lines: Sequence[InvoiceLine], hours: Sequence[HourSums], choices: Choices
+) -> PeriodChoice:
     """Return the period of an invoice with this text and these lines for calls. hours: our calls, in order."""
     stated_zone = find_zone(texts)
     given_zone = choices.invoice_timezone or ("" if stated_zone else choices.theirs_timezone or choices.timezone)
     zone = parse_zone(given_zone, "--invoice-timezone") if given_zone else stated_zone or UTC
-    period, guesses = (Period.from_option(choices.period), []) if choices.period else _choose_stated(texts, lines, hours, choices.dates)
+    period, guesses = (
+        (Period.from_option(choices.period), [])
+        if choices.period
+        else _choose_stated(texts, lines, hours, choices.dates)
+    )
     if period is not None and period.overlap(span_of(hours)) < timedelta():
         hint = "If the invoice is for another time, name it: --period 2026-12"
         raise ConfigError("no calls from the time of the invoice", expected=period, actual=span_of(hours), hint=hint)
@@ -63,7 +69,9 @@ def choose_period(texts: Sequence[str], lines: Sequence[InvoiceLine], hours: Seq
     return PeriodChoice(period, zone, guesses)
 
 
-def _choose_stated(texts: Sequence[str], lines: Sequence[InvoiceLine], hours: Sequence[HourSums], order: str) -> tuple[Period | None, list[Guess]]:
+def _choose_stated(
+    texts: Sequence[str], lines: Sequence[InvoiceLine], hours: Sequence[HourSums], order: str
+) -> tuple[Period | None, list[Guess]]:
     calls = span_of(hours)
 
     def covered(period: Period) -> float:
@@ -72,10 +80,27 @@ def _choose_stated(texts: Sequence[str], lines: Sequence[InvoiceLine], hours: Se
 
     stated = [one for one in find_periods(texts, order) if one.rank >= CLEAR_RANK or covered(one.period) > 1 / 2]
     if all(line.days for line in lines):
-        days = Period.of_days(min(line.days[0] for line in lines if line.days), max(line.days[1] for line in lines if line.days))
-        around = [one for one in stated if one.period.start <= days.start and days.end <= one.period.end and one.period.end - one.period.start < days.end - days.start + timedelta(days=31)]
+        days = Period.of_days(
+            min(line.days[0] for line in lines if line.days), max(line.days[1] for line in lines if line.days)
+        )
+        around = [
+            one
+            for one in stated
+            if one.period.start <= days.start
+            and days.end <= one.period.end
+            and one.period.end - one.period.start < days.end - days.start + timedelta(days=31)
+        ]
         stated = around or [StatedPeriod(days, CLEAR_RANK)]
-    stated.sort(key=lambda one: (covered(one.period) <= 1 / 2, not covered(one.period), -one.rank, -round(one.period.overlap(calls) / (calls.end - calls.start), 1) if one.period.end - one.period.start < timedelta(days=27) else -1))
+    stated.sort(
+        key=lambda one: (
+            covered(one.period) <= 1 / 2,
+            not covered(one.period),
+            -one.rank,
+            -round(one.period.overlap(calls) / (calls.end - calls.start), 1)
+            if one.period.end - one.period.start < timedelta(days=27)
+            else -1,
+        )
+    )
     chosen = stated[0].period if stated else None
     others = [one.period for one in stated[1:] if covered(one.period) and one.rank >= stated[0].rank - 1]
     if chosen is None or 0 < covered(chosen) <= 1 / 2:
@@ -83,8 +108,14 @@ def _choose_stated(texts: Sequence[str], lines: Sequence[InvoiceLine], hours: Se
     elif stated[0].rank < CLEAR_RANK:
         others.append(calls)
     options = dict.fromkeys(period.option for period in others if period != chosen)
-    alternatives = tuple(Alternative(f"it is for {option.replace('..', ' to ')}", {"period": option}) for option in options)
-    reading = f"the invoice is taken to be for {chosen}" if chosen else f"the invoice states no period, so all calls from {calls} count"
+    alternatives = tuple(
+        Alternative(f"it is for {option.replace('..', ' to ')}", {"period": option}) for option in options
+    )
+    reading = (
+        f"the invoice is taken to be for {chosen}"
+        if chosen
+        else f"the invoice states no period, so all calls from {calls} count"
+    )
     guess = Guess(PERIOD, reading, alternatives[:ALTERNATIVES_MAX], confirm={"period": (chosen or calls).option})
     return chosen, [guess] if alternatives else []
 
@@ -110,10 +141,18 @@ def _guess_zone(period: Period, lines: Sequence[InvoiceLine], hours: Sequence[Ho
 
     if not any(start_ms - 14 * HOUR_MS <= time < start_ms or end_ms <= time < end_ms + 12 * HOUR_MS for time in times):
         return []
-    field, invoiced = (1, sum(round(line.seconds or 0) for line in lines)) if any(line.seconds for line in lines) else (2, sum(line.amount for line in lines))
+    field, invoiced = (
+        (1, sum(round(line.seconds or 0) for line in lines))
+        if any(line.seconds for line in lines)
+        else (2, sum(line.amount for line in lines))
+    )
     offsets = sorted((offset for offset in OFFSETS_H if sums(offset) != sums(0)), key=abs)
     calls = sum(line.calls or 0 for line in lines)
-    closest = min(offsets, key=lambda offset: (abs(sums(offset)[0] - calls) if calls else 0, abs(sums(offset)[field] - invoiced)), default=0)
+    closest = min(
+        offsets,
+        key=lambda offset: (abs(sums(offset)[0] - calls) if calls else 0, abs(sums(offset)[field] - invoiced)),
+        default=0,
+    )
     furthest = max(offsets, key=lambda offset: abs(sums(offset)[2] - sums(0)[2]), default=0)
     alternatives = tuple(
         # The sign in these names is the opposite of the usual one.

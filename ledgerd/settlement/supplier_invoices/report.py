@@ -1,4 +1,4 @@
-"""Shows a checked invoice as text tables, a printable page, a workbook, CSV and JSON.
+"""Shows a checked invoice as a report, a workbook, CSV and JSON.
 
 Totals are the sums of the rounded amounts, so that a reader can add them up.
 """
@@ -15,16 +15,13 @@ from typing import IO, Any, Final
 
 from ledgerd.settlement.comparison.comparison import CallDifference
 from ledgerd.settlement.comparison.notes import comparison_notes, describe_files, notes_on_prices, notes_on_rows
-from ledgerd.settlement.comparison.report import (
-    SHEET_ROWS_MAX,
-    SHOWN_ROWS,
-    calls_table,
-    escape_formula,
-    with_plus_sign,
-)
-from ledgerd.settlement.money import CALL_PLACES
-from ledgerd.settlement.reading.report import Table
-from ledgerd.settlement.supplier_invoices.invoice_check import CheckedLines, InvoiceCheck, shorten_list
+from ledgerd.settlement.comparison.report import SHEET_ROWS_MAX, SHOWN_ROWS, calls_table, escape_formula, with_plus_sign
+from ledgerd.settlement.money import CALL_PLACES, format_total
+from ledgerd.settlement.reading.assumptions import mark_provisional
+from ledgerd.settlement.reading.report import Report, Table, assumption_sentences, reconciliation_table
+from ledgerd.settlement.supplier_invoices.invoice_check import InvoiceCheck
+from ledgerd.settlement.supplier_invoices.line_check import CheckedLines, shorten_list
+from ledgerd.settlement.supplier_invoices.line_kinds import CHARGE_KINDS, OTHER_CURRENCY
 from ledgerd.settlement.workbooks import TEXT_STAYS_TEXT, write_sheet
 
 LINE_COLUMNS: Final = (
@@ -37,70 +34,103 @@ CALL_COLUMNS: Final = (
 )  # fmt: skip
 
 
-def describe_used_columns(check: InvoiceCheck) -> list[str]:
-    """Return a sentence for each file that says which columns were used."""
-    return [check.invoice.describe_invoice_columns(), *describe_files(check.files)]
+def invoice_verdict(check: InvoiceCheck) -> str:
+    """Return the result in one sentence, marked as provisional if an open question may change it."""
+    amount, ours, difference = (
+        f"{format_total(abs(units))} {check.currency}".strip()
+        for units in (check.amount, check.amount_ours, check.difference)
+    )
+    reasons = [reason for line in check.lines for reason in line.reasons if reason.kind != "rounding"]
+    if not check.difference:
+        verdict = f"The invoice charges {amount} for calls, which is what your calls cost"
+        verdict += ", although single lines differ." if reasons else "."
+    else:
+        share = f" ({abs(check.difference) / check.amount_ours:.1%})" if check.amount_ours else ""
+        how = f"{difference}{share} {'more' if check.difference > 0 else 'less'}"
+        verdict = f"The invoice charges {amount} for calls, {how} than the {ours} that your calls cost"
+        verdict += "." if reasons else ", because of rounding."
+    return mark_provisional(verdict, check.assumptions)
 
 
-def describe_period(check: InvoiceCheck) -> str:
-    """Return a sentence that names the days whose calls are compared with the invoice."""
-    first, last = check.days
-    if check.period is None:
-        return f"The invoice names no period: all calls count, from {first} to {last}."
-    return f"Calls from {check.period[0]} to {check.period[1]} count."
+def describe_reading(check: InvoiceCheck) -> list[str]:
+    """Return sentences that say how each file was read, and which guesses are settled or do not matter."""
+    first, last = check.period or check.days
+    period = (
+        f"The period is {first} to {last} ({check.zone})"
+        if check.period
+        else "The invoice states no period, so all calls count"
+    )
+    settled = assumption_sentences(check.assumptions, is_provisional=False)
+    return [check.readings[0].sentence(), *describe_files(check.files), period, *settled]
 
 
 def invoice_notes(check: InvoiceCheck) -> list[str]:
-    """Return warnings about possible mistakes in the check, one sentence each."""
-    notes = list(check.invoice.notes)
+    """Return the open questions and other warnings, one sentence each."""
+    notes = assumption_sentences(check.assumptions, is_provisional=True)
     first, last = check.days
     if check.period is not None and ((first - check.period[0]).days > 1 or (check.period[1] - last).days > 1):
-        notes.append(f"your calls are only from {first} to {last}")
+        notes.append(f"your calls cover only {first} to {last}")
+    if check.is_pdf and check.invoice.printed_total is None:
+        notes.append(f"{check.readings[0].file} prints no total, so nothing confirms that all its lines were read")
     if check.comparison is not None:
         return [*notes, *comparison_notes(check.comparison)]
     return [*notes, *notes_on_prices(check.files), *notes_on_rows(check.files)]
 
 
-def invoice_tables(check: InvoiceCheck, rows: int = SHOWN_ROWS) -> list[Table]:
-    """Return the tables of totals, reasons, lines and calls; the last two have at most ``rows`` rows."""
-    money = check.currency
-    invoice, ours = (sum(getattr(line, name) for line in check.lines) for name in ("amount", "amount_ours"))
-    shown = [_format_amount(check, units) for units in (invoice, ours)]
-    totals = [(f"calls, {money}".rstrip(", "), *shown, _format_difference(check, invoice - ours))]
-    if check.others:
-        totals.append(("not compared", _format_amount(check, sum(line.amount for line in check.others)), "", ""))
-    differing = [line for line in check.lines if line.difference]
+def invoice_report(check: InvoiceCheck, rows: int = SHOWN_ROWS) -> Report:
+    """Return the report; its lists of lines and calls have at most ``rows`` rows."""
+    differing = [line for line in check.lines if any(reason.kind != "rounding" for reason in line.reasons)]
+    more = f" (the first {rows} of {len(differing):,})" if len(differing) > rows else ""
+    money = check.currency or "amount"
+    names = ("line", "destination", "calls", "yours", "minutes", "yours", money, "yours", "difference")
+    whys = [
+        (_first_line_numbers(line), line.name, reason.text, _format_difference(check, reason.amount))
+        for line in differing[:rows]
+        for reason in line.reasons
+    ]
+    others = [
+        (
+            str(line.number),
+            line.label,
+            line.kind,
+            f"{_format_amount(check, line.amount)} {line.currency * (line.kind == OTHER_CURRENCY)}".strip(),
+        )
+        for line in check.others
+    ]
+    tables = [
+        reconciliation_table(check.calls)._replace(title="Reconciliation of the calls"),
+        _invoice_table(check),
+        _reasons_table(check),
+        Table(f"Lines that differ{more}", names, [_line_cells(check, line) for line in differing[:rows]], 2),
+        Table("Why they differ", ("line", "destination", "reason", "difference"), whys, 3),
+        Table("Lines that are not checked", ("line", "description", "kind", money), others[:rows], 3),
+    ]
+    if check.comparison is not None:
+        tables.append(calls_table(islice(_differing_calls(check), rows), check.currency))
+    return Report(check.title, invoice_verdict(check), tables, invoice_notes(check), describe_reading(check))
+
+
+def _invoice_table(check: InvoiceCheck) -> Table:
+    """Return the lines of the invoice by kind, adding up to its total."""
+    invoice, rows = check.invoice, list[tuple[str, ...]]()
+    charged = [part for part in invoice.parts if part.kind in CHARGE_KINDS and part.kind != OTHER_CURRENCY]
+    for part in charged:
+        rows.append((f"{'+ ' * bool(rows)}{part.kind}", f"{part.lines:,}", format_total(part.amount)))
+    rows.append(("= total of the lines", f"{sum(part.lines for part in charged):,}", format_total(invoice.total)))
+    if invoice.printed_total is not None:
+        rows.append(("printed total", "", format_total(invoice.printed_total)))
+    rows += [(f"not added: {part.kind}", f"{part.lines:,}", "") for part in invoice.parts if part not in charged]
+    return Table("Reconciliation of the invoice", ("", "lines", check.currency or "amount"), rows)
+
+
+def _reasons_table(check: InvoiceCheck) -> Table:
     by_kind: defaultdict[str, list[int]] = defaultdict(list)
-    for line in differing:
+    for line in check.lines:
         for reason in line.reasons:
             by_kind[reason.kind].append(reason.amount)
-    kinds = sorted(by_kind.items(), key=lambda one: -abs(sum(one[1])))
-    whys = [(kind, f"{len(amounts):,}", _format_difference(check, sum(amounts))) for kind, amounts in kinds]
-    tables = [
-        Table("", ("", "invoice", "by your calls", "difference"), totals),
-        Table("Reasons", ("", "lines", "difference"), whys),
-        Table(
-            "Lines, by difference",
-            ("line", "destination", "calls", "yours", "minutes", "yours", money or "amount", "yours", "difference"),
-            [_line_cells(check, line) for line in differing[:rows]],
-            2,
-        ),
-        Table(
-            "Why these lines differ",
-            ("line", "destination", "why", "difference"),
-            [
-                (_first_line_numbers(line), line.name, reason.text, _format_difference(check, reason.amount))
-                for line in differing[:rows]
-                for reason in line.reasons
-            ],
-            3,
-        ),
-    ]
-    others = [(str(line.number), line.name, _format_amount(check, line.amount), line.currency) for line in check.others]
-    tables.append(Table("Not compared", ("line", "what", "amount", "currency"), others[:rows], 2))
-    if check.comparison is not None:
-        tables.append(calls_table(islice(_differing_calls(check), rows), money))
-    return tables
+    kinds = sorted(by_kind.items(), key=lambda pair: -abs(sum(pair[1])))
+    rows = [(kind, f"{len(amounts):,}", _format_difference(check, sum(amounts))) for kind, amounts in kinds]
+    return Table("Difference by reason", ("reason", "lines", check.currency or "amount"), rows)
 
 
 def _differing_calls(check: InvoiceCheck) -> Iterator[CallDifference]:
@@ -123,7 +153,7 @@ def _format_minutes(seconds: int | None) -> str:
 
 
 def _decimal_amount(check: InvoiceCheck, units: int) -> Decimal:
-    return Decimal(units).scaleb(-CALL_PLACES).quantize(Decimal(1).scaleb(-check.invoice.places))
+    return Decimal(units).scaleb(-CALL_PLACES).quantize(Decimal(1).scaleb(-check.decimals))
 
 
 def _format_amount(check: InvoiceCheck, units: int) -> str:
@@ -182,12 +212,13 @@ def invoice_json(check: InvoiceCheck) -> dict[str, Any]:
         del named["why"]
         return named | {"lines": [each.number for each in line.lines], "reasons": reasons}
 
-    invoice, ours = (sum(getattr(line, name) for line in check.lines) for name in ("amount", "amount_ours"))
     first, last = check.period or check.days
     return {
-        "amount": _format_amount(check, invoice),
-        "amount_ours": _format_amount(check, ours),
-        "difference": _format_amount(check, invoice - ours),
+        "verdict": invoice_verdict(check),
+        "provisional": check.is_provisional,
+        "amount": format_total(check.amount),
+        "amount_ours": format_total(check.amount_ours),
+        "difference": format_total(check.difference),
         "currency": check.currency,
         "first_day": str(first),
         "last_day": str(last),
@@ -196,13 +227,27 @@ def invoice_json(check: InvoiceCheck) -> dict[str, Any]:
             {
                 "line": line.number,
                 "name": line.name,
+                "kind": line.kind,
                 "amount": _format_amount(check, line.amount),
                 "currency": line.currency,
             }
             for line in check.others
         ],
-        "read": describe_used_columns(check),
+        "reconciliation": {role: rows.to_json() for role, rows in zip(check.files.sides, check.calls, strict=True)}
+        | {"invoice": _invoice_parts_json(check)},
+        "assumptions": [assumption.to_json() for assumption in check.assumptions],
+        "read": describe_reading(check),
         "notes": invoice_notes(check),
+    }
+
+
+def _invoice_parts_json(check: InvoiceCheck) -> dict[str, Any]:
+    invoice = check.invoice
+    return {
+        "lines": sum(part.lines for part in invoice.parts),
+        "total": format_total(invoice.total),
+        "printed_total": None if invoice.printed_total is None else format_total(invoice.printed_total),
+        "kinds": {part.kind: {"lines": part.lines, "amount": format_total(part.amount)} for part in invoice.parts},
     }
 
 
@@ -224,5 +269,7 @@ def write_invoice_workbook(check: InvoiceCheck, path: Path) -> None:
             rows = islice(calls, SHEET_ROWS_MAX)
             write_sheet(book, "Calls", CALL_COLUMNS, rows)
         about = book.add_worksheet("About")
-        for row, text in enumerate([*describe_used_columns(check), describe_period(check), *invoice_notes(check)]):
+        for row, text in enumerate(
+            [check.title, invoice_verdict(check), *invoice_notes(check), *describe_reading(check)]
+        ):
             about.write_string(row, 0, text)

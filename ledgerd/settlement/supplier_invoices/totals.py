@@ -10,7 +10,15 @@ from typing import Final, NamedTuple
 
 from ledgerd.settlement.money import CALL_PLACES, TOTAL_PLACES
 from ledgerd.settlement.supplier_invoices.invoice_table import InvoiceLine
-from ledgerd.settlement.supplier_invoices.line_kinds import CALLS, CHARGE_KINDS, OTHER, RESTATED, TOTAL, UNREADABLE
+from ledgerd.settlement.supplier_invoices.line_kinds import (
+    CALLS,
+    CHARGE_KINDS,
+    OTHER,
+    OTHER_CURRENCY,
+    RESTATED,
+    TOTAL,
+    UNREADABLE,
+)
 
 CENT: Final[int] = 10 ** (CALL_PLACES - TOTAL_PLACES)
 EARLIER_TOTALS: Final = 3
@@ -32,7 +40,7 @@ class InvoiceReconciliation(NamedTuple):
     total: int
     """The sum of the lines that are charged or credited."""
     printed_total: int | None
-    """The largest total on the invoice; None if it has none."""
+    """The total on the invoice that is closest to ``total``; None if it has none."""
     wrong_totals: tuple[tuple[InvoiceLine, int], ...]
     """The totals that do not equal the lines, each with the sum that is closest to it."""
 
@@ -57,7 +65,7 @@ def reconcile(lines: Sequence[InvoiceLine]) -> InvoiceReconciliation:
     by_kind = {kind: [line.amount for line in lines if line.kind == kind] for kind in kinds}
     assert sum(map(len, by_kind.values())) == len(lines)
     parts = tuple(InvoicePart(kind, len(amounts), sum(amounts)) for kind, amounts in by_kind.items() if amounts)
-    total = sum(part.amount for part in parts if part.kind in CHARGE_KINDS)
+    total = sum(part.amount for part in parts if part.kind in CHARGE_KINDS and part.kind != OTHER_CURRENCY)
     printed = min(by_kind[TOTAL], key=lambda amount: abs(amount - total), default=None)
     return InvoiceReconciliation(parts, total, printed, tuple(_find_wrong_totals(lines)))
 
@@ -71,7 +79,13 @@ def _find_wrong_totals(lines: Sequence[InvoiceLine]) -> list[tuple[InvoiceLine, 
     first_call = next((index for index, line in enumerate(lines) if line.kind == CALLS), 0)
     for order, index in enumerate(positions):
         amount = lines[index].amount
-        ends = [0, first_call, *positions[max(order - EARLIER_TOTALS, 0) : order], *positions[order + 1 : order + 2], len(lines)]
+        ends = [
+            0,
+            first_call,
+            *positions[max(order - EARLIER_TOTALS, 0) : order],
+            *positions[order + 1 : order + 2],
+            len(lines),
+        ]
         sums = [((running[index] - running[end]) * (1 if end < index else -1), abs(index - end)) for end in ends]
         sums += [(total, len(lines)) for total in whole]
         if running[index] - amount not in exact and not any(is_equal(amount, *pair) for pair in sums):
@@ -87,14 +101,18 @@ def mark_unnamed_totals(lines: Sequence[InvoiceLine]) -> list[InvoiceLine]:
         own_seconds = round(line.seconds or 0)
         is_nameless = not (line.name or line.prefixes or line.party or line.days)
         # A total without a name may differ from the sum of the rounded lines.
-        start = starts.get(amount - line.amount, 0 if is_nameless and is_equal(line.amount, amount, len(sums)) else len(sums))
+        start = starts.get(
+            amount - line.amount, 0 if is_nameless and is_equal(line.amount, amount, len(sums)) else len(sums)
+        )
         count = len(sums) - 1 - start
         is_sum = count >= (1 if is_nameless else 2) and line.amount and line.rate is None and not line.prefixes
         if is_sum and line.kind in {CALLS, OTHER}:
             _, seconds_before, calls_before = sums[start]
             has_minutes = line.seconds is not None and abs(seconds - seconds_before - own_seconds) <= count
             # An amount alone may equal the sum of others by chance.
-            if is_nameless or (has_minutes and line.calls in {None, calls - calls_before} and not (line.days or line.party)):
+            if is_nameless or (
+                has_minutes and line.calls in {None, calls - calls_before} and not (line.days or line.party)
+            ):
                 line = line._replace(kind=TOTAL, is_doubtful=False)  # noqa: PLW2901 - the loop goes on with the total
         marked.append(line)
         if line.kind != TOTAL:
