@@ -97,7 +97,7 @@ class DocumentParser:
         call = source if isinstance(source, SourceCall) else source.call
         if call is None:
             return unknown
-        called = find_callee(call.callee, call.request_uri)
+        called = find_callee(call.callee, call.request_uri, self.region)
         caller, callee = (normalize_party(text, self.region) if text else "" for text in (call.caller, called))
         parties = frozenset({caller, callee} - {""})
         return ParsedDeadLetter(
