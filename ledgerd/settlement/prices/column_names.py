@@ -49,11 +49,11 @@ DECK_COLUMNS: Final = ColumnVocabulary(
             connectioncost connectcost connectionprice percall pricepercall costpercall ratepercall feepercall
             chargepercall fixedfee fixedcharge initialcharge verbindungsgebuehr verbindungspreis
             verbindungsentgelt fraisdeconnexion fraisdetablissement establecimiento costeestablecimiento
-            starttarief scattoallarisposta
+            starttarief scatto scattoallarisposta costoallarisposta costoncall
         minimum: minimums minimum minimumseconds minimumsec minimumduration minimumtime rateminimum minduration
             mintime initialincrement initialinterval initialperiod firstincrement firstinterval firstperiod
             interval1 intervalone intervalfirst initblock initialblock mininc mindur mcd minimumcallduration
-            firststep firstpulse initialpulse mindestdauer
+            firststep firstpulse initialpulse mindestdauer durataminima
         increment: increments increment incrementseconds incrementsec nextincrement nextinterval nextperiod
             interval2 intervaltwo intervaln subsequentincrement subsequentinterval additionalincrement
             billingincrement billingincrements billingunit billing interval intervals rounding roundrules step pulse
@@ -75,7 +75,7 @@ DECK_COLUMNS: Final = ColumnVocabulary(
         next_minimum: nextinitialincrement newinitialincrement
         next_increment: nextrecurringincrement newrecurringincrement
         status: change changes changetype ratechange action status state rejectcalls blocked forbidden enabled active
-            availability direction
+            discontinued availability direction
         origin: origin originname origingroup originzone originregion origination callerorigin source category
             network comment comments remarks note notes
         origin_prefix: originprefix originprefixes originationprefix originationprefixes origincode origincodes

@@ -56,6 +56,8 @@ _DATELESS: Final = "CAST(0 AS BIGINT)"
 _CENT_CELL: Final = re.compile(r"[0-9.,]+ ?(?:c|ct|cts|cents?|p|pence|¢)", re.IGNORECASE)
 _FIRST_RATE: Final = re.compile(r"initial|first|(?:price|rate)1(?![0-9])")
 """Finds the name of a rate that applies only to the minimum duration."""
+_AT_ONCE: Final = "asap|now|immediate.*|current|sofort"
+"""What decks write instead of an effective date."""
 _DELETED: Final = "delet.*|remov.*|discontinu.*|withdrawn|closed|expired|inactive|disabled|inbound"
 _BLOCKED: Final = "block.*|barred|suspend.*|not available|unavailable|no route|reject.*"
 _ORIGIN: Final = r"\b(from|origin[a-z]*|callers?|cli)\b.{0,12}\b"
@@ -543,6 +545,8 @@ class PriceListReader:
             text, name = f"lower(trim(c{place}))", split_column_name(self.sheet.names[place])
             if re.search("reject|block|forbid", name):
                 blocked.append(f"coalesce({text} IN ('true', 'yes', 't', 'y', '1'), FALSE)")
+            elif "discontinu" in name:
+                deleted.append(f"coalesce({text} IN ('true', 'yes', 't', 'y', '1'), FALSE)")
             elif re.search("enabled|active", name):
                 deleted.append(f"coalesce({text} IN ('false', 'no', 'f', 'n', '0'), FALSE)")
             deleted.append(f"coalesce(regexp_full_match({text}, '{_DELETED}'), FALSE)")
@@ -578,7 +582,7 @@ class PriceListReader:
         where = f"{self.sheet.name}, column {self.sheet.names[place]}"
         time = self._date_parser([row[0] for row in rows], where)(f"trim(c{place})")
         bad = self._db.execute(f"""SELECT rowid, c{place} FROM price_list_text WHERE {time} IS NULL
-            AND NOT regexp_full_match(trim(c{place}), '{NO_TIME}', 'i') AND trim(c{place}) <> '' LIMIT 1""").fetchone()
+            AND NOT regexp_full_match(trim(c{place}), '|{NO_TIME}|{_AT_ONCE}', 'i') LIMIT 1""").fetchone()
         if bad is not None:
             line = bad[0] + self.sheet.head_lines + 1
             raise ConfigError("not a date", where=f"{where}, line {line}", expected="2026-12-31", actual=bad[1])

@@ -37,7 +37,7 @@ INVOICE_COLUMNS: Final = ColumnVocabulary(
             nettobetrag pricewithouttax chargeexvat totalexvat totalexclvat totalexcltax lineamount linetotal
             amount totalamount totalcharge totalcharges totalcost totalprice charge charges cost total subtotal
             sum value revenue betrag gesamt summe montant montantht importe importo kosten prix preis price
-            сумма стоимость 费用 金额
+            bedrag belopp kwota valor сумма стоимость 费用 金额
         rate: rate rateperminute ratemin ratepermin priceperminute pricepermin pricemin costperminute costpermin
             unitprice unitcost unitrate averagerate avgrate price cost tariff tarif minutenpreis preis
             einzelpreis prixunitaire preciounitario prezzounitario цена 费率

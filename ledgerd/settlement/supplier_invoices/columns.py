@@ -117,6 +117,8 @@ class InvoiceColumns:
         return [value for at in self._sample if (value := self.numbers(column)[at]) is not None]
 
     def _is_numeric(self, column: int) -> bool:
+        if self.names[column].endswith("%") and column not in self._named.get("amount", ()):
+            return False
         return len(self._values(column)) > len(self._cells(column)) / 2 and not self._share(
             column, lambda cell: "%" in cell
         )

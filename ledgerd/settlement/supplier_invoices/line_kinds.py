@@ -26,11 +26,11 @@ def _words(pattern: str) -> re.Pattern[str]:
 
 _TOTAL: Final = re.compile(
     r"^(?:grand|sub|sous|net|invoice|overall)?[ -]*(?:totals?|sum|summa|gesamt\w*|\w*summe|somme|totale|totaal|totalt|"
-    r"suma|razem|celkem|toplam|yhteensä|összesen|i alt|итого|всего)\b|合计|\b(?:sub)?total:?$|"
+    r"subtotaal|suma|razem|celkem|toplam|yhteensä|összesen|i alt|итого|всего)\b|合计|\b(?:sub)?total:?$|"
     r"\b(?:amount|balance) (?:due|payable)\b|\bto pay\b|^(?:carried|brought) forward|^übertrag|^(?:à )?reporter\b|"
     r"^(?:netto|brutto|rechnungs|end|zahl)betrag|^net(?:to)?(?: amount)?:?$|^gross\b|^base imponible|^imponibile|"
     r"\bà payer\b|\ba pagar\b|\bzu zahlen\b|\bte betalen\b|"
-    r"^(?:new|closing) balance|^(?:new|current) charges|^montant (?:ht|ttc)",
+    r"^(?:new|closing) balance|^(?:new|current) charges|^montant (?:ht|ttc)|^(?:amount|bedrag) (?:in|ex)cl",
     re.IGNORECASE,
 )
 _KINDS: Final = (
@@ -38,7 +38,7 @@ _KINDS: Final = (
         BALANCE,
         _words(
             r"balance|payments?|paid|prepayment|deposit|top[ -]?up|arrears|saldo\w*|vortrag|zahlung\w*|solde|paiement|"
-            r"règlement|pago|pagamento|betaling|оплата"
+            r"règlement|pago|pagamento|betaling|betaald|оплата"
         ),
     ),
     (

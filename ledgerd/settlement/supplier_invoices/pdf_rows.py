@@ -14,9 +14,10 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
+from math import inf
 from pathlib import Path
 from statistics import median
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledgerd.settlement.prices.destination_names import parse_destination_name
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 
 PAGES_MAX: Final = 300
 SPACE_MAX: Final = 0.55
-"""In font sizes: a wider gap between two words ends a cell, unless a space character fills it."""
+"""In font sizes: a wider gap between two words ends a cell, in a PDF that has no space characters."""
 LEADING_MAX: Final = 1.75
 """In font sizes: lines that are further apart do not belong to one cell."""
 
@@ -81,7 +82,7 @@ class _Line:
         return self.numbers > 1 or (has_amount and len(self.phrases) > 1)
 
     def distance(self, other: _Line) -> float:
-        return abs(self.middle - other.middle) if self.page == other.page else float("inf")
+        return abs(self.middle - other.middle) if self.page == other.page else inf
 
 
 def is_pdf(file: Path) -> bool:
@@ -148,9 +149,9 @@ def _page_lines(page: Page) -> Iterator[_Line]:
     if len({(char["text"], round(char["x0"]), round(char["top"])) for char in upright.chars}) < len(upright.chars):
         upright = upright.dedupe_chars()
     words = upright.extract_words(x_tolerance_ratio=0.12, y_tolerance=2, return_chars=True)
-    spaces = {(round(char["x0"]), round(char["top"])) for char in upright.chars if char["text"].isspace()}
+    spaces = {(round(char["x0"]), round(char["top"])): char["x1"] for char in upright.chars if char["text"].isspace()}
     rules = sorted({round(edge["top"]) for edge in page.horizontal_edges if edge["width"] > page.width / 20})
-    rows: list[list[dict[str, float]]] = []
+    rows: list[list[dict[str, Any]]] = []
     for word in sorted(words, key=lambda word: word["top"] + word["bottom"]):
         if rows and abs(word["bottom"] - rows[-1][0]["bottom"]) < 0.35 * word["height"]:
             rows[-1].append(word)
@@ -158,31 +159,25 @@ def _page_lines(page: Page) -> Iterator[_Line]:
             rows.append([word])
     for row in rows:
         ordered = sorted(row, key=lambda word: word["x0"])
-        first: dict[str, object] = ordered[0]["chars"][0]  # type: ignore[index] # pdfplumber's words are untyped
-        middle, size = (ordered[0]["top"] + ordered[0]["bottom"]) / 2, ordered[0]["height"]
-        spaced = [any((round(w["x1"]) + off, round(w["top"])) in spaces for off in (0, -1, 1)) for w in ordered]
-        line = [Word(str(word["text"]), word["x0"], word["x1"]) for word in ordered]
-        phrases = _join_words(line, spaced if len(spaces) > len(rows) / 4 else None, size)
-        yield _Line(page.page_number, middle, size, str(first["fontname"]), bisect_left(rules, middle), phrases)
+        first, size = ordered[0], ordered[0]["height"]
+        middle, font = (first["top"] + first["bottom"]) / 2, first["chars"][0]["fontname"]
+        ends = [max(spaces.get((round(w["x1"]) + off, round(w["top"])), 0) for off in (-1, 0, 1)) for w in ordered]
+        line = [Word(word["text"], word["x0"], word["x1"]) for word in ordered]
+        phrases = _join_words(line, ends if len(spaces) > len(rows) / 4 else None, size)
+        yield _Line(page.page_number, middle, size, font, bisect_left(rules, middle), phrases)
 
 
-def _join_words(words: Sequence[Word], spaced: Sequence[bool] | None, size: float) -> list[Word]:
+def _join_words(words: Sequence[Word], space_ends: Sequence[float] | None, size: float) -> list[Word]:
     """Join the words of a line that belong to one cell.
 
-    spaced: whether a space character follows each word; None if the PDF has no such characters.
+    space_ends: where the space character after each word ends; None if the PDF has no such characters.
     """
     phrases = [words[0]]
     for index, (before, word) in enumerate(pairwise(words)):
         gap, last = (word.left - before.right) / size, phrases[-1]
-        # A space in a typewriter font is 0.6 of its size.
-        is_near = gap < SPACE_MAX if spaced is None else spaced[index] and gap < 0.7
+        is_joined = gap < SPACE_MAX if space_ends is None else word.left - space_ends[index] < 0.15 * size
         if last.is_number and word.is_number:
-            is_joined = is_near and bool(_THOUSANDS.search(f"{before.text} {word.text}"))
-        elif word.is_number or last.is_number:
-            is_joined = is_near
-        else:
-            # Justified text has wide spaces.
-            is_joined = is_near or gap < 0.2
+            is_joined &= bool(_THOUSANDS.search(f"{before.text} {word.text}"))
         if is_joined:
             phrases[-1] = Word(f"{last.text} {word.text}", last.left, word.right)
         else:
@@ -306,23 +301,36 @@ def _place(phrases: Sequence[Word], columns: Sequence[Word]) -> list[str]:
 def _join_wrapped(body: Sequence[_Line], columns: Sequence[Word]) -> list[_Line]:
     """Attach each line that continues the text of a row to this row, and return the remaining lines."""
     steps = [a.distance(b) for a, b in pairwise(body) if a.is_data and b.is_data and a.page == b.page]
-    pitch = median(steps) if steps else None
+    # The lines of one cell are closer together than rows, if these are padded.
+    padded = 0.87 * median(steps) if steps else 0
     in_band = Counter((line.page, line.band) for line in body if line.is_data)
     is_ruled = len(in_band) > sum(in_band.values()) * 2 / 3 and len(in_band) > 2
-    rows: list[_Line] = []
-    for index, line in enumerate(body):
-        near = [] if line.is_data else [row for row in body[max(index - 3, 0) : index + 4] if row.is_data]
-        near = [row for row in near if (row.page, row.band) == (line.page, line.band)]
-        above = rows[-1] if rows and near and rows[-1] is near[0] else None
-        gaps = [(min(map(line.distance, [row, *row.more])), row is not above, row) for row in near]
-        gap, _, row = min(gaps, key=lambda option: (round(option[0]), option[1]), default=(0.0, False, None))
-        if row is None or gap > (3 if is_ruled else 1) * LEADING_MAX * row.size or line.size > 1.1 * row.size:
-            rows.append(line)
-        elif is_ruled or gap < 0.87 * (pitch or 0) or (row is above and _is_wrapped(row, line, columns)):
-            row.more.append(line)
-        else:
-            rows.append(line)
+    rows, loose = list[_Line](), list[_Line]()
+    for line in [*body, None]:
+        if line is not None and not line.is_data:
+            loose.append(line)
+            continue
+        # The text between two rows continues the one above, begins the one below, or stands alone.
+        above = rows[-1] if rows else None
+        while above and loose and (gap := _gap(above, loose[0], columns)) < inf:
+            following = loose[1] if len(loose) > 1 else line
+            is_nearer = following is None or gap <= loose[0].distance(following) + 1 or following.band != above.band
+            if not (is_ruled or (is_nearer and gap < padded) or _is_wrapped(above, loose[0], columns)):
+                break
+            above.more.append(loose.pop(0))
+        while line and loose and _gap(line, loose[-1], columns) < (inf if is_ruled else padded):
+            line.more.append(loose.pop())
+        rows += [*loose, line] if line else loose
+        loose = []
     return rows
+
+
+def _gap(row: _Line, line: _Line, columns: Sequence[Word]) -> float:
+    """Return the distance of a line from a row; infinite if it is too far away, too wide or too large for it."""
+    if any(sum(phrase.overlap(column) > 0 for column in columns) > 1 for phrase in line.phrases):
+        return inf
+    gap = min(map(line.distance, [row, *row.more]))
+    return gap if line.band == row.band and gap <= LEADING_MAX * row.size and line.size <= 1.1 * row.size else inf
 
 
 def _is_wrapped(row: _Line, line: _Line, columns: Sequence[Word]) -> bool:

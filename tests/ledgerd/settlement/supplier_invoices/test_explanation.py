@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 from decimal import Decimal
+from fractions import Fraction
 
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ledgerd.settlement.prices.increments import COMMON_INCREMENTS
+from ledgerd.settlement.supplier_invoices.call_sums import CallSums
 from ledgerd.settlement.supplier_invoices.explanation import (
-    COMMON_BILLING_STEPS,
-    CallSums,
+    InvoiceStyle,
+    LineSums,
     ListedPrice,
     Reason,
     explain_lines,
+    find_style,
     round_amount,
     round_reasons,
 )
-from ledgerd.settlement.supplier_invoices.invoice_file import CALLS, InvoiceLine
+from ledgerd.settlement.supplier_invoices.invoice_table import InvoiceLine
+from ledgerd.settlement.supplier_invoices.line_kinds import CALLS
 
 AMOUNTS = st.integers(-(10**9), 10**9)
 LINES = st.builds(
@@ -43,14 +48,16 @@ def call_sums(draw: st.DrawFn) -> CallSums:
     billed, rate = seconds + draw(st.integers(0, 59 * calls)), draw(st.integers(0, 10**9))
     price = rate * billed // 600_000 + draw(st.integers(0, 100)) * calls
     unpriced = draw(st.sampled_from([0, 0, calls]))
-    rounded = tuple(seconds + place * calls for place in range(len(COMMON_BILLING_STEPS)))
+    rounded = tuple(seconds + place * calls for place in range(len(COMMON_INCREMENTS)))
     return CallSums(calls, seconds, billed, rate * billed, 0 if unpriced else price, unpriced, rounded)
 
 
 @given(st.lists(LINES, min_size=1, max_size=4), call_sums(), st.integers(2, 4))
 def test_reasons_add_up(lines: list[InvoiceLine], known: CallSums, places: int) -> None:
     listed = [ListedPrice(known.worth // known.billed if known.billed else 0, "", 1, 1)]
-    reasons = explain_lines(lines, known, listed, step_s=Decimal(1), decimals=places)
+    reasons = explain_lines(
+        lines, known, listed, find_style([(LineSums.from_lines(lines), known)], Fraction(1), places)
+    )
     total = sum(line.amount for line in lines) - known.price
     assert sum(reason.amount for reason in reasons) == total
     shown = round_reasons(reasons, round_amount(total, places), places)
@@ -68,10 +75,10 @@ def test_amounts_of_the_invoice_stay_as_they_are() -> None:
 def test_rounded_minutes_are_no_difference() -> None:
     """Ten calls of 90 s at 0.30 a minute, on two lines that each round 7.5 minutes up to 8."""
     lines = [InvoiceLine(at, CALLS, "Germany", "", 5, Decimal(480), 30_000_000, 24_000, "EUR") for at in (1, 2)]
-    ours = CallSums(10, 900, 900, 900 * 30_000_000, 45_000, rounded=(900,) * len(COMMON_BILLING_STEPS))
+    ours = CallSums(10, 900, 900, 900 * 30_000_000, 45_000, rounded=(900,) * len(COMMON_INCREMENTS))
     listed = [ListedPrice(30_000_000, "", 1, 1)]
-    found = explain_lines(lines, ours, listed, step_s=Decimal(60), decimals=2)
+    found = explain_lines(lines, ours, listed, InvoiceStyle(Fraction(60)))
     assert found == [Reason("rounding", 3_000, "amounts are rounded")]
     # With minutes to the second, it is a minute too much.
-    found = explain_lines(lines, ours, listed, step_s=Decimal(1), decimals=2)
+    found = explain_lines(lines, ours, listed, InvoiceStyle())
     assert found == [Reason("minutes", 3_000, "1.0 minutes more for the same number of calls")]

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import csv
 from collections.abc import Iterator
-from contextlib import closing
-from datetime import date
 from pathlib import Path
 
 import pytest
 
 from ledger.errors import ConfigError
 from ledgerd.settlement.reading.choices import Choices
-from ledgerd.settlement.supplier_invoices.invoice_check import InvoiceCheck, InvoiceCheckOptions
+from ledgerd.settlement.supplier_invoices.invoice_check import InvoiceCheck, check_invoice
+from ledgerd.settlement.supplier_invoices.report import invoice_notes, invoice_verdict
 
 NUMBERS = {
     "United Kingdom": "442079460",
@@ -78,7 +77,7 @@ def folder(tmp_path: Path) -> Path:
 
 def reasons_of(folder: Path, invoice: Path, **options: object) -> dict[str, list[tuple[str, int]]]:
     """Return the reasons of each line that differs, in cents, and check that they add up."""
-    with closing(check_of(folder, invoice, **options)) as check:
+    with check_of(folder, invoice, **options) as check:
         for line in check.lines:
             assert sum(reason.amount for reason in line.reasons) == line.difference == line.amount - line.amount_ours
         return {
@@ -89,8 +88,8 @@ def reasons_of(folder: Path, invoice: Path, **options: object) -> dict[str, list
 
 
 def check_of(folder: Path, invoice: Path, theirs: Path | None = None, **options: object) -> InvoiceCheck:
-    given = InvoiceCheckOptions(**options)  # type: ignore[arg-type]
-    return InvoiceCheck(invoice, folder / "ours.csv", folder / "prices.csv", theirs, given)
+    choices = Choices(**{"increment": "1/1"} | options)
+    return check_invoice(invoice, folder / "ours.csv", folder / "prices.csv", choices, theirs=theirs)
 
 
 def invoices() -> Iterator[tuple[str, str, list[list[object]]]]:
@@ -118,14 +117,19 @@ def test_reasons(folder: Path, delimiter: str, rows: list[list[object]]) -> None
 
 def test_a_destination_that_the_price_list_does_not_name(folder: Path) -> None:
     rows: list[list[object]] = [["Destination", "Calls", "Minutes", "Amount"], ["Atlantis", 10, 15, "2.50"]]
+    rows += [[name, 10, 15, "1.50"] for name in NUMBERS]
     assert reasons_of(folder, write(folder / "invoice.csv", rows))["Atlantis"] == [("no price", 250)]
+    # If calls are left over, the line may be for them.
+    rows.remove(["Spain", 10, 15, "1.50"])
+    assert reasons_of(folder, write(folder / "invoice.csv", rows))["Atlantis"] == [("price", 100)]
 
 
 def test_a_number_that_is_too_long_for_an_amount_is_reported(folder: Path) -> None:
     rows: list[list[object]] = [["Destination", "Calls", "Minutes", "Amount"], ["Germany", 10, 15, "4.50"]]
     rows += [["Italy", 10, 15, "7.50"], ["France", "9" * 40, 15, "9" * 40]]
-    with closing(check_of(folder, write(folder / "invoice.csv", rows))) as check:
-        assert check.invoice.notes == [f"{folder / 'invoice.csv'}: no amount can be read in line 4"]
+    with check_of(folder, write(folder / "invoice.csv", rows)) as check:
+        assert "invoice.csv: no amount can be read in line 4" in invoice_notes(check)
+        assert invoice_verdict(check).startswith("Provisional")
 
 
 def test_taxes_totals_and_credits(folder: Path) -> None:
@@ -140,7 +144,7 @@ def test_taxes_totals_and_credits(folder: Path) -> None:
         ["VAT", "", "", "6.42"],
         ["Total", "", "", "39.52"],
     ]
-    with closing(check_of(folder, write(folder / "invoice.csv", rows))) as check:
+    with check_of(folder, write(folder / "invoice.csv", rows)) as check:
         found = {line.name: line for line in check.lines}
         germany = found["Germany / Credit Germany November"]
         assert [(reason.kind, reason.amount) for reason in germany.reasons] == [("credit", -4000)]
@@ -149,8 +153,8 @@ def test_taxes_totals_and_credits(folder: Path) -> None:
         assert sum(line.amount for line in check.lines) == 71_000
         assert [(line.name, line.amount) for line in check.others] == [("Port rental", 250_000), ("VAT", 64_200)]
         # 38.52 would be right.
-        assert [note.partition(", ")[2] for note in check.invoice.notes] == [
-            "line 9: Total is not the sum of the lines above"
+        assert [note for note in invoice_notes(check) if "add up" in note] == [
+            "invoice.csv, line 9: Total is 39.52, but the lines add up to 38.52"
         ]
 
 
@@ -163,7 +167,7 @@ def test_lines_for_parts_of_the_month_and_prefixes(folder: Path) -> None:
     ]
     found = reasons_of(folder, write(folder / "invoice.csv", rows))
     assert {name: found[name] for name in found if name.startswith("44")} == {
-        "4477-4479: United Kingdom Mobile": [("price", 90)]
+        "4477-4479, 2026-12-06 to 2026-12-31: United Kingdom Mobile": [("price", 90)]
     }
 
 
@@ -184,12 +188,10 @@ def test_prices_by_origin_have_lines_of_their_own(folder: Path) -> None:
     ]
     found = reasons_of(folder, write(folder / "invoice.csv", rows))
     assert found == {"Germany Mobile EEA": [("calls", -2)], "Germany Mobile non-EEA": [("calls", 25)]}
-    with closing(
-        check_of(folder, write(folder / "one.csv", [rows[0], ["Germany Mobile", 5, 5, "0.25", "1.25"]]))
-    ) as check:
+    with check_of(folder, write(folder / "one.csv", [rows[0], ["Germany Mobile", 5, 5, "0.25", "1.25"]])) as check:
         (line,) = check.lines
         assert [(reason.kind, reason.amount) for reason in line.reasons] == [("price", 6900)]
-        assert line.reasons[0].text.endswith("and this price for callers from elsewhere")
+        assert line.reasons[0].text.endswith("and this rate for callers from elsewhere")
 
 
 def test_the_suppliers_calls_show_which_ones(folder: Path) -> None:
@@ -212,15 +214,10 @@ def test_the_suppliers_calls_show_which_ones(folder: Path) -> None:
 
 
 def test_what_cannot_be_compared_is_refused(folder: Path) -> None:
-    with pytest.raises(ConfigError, match="no column with destinations") as told:
-        check_of(
-            folder, write(folder / "calls.csv", [["Destination", "Duration", "Cost"], ["+442079460101", 60, "0.10"]])
-        )
-    assert "--theirs" in told.value.hint
     dollars = write(folder / "usd.csv", [["Destination", "Minutes", "Amount USD"], ["Germany", 15, "4.50"]])
     with pytest.raises(ConfigError, match="not in the currency"):
         check_of(folder, dollars)
-    november = {"period": (date(2026, 11, 1), date(2026, 11, 30))}
+    november = {"period": "2026-11"}
     plain = write(folder / "plain.csv", [["Destination", "Minutes", "Amount"], ["Germany", 15, "4.50"]])
     with pytest.raises(ConfigError, match="no calls from the time of the invoice"):
         check_of(folder, plain, **november)
@@ -231,8 +228,7 @@ def test_the_unit_of_our_own_calls_comes_from_the_invoice(folder: Path) -> None:
     text = (folder / "ours.csv").read_text().replace(",90,", ",2,").replace("duration", "usage")
     (folder / "ours.csv").write_text(text)
     rows: list[list[object]] = [["Destination", "Calls", "Minutes", "Amount"], ["Germany", 10, 20, "6.00"]]
-    calls = Choices()
-    assert "Germany" not in reasons_of(folder, write(folder / "invoice.csv", rows), calls=calls)
+    assert "Germany" not in reasons_of(folder, write(folder / "invoice.csv", rows))
 
 
 def test_the_suppliers_calls_show_the_unit_of_the_invoiced_minutes(folder: Path) -> None:
@@ -240,7 +236,7 @@ def test_the_suppliers_calls_show_the_unit_of_the_invoiced_minutes(folder: Path)
     rows: list[list[object]] = [["Destination", "Calls", "Usage", "Amount"], ["Germany", 10, 15, "4.50"]]
     theirs = folder / "theirs.csv"
     theirs.write_text((folder / "ours.csv").read_text() + "\n")
-    with closing(check_of(folder, write(folder / "invoice.csv", rows), theirs=theirs)) as check:
+    with check_of(folder, write(folder / "invoice.csv", rows), theirs=theirs) as check:
         assert [line.seconds for line in check.lines if line.name == "Germany"] == [900]
 
 
@@ -251,9 +247,42 @@ def test_lines_in_another_currency_are_not_compared(folder: Path) -> None:
         ["France", 10, 15, "7.00", "USD"],
     ]
     invoice = write(folder / "invoice.csv", rows)
-    with closing(check_of(folder, invoice)) as check:
+    with check_of(folder, invoice) as check:
         assert [(line.name, line.amount, line.currency) for line in check.others] == [("France", 70_000, "USD")]
         assert sum(line.amount for line in check.lines) == 45_000
     (folder / "prices.csv").write_text(PRICES.replace(",currency", "").replace(",EUR", ""))
     with pytest.raises(ConfigError, match="an invoice in several currencies"):
         check_of(folder, invoice)
+
+
+def test_an_itemised_invoice_is_checked_call_by_call(folder):
+    calls = list(csv.reader((folder / "ours.csv").read_text().splitlines()))[1:11]
+    rows = [[time, number, "1:30", "0.25" if index == 3 else "0.15"] for index, (time, _, number) in enumerate(calls)]
+    found = reasons_of(folder, write(folder / "invoice.csv", [["Date", "Number", "Duration", "Cost"], *rows]))
+    assert {name: found[name] for name in found if name.startswith("+44")} == {
+        "+442079460003, 2026-12-04": [("price", 10)]
+    }
+
+
+def test_the_calls_behind_each_line(folder):
+    with check_of(folder, write(folder / "invoice.csv", next(invoices())[2])) as check:
+        calls = {line.name: check.calls_of(line) for line in check.lines}
+        assert sorted(call.row for each in calls.values() for call in each) == list(range(80))
+        assert {(call.called[:4], call.price) for call in calls["United Kingdom - Mobile"]} == {("+447", 3_000)}
+        assert sum(day.price for day in check.totals_by_day()) == check.amount_ours
+
+
+def test_whole_minutes_on_the_invoice_are_offered_and_not_assumed(folder):
+    rows = [["Destination", "Minutes", "Amount"], ["Germany", 20, "6.00"], ["France", 20, "8.00"]]
+    with check_of(folder, write(folder / "invoice.csv", rows), increment="") as check:
+        assert check.amount_ours == 255_000
+        assert any("34.00 EUR instead of 25.50: use --increment 60/60" in note for note in invoice_notes(check))
+
+
+def test_a_line_that_may_be_anything_is_priced(folder):
+    rows = [["Item", "Quantity", "Amount"], ["Germany", "15.00", "4.50"], ["Widgets", "40.00", "8.00"]]
+    invoice = write(folder / "invoice.csv", rows)
+    with check_of(folder, invoice) as check:
+        assert any("12.50 EUR instead of 4.50: use --include-lines Widgets" in note for note in invoice_notes(check))
+    with check_of(folder, invoice, exclude_lines=("widget",)) as check:
+        assert (check.amount, [note for note in invoice_notes(check) if "Widgets" in note]) == (45_000, [])

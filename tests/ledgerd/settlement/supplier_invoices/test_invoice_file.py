@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import duckdb
 import pytest
 
 from ledger.errors import ConfigError
+from ledgerd.settlement.reading.choices import Choices
+from ledgerd.settlement.supplier_invoices.billing_period import Period
 from ledgerd.settlement.supplier_invoices.column_names import INVOICE_COLUMNS
-from ledgerd.settlement.supplier_invoices.invoice_file import InvoiceFile, InvoiceOptions
+from ledgerd.settlement.supplier_invoices.document import read_document
+from ledgerd.settlement.supplier_invoices.invoice_file import InvoiceFile
 from ledgerd.tables.column_names import guess_columns
 
 TAXES = (
@@ -21,6 +23,10 @@ TOTALS = (
     "Summe", "Gesamtbetrag", "Zwischensumme", "Somme", "Totale", "Suma", "Итого", "合计", "December total",
     "Amount due", "Balance due", "Total to pay",
 )  # fmt: skip
+
+
+def read_lines(file):
+    return InvoiceFile(read_document(file), Choices(), Period.from_option("2026-11")).read_lines()
 
 
 @pytest.mark.parametrize(
@@ -47,8 +53,7 @@ def test_taxes_and_totals_are_no_calls(tmp_path: Path) -> None:
     names = ("Germany", "France Mobile", *TAXES, *TOTALS)
     rows = "".join(f"{name},{3**place % 1009}.00\n" for place, name in enumerate(names, 1))
     (tmp_path / "invoice.csv").write_text("Destination,Amount\n" + rows)
-    with duckdb.connect() as db:
-        lines = InvoiceFile(db, tmp_path / "invoice.csv", tmp_path, InvoiceOptions()).read_lines()
+    lines = read_lines(tmp_path / "invoice.csv")
     kinds = ["calls"] * 2 + ["tax"] * len(TAXES) + ["total"] * len(TOTALS)
     assert [(line.name, line.kind) for line in lines] == list(zip(names, kinds, strict=True))
 
@@ -57,15 +62,13 @@ def test_a_destination_may_have_its_code_and_country_in_other_columns(tmp_path: 
     (tmp_path / "invoice.csv").write_text(
         "Destination,Network,Country,Amount\n49,Mobile,Germany,1.00\n33,France Mobile,France,2.00\n"
     )
-    with duckdb.connect() as db:
-        lines = InvoiceFile(db, tmp_path / "invoice.csv", tmp_path, InvoiceOptions()).read_lines()
+    lines = read_lines(tmp_path / "invoice.csv")
     assert [line.name for line in lines] == ["Germany Mobile", "France Mobile"]
 
 
 def test_amounts_in_cents(tmp_path: Path) -> None:
     (tmp_path / "invoice.csv").write_text("Destination,Amount (cents)\nGermany,450\nFrance,600\n")
-    with duckdb.connect() as db:
-        lines = InvoiceFile(db, tmp_path / "invoice.csv", tmp_path, InvoiceOptions()).read_lines()
+    lines = read_lines(tmp_path / "invoice.csv")
     assert [line.amount for line in lines] == [45_000, 60_000]
 
 
@@ -79,7 +82,7 @@ def test_amounts_in_cents(tmp_path: Path) -> None:
         ),
         pytest.param(
             [("Germany", 1, 1), ("Line rental Germany", "", 25), ("Credit Germany", "", -2), ("Discount", "", -3)],
-            ["calls", "other", "calls", "other"],
+            ["calls", "other charges", "calls", "other charges"],
             id="no minutes",
         ),
     ],
@@ -87,12 +90,33 @@ def test_amounts_in_cents(tmp_path: Path) -> None:
 def test_amounts_tell_what_a_line_is(rows: list[tuple[str, int | str, int]], kinds: list[str], tmp_path: Path) -> None:
     text = "".join(f"{name},{minutes},{amount}.00\n" for name, minutes, amount in rows)
     (tmp_path / "invoice.csv").write_text("Destination,Minutes,Amount\n" + text)
-    with duckdb.connect() as db:
-        lines = InvoiceFile(db, tmp_path / "invoice.csv", tmp_path, InvoiceOptions()).read_lines()
+    lines = read_lines(tmp_path / "invoice.csv")
     assert [line.kind for line in lines] == kinds
 
 
 def test_an_invoice_without_amounts_is_refused(tmp_path: Path) -> None:
     (tmp_path / "invoice.csv").write_text("Destination,Amount\nGermany,see below\n")
-    with duckdb.connect() as db, pytest.raises(ConfigError, match="no column with amounts"):
-        InvoiceFile(db, tmp_path / "invoice.csv", tmp_path, InvoiceOptions())
+    with pytest.raises(ConfigError, match="no column with amounts"):
+        read_lines(tmp_path / "invoice.csv")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Kohde,Puhelut,Kesto,Hinta,Netto,Vero,Yhteensä\nGermany,4,15.0,0.30,4.50,0.90,5.40\nFrance,7,20.5,0.40,8.20,1.64,9.84\n",
+        "Kohde,Veroton,Vero,Verollinen\nGermany,4.50,0.90,5.40\nFrance,8.20,1.64,9.84\n",
+        "1;Germany;4,50;0,30;0:15:00\n2;France;8,20;0,40;0:20:30\n",
+        "Country,Type,Minutes,Amount\nGermany,Fixed,15,4.50\n,Inbound,3,1.00\nFrance,Fixed,20.5,8.20\n",
+        "Item,Minutes,Amount\nGermany,15,4.50\nFrance,20.5,8.20\n\nIncoming calls\nItem,Minutes,Amount\nItaly,9,1.00\n",
+        "Item,Minutes,Amount\nGermany,15,4.50\nFrance,20.5,8.20\n\nDate,Minutes,Amount\n2026-11-01,30,12.00\n2026-11-02,5.5,0.70\n",
+        "Item,Amount\nCalls,12.70\nRental,9.00\n\nDestination,Calls,Amount\nGermany,4,4.50\nFrance,7,8.20\n",
+        "Item,Quantity,Unit,Amount\nGermany,15,min,4.50\nFrance,20.5,min,8.20\nItaly,3,pcs,9.00\n",
+    ],
+    ids=["product", "net and tax", "no header", "type", "title", "by day too", "summary", "units"],
+)
+def test_layouts_with_the_same_two_lines_for_calls(text, tmp_path):
+    (tmp_path / "invoice.csv").write_text(text)
+    calls = [
+        (line.name.split()[0], line.amount) for line in read_lines(tmp_path / "invoice.csv") if line.kind == "calls"
+    ]
+    assert calls == [("Germany", 45_000), ("France", 82_000)]

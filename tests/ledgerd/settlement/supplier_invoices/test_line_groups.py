@@ -6,9 +6,10 @@ from datetime import date
 
 import pytest
 
-from ledgerd.settlement.supplier_invoices.explanation import CallSums
-from ledgerd.settlement.supplier_invoices.invoice_file import CALLS, InvoiceLine
-from ledgerd.settlement.supplier_invoices.line_groups import CallGroup, group_lines
+from ledgerd.settlement.supplier_invoices.call_sums import CallGroup, CallSums
+from ledgerd.settlement.supplier_invoices.invoice_table import InvoiceLine
+from ledgerd.settlement.supplier_invoices.line_groups import group_lines
+from ledgerd.settlement.supplier_invoices.line_kinds import CALLS
 
 
 def line(number: int, days: tuple[int, int] | None = None, rate: int | None = None) -> InvoiceLine:
@@ -42,4 +43,4 @@ def test_calls_belong_to_the_line_with_their_day_or_price(
     ]
     groups = group_lines(lines, calls, ["Germany"])
     found = [([each.number for each in group.lines], [call.day.day for call in group.calls]) for group in groups]
-    assert found == expected
+    assert sorted(found) == sorted(expected)

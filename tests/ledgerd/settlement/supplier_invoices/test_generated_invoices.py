@@ -1,0 +1,12 @@
+"""Whatever the conventions of deck and invoice, the result is right, or provisional and right with options."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.ledgerd.settlement.supplier_invoices.generated_invoices import judge
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_a_result_is_right_or_flagged(seed, tmp_path):
+    assert judge(seed, tmp_path) in {"right", "right, but provisional", "flagged"}
