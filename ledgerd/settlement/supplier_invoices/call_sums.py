@@ -161,7 +161,7 @@ def _party_sql(files: PricedFiles, lines: Sequence[InvoiceLine]) -> str:
         "CREATE OR REPLACE TEMP TABLE invoiced_party AS SELECT unnest(string_split(?, ',')) AS digits",
         [",".join(parties)],
     )
-    columns = [f"CAST({column} % {10**PARTY_DIGITS} AS VARCHAR)" for column in ("caller", "number")]
+    columns = [f"ltrim(right(CAST({column} AS VARCHAR), {PARTY_DIGITS}), '0')" for column in ("caller", "number")]
     matches = [
         files.first_row(f"SELECT count(*) FROM invoiced_party WHERE digits IN (SELECT {column} FROM ours)")[0]
         for column in columns

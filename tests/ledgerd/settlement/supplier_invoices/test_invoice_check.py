@@ -121,7 +121,7 @@ def test_a_destination_that_the_price_list_does_not_name(folder: Path) -> None:
     assert reasons_of(folder, write(folder / "invoice.csv", rows))["Atlantis"] == [("no price", 250)]
     # If calls are left over, the line may be for them.
     rows.remove(["Spain", 10, 15, "1.50"])
-    assert reasons_of(folder, write(folder / "invoice.csv", rows))["Atlantis"] == [("price", 100)]
+    assert reasons_of(folder, write(folder / "invoice.csv", rows))["Atlantis"] == [("unexplained", 100)]
 
 
 def test_a_number_that_is_too_long_for_an_amount_is_reported(folder: Path) -> None:
