@@ -5,9 +5,8 @@ Source: docs/connect.md.
 
 from __future__ import annotations
 
-import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from itertools import chain, count
 from pathlib import Path
@@ -17,6 +16,7 @@ from urllib.parse import quote
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file
 from ledgerd.cdr.databases.address import parse_database_address
+from ledgerd.runtime.toml_writer import format_toml
 from ledgerd.setup.call_sources.source import CallSource
 
 LOCAL_NODE_URL: Final = "http://127.0.0.1:8080"
@@ -113,32 +113,7 @@ def save_config(path: Path, settings: Mapping[str, Any], password_file: Path | N
         if password_file is not None:
             replace_file(password_file, password.encode())
         mode = path.stat().st_mode if path.exists() else 0o644
-        replace_file(path, "\n".join([*_toml_lines(settings, ""), ""]).encode())
+        replace_file(path, format_toml(settings).encode())
         path.chmod(mode & 0o777)
     except OSError as error:
         raise ConfigError(f"cannot be written: {error.strerror}", where=str(path)) from None
-
-
-def _toml_lines(table: Mapping[str, Any], name: str) -> Iterator[str]:
-    """Yield a table as TOML: its values first, then the tables within it."""
-    values = {key: value for key, value in table.items() if not isinstance(value, Mapping)}
-    tables = {key: value for key, value in table.items() if isinstance(value, Mapping)}
-    if name and (values or not tables):
-        yield from ("", f"[{name}]")
-    for key, value in values.items():
-        yield f"{_toml_key(key)} = {_toml_value(value)}"
-    for key, value in tables.items():
-        yield from _toml_lines(value, f"{name}.{_toml_key(key)}" if name else _toml_key(key))
-
-
-def _toml_key(name: str) -> str:
-    return name if name.isascii() and name.replace("-", "").replace("_", "").isalnum() else json.dumps(name)
-
-
-def _toml_value(value: Any) -> str:
-    """Return a value as TOML, which writes texts, numbers and booleans like JSON."""
-    if isinstance(value, list | tuple):
-        return f"[{', '.join(map(_toml_value, value))}]"
-    if isinstance(value, Mapping):
-        return "{ " + ", ".join(f"{_toml_key(key)} = {_toml_value(each)}" for key, each in value.items()) + " }"
-    return json.dumps(value, ensure_ascii=False) if isinstance(value, str | int | float) else str(value)
