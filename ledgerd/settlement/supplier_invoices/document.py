@@ -39,7 +39,7 @@ class Row(NamedTuple):
     """A row of an invoice that is not empty."""
 
     number: int
-    """Its line in the file or sheet, from 1; in a PDF, its position among the rows."""
+    """Its line in the file or sheet, from 1; in a PDF, its position among the rows with figures."""
     cells: tuple[str, ...]
     part: str = ""
     """The page, sheet or file, if there are several."""
@@ -82,10 +82,7 @@ def read_document(files: Files) -> Document:
             try:
                 if is_pdf(file):
                     has_pdf = True
-                    rows = enumerate(read_pdf_rows(file), 1)
-                    sections += _split(
-                        [Row(at, tuple(cells), f"{name} page {page}".strip()) for at, (page, cells) in rows]
-                    )
+                    sections += _split(list(_read_pdf(file, name)))
                     continue
                 sheets = extract_tables(file, Path(tempfile.mkdtemp(dir=folder)))
                 for title, path in sheets:
@@ -93,6 +90,15 @@ def read_document(files: Files) -> Document:
             except OSError as error:
                 raise access_error(error, file, Path(folder)) from None
     return Document(str(paths[0]), sections, has_pdf)
+
+
+def _read_pdf(file: Path, name: str) -> Iterator[Row]:
+    count = 0
+    for page, cells in read_pdf_rows(file):
+        row = Row(0, tuple(cells), f"{name} page {page}".strip())
+        has_figures = len(cells) > 1 and bool(row.numbers)
+        count += has_figures
+        yield row._replace(number=count * has_figures)
 
 
 def _read_rows(file: Path, path: Path, part: str) -> Iterator[Row]:

@@ -72,7 +72,7 @@ def measure_fit(pairs: Pairs, style: InvoiceStyle) -> Fit:
     priced = [(billed, ours) for billed, ours in pairs if billed.lines and ours.billed and ours.price]
     deviations = [(billed.amount, *price_deviation(billed, ours, style)) for billed, ours in priced]
     agreeing = sum(abs(rest) <= precision for _, rest, precision in deviations)
-    ratios = [float(amount / (amount - rest)) for amount, rest, _ in deviations if amount > max(rest, 0)]
+    ratios = [float(amount / (amount - rest)) for amount, rest, _ in deviations if amount > 0 and amount > rest]
     return Fit(
         lines=sum(bool(billed.lines) for billed, _ in pairs),
         usage_gap=_usage_gap(pairs),
@@ -91,7 +91,7 @@ def _usage_gap(pairs: Pairs) -> float | None:
         invoiced, ours = [billed.calls or 0 for billed, _ in pairs], [[sums.calls] for _, sums in pairs]
     else:
         return None
-    gaps = [
+    gaps: list[float] = [
         sum(abs(a - b) for a, b in zip(invoiced, column, strict=True)) / max(sum(invoiced), sum(column))
         for column in zip(*ours, strict=True)
     ]

@@ -126,7 +126,10 @@ def find_style(pairs: Sequence[tuple[LineSums, CallSums]], step_s: Fraction, dec
         rest, precision = price_deviation(billed, ours, style)
         if billed.rate is None and abs(rest) > precision:
             shares.append(
-                ((rest - precision) / max(billed.amount - rest, 1), (rest + precision) / max(billed.amount - rest, 1))
+                (
+                    (rest - precision) / max(billed.amount - rest, Fraction(1)),
+                    (rest + precision) / max(billed.amount - rest, Fraction(1)),
+                )
             )
     is_uniform = max((low for low, _ in shares), default=0) <= min((high for _, high in shares), default=0)
     return style._replace(is_opaque=_are_most(len(shares), len(timed)) and not is_uniform)

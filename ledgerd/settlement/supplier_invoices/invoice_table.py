@@ -97,9 +97,12 @@ class InvoiceTable:
     def _cell(self, index: int, field: str) -> str:
         return self._cells[index][self.columns.chosen[field]] if field in self.columns.chosen else ""
 
-    def seconds_by_row(self, reading: MinutesReading) -> dict[tuple[str, int], Decimal | None]:
+    def seconds_by_row(self, reading: MinutesReading) -> dict[tuple[str, int], float]:
         """Return the seconds in each row, by its part and number."""
-        return {(row.part, row.number): seconds for row, seconds in zip(self._rows, reading.seconds, strict=True)}
+        return {
+            (row.part, row.number): float(seconds or 0)
+            for row, seconds in zip(self._rows, reading.seconds, strict=True)
+        }
 
     def describe_columns(self) -> tuple[ColumnReading, ...]:
         """Return which columns were read."""

@@ -182,7 +182,7 @@ class LineCheck:
         gaps = []
         for reading in readings:
             seconds = table.seconds_by_row(reading)
-            invoiced = [sum(seconds.get((line.part, line.number)) or 0 for line in group.lines) for group, _ in paired]
+            invoiced = [sum(seconds.get((line.part, line.number), 0.0) for line in group.lines) for group, _ in paired]
             gap = sum(abs(total - sums.billed) for total, (_, sums) in zip(invoiced, paired, strict=True))
             gaps.append(float(gap / max(sum(invoiced), sum(sums.billed for _, sums in paired), 1)))
         best = min(gaps)

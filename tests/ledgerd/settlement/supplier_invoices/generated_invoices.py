@@ -24,7 +24,7 @@ DESTINATIONS = (
     ("44", "2079460", "United Kingdom", "Vereinigtes Königreich", "0.0120"),
     ("447", "700900", "United Kingdom Mobile", "Vereinigtes Königreich Mobilfunk", "0.0850"),
     ("49", "3023125", "Germany", "Deutschland", "0.0150"),
-    ("4917", "139200", "Germany Mobile", "Deutschland Mobilfunk", "0.1110"),
+    ("4917", "13920", "Germany Mobile", "Deutschland Mobilfunk", "0.1110"),
     ("33", "199001", "France", "Frankreich", "0.0180"),
     ("336", "39980", "France Mobile", "Frankreich Mobilfunk", "0.1440"),
     ("61", "255509", "Australia", "Australien", "0.0270"),
