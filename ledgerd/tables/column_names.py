@@ -56,6 +56,8 @@ class ColumnVocabulary(NamedTuple):
     """Returns names for the columns of a file without a header, given its first rows; none if it does not know them."""
     prefers_known_columns: bool = False
     """Of several sheets, the main one is that with the most known columns, not the longest."""
+    by_content: bool = False
+    """A table is opened even if its column names are unknown or missing; the latter become ``column 1`` and so on."""
 
 
 _SEPARATORS: Final = re.compile(r"[\W_]")
@@ -67,6 +69,7 @@ def normalize_column_name(name: str) -> str:
     return _SEPARATORS.sub("", decomposed)
 
 
+@lru_cache(maxsize=4096)
 def _name_variants(name: str) -> set[str]:
     """Return variants of a name, such as without brackets and currency: ``Rate (GBP)`` becomes ``rate``."""
     forms = [name, _BRACKETS.sub("", name), CURRENCY.sub("", name)]

@@ -62,6 +62,8 @@ _DAY_LAST: Final = re.compile(
 )
 _OFFSET: Final = re.compile(r" ?(?:UTC|GMT)([+-])([0-9]{1,2})(?::?([0-9]{2}))?(?: \([^()]*\))?\Z", re.ASCII)
 """The time zone as browsers write it: ``GMT+0100 (Central European Standard Time)``."""
+_NAMED_ZONE: Final = re.compile(r"(.*[0-9](?: ?[AP]M)?) ([A-Z]{3,5})", re.ASCII)
+_CZECH: Final = re.compile(r"\A([0-9]{1,2})\. ([0-9]{1,2})\. ([0-9]{4})\b")
 _FRENCH: Final = re.compile(r"(?<= )([0-9]{1,2}) ?h ?([0-5][0-9])\Z")
 
 _MIDNIGHT: Final = re.compile(r"[ T](?:0?0:00(?::00(?:\.0+)?)?|12:00(?::00)? AM)(?=[ T].*[0-9])", re.IGNORECASE)
@@ -87,6 +89,12 @@ def normalize_date(text: str) -> str:
     return _FRENCH.sub(r"\1:\2", _EAST_ASIAN.sub(r"\1-\2-\3", text))
 
 
+def split_zone_name(text: str) -> tuple[str, str]:
+    """Return a normalized time without the abbreviation of its time zone, such as CEST, and that abbreviation."""
+    named = _NAMED_ZONE.fullmatch(text)
+    return (named[1], named[2]) if named else (text, "")
+
+
 def _reorder_time_parts(text: str) -> str:
     """Return a time in the usual order: date, time of day, AM or PM, and the time zone as an offset."""
     found = _OFFSET.search(text)
@@ -94,7 +102,7 @@ def _reorder_time_parts(text: str) -> str:
         text = f"{text[: found.start()]} {found[1]}{found[2]:0>2}:{found[3] or '00'}"
     for half, behind in _EAST_ASIAN_HALVES:
         text = half.sub(behind, text)
-    text = _KOREAN.sub(r"\1-\2-\3", _BETWEEN.sub(" ", text)).replace("  ", " ")
+    text = _KOREAN.sub(r"\1-\2-\3", _BETWEEN.sub(" ", _CZECH.sub(r"\1.\2.\3", text))).replace("  ", " ")
     return _DAY_LAST.sub(r"\2 \1", text) if _DAY_LAST.fullmatch(text) else text
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from decimal import Decimal
 from typing import Final
 
 from ledgerd.tables.dates import DAY_S
@@ -26,6 +27,16 @@ _WORDS: Final = re.compile(
     r"(?:([0-9]{1,9})(?:[.,]([0-9]{1,9}))? ?(?:s|secs?|seconds?|\x22))?",
     re.ASCII | re.IGNORECASE,
 )
+_TERM: Final = re.compile(r"([0-9]{1,12}(?:[.,][0-9]{1,9})?) ?([^\W\d_]{1,8})\.?[ ,]*")
+_TERM_MS: Final = {
+    **dict.fromkeys(("h", "hr", "hrs", "hour", "hours", "std"), Decimal(3_600_000)),
+    **dict.fromkeys(("m", "mn", "min", "mins", "minute", "minutes", "minuten"), Decimal(60_000)),
+    **dict.fromkeys(("s", "sec", "secs", "second", "seconds", "sek", "sekunden", "seg"), Decimal(1000)),
+    "ms": Decimal(1),
+    **dict.fromkeys(("us", "\u00b5s", "\u03bcs"), Decimal("0.001")),
+    "ns": Decimal("0.000001"),
+}
+"""The units of durations such as ``1.5 min``, and Go's ``1m5s250ms``."""
 _CLOCK_WITH_UNIT: Final = re.compile(
     r"([0-9]{1,4}):([0-5][0-9]) ?(min|mins|minutes|h|hrs|hours)", re.ASCII | re.IGNORECASE
 )
@@ -76,6 +87,8 @@ def parse_duration_ms(text: str, *, is_clock: bool, is_days: bool = False) -> in
     if found and any(found.groups()):
         days, hours, minutes, seconds, fraction = found.groups()
         return _to_ms(int(days or 0), int(hours or 0), int(minutes or 0), int(seconds or 0), fraction)
+    if text[-1:].isalpha() or text[-1:] == ".":
+        return _parse_terms_ms(text)
     part = _fraction_digits(text)
     is_fraction_of_day = is_days or (is_clock and len(part) >= ROUNDED_DIGITS)
     if part and (is_fraction_of_day or (_is_whole_second(part) and (is_clock or is_day_fraction(text)))):
@@ -88,6 +101,15 @@ def parse_duration_ms(text: str, *, is_clock: bool, is_days: bool = False) -> in
     if digits:
         return _to_ms(0, int(digits[1]), int(digits[2]), int(digits[3]), None)
     return 0 if text and not text.strip("0.,") else None
+
+
+def _parse_terms_ms(text: str) -> int | None:
+    """Return the sum of numbers with units; None unless the text has only these, the largest unit first."""
+    terms = _TERM.findall(text)
+    units = [_TERM_MS.get(unit.lower(), Decimal(0)) for _, unit in terms]
+    if not terms or _TERM.sub("", text) or not all(units) or units != sorted(set(units), reverse=True):
+        return None
+    return round(sum(Decimal(number.replace(",", ".")) * unit for (number, _), unit in zip(terms, units, strict=True)))
 
 
 def _parse_twice_ms(first: str, second: str, *, is_clock: bool) -> int | None:

@@ -24,8 +24,8 @@ from typing import IO, Final, cast
 
 from ledger.errors import ConfigError, EncodingError
 from ledgerd.tables.csv_rows import ROW_LINES_MAX, ParsedRow, RowFormat, join_row, read_row_at
-from ledgerd.tables.encodings import detect_encoding
-from ledgerd.tables.sparse_sheets import CHUNK_BYTES, compact_workbook, read_chunks
+from ledgerd.tables.encodings import SAMPLE_BYTES, detect_encoding
+from ledgerd.tables.sparse_sheets import CHUNK_BYTES, compact_workbook, read_chunks, refuse_repeated_strings
 
 HEAD_BYTES: Final = 256 * 1024
 UNPACKED_BYTES_MAX: Final = 32 * 1024**3
@@ -37,6 +37,11 @@ NESTED_ARCHIVES_MAX: Final = 4
 
 _SPREADSHEET_EPOCH: Final = datetime(1899, 12, 31)  # noqa: DTZ001 - a spreadsheet has no time zones
 """The day from which spreadsheets count. A cell with a duration is a time in that year or 1900."""
+CONTROL_SHARE_MAX: Final = 0.03
+"""A file with a larger share of control characters is binary."""
+_CONTROL: Final = re.compile(rb"[\x01-\x08\x0e-\x1a\x1c-\x1f]")
+_BER: Final = re.compile(rb"[\x30\x31\x60-\x7f\xa0-\xbf]")
+"""The first byte of a constructed value in ASN.1's Basic Encoding Rules, with which CDR and TAP files begin."""
 _ZIP: Final = b"PK\x03\x04"
 _GZIP: Final = b"\x1f\x8b"
 _OLD_EXCEL: Final = b"\xd0\xcf\x11\xe0"
@@ -112,6 +117,7 @@ def _unpack(file: Path, folder: Path, level: int = 0) -> list[tuple[str, Path]]:
     with zipfile.ZipFile(file) as archive:
         names = [name for name in archive.namelist() if not name.endswith("/")]
         if "[Content_Types].xml" in names or "mimetype" in names:
+            refuse_repeated_strings(file)
             return _read_spreadsheet(compact_workbook(file, folder), folder)
         tables: list[tuple[str, Path]] = []
         for name in names:
@@ -170,7 +176,10 @@ def _text_of(cell: object) -> str:
 def _to_utf8(path: Path, folder: Path) -> Path:
     """Return a text file in UTF-8 whose lines end with a line feed. Raises EncodingError if the file is not text."""
     with path.open("rb") as stream:
-        encoding = detect_encoding(stream.read(HEAD_BYTES))
+        head = stream.read(HEAD_BYTES)
+    encoding = detect_encoding(head)
+    if encoding.name == "utf-8":
+        _refuse_binary(head[:SAMPLE_BYTES])
     name = encoding.name if encoding.name != "utf-8" or _is_utf8(path) else "cp1252"
     if name == "utf-8" and not encoding.has_returns:
         return path
@@ -182,6 +191,15 @@ def _to_utf8(path: Path, folder: Path) -> Path:
     ):
         shutil.copyfileobj(text, out, CHUNK_BYTES)
     return written
+
+
+def _refuse_binary(head: bytes) -> None:
+    """Raise EncodingError if the first bytes of a file are not text."""
+    if len(_CONTROL.findall(head)) <= len(head) * CONTROL_SHARE_MAX:
+        return
+    what = "this is a binary ASN.1 file" if _BER.match(head) else "this is a binary file, possibly ASN.1"
+    hint = "Convert it to CSV with the decoder of the switch or mediation system that wrote it"
+    raise EncodingError(what, expected="CSV or a spreadsheet", hint=hint)
 
 
 def _is_utf8(path: Path) -> bool:

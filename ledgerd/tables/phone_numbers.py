@@ -1,71 +1,143 @@
-"""Makes the SQL that reads telephone numbers, however programs and spreadsheets write them."""
+"""Reads telephone numbers in SQL, however programs and spreadsheets write them and however they were dialled."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import Final
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from ledgerd.tables.cell_lookup import NO_VALUE
 
 LAST_DIGITS: Final = 10**7
 """Two numbers with the same remainder modulo this have the same last seven digits, which no format changes."""
 CALLER_DIGITS: Final = 8
 """The last digits of a caller's number that are compared: equal in national and international format."""
+EXTENSION_DIGITS_MAX: Final = 6
+"""Numbers up to this length are extensions or service codes."""
 PHONE: Final = re.compile(
-    r"\s*'?(?:(?:\+|00)?[0-9][0-9 ()./-]{2,24}|[0-9]{1,3}(?:,[0-9]{3}){2,5}|[0-9][.,][0-9]{1,17}[eE]\+?[0-9]{1,2})\s*"
+    r"\s*'?(?:(?:[0-9]+[#*])?[+(]{0,2}[0-9][0-9 ()./-]{2,24}(?:@\S+)?|[0-9]{1,3}(?:,[0-9]{3}){2,5}"
+    r"|[0-9][.,][0-9]{1,17}[eE]\+?[0-9]{1,2}|.*<\+?[0-9]{3,}>)\s*"
 )
-NATIONAL: Final = re.compile("^[ (]*0[ )]*[1-9]")
-_PLAIN: Final = re.compile(r"\+?[0-9]{3,18}")
-_URI_SCHEMES: Final = ("sip:", "sips:", "tel:", "<sip:", "<tel:", "=")
+_PLAIN: Final = re.compile(r"\+?[0-9]*")
+_URI: Final = re.compile(r"=|(?:.*<)?(?:sips?|tel):", re.IGNORECASE)
+_ITALY: Final = "39"
+"""The only large country whose numbers keep their leading zero after the country code."""
+
+
+class DialPlan(NamedTuple):
+    """How the numbers of a column were dialled."""
+
+    country: str = ""
+    """The calling code of numbers in national format; empty if it is unknown."""
+    bare_lengths: tuple[int, ...] = ()
+    """Numbers of these lengths are national even without a trunk prefix, as ten digits are in North America."""
+    prefixes: tuple[str, ...] = ()
+    """Tech prefixes, or the digit for an outside line, which are removed first."""
+    is_literal: bool = False
+    """The user says that every number begins with its country code."""
+
+    def read(self, digits: str) -> int:
+        """Return a number with its country code; negative if it lacks that. digits: as from ``dialled_digits_sql``."""
+        if self.prefixes:
+            digits = re.sub(self._prefix_pattern(), r"\1", digits)
+        for pattern, lead in _compiled_rules(self):
+            if match := pattern.fullmatch(digits):
+                return int(lead + match[1])
+        return 0
+
+    def sql(self, digits: str) -> str:
+        """Return the SQL for ``read``. digits: the name of a column."""
+        if self.prefixes:
+            digits = f"regexp_replace({digits}, '{self._prefix_pattern()}', '\\1')"
+        rules = " ".join(
+            f"WHEN regexp_full_match({digits}, '{pattern}') "
+            f"THEN try_cast('{lead}' || regexp_extract({digits}, '^{pattern}$', 1) AS BIGINT)"
+            for pattern, lead in _rules(self)
+        )
+        # Most numbers need no rule but the first or the last, and a cast alone is several times faster.
+        is_bare = "FALSE" if self.country else f"{digits} >= '1' AND strlen({digits}) > 8"
+        is_plain = f"starts_with({digits}, '+') OR {is_bare}"
+        return f"CASE WHEN {is_plain} THEN try_cast({digits} AS BIGINT) {rules} WHEN {digits} IS NOT NULL THEN 0 END"
+
+    def _prefix_pattern(self) -> str:
+        prefixes = "|".join(sorted(self.prefixes, key=len, reverse=True))
+        return rf"^\+?(?:{prefixes})(\+?[0-9]{{{EXTENSION_DIGITS_MAX + 1},}})$"
+
+
+@lru_cache(maxsize=256)
+def _rules(plan: DialPlan) -> tuple[tuple[str, str], ...]:
+    """Return patterns, each with what is put before its group to make the number. The first that matches applies."""
+    rules = [(r"\+([0-9]+)", "")]
+    national = []
+    if plan.country:
+        from phonenumbers import PhoneMetadata, region_code_for_country_code
+
+        metadata = PhoneMetadata.metadata_for_region(region_code_for_country_code(int(plan.country)))
+        if metadata and metadata.international_prefix not in {None, "00"}:
+            rules.append((rf"(?:{metadata.international_prefix})([1-9][0-9]{{7,}})", ""))
+        if metadata and (trunk := metadata.national_prefix) not in {None, "0", plan.country}:
+            lengths = "|".join(f"[0-9]{{{length}}}" for length in national_lengths(plan.country))
+            national.append((f"{trunk}({lengths})", plan.country))
+        national.append(("(0[1-9][0-9]{5,10})" if plan.country == _ITALY else "0([1-9][0-9]{5,10})", plan.country))
+        first = "[2-9]" if plan.country == "1" else "[1-9]"
+        national += [(f"({first}[0-9]{{{length - 1}}})", plan.country) for length in plan.bare_lengths]
+    # 011 and at most eight more digits is a national number, as in Leeds or Delhi.
+    abroad = [("00([1-9][0-9]+)", ""), (f"011([1-9][0-9]{{{10 if plan.country == '55' else 8},}})", "")]
+    incomplete = [] if plan.is_literal else [("0([1-9][0-9]{5,})", "-"), ("([1-9][0-9]{6,7})", "-")]
+    return (*rules, *abroad, *national, *incomplete, ("([0-9]+)", ""))
+
+
+@lru_cache(maxsize=256)
+def _compiled_rules(plan: DialPlan) -> list[tuple[re.Pattern[str], str]]:
+    return [(re.compile(pattern), lead) for pattern, lead in _rules(plan)]
+
+
+@lru_cache(maxsize=512)
+def national_lengths(country: str) -> tuple[int, ...]:
+    """Return the lengths that a country's fixed, mobile and freephone numbers have without any prefix."""
+    from phonenumbers import COUNTRY_CODE_TO_REGION_CODE, PhoneMetadata
+
+    regions = COUNTRY_CODE_TO_REGION_CODE.get(int(country), ())
+    metadata = PhoneMetadata.metadata_for_region_or_calling_code(int(country), regions[0]) if regions else None
+    if metadata is None:
+        return ()
+    kinds = [kind for kind in (metadata.fixed_line, metadata.mobile) if kind and kind.national_number_pattern]
+    lengths = {length for kind in kinds or [metadata.general_desc] if kind for length in kind.possible_length}
+    return tuple(sorted(length for length in lengths if length > 0))
 
 
 def is_phone_number(text: str) -> bool:
     """Return whether a cell may be a telephone number."""
-    return PHONE.fullmatch(text) is not None or text.lower().startswith(_URI_SCHEMES)
+    return PHONE.fullmatch(text) is not None or _URI.match(text) is not None
 
 
-def number_sql(text: str, sample: Sequence[str], country: str) -> str:
-    """Return the SQL of a number in international format, as an integer. sample: cells of the column."""
-    written = international_digits_sql(dialled_digits_sql(text), country)
-    if not all(_PLAIN.fullmatch(one) for one in sample):
-        return written
-    # Most numbers begin with a plus or the country code, and are read faster than by the patterns of ``written``. The
-    # conversion to an integer removes 00.
-    is_plain = f"{text}[1] BETWEEN '1' AND '9' OR {text}[1] = '+' OR {text}[1:2] = '00'"
-    is_whole = f"NOT contains({text}, '.') AND NOT contains({text}, 'E')"
-    return f"CASE WHEN ({is_plain}) AND {is_whole} THEN try_cast({text} AS BIGINT) ELSE {written} END"
+def are_plain_numbers(sample: Sequence[str]) -> bool:
+    """Return whether cells have nothing but digits and a leading plus."""
+    return all(map(_PLAIN.fullmatch, sample))
 
 
 def last_digits_sql(text: str, sample: Sequence[str]) -> str:
     """Return the SQL of the last CALLER_DIGITS digits of a number as text, null if there are none."""
-    if not all(_PLAIN.fullmatch(one) for one in sample):
-        text = dialled_digits_sql(text)
-    return f"nullif(right({text}, {CALLER_DIGITS}), '')"
+    return f"nullif(right({text if are_plain_numbers(sample) else dialled_digits_sql(text)}, {CALLER_DIGITS}), '')"
 
 
 def dialled_digits_sql(text: str) -> str:
-    """Return the SQL of a number's digits, without the rest of a SIP URI, separators, and marks of spreadsheets."""
-    user = f"regexp_replace({text}, '^.*?(?:sips?|tel):([^@;>]*).*$', '\\1', 'i')"
-    bare = f"regexp_replace({user}, '^[ =\"'']+|[ \"'']+$|\\.0+$|\\(0\\)', '', 'g')"
-    has_exponent = f"regexp_full_match({bare}, '[0-9][.,][0-9]+[eE]\\+?[0-9]+')"
-    exact = f"CASE WHEN {has_exponent} THEN {_expand_exponent_sql(bare)} ELSE {bare} END"
-    return f"regexp_replace({exact}, '[^0-9+]', '', 'g')"
+    """Return the SQL of a number's digits and plus, without the rest of a SIP URI, separators and spreadsheets' marks.
 
-
-def _expand_exponent_sql(bare: str) -> str:
-    """Return the SQL of all digits of a number such as 1.2125550142E+10, null if some of them were lost."""
-    mantissa = f"regexp_extract({bare}, '^([0-9][.,][0-9]+)', 1)"
-    exponent = f"try_cast(regexp_extract({bare}, '([0-9]+)$', 1) AS INTEGER)"
-    digits = f"regexp_replace({mantissa}, '[.,]', '')"
-    return f"CASE WHEN length({digits}) >= {exponent} - 1 THEN rpad({digits}, {exponent} + 1, '0') END"
-
-
-def international_digits_sql(digits: str, country: str) -> str:
-    """Return the SQL of a number as an integer that begins with the country code, without 00, 011 or a plus.
-
-    country: country code of numbers in national format, empty if it is unknown.
+    The result is empty for a name, and null for a missing value or a number that has lost digits.
     """
-    national = f"WHEN {digits} LIKE '0%' THEN '{country}' || substr({digits}, 2)" if country else ""
-    # No number of North America begins with 11: behind 011 stands a country code.
-    return f"""try_cast(CASE WHEN {digits} LIKE '00%' THEN substr({digits}, 3)
-        WHEN {digits} LIKE '011%' AND length({digits}) > 11 THEN substr({digits}, 4)
-        {national} ELSE {digits} END AS BIGINT)"""
+    user = f"regexp_replace({text}, '^(?:.*?(?:sips?|tel):|.*<)([^@;>]*).*$|@.*$', '\\1', 'i')"
+    bare = f"regexp_replace({user}, '^[ =\"'']+|[ \"'']+$|\\.0+$|\\(0\\)', '', 'g')"
+    without_tech_prefix = f"regexp_replace({bare}, '^[0-9]+[#*]([+0-9]{{7}})', '\\1')"
+    return f"""CASE WHEN regexp_full_match({text}, '{_PLAIN.pattern}') THEN {text}
+        WHEN regexp_full_match(trim({text}), '{NO_VALUE}', 'i') THEN NULL
+        WHEN regexp_matches({text}, '^[ ="''+]*[0-9][.,][0-9]+[eE]\\+?[0-9]+[ "]*$') THEN {_expand_exponent_sql(text)}
+        ELSE regexp_replace({without_tech_prefix}, '[^0-9+]', '', 'g') END"""
+
+
+def _expand_exponent_sql(text: str) -> str:
+    """Return the SQL of all digits of a number such as 1.2125550142E+10, null if some of them were lost."""
+    digits = f"regexp_replace(regexp_extract({text}, '[0-9][.,][0-9]+'), '[.,]', '')"
+    exponent = f"try_cast(regexp_extract({text}, '[eE]\\+?([0-9]{{1,2}})', 1) AS INTEGER)"
+    return f"CASE WHEN length({digits}) >= {exponent} - 1 THEN rpad({digits}, {exponent} + 1, '0') END"

@@ -21,11 +21,17 @@ CELLS_MAX: Final = 5_000_000
 GAP_ROWS_MAX: Final = 1_000
 """Longer gaps between rows are removed. Rows above the first gap keep their numbers."""
 
+LONG_STRING_BYTES: Final = 500
+REPEATED_BYTES_MAX: Final = 64 * 1024 * 1024
+"""Limit for the total size of all cells with more than LONG_STRING_BYTES."""
+
 CHUNK_BYTES: Final = 4 * 1024 * 1024
 _TAIL_BYTES: Final = 64 * 1024
 """The number of the last row in a chunk is searched in this many bytes at the end of the chunk."""
 _SHEET: Final = re.compile(r"xl/worksheets/[^/]+\.xml")
 _STRINGS: Final = "xl/sharedStrings.xml"
+_STRING_END: Final = re.compile(rb"</(?:\w+:)?si>|<(?:\w+:)?si/>")
+_STRING_CELL: Final = re.compile(rb"""\bt=["']s["'][^>]*>\s*<(?:\w+:)?v>\s*0*(\d+)""")
 _CELL_NAME: Final = re.compile(rb'\br="([A-Z]{1,3})(\d{1,7})"')
 _FAR_COLUMN: Final = re.compile(rb'\br="([A-Z]{2,3})\d{1,7}"')
 _EMPTY_ROW: Final = re.compile(rb"<(?:\w+:)?row\b[^>]*/>")
@@ -55,6 +61,38 @@ def compact_workbook(file: Path, folder: Path) -> Path:
                         for chunk in read_chunks(stream):
                             copy.write(chunk)
     return written
+
+
+def refuse_repeated_strings(file: Path) -> None:
+    """Raise ConfigError if a workbook repeats long texts so often that they exceed REPEATED_BYTES_MAX.
+
+    The file stores such a text once, but the reader makes a copy for each cell.
+    """
+    with zipfile.ZipFile(file) as archive:
+        if _STRINGS not in archive.namelist():
+            return
+        sizes = enumerate(map(len, _split_stream(archive, _STRINGS, _STRING_END)))
+        long = {b"%d" % index: size for index, size in sizes if size > LONG_STRING_BYTES}
+        total = 0
+        for name in filter(_SHEET.fullmatch, archive.namelist() if long else ()):
+            for row in _split_stream(archive, name, _ROW_END):
+                total += sum(long.get(index, 0) for index in _STRING_CELL.findall(row))
+                if total > REPEATED_BYTES_MAX:
+                    raise ConfigError(
+                        "the workbook has too much long text",
+                        where=str(file),
+                        expected=f"at most {REPEATED_BYTES_MAX >> 20} MiB in cells of over {LONG_STRING_BYTES} bytes",
+                        hint="Delete the column with the long text, or save the table as CSV",
+                    )
+
+
+def _split_stream(archive: zipfile.ZipFile, name: str, end: re.Pattern[bytes]) -> Iterator[bytes]:
+    """Yield the parts of a file in an archive that lie between the matches of ``end``."""
+    rest = b""
+    with archive.open(name) as stream:
+        for chunk in read_chunks(stream):
+            *parts, rest = end.split(rest + chunk)
+            yield from parts
 
 
 def read_chunks(stream: IO[bytes]) -> Iterator[bytes]:

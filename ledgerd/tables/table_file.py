@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import csv
 import re
 import tempfile
 from collections.abc import Collection, Iterator, Sequence
@@ -16,19 +15,17 @@ from typing import Final
 
 from ledger.errors import ConfigError
 from ledgerd.tables.column_names import ColumnVocabulary, guess_columns, normalize_column_name
-from ledgerd.tables.csv_rows import DELIMITERS
+from ledgerd.tables.csv_rows import unwrap_single_cell
+from ledgerd.tables.headers import HEAD_LINES_MAX, HeadRow, filled_rows, find_layout, rows_by_delimiter
 from ledgerd.tables.files import HEAD_BYTES, access_error, extract_tables, find_and_repair_quotes, rewrite_lines
 
 HEADERLESS_ROWS: Final = 20
 """Number of rows that are examined to recognise a file without column names."""
-HEADER_LINES_MAX: Final = 60
-"""Number of lines in which the column names are searched: titles, addresses and periods may stand above them."""
 CELLS_MAX: Final = 1024
 """Largest number of columns."""
 NAMES_MIN: Final = 2
 """A line with fewer known column names than this may be a title."""
 
-_SEPARATOR_LINE: Final = re.compile(r'"?sep=(.)"?', re.IGNORECASE)
 _LONG_LINE: Final = re.compile(r" on Line: (\d+)\n.*Maximum line size of (\d+) bytes .*\n  file = ([^\n]+)", re.DOTALL)
 """Matches DuckDB's error for a line that is too long."""
 
@@ -67,6 +64,11 @@ class TableFile:
     above: tuple[str, ...] = ()
     others: tuple[TableFile, ...] = ()
     left_out: tuple[str, ...] = ()
+
+    @property
+    def is_unnamed(self) -> bool:
+        """Return whether the columns have only numbers for names."""
+        return all(name == f"column {place}" for place, name in enumerate(self.names, 1))
 
     def rows_sql(self) -> str:
         """Return the SQL of all rows, with the columns ``c0``, ``c1`` and so on as text."""
@@ -158,6 +160,13 @@ def _open_file(file: Path, vocabulary: ColumnVocabulary, folder: Path, user_colu
     # The main sheet is the longest one; but an invoice may have a longer sheet with each call.
     known = [len(guess_columns(sheet.names, vocabulary)) if vocabulary.prefers_known_columns else 0 for sheet in found]
     main = max(zip(known, found, strict=True), key=lambda one: (one[0], one[1].path.stat().st_size))[1]
+    # A sheet without a header may continue one that has it.
+    headed = [sheet for sheet in found if not sheet.is_unnamed and len(sheet.names) == len(main.names)]
+    main = headed[0] if main.is_unnamed and headed else main
+    found = [
+        replace(sheet, names=main.names) if sheet.is_unnamed and len(sheet.names) == len(main.names) else sheet
+        for sheet in found
+    ]
     same = [sheet for sheet in found if _has_same_columns(main, sheet)]
     titles = [sheet.title for sheet in found if sheet not in same]
     for title, path, _ in refused:
@@ -176,20 +185,25 @@ def _has_same_columns(table: TableFile, other: TableFile) -> bool:
 
 def _is_continuation(sheet: TableFile, path: Path) -> bool:
     """Return whether a file without column names continues a table: all its rows have the table's number of cells."""
-    with path.open(encoding="utf-8", errors="replace", newline="") as text:
-        rows = [_split_cells(line, sheet.delimiter) for line, _ in zip(text, range(HEADERLESS_ROWS), strict=False)]
-    return len(sheet.names) > 2 and all(len(row) == len(sheet.names) for row in rows)
+    rows = list(filled_rows(_read_head(path)[:HEADERLESS_ROWS], 0, sheet.delimiter))
+    return len(sheet.names) > 2 and all(len(row.cells) == len(sheet.names) for row in rows)
 
 
 def _open_text_file(
     file: Path, title: str, path: Path, vocabulary: ColumnVocabulary, folder: Path, user_columns: Collection[str]
 ) -> TableFile:
-    with path.open("rb") as stream:
-        lines = stream.read(HEAD_BYTES).decode("utf-8", "replace").removeprefix("\ufeff").split("\n")
-    delimiter, at, names = _find_header(
-        lines[:HEADER_LINES_MAX], vocabulary, file, {normalize_column_name(name) for name in user_columns}
-    )
-    if at >= 0 and lines[at].count(delimiter) == lines[at].count(f"{delimiter} ") > 1:
+    lines = _read_head(path)
+    if sum(unwrap_single_cell(line) != line for line in lines) > len(lines) / 2:
+        path = rewrite_lines(path, folder, lambda rows: map(_unwrap_line, rows))
+        lines = _read_head(path)
+    delimiter, header = _find_header(lines, vocabulary, file, {normalize_column_name(name) for name in user_columns})
+    names = tuple(cell.strip() for cell in header.cells[:CELLS_MAX])
+    if vocabulary.by_content:
+        names = tuple(
+            name if normalize_column_name(name) and name not in names[:place] else f"column {place + 1}"
+            for place, name in enumerate(names)
+        )
+    if lines[header.begin].count(delimiter) == lines[header.begin].count(f"{delimiter} ") > 1:
         # Quotes are not recognised after a blank.
         spaced, close = f"{delimiter} ".encode(), delimiter.encode()
         path = rewrite_lines(path, folder, lambda lines: (line.replace(spaced, close) for line in lines))
@@ -197,54 +211,51 @@ def _open_text_file(
     # DuckDB reads special characters in a file name as a pattern, and .gz as compressed.
     link = Path(tempfile.mkdtemp(dir=folder)) / "rows.csv"
     link.symlink_to(path.absolute())
-    above = tuple(line.strip(" #\r,;") for line in lines[: max(at, 0)])
-    return TableFile(str(file), link, delimiter, names, at + 1, has_quotes, title, tuple(filter(None, above)))
+    above = tuple(filter(None, (line.strip(" #\r,;") for line in lines[: header.begin])))
+    # A header with line breaks in its cells has become one line.
+    return TableFile(str(file), link, delimiter, names, min(header.end, header.begin + 1), has_quotes, title, above)
+
+
+def _read_head(path: Path) -> list[str]:
+    with path.open("rb") as stream:
+        text = stream.read(HEAD_BYTES).decode("utf-8", "replace").removeprefix("\ufeff")
+    return [line.rstrip("\r") for line in text.removesuffix("\n").split("\n", HEAD_LINES_MAX)[:HEAD_LINES_MAX]]
+
+
+def _unwrap_line(line: bytes) -> bytes:
+    return unwrap_single_cell(line.decode("utf-8-sig", "replace").rstrip("\r\n")).encode() + b"\n"
 
 
 def _find_header(
     lines: Sequence[str], vocabulary: ColumnVocabulary, file: Path, user_columns: set[str]
-) -> tuple[str, int, tuple[str, ...]]:
-    """Return the delimiter, the index of the line with the column names, and the names.
-
-    The index is -1 if there is no such line, and the cells show what the columns are. Raises ConfigError.
-    """
-    if vocabulary.name_columns is not None and vocabulary.what == "call records":
-        rows = [_split_cells(line, ",") for line in lines[:HEADERLESS_ROWS] if line.strip()]
-        if names := vocabulary.name_columns(rows):
-            return ",", -1, names
-    best: tuple[int, int, str, tuple[str, ...]] = (0, 0, ",", ())
-    for at, line in enumerate(lines):
-        if _SEPARATOR_LINE.fullmatch(line.strip()):
-            continue
-        for delimiter in DELIMITERS:
-            # Some price lists have the names in a comment.
-            cells = _split_cells(line.lstrip("# "), delimiter)
-            found = {places[0] for places in guess_columns(cells, vocabulary).values()}
-            found |= {place for place, cell in enumerate(cells) if normalize_column_name(cell) in user_columns}
-            if len(found) > best[0]:
-                best = (len(found), at, delimiter, cells)
-    known, at, delimiter, cells = best
-    if vocabulary.name_columns is not None and known < NAMES_MIN:
-        for delimiter in DELIMITERS:
-            rows = [_split_cells(line, delimiter) for line in lines[:HEADERLESS_ROWS] if line.strip()]
-            if names := vocabulary.name_columns(rows):
-                return delimiter, -1, names
-    if known < len(vocabulary.needed) and known < NAMES_MIN:
-        first = next((line.strip() for line in lines if line.strip()), "nothing")
-        expected = "a line with " + ", ".join(group[0] for group in vocabulary.needed)
-        raise ConfigError(
-            f"no names of columns found for {vocabulary.what}",
-            where=str(file),
-            expected=expected,
-            actual=first[:200],
-            hint="Write the names of the columns above the first row, or name yours, as --columns FACT=COLUMN",
-        )
-    return delimiter, at, cells
-
-
-def _split_cells(line: str, delimiter: str) -> tuple[str, ...]:
-    try:
-        cells = next(csv.reader([line.rstrip("\r")], delimiter=delimiter), [])
-    except csv.Error:
-        return ()
-    return tuple(cell.strip() for cell in cells[:CELLS_MAX])
+) -> tuple[str, HeadRow]:
+    """Return the delimiter and the column names. If the file has none, their row takes no lines. Raises ConfigError."""
+    # Some price lists have the names in a comment.
+    lines = [line.lstrip("# ") for line in lines]
+    layout = find_layout(lines)
+    # A title such as "From, To" is narrower than the table.
+    width_min = layout.rows[0].count_filled() // 2 + 1 if layout and vocabulary.by_content else NAMES_MIN
+    best: tuple[int, str, HeadRow] = (NAMES_MIN - 1, "", HeadRow(0, 0, []))
+    for delimiter, row in rows_by_delimiter(lines):
+        if row.count_filled() >= width_min and row.count_values() < max(NAMES_MIN, row.count_filled() // 4):
+            cells = [cell.strip() for cell in row.cells[:CELLS_MAX]]
+            known = {places[0] for places in guess_columns(cells, vocabulary).values()}
+            known |= {place for place, cell in enumerate(cells) if normalize_column_name(cell) in user_columns}
+            if len(known) > best[0] and not (layout and row.count_values() and row in layout.rows):
+                best = (len(known), delimiter, row)
+    if best[1]:
+        return best[1:]
+    if layout is not None:
+        if layout.header is not None and vocabulary.by_content:
+            return layout.delimiter, layout.header
+        rows, first = [[cell.strip() for cell in row.cells] for row in layout.rows], layout.rows[0].begin
+        names = vocabulary.name_columns(rows[:HEADERLESS_ROWS]) if vocabulary.name_columns else ()
+        if layout.header is None and (names or vocabulary.by_content):
+            return layout.delimiter, HeadRow(first, first, list(names) or [""] * max(map(len, rows)))
+    raise ConfigError(
+        f"no names of columns found for {vocabulary.what}",
+        where=str(file),
+        expected="a table with " + ", ".join(group[0] for group in vocabulary.needed),
+        actual=next((line.strip() for line in lines if line.strip()), "nothing")[:200],
+        hint="Write the names of the columns above the first row, or name yours, as --columns FACT=COLUMN",
+    )

@@ -1,108 +1,96 @@
-"""Detects how a column writes its times, and makes the SQL that converts them to UTC milliseconds.
+"""Reads whole columns of times in SQL, in every format that ``dates`` knows.
 
-Whether 10/12 is in October or December is decided by the other dates of the column. If they leave it open, the user is
-asked.
+ISO 8601, Unix times and spreadsheets' day numbers are converted by SQL alone. In any other format, SQL takes off the
+minutes and seconds, and ``dates`` parses what remains: a few hundred distinct texts for a month of calls.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
-from datetime import UTC, date, datetime
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from datetime import UTC, date, datetime, timedelta
+from functools import lru_cache
 from typing import Final, NamedTuple
+from zoneinfo import ZoneInfo
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, FieldError
+from ledgerd.tables.cell_lookup import NO_VALUE, DistinctValues, lookup_sql, quote_sql
+from ledgerd.tables.cell_values import clean_cell
+from ledgerd.tables.dates import DAY_MS, MINUTE_MS, ParsedTime, normalize_date, parse_date, split_zone_name
 
 DAY_FIRST: Final = "day-first"
 MONTH_FIRST: Final = "month-first"
-ORDERS: Final = (DAY_FIRST, MONTH_FIRST)
-
-_CLOCK: Final = r"(?:[ T]+\d{1,2}:\d{2}(?::\d{2}(?:[.,]\d{1,9})?)?(?: ?[AP]\.?M\.?)?)?"
-_ISO: Final = re.compile(
-    r"\d{4}-\d{1,2}-\d{1,2}(?:[ T]\d{1,2}:\d{2}(?::\d{2}(?:\.\d{1,9})?)?)?" + r"(?: ?(?:Z|UTC|GMT))?", re.IGNORECASE
-)
-_ISO_OFFSET: Final = re.compile(r"\d{4}-\d{2}-\d{2}[ T]\d{2}:\d{2}:\d{2}(?:\.\d{1,9})?(?:Z|[+-]\d{2}:\d{2})")
-_LOOSE_OFFSET: Final = re.compile(
-    r"\d{4}-\d{1,2}-\d{1,2}[ T]\d{1,2}:\d{2}(?::\d{2}(?:[.,]\d{1,9})?)? ?(?:Z|[+-]\d{2}(?::?\d{2})?)", re.IGNORECASE
-)
-_DASHED: Final = re.compile(r"\d{4}-\d{1,2}-\d{1,2}" + _CLOCK, re.IGNORECASE)
-_NUMBERS: Final = re.compile(r"(\d{1,2})([./-])(\d{1,2})\2(\d{2}|\d{4})" + _CLOCK, re.IGNORECASE)
-_NAMED_MONTH: Final = re.compile(
-    r"(?:[A-Z]{3}, )?(?:\d{1,2}[ -][A-Z]{3,9}\.?[ -](?:\d{4}|\d{2})|[A-Z]{3,9}\.? \d{1,2},? \d{4})"
-    + _CLOCK
-    + "(?: (?:GMT|UTC))?",
-    re.IGNORECASE,
-)
-_WEEKDAY: Final = re.compile(r"(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*,? +\d.*", re.IGNORECASE)
-
-
-TOTAL_ROWS_MAX: Final = 2
-"""Maximum number of rows that may have totals instead of times."""
-NO_TIME: Final = r"[-0:./ TZ]+|null|nil|none|n/?a|\\N|never|0001-01-01.*|1970-01-01.*|01.01.1970.*"
+YEAR_FIRST: Final = "year-first"
+NO_TIME: Final = rf"[-0:./ TZ]+|{NO_VALUE}|never|0001-01-01.*|1970-01-01.*|01.01.1970.*|1969-12-31.*"
 """Regular expression for what programs write if there is no time, for example no answer."""
-_NO_TIME: Final = re.compile(NO_TIME, re.IGNORECASE)
-ZERO_TIME_MS_MAX: Final = 365 * 86_400_000
+NUMERIC_DATE: Final = r"(?:^|[^0-9:./+-])([0-9]{1,2})([-/.]) ?([0-9]{1,2})[-/.] ?([0-9]{4}|[0-9]{2})(?:$|[ T,])"
+"""Regular expression for a date of three numbers whose order may be in doubt."""
+RECENT_YEAR_MIN: Final = 2020
+"""If ``26-12-01`` may be of this year or later in one order only, that order is taken."""
+ZERO_TIME_MS_MAX: Final = 365 * DAY_MS
 """Times before this are zeros that were converted to a time, in whatever time zone."""
+VERIFIED_CELLS: Final = 100
+"""Number of cells with which a way to take off minutes and seconds is verified."""
+
+_NO_TIME: Final = re.compile(NO_TIME, re.IGNORECASE)
+_NUMERIC_DATE: Final = re.compile(NUMERIC_DATE)
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_ISO: Final = re.compile(
+    r"[0-9]{4}-[0-9]{2}-[0-9]{2}[ T][0-9]{2}:[0-9]{2}:[0-9]{2}(?:\.[0-9]{1,9})?(?:Z| UTC|[+-][0-9]{2}(?::[0-9]{2})?)?"
+)
+UNIX_TIME: Final = re.compile(r"[1-3][0-9]{9}(?:[0-9]{3}){0,3}(?:\.[0-9]{1,9})?")
+DAY_NUMBER: Final = re.compile(r"([2-7][0-9]{4})(?:[.,]([0-9]{1,17}))?")
+"""A spreadsheet's days since 30 December 1899, which is 25,569 days before 1970."""
+_CLOCKS: Final = (
+    (r"^(.*[0-9]:)([0-5][0-9]):([0-5][0-9])(?:[.,]([0-9]+))?(.*)$", "00:00"),
+    (r"^(.*[ T-][0-9]{1,2}\.)([0-5][0-9])\.([0-5][0-9])(?:[.,]([0-9]+))?([^0-9].*|)$", "00.00"),
+    (r"^([0-9]{8}[ T]?[0-9]{2})([0-5][0-9])([0-5][0-9])\.?([0-9]*)(.*)$", "0000"),
+    (r"^([^:]*[0-9]:)([0-5][0-9])()()([^:]*)$", "00"),
+)
+"""Patterns with the groups head, minutes, seconds, fraction and tail, and what replaces the three in the middle."""
+_ZONE_HOURS: Final = {
+    "UTC": 0, "GMT": 0, "WET": 0, "BST": 1, "WEST": 1, "CET": 1, "MEZ": 1, "CEST": 2, "MESZ": 2, "EET": 2, "SAST": 2,
+    "EEST": 3, "MSK": 3, "SGT": 8, "HKT": 8, "JST": 9, "AEST": 10, "AEDT": 11, "NZST": 12, "NZDT": 13, "EDT": -4,
+    "EST": -5, "CDT": -5, "MDT": -6, "MST": -7, "PDT": -7, "PST": -8,
+}  # fmt: skip
+"""Offsets of time zone abbreviations. Ambiguous ones, such as CST and IST, are read as local time."""
+
+
+class Moment(NamedTuple):
+    """The time in a cell."""
+
+    ms: int
+    """Since 1970. A time without a zone is counted as if it were UTC."""
+    is_zoned: bool
+    step_ms: int
+    """Its precision; a day if the cell has only a date."""
+
+    def utc_ms(self, zone: str) -> int:
+        """Return the time in UTC. zone: applies if the cell names none. Of an hour that repeats, the later is taken."""
+        if self.is_zoned or zone in {"", "UTC"}:
+            return self.ms
+        local = (_EPOCH + timedelta(milliseconds=self.ms)).replace(tzinfo=ZoneInfo(zone))
+        return max((local.replace(fold=fold) - _EPOCH) // timedelta(milliseconds=1) for fold in (0, 1))
 
 
 class AmbiguousDateError(ConfigError):
     """A column has dates such as 10/12/2026, and none of them shows whether the month comes first."""
 
-    def __init__(self, where: str, dates: Sequence[re.Match[str]]) -> None:
-        super().__init__(
-            "a date that can be read in two ways",
-            where=where,
-            actual=dates[0][0],
-            hint="Say which it is: --dates day-first, or --dates month-first",
-        )
-        self._days = {(int(match[4]) % 100 + 2000, int(match[1]), int(match[3])) for match in dates}
+    def __init__(self, where: str, example: str, days: dict[str, list[date]]) -> None:
+        hint = "Use " + " or ".join(f"--dates {order}" for order in days)
+        super().__init__("a date that can be read in two ways", where=where, actual=example, hint=hint)
+        self._days = days
 
     def find_date_order(self, first: date, last: date) -> str:
-        """Return how to read the dates, DAY_FIRST or MONTH_FIRST, so that all of them are between two days.
-
-        The result is empty if both orders or none of them are possible.
-        """
-        fitting = [
-            order
-            for order, (day, month) in ((DAY_FIRST, (1, 2)), (MONTH_FIRST, (2, 1)))
-            if all(first <= date(one[0], one[month], one[day]) <= last for one in self._days)
-        ]
+        """Return the only order in which all dates are between two days; empty if there are several or none."""
+        fitting = [order for order, days in self._days.items() if first <= min(days) and max(days) <= last]
         return fitting[0] if len(fitting) == 1 else ""
 
     def is_outside_period(self, first_ms: int, last_ms: int) -> bool:
-        """Return whether all dates are outside a period, no matter whether the day or the month comes first."""
+        """Return whether each date is before or after a period in every order."""
         first, last = (datetime.fromtimestamp(time_ms / 1000, UTC).date() for time_ms in (first_ms, last_ms))
-        both = [(date(year, a, b), date(year, b, a)) for year, a, b in self._days]
-        return all(max(days) < first or min(days) > last for days in both)
-
-
-class TimeFormat(NamedTuple):
-    """The format of the times in a column."""
-
-    name: str
-    sql: Callable[[str], str]
-    """Returns the SQL of the UTC milliseconds, given the SQL of the text; null for a text in another format."""
-    is_zoned: bool = False
-    """Whether the times have a time zone or are Unix times."""
-
-
-def detect_time_format(texts: Sequence[str], where: str, order: str = "") -> TimeFormat | None:
-    """Return the time format that nearly all texts have, None if they are not times.
-
-    order: DAY_FIRST or MONTH_FIRST if the user named it. Raises AmbiguousDateError.
-    """
-    texts = [text.strip() for text in texts if text.strip() and not is_empty_time(text)]
-    if not texts:
-        return None
-    for pattern, form in _FORMS:
-        if _nearly_all_match(pattern, texts):
-            return form
-    if _nearly_all_match(_WEEKDAY, texts):
-        bare = detect_time_format([text.split(" ", 1)[1] for text in texts if _WEEKDAY.fullmatch(text)], where, order)
-        return bare and bare._replace(sql=lambda text: bare.sql(f"regexp_replace({text}, '^[A-Za-z]+,? +', '')"))
-    if not _nearly_all_match(_NUMBERS, texts):
-        return None
-    return _detect_date_order(texts, where, order)
+        return all(max(days) < first or min(days) > last for days in zip(*self._days.values(), strict=False))
 
 
 def is_empty_time(text: str) -> bool:
@@ -110,136 +98,174 @@ def is_empty_time(text: str) -> bool:
     return _NO_TIME.fullmatch(text.strip()) is not None
 
 
+@lru_cache(maxsize=16_384)
+def read_time(text: str, order: str = DAY_FIRST) -> Moment | None:
+    """Return the time or date in a cell, None if it has none. order: of dates such as 10/12/26."""
+    text = clean_cell(text)
+    if is_empty_time(text):
+        return None
+    if serial := DAY_NUMBER.fullmatch(text):
+        fraction = serial[2] or ""
+        moment = _to_moment(_parse(f"{serial[1]}.{fraction if len(fraction) > 3 else fraction.ljust(10, '0')}"))
+        return moment and moment._replace(step_ms=moment.step_ms if fraction else DAY_MS)
+    if _ISO.fullmatch(text):
+        return _to_moment(_parse(text))
+    text, name = split_zone_name(normalize_date(text))
+    if numeric := _NUMERIC_DATE.search(text):
+        day = _to_date(numeric, order)
+        if day is None:
+            return None
+        text = f"{text[: numeric.start(1)]}{day}{text[numeric.end(4) :]}"
+    moment = _to_moment(_parse(text))
+    if moment is None and (midnight := _to_moment(_parse(f"{text} 00:00:00"))):
+        moment = midnight._replace(step_ms=DAY_MS)
+    if moment is not None and not moment.is_zoned and name in _ZONE_HOURS:
+        return Moment(moment.ms - _ZONE_HOURS[name] * 3_600_000, is_zoned=True, step_ms=moment.step_ms)
+    return moment
+
+
+def _parse(text: str) -> ParsedTime | None:
+    try:
+        return parse_date(text, "")
+    except FieldError:
+        return None
+
+
+def _to_moment(parsed: ParsedTime | None) -> Moment | None:
+    if parsed is None:
+        return None
+    time = parsed.time
+    ms = (time.replace(tzinfo=time.tzinfo or UTC) - _EPOCH) // timedelta(milliseconds=1)
+    return Moment(ms, time.tzinfo is not None, parsed.step_ms) if ms > ZERO_TIME_MS_MAX else None
+
+
+# -- the order of day, month and year --------------------------------------------------------------------------------
+
+
+def _to_date(numeric: re.Match[str], order: str) -> date | None:
+    first, _, second, third = numeric.groups()
+    year, month, day = {
+        DAY_FIRST: (third, second, first),
+        MONTH_FIRST: (third, first, second),
+        YEAR_FIRST: (first, second, third),
+    }[order]
+    with suppress(ValueError):
+        return date(int(year) + (2000 if len(year) == 2 else 0), int(month), int(day)) if len(year) > 1 else None
+    return None
+
+
+def find_date_orders(texts: Iterable[str], given: str = "") -> dict[str, list[date]]:
+    """Return the days of dates such as 10/12/26 for each order that may be meant; nothing if there are no such dates.
+
+    Orders that give the same days count as one. given: the user's order, which is taken unless another fits more dates.
+    """
+    dates = {match.groups(): match for text in texts if (match := _NUMERIC_DATE.search(normalize_date(text)))}
+    days = {
+        order: [day for match in dates.values() if (day := _to_date(match, order))]
+        for order in (DAY_FIRST, MONTH_FIRST, YEAR_FIRST)
+    }
+    most = max(map(len, days.values()))
+    days = {order: found for order, found in days.items() if found and len(found) == most}
+    if given in days:
+        return {given: days[given]}
+    # In dates with points, the day comes before the month.
+    if DAY_FIRST in days and (days[DAY_FIRST] == days.get(MONTH_FIRST) or all(key[1] == "." for key in dates)):
+        days.pop(MONTH_FIRST, None)
+    if YEAR_FIRST in days and len(days) > 1:
+        years = range(RECENT_YEAR_MIN, datetime.now(UTC).year + 2)
+        recent = {order: found for order, found in days.items() if all(day.year in years for day in found)}
+        spans = {order: max(found) - min(found) for order, found in days.items()}
+        if not recent and spans[YEAR_FIRST] >= min(span for order, span in spans.items() if order != YEAR_FIRST):
+            del days[YEAR_FIRST]
+        days = recent or days
+    return days
+
+
 def mixed_time_sql(texts: Sequence[str], where: str, order: str = "") -> Callable[[str], str]:
-    """Return a function that makes the SQL of a time from the SQL of its text, for a column with several time formats.
+    """Return a function that makes the SQL of a time from the SQL of its text, for a column in any mix of formats.
 
-    Raises AmbiguousDateError.
+    texts: every distinct cell. order: the user's order of dates. Raises AmbiguousDateError.
     """
-    left, forms = [text.strip() for text in texts], []
-    for pattern, form in _FORMS:
-        if any(pattern.fullmatch(text) for text in left):
-            forms.append(form)
-            left = [text for text in left if not pattern.fullmatch(text)]
-    if numbers := [text for text in left if _NUMBERS.fullmatch(text)]:
-        forms.append(_detect_date_order(numbers, where, order))
-    return lambda text: f"coalesce({', '.join([*(form.sql(text) for form in forms), 'NULL'])})"
+    cells = dict.fromkeys(text.strip(" ") for text in texts)
+    orders = find_date_orders(cells, order)
+    if len(orders) > 1:
+        raise AmbiguousDateError(where, next(text for text in cells if len(find_date_orders([text])) > 1), orders)
+    moments = {text: read_time(text, next(iter(orders), DAY_FIRST)) for text in cells}
+    return lambda text: lookup_sql(f"trim({text})", {cell: time and time.ms for cell, time in moments.items()})
 
 
-def _nearly_all_match(pattern: re.Pattern[str], texts: Sequence[str]) -> bool:
-    """Return whether the texts match a pattern, except for a few that may be totals below the table."""
-    fitting = sum(pattern.fullmatch(text) is not None for text in texts)
-    return fitting >= min(0.9 * len(texts), len(texts) - TOTAL_ROWS_MAX) and fitting > len(texts) / 2
+# -- SQL -------------------------------------------------------------------------------------------------------------
 
 
-def _detect_date_order(texts: Sequence[str], where: str, order: str) -> TimeFormat:
-    """Find out whether dates such as 10/12/2026 begin with the day or the month, and return their format.
+def time_column_sql(text: str, sample: Sequence[str], distinct: DistinctValues, order: str, zone: str) -> str:
+    """Return the SQL of a column's times in UTC milliseconds; null for a cell without one.
 
-    order: DAY_FIRST or MONTH_FIRST if the user named it. Raises AmbiguousDateError if nothing shows the order.
+    Args:
+        text: SQL of the cell.
+        sample: cells, among them some of each format that the column has.
+        distinct: returns the distinct values of an expression in the column's table.
+        order: of dates such as 10/12/26.
+        zone: of times that name none.
     """
-    found = [match for match in map(_NUMBERS.fullmatch, texts) if match]
-    separator = found[0][2]
-    is_day_first = order == DAY_FIRST or separator == "." or any(int(match[1]) > 12 for match in found)
-    is_month_first = order == MONTH_FIRST or any(int(match[3]) > 12 for match in found)
-    if not order and is_day_first == is_month_first and any(match[1] != match[3] for match in found):
-        raise AmbiguousDateError(where, found)
-    year = "%Y" if len(found[0][4]) == 4 else "%y"
-    day = separator.join(("%m", "%d") if is_month_first and order != DAY_FIRST else ("%d", "%m")) + separator + year
-    return TimeFormat(day, _strptime_sql(day))
+    times = [cell for cell in sample if read_time(cell, order)]
+    parts = []
+    for pattern, convert in ((_ISO, _iso_sql), (UNIX_TIME, _unix_sql), (DAY_NUMBER, _day_number_sql)):
+        others = [cell for cell in times if not pattern.fullmatch(cell)]
+        if len(others) < len(times) and (pattern is not _ISO or not others):
+            parts.append(convert(text, zone))
+            times = others
+    if times:
+        parts.append(_parsed_sql(f"trim({text})", times, distinct, order, zone))
+    return f"coalesce({', '.join(parts)})" if parts else "CAST(NULL AS BIGINT)"
 
 
-def _strptime_sql(day: str) -> Callable[[str], str]:
-    clocks = (" %H:%M:%S", " %H:%M", " %H:%M:%S.%g", " %I:%M:%S %p", " %I:%M %p", "")
-    forms = ", ".join(f"'{day}{clock}'" for clock in clocks)
-
-    def sql(text: str) -> str:
-        return f"epoch_ms(try_strptime(replace(replace({text}, 'T', ' '), ',', '.'), [{forms}]))"
-
-    return sql
-
-
-def _named_month_sql(text: str) -> str:
-    """Return the SQL for times such as 10-DEC-26, Thu, 10 Dec 2026 10:00:00 GMT, and December 10, 2026."""
-    plain = f"regexp_replace(lower({text}), '^[a-z]{{3}}, | (?:gmt|utc)$', '', 'g')"
-    day_first = f"regexp_replace({plain}, '^([a-z]+)[.]? ([0-9]{{1,2}}),? ', '\\2-\\1-')"
-    short = f"regexp_replace({day_first}, '^([0-9]{{1,2}})[ -]([a-z]{{3}})[a-z]*[.]?[ -]', '\\1-\\2-')"
-    whole_year = f"regexp_replace({short}, '-([0-9]{{2}})( |$)', '-20\\1\\2')"
-    return _strptime_sql("%d-%b-%Y")(whole_year)
+def _iso_sql(text: str, zone: str) -> str:
+    # The cast to TIMESTAMP is several times faster, but ignores an offset.
+    plain = f"epoch_ms(try_cast({text} AS TIMESTAMP))"
+    local = local_to_utc_sql(plain, zone)
+    time = f"""CASE WHEN ends_with({text}, 'Z') THEN {plain} WHEN strlen({text}) = 19 THEN {local}
+        WHEN regexp_matches({text}, ':.*[-+U]') THEN epoch_ms(try_cast({text} AS TIMESTAMPTZ)) ELSE {local} END"""
+    return f"CASE WHEN {text} >= '1971' THEN {time} END"
 
 
-def _utc_offset_time_sql(text: str) -> str:
-    """Return the SQL for times with their offset from UTC, such as ``2026-12-10 10:00 +01``."""
-    close = f"regexp_replace(replace({text}, ',', '.'), ' ?([+-][0-9]{{2}}):?([0-9]{{2}})?$', '\\1:\\2')"
-    return f"epoch_ms(try_cast(regexp_replace(regexp_replace({close}, ':$', ':00'), ' ([Zz])$', '\\1') AS TIMESTAMPTZ))"
+def _unix_sql(text: str, _zone: str) -> str:
+    return f"""CASE WHEN regexp_full_match(trim({text}), '{UNIX_TIME.pattern}')
+        THEN CAST(rpad(replace(trim({text}), '.', ''), 13, '0') AS BIGINT) END"""
 
 
-def _rewritten_time_format(pattern: str, standard: str, date_format: str) -> tuple[re.Pattern[str], TimeFormat]:
-    """Return the pattern and the format of times that have to be rewritten, so that DuckDB can read them.
-
-    standard: the rewritten text, with references to the groups of ``pattern``. date_format: the format of its date.
-    """
-
-    def sql(text: str) -> str:
-        return _strptime_sql(date_format)(f"regexp_replace(lower({text}), '(?i)^(?:{pattern})$', '{standard}')")
-
-    return re.compile(pattern, re.IGNORECASE), TimeFormat(date_format, sql)
+def _day_number_sql(text: str, zone: str) -> str:
+    """Return SQL that rounds as ``dates`` does: to the minute if the digits allow it, otherwise to the second."""
+    exact = f"(CAST(replace(trim({text}), ',', '.') AS DOUBLE) - 25569) * {DAY_MS}"
+    places = f"strlen(trim({text})) - 6"
+    minute = f"round({exact} / {MINUTE_MS}) * {MINUTE_MS}"
+    is_minute = f"{places} > 3 AND abs({minute} - {exact}) <= {DAY_MS // 2} / pow(10, {places}) + 1"
+    local = f"CAST(CASE WHEN {is_minute} THEN {minute} ELSE round({exact} / 1000) * 1000 END AS BIGINT)"
+    return f"CASE WHEN regexp_full_match(trim({text}), '{DAY_NUMBER.pattern}') THEN {local_to_utc_sql(local, zone)} END"
 
 
-def _number_time_format(
-    pattern: str, name: str, sql: str, *, is_zoned: bool = False
-) -> tuple[re.Pattern[str], TimeFormat]:
-    """Return the pattern and the format of times that are only a number.
+def _parsed_sql(text: str, sample: Sequence[str], distinct: DistinctValues, order: str, zone: str) -> str:
+    key, rest = text, "0"
+    cells = sample[:: len(sample) // VERIFIED_CELLS + 1]
+    if clock := next((clock for clock in _CLOCKS if _splits_correctly(*clock, cells, order)), None):
+        pattern, zeros = clock
+        key = f"regexp_replace({text}, '{pattern}', '\\1{zeros}\\5')"
+        parts = f"regexp_extract({text}, '{pattern}', ['head', 'minutes', 'seconds', 'fraction'])"
+        rest = f"""('0' || {parts}.minutes)::BIGINT * {MINUTE_MS} + ('0' || {parts}.seconds)::BIGINT * 1000
+            + rpad({parts}.fraction, 3, '0')::BIGINT"""
+    moments = {cell: read_time(cell, order) for cell in distinct(key)}
+    return f"{lookup_sql(key, {cell: time and time.utc_ms(zone) for cell, time in moments.items()})} + {rest}"
 
-    sql: SQL of the milliseconds, with ``{}`` for the text.
-    """
-    return re.compile(pattern), TimeFormat(name, sql.format, is_zoned)
 
-
-_FORMS: Final[tuple[tuple[re.Pattern[str], TimeFormat], ...]] = (
-    (_ISO, TimeFormat("iso", lambda text: f"epoch_ms(try_cast({text} AS TIMESTAMP))")),
-    (_ISO_OFFSET, TimeFormat("iso", lambda text: f"epoch_ms(try_cast({text} AS TIMESTAMPTZ))", is_zoned=True)),
-    (_LOOSE_OFFSET, TimeFormat("iso", _utc_offset_time_sql, is_zoned=True)),
-    (
-        re.compile(r"\d{4}[/.]\d{1,2}[/.]\d{1,2}" + _CLOCK),
-        TimeFormat("%Y/%m/%d", lambda text: _strptime_sql("%Y/%m/%d")(f"replace({text}, '.', '/')")),
-    ),
-    (_DASHED, TimeFormat("%Y-%m-%d", _strptime_sql("%Y-%m-%d"))),
-    (_NAMED_MONTH, TimeFormat("%d-%b-%Y", _named_month_sql)),
-    (
-        # E-mail headers: Thu, 10 Dec 2026 10:00:00 +0100.
-        re.compile(r"(?:[A-Z]{3}, )?\d{1,2} [A-Z]{3} \d{4} \d{2}:\d{2}:\d{2} [+-]\d{4}", re.IGNORECASE),
-        TimeFormat(
-            "mail",
-            lambda text: f"epoch_ms(try_strptime(regexp_replace({text}, '^[A-Za-z]+, ', ''), '%d %b %Y %H:%M:%S %z'))",
-            is_zoned=True,
-        ),
-    ),
-    _rewritten_time_format(r"(20\d{6})[ T](\d{2}):?(\d{2}):?(\d{2})Z?", r"\1 \2:\3:\4", "%Y%m%d"),
-    # German and Czech programs.
-    _rewritten_time_format(
-        r"(\d{1,2})\. ?(\d{1,2})\. ?(\d{4}),? (\d{1,2}:\d{2}(?::\d{2})?)", r"\1.\2.\3 \4", "%d.%m.%Y"
-    ),
-    # Cisco's gateways.
-    _rewritten_time_format(
-        r"[*.]?(\d{2}:\d{2}:\d{2}(?:\.\d{1,3})?) [A-Z]+ (?:[A-Z]{3} )?([A-Z]{3}) +(\d{1,2}) (\d{4})",
-        r"\3-\2-\4 \1",
-        "%d-%b-%Y",
-    ),
-    # The C library.
-    _rewritten_time_format(r"[A-Z]{3} ([A-Z]{3}) +(\d{1,2}) (\d{2}:\d{2}:\d{2}) (\d{4})", r"\2-\1-\4 \3", "%d-%b-%Y"),
-    _number_time_format(r"20\d{12}", "%Y%m%d%H%M%S", "epoch_ms(try_strptime({}, '%Y%m%d%H%M%S'))"),
-    _number_time_format(r"20\d{6}", "%Y%m%d", "epoch_ms(try_strptime({}, '%Y%m%d'))"),
-    _number_time_format(
-        r"1\d{9}(?:\.\d+)?", "epoch", "CAST(try_cast({} AS DECIMAL(18, 3)) * 1000 AS BIGINT)", is_zoned=True
-    ),
-    _number_time_format(r"1\d{12}", "epoch-ms", "try_cast({} AS BIGINT)", is_zoned=True),
-    _number_time_format(r"1\d{15}", "epoch-us", "try_cast({} AS BIGINT) // 1000", is_zoned=True),
-    # Spreadsheets: days since 30 December 1899, which is 25,569 days before 1970.
-    _number_time_format(
-        r"[345]\d{4}(?:[.,]\d+)?",
-        "days",
-        "CAST(round((try_cast(replace({}, ',', '.') AS DECIMAL(18, 10)) - 25569) * 86400000) AS BIGINT)",
-    ),
-)
+def _splits_correctly(pattern: str, zeros: str, cells: Sequence[str], order: str) -> bool:
+    """Return whether the cells' times are those of their full hours plus the minutes and seconds that are taken off."""
+    matches = [match for cell in cells if (match := re.match(pattern, cell))]
+    for match in matches:
+        head, minutes, seconds, fraction, tail = match.groups("")
+        hour, whole = read_time(head + zeros + tail, order), read_time(match[0], order)
+        rest = int(minutes) * MINUTE_MS + int(seconds or 0) * 1000 + int(fraction.ljust(3, "0")[:3])
+        if hour is None or whole is None or hour.ms + rest != whole.ms:
+            return False
+    return 2 * len(matches) > len(cells)
 
 
 def format_utc(time_ms: int) -> str:
@@ -249,6 +275,6 @@ def format_utc(time_ms: int) -> str:
 
 def local_to_utc_sql(milliseconds: str, zone: str) -> str:
     """Return the SQL that converts a local time to UTC. milliseconds: SQL of the local time, read as if it were UTC."""
-    if not zone or zone == "UTC":
+    if zone in {"", "UTC"}:
         return milliseconds
-    return f"epoch_ms(timezone('{zone}', make_timestamp({milliseconds} * 1000)))"
+    return f"epoch_ms(timezone({quote_sql(zone)}, make_timestamp({milliseconds} * 1000)))"
