@@ -1,135 +1,199 @@
 """Loads one carrier's call file into an SQL table, which has the same columns for each file.
 
-The table has a row for each call attempt:
+The table, ``ours`` or ``theirs``, has a row for each call attempt:
 
-    row          position in the file, from 0
-    start_ms     when it began, by the carrier's clock; null if only the answer is known
-    answer_ms    null: not answered
-    talk_ms      0: not answered
-    rang_ms      ringing time, until the answer or the end of an unanswered call; null if unknown
-    number       called number in international format; null if there is none
-    is_national  the number lacks its country code
-    call_key     hash of the Call-ID, null if there is none
-    caller       last digits of the calling number, null if unknown
-    is_timed_out a timer ended the call, because its BYE was lost
+    row           position in the file, from 0
+    start_ms      when it began, by the carrier's clock; null if only the answer is known
+    answer_ms     null: not answered
+    talk_ms       0: not answered
+    rang_ms       ringing time, until the answer or the end of an unanswered call; null if unknown
+    number        called number in international format
+    is_national   the number lacks its country code
+    call_key      hash of the Call-ID, null if there is none
+    caller        last digits of the calling number, null if unknown
+    is_timed_out  a timer ended the call, because its BYE was lost
+    caller_number on request: the caller's whole number; -1 if its country is unknown
+    lrn           if the file has them: the location routing number
+
+``ours_text`` has further values of each row, by ``rowid``: ``call_id``, ``direction``, ``charge``, ``billed_ms``, and
+``group_0`` and so on for columns that may name a trunk. Rows that are not calls to the supplier move to ``ours_excluded``.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledgerd.settlement.call_matching import RINGING_MS_MAX
+from ledgerd.settlement.comparison.call_labels import TIMED_OUT, direction_sql, is_answered_sql
+from ledgerd.settlement.reading.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
+from ledgerd.tables.cell_lookup import NO_VALUE
+from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX, dialled_digits_sql, last_digits_sql
+from ledgerd.tables.time_columns import DAY_MS, NO_TIME
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
     from ledgerd.settlement.comparison.call_file import CallFile
-    from ledgerd.tables.table_file import TableFile
+    from ledgerd.settlement.comparison.column_contents import Column
 
 HOUR_MS: Final = 3_600_000
-"""A call that ends up to an hour before its answer, or lasts an hour too long, includes the end or begin of summer
-time.
-"""
+"""A call that ends up to an hour before its answer, or lasts an hour too long, includes a change of summer time."""
+TALK_MS_MAX: Final = 31 * DAY_MS
+"""A longer duration counts as unreadable."""
+TOTAL_ROWS_MAX: Final = 2
+NOT_A_CALL: Final = "with neither a time nor a called number"
+"""Such rows are totals, titles or repeated headers."""
+_CHANNEL_SUFFIX: Final = "-[0-9a-f]{8}(;[12])?$"
+"""What Asterisk appends to the name of a trunk to name a channel."""
 
 
-@dataclass(frozen=True, slots=True)
-class CallTable:
-    """Describes the SQL table ``name`` with one carrier's calls.
+class CallTable(NamedTuple):
+    """Describes the SQL table with one carrier's calls."""
 
-    Attributes:
-        sheet: the file.
-        texts: name of a second table with the Call-IDs as they are in the file.
-        columns: the number of the file's column for each field, such as ``start``.
-        talk: where the talk time is from, in words for the user.
-        unused: names of other columns that may also have the called number or the talk time.
-        rows: number of rows in the file.
-        unread: number of rows that were left out, by reason.
-        has_directions: the file has incoming and outgoing calls (column ``is_incoming`` of ``texts``).
-        is_by_minute: the times have no seconds.
-        has_ringing: the talk time includes ringing: unanswered calls have a talk time as well.
-    """
-
-    name: str
-    sheet: TableFile
-    texts: str
-    columns: dict[str, int]
-    talk: str
-    unused: tuple[str, ...]
+    file: CallFile
     rows: int
-    unread: dict[str, int]
-    has_directions: bool
-    is_by_minute: bool
+    """Number of rows in the file that are not empty."""
+    groups: tuple[Column, ...]
+    """The columns ``group_0`` and so on."""
     has_ringing: bool
+    """The duration includes ringing: unanswered calls have one as well."""
+
+    @property
+    def sheet(self) -> TableFile:
+        """Return the file's table."""
+        return self.file.sheet
 
 
-def load_call_table(db: DuckDBPyConnection, file: CallFile, *, has_callers: bool = False) -> CallTable:
-    """Load a file into the table ``ours`` or ``theirs``. has_callers: with the callers' complete numbers.
+def load_call_table(
+    db: DuckDBPyConnection, file: CallFile, extras: Mapping[str, str], *, has_callers: bool
+) -> CallTable:
+    """Load a file into the table ``ours`` or ``theirs``. Raises ConfigError if no row is a call.
 
-    Raises ConfigError if no row is a call.
+    extras: SQL of further columns of ``ours_text``, by name; ``is_selected`` is the user's ``--where``.
+    has_callers: with the callers' whole numbers.
     """
-    name, texts = file.name, f"{file.name}_text"
-    columns = file.value_columns_sql(has_callers=has_callers)
-    # Read the file once, into a table that also has the Call-IDs. The other columns move to the table of calls below.
-    call_id = file.columns.get("call_id")
-    is_incoming = file.is_incoming_sql()
+    name, groups = file.name, tuple(file.roles.group_columns())
+    kept = {
+        "call_id": file.columns["call_id"].sql if "call_id" in file.columns else "NULL::VARCHAR",
+        "direction": direction_sql(file.columns["direction"]) if "direction" in file.columns else "NULL::VARCHAR",
+        **{
+            f"group_{place}": f"regexp_replace(coalesce(trim({column.sql}), ''), '{_CHANNEL_SUFFIX}', '-*')"
+            for place, column in enumerate(groups)
+        },
+        **extras,
+    }
+    values = _read_rows(db, file, kept, has_callers=has_callers)
+    rows, timeless = db.execute(f"""SELECT count(*), count(*) FILTER (is_time_invalid) FROM {name}_text""").fetchall()[0]
+    if timeless > TOTAL_ROWS_MAX and file.learn_other_time_formats():
+        _read_rows(db, file, kept, has_callers=has_callers)
+    _create_call_table(db, file, [column for column in ("caller_number", "lrn") if column in values])
+    _exclude_rows(db, file, has_selection="is_selected" in extras)
+    is_by_column = file.talk_sources[0].column is not None
+    query = f"SELECT median(talk_read) > 0 FROM {name}_text WHERE NOT says_answered"
+    has_ringing = is_by_column and "status" in file.columns and db.execute(query).fetchone() == (True,)
+    for column in values:
+        db.execute(f"ALTER TABLE {name}_text DROP COLUMN {column}")
+    return CallTable(file, rows, groups, has_ringing)
+
+
+def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], *, has_callers: bool) -> list[str]:
+    """Read the file into the table ``ours_text``; return the names of the columns other than ``kept``."""
+    columns, null = file.columns, "CAST(NULL AS VARCHAR)"
+    # Even beside the times of answer and end, a duration shows when summer time began or ended during a call.
+    talk = next((source for source in file.talk_sources if source.column is not None), None)
+    read = {
+        "start_read": file.time_sql("start"),
+        "answer_read": file.time_sql("answer"),
+        "end_read": file.time_sql("end"),
+        "talk_read": file.talk_sql(talk, is_whole_file=True) if talk else "CAST(NULL AS BIGINT)",
+        **{
+            f"{field}_digits": dialled_digits_sql(columns[field].sql) if field in columns else null
+            for field in ("called", *(["caller"] if has_callers else []), *(["lrn"] if "lrn" in columns else []))
+        },
+    }
+    causes = (f"regexp_matches({column.sql}, '{TIMED_OUT}', 'i')" for column in file.roles.named_columns("cause"))
+    caller, call_id = columns.get("caller"), kept["call_id"]
+    values = {
+        **{name: name for name in ("start_read", "answer_read", "end_read", "talk_read")},
+        "number": file.numbering.plan.sql("called_digits"),
+        "call_key": f"CASE WHEN {call_id} <> '' THEN hash({call_id}) END",
+        "caller": last_digits_sql(caller.sql, caller.filled) if caller else null,
+        "says_answered": is_answered_sql(columns["status"]) if "status" in columns else "CAST(NULL AS BOOLEAN)",
+        "is_timed_out": " OR ".join(causes) or "FALSE",
+        "is_time_invalid": _is_time_invalid_sql(file),
+        "is_talk_invalid": _is_talk_invalid_sql(file),
+    }
+    if has_callers:
+        values["caller_number"] = f"greatest(nullif({file.callers_plan.sql('caller_digits')}, 0), NULL)" if caller else "-1"
+    if "lrn" in columns:
+        values["lrn"] = "try_cast('1' || nullif(regexp_extract(lrn_digits, '^\\+?1?([2-9][0-9]{9})$', 1), '') AS BIGINT)"
+    used = ["c0", *(column.sql for field, column in columns.items() if field in {"start", "answer", "end", "called"})]
     db.execute(f"""
-        CREATE TABLE {texts} AS SELECT {"NULL" if call_id is None else f"c{call_id}"} AS call_id,
-            {f"{is_incoming} AS is_incoming," if is_incoming else ""}
-            {", ".join(f"{sql} AS {as_}" for as_, sql in columns.items())}
-        FROM {file.sheet.rows_sql()}
+        CREATE OR REPLACE TABLE {file.name}_text AS
+        SELECT {", ".join(f"{sql} AS {name}" for name, sql in (*kept.items(), *values.items()))}
+        FROM (SELECT *, {", ".join(f"{sql} AS {name}" for name, sql in read.items())} FROM {file.sheet.rows_sql()}
+            WHERE coalesce({", ".join(used)}) IS NOT NULL)
     """)
+    return list(values)
+
+
+def _is_time_invalid_sql(file: CallFile) -> str:
+    """Return the SQL condition for a row without any time, or whose answer or needed end cannot be read."""
+    needed = ["answer", *(["end"] if file.talk_sources[0].column is None else [])]
+    invalid = (
+        f"CASE WHEN {field}_read IS NULL THEN NOT regexp_full_match(trim({file.columns[field].sql}), '{NO_TIME}', 'i') END"
+        for field in needed
+        if field in file.columns
+    )
+    return f"coalesce({' OR '.join(['coalesce(start_read, answer_read, end_read) IS NULL', *invalid])}, FALSE)"
+
+
+def _is_talk_invalid_sql(file: CallFile) -> str:
+    column = file.talk_sources[0].column
+    if column is None:
+        return "FALSE"
+    is_text = f"NOT regexp_full_match(trim({column.sql}), '{NO_VALUE}', 'i')"
+    return f"coalesce(CASE WHEN talk_read IS NULL THEN {is_text} ELSE abs(talk_read) > {TALK_MS_MAX} END, FALSE)"
+
+
+def _create_call_table(db: DuckDBPyConnection, file: CallFile, optional: list[str]) -> None:
+    has_answer, source = "answer" in file.columns, file.talk_sources[0]
+    # A file with neither answer times nor durations only has the time from start to end.
+    is_whole = not has_answer and source.column is None
+    is_answered = "FALSE" if has_answer else "end_ms > start_read" if is_whole else "talk_read > 0 OR says_answered"
+    answer = "start_read" if is_whole else "coalesce(end_ms - talk_read, start_read)"
     # A file with a single time does not show how long a call rang: the difference is 0.
     rang = "(coalesce(answer_ms, end_ms) - start_ms)"
-    # A file with neither answer times nor durations only has the time from start to end.
-    is_whole = not file.has_column("answer") and file.talk_sources[0].column < 0
-    is_answered = "TRUE" if is_whole else "talk_read > 0 OR says_answered"
-    is_answered = "FALSE" if file.has_column("answer") else is_answered
+    more = {"caller_number": "CASE WHEN caller_number < 0 THEN -1 ELSE caller_number END AS caller_number"}
     db.execute(f"""
-        CREATE TABLE {name} AS
-        WITH timed AS (
-            SELECT rowid AS row, number, is_national, call_key, caller, {"caller_number," if has_callers else ""}
-                is_timed_out,
-                coalesce(start_ms, CASE WHEN answer_read IS NULL THEN end_ms END) AS start_ms,
-                CASE WHEN NOT says_answered THEN NULL
-                     WHEN answer_read IS NOT NULL THEN answer_read
-                     WHEN {is_answered}
-                        THEN {"start_ms" if is_whole else "coalesce(end_ms - talk_read, start_ms)"} END AS answer_ms,
-                end_ms, talk_read
-            FROM {texts}
+        CREATE TABLE {file.name} AS
+        WITH dated AS (
+            SELECT rowid AS row, *, {_after_midnight_sql(file, "answer")} AS answered,
+                {_after_midnight_sql(file, "end")} AS end_ms
+            FROM {file.name}_text
+        ),
+        timed AS (
+            SELECT *, coalesce(start_read, CASE WHEN answered IS NULL THEN end_ms - coalesce(talk_read, 0) END) AS start_ms,
+                CASE WHEN NOT says_answered THEN NULL WHEN answered IS NOT NULL THEN answered
+                     WHEN {is_answered} THEN {answer} END AS answer_ms
+            FROM (SELECT * REPLACE (CASE WHEN NOT is_talk_invalid THEN talk_read END AS talk_read) FROM dated)
         )
-        SELECT row, start_ms, answer_ms, {_talk_sql(is_by_column=file.talk_sources[0].column >= 0)} AS talk_ms,
-            {rang if file.has_column("answer") else f"nullif({rang}, 0)"} AS rang_ms,
-            number, is_national, call_key, caller, is_timed_out{", caller_number" if has_callers else ""}
+        SELECT row, coalesce(start_ms, CASE WHEN answer_ms IS NULL THEN answered END) AS start_ms, answer_ms,
+            {_talk_sql(is_by_column=source.column is not None)} AS talk_ms,
+            {rang if has_answer else f"nullif({rang}, 0)"} AS rang_ms,
+            abs(number) AS number, number < 0 AS is_national, call_key, caller, is_timed_out
+            {"".join(f", {more.get(column, column)}" for column in optional)}
         FROM timed
     """)
-    has_ringing = file.talk_sources[0].column >= 0 and _talk_includes_ringing(db, texts)
-    for column in columns:
-        db.execute(f"ALTER TABLE {texts} DROP COLUMN {column}")
-    rows, unread = _remove_unreadable(db, file)
-    return CallTable(
-        name,
-        file.sheet,
-        texts,
-        file.columns,
-        file.talk_sources[0].label,
-        file.alternative_columns(),
-        rows,
-        unread,
-        has_directions=bool(is_incoming),
-        is_by_minute=file.has_no_seconds(),
-        has_ringing=has_ringing,
-    )
 
 
-def _talk_includes_ringing(db: DuckDBPyConnection, texts: str) -> bool:
-    """Return whether the talk time in a file includes ringing.
-
-    That is the case if most calls with an unanswered status have a talk time. texts: the table ``CallTable.texts``.
-    """
-    found = db.execute(f"SELECT median(talk_read) > 0 FROM {texts} WHERE NOT says_answered").fetchone()
-    return found == (True,)
+def _after_midnight_sql(file: CallFile, field: str) -> str:
+    """Return the SQL of the answer or end. If it has only a time of day, it may be on the day after the start."""
+    if field in file.columns and file.columns[field].is_joined:
+        return f"{field}_read + CASE WHEN {field}_read < start_read - {2 * HOUR_MS} THEN {DAY_MS} ELSE 0 END"
+    return f"{field}_read"
 
 
 def _talk_sql(*, is_by_column: bool) -> str:
@@ -147,41 +211,33 @@ def _talk_sql(*, is_by_column: bool) -> str:
         ELSE greatest(coalesce(end_ms - answer_ms, talk_read, 0), 0) END"""
 
 
-def _remove_unreadable(db: DuckDBPyConnection, file: CallFile) -> tuple[int, dict[str, int]]:
-    """Delete rows that lack the called number or the time of the call.
-
-    Returns the number of rows in the file, and the number of deleted rows by reason. Raises ConfigError if no row is
-    left.
-    """
-    query = f"""SELECT count(*), count(*) FILTER (number IS NULL),
-        count(*) FILTER (number IS NOT NULL AND coalesce(start_ms, answer_ms) IS NULL) FROM {file.name}"""
-    rows, numberless, timeless = db.execute(query).fetchone() or (0, 0, 0)
-    db.execute(f"DELETE FROM {file.name} WHERE number IS NULL OR coalesce(start_ms, answer_ms) IS NULL")
-    unread = {"without a called number": numberless, "without a time": timeless}
-    if rows and rows == numberless + timeless:
+def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool) -> None:
+    """Move rows that are unreadable, not selected or internal to ``ours_excluded``. Raises ConfigError."""
+    name, has_no_number = file.name, f"coalesce(number, 0) < {10**EXTENSION_DIGITS_MAX}"
+    why = f"""CASE WHEN is_time_invalid AND ({has_no_number}) THEN '{NOT_A_CALL}'
+        WHEN is_time_invalid THEN 'without a valid time' WHEN number IS NULL THEN 'without a called number'
+        WHEN is_talk_invalid THEN 'with an invalid duration' END"""
+    kind = f"""CASE WHEN why IS NOT NULL THEN '{UNREADABLE}'
+        {f"WHEN NOT is_selected THEN '{OTHER_TRUNK}'" if has_selection else ""}
+        WHEN {has_no_number} OR direction = '{INTERNAL}'
+            THEN CASE WHEN direction = '{INBOUND}' THEN '{INBOUND}' ELSE '{INTERNAL}' END END"""
+    db.execute(f"""
+        CREATE TABLE {name}_excluded AS
+        WITH excluded AS (
+            SELECT row, {kind} AS kind, why
+            FROM (SELECT rowid AS row, * REPLACE (abs(number) AS number), {why} AS why FROM {name}_text)
+            WHERE kind IS NOT NULL
+        )
+        SELECT row, kind, why, CASE WHEN why = '{NOT_A_CALL}' THEN 0 ELSE (talk_ms + 999) // 1000 END AS seconds
+        FROM {name} JOIN excluded USING (row);
+        DELETE FROM {name} WHERE row IN (SELECT row FROM {name}_excluded)
+    """)
+    if db.execute(f"SELECT count(*) FROM {name}").fetchone() == (0,):
+        counts = db.execute(f"SELECT count(*), coalesce(why, kind) FROM {name}_excluded GROUP BY ALL").fetchall()
         raise ConfigError(
-            "none of the rows can be read as a call",
+            "none of the rows is an external call",
             where=file.sheet.name,
             expected="a called number and a time",
-            actual=", ".join(f"{count} {why}" for why, count in unread.items() if count),
+            actual=", ".join(f"{count} {reason}" for count, reason in counts),
             hint="Name the columns: --columns called=NAME --columns start=NAME",
         )
-    return rows, unread
-
-
-def remove_unmatched_direction(db: DuckDBPyConnection, side: CallTable) -> None:
-    """Delete all calls of one direction, incoming or outgoing, if only calls of the other direction were matched.
-
-    The deleted calls are with third carriers, so the other carrier's file cannot have them.
-    """
-    alone = f"(SELECT row FROM alone_{side.name})"
-    found = db.execute(f"""SELECT is_incoming, count(*), count(*) FILTER (row NOT IN {alone})
-        FROM {side.name} JOIN {side.texts} texts ON texts.rowid = row GROUP BY is_incoming""").fetchall()
-    calls = {is_incoming: (count, matched) for is_incoming, count, matched in found}
-    for is_incoming, word in ((True, "incoming"), (False, "outgoing")):
-        count, matched = calls.get(is_incoming, (0, 0))
-        if count and not matched and calls.get(not is_incoming, (0, 0))[1]:
-            rows = f"SELECT rowid FROM {side.texts} WHERE is_incoming = {is_incoming}"
-            for table in (side.name, f"alone_{side.name}"):
-                db.execute(f"DELETE FROM {table} WHERE row IN ({rows})")
-            side.unread[f"{word} calls, of which the other file has none"] = count
