@@ -211,6 +211,8 @@ class CdrSourceAnswer(msgspec.Struct, frozen=True):
     """Number of the topic's partitions that this agent reads; None for other sources."""
     packets: dict[str, int] = {}
     """Number of packets of mirrored traffic by result, such as ``read``, ``lost`` or ``refused``."""
+    sip: dict[str, int] = {}
+    """What became of the SIP messages in mirrored traffic, and how many records are in doubt."""
     tables: dict[str, dict[str, int]] = {}
     """The last reconciliation of each table of a database: its ``rows``, and how many were ``recorded``, and so on."""
 

@@ -16,9 +16,9 @@ import pytest
 from ledger.cdr import CallRecord, ReleasedBy
 from ledger.codec import decode, decode_each
 from ledger.transaction import Transaction
-from ledgerd.agent.intake import calls_in_progress
 from ledgerd.setup.cluster import free_ports
 from ledgerd.setup.config import Address
+from ledgerd.sip import timers
 from tests.integration.opensips_kit import Program, free_udp_port
 from tests.integration.test_agent import FakeNode, agent_on, configure, serving, until
 from tests.ledgerd.agent.agent_kit import World
@@ -228,8 +228,9 @@ class Network:
 
 
 async def test_final_records_say_what_sipp_did(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(calls_in_progress, "LOST_MS", LOST_S * 1000)
-    monkeypatch.setattr(calls_in_progress, "LINGER_MS", 500)
+    monkeypatch.setattr(timers, "LOST_MS", LOST_S * 1000)
+    monkeypatch.setattr(timers, "CHECK_MS", 1000)
+    monkeypatch.setattr(timers, "LINGER_MS", 500)
     world, (port,) = World(tmp_path), free_ports(1)
     async with AsyncExitStack() as stack:
         url = await stack.enter_async_context(serving(FakeNode(world)))
@@ -244,6 +245,13 @@ async def test_final_records_say_what_sipp_did(tmp_path: Path, monkeypatch: pyte
         asked = {"url": f"{reader._url}/v1/records/find", "json": {"number": CALLER}, "headers": headers}
         async with reader._session.post(**asked) as answer:
             found = [call["private"] for call in (await answer.json())["calls"]]
+        async with reader._session.get(f"{reader._url}/healthz") as answer:
+            counts = (await answer.json())["watches"]["hep"]["sip"]
+        async with reader._session.get(f"{reader._url}/metrics") as answer:
+            metrics = await answer.text()
+    assert (counts["unmatched"], counts["guessed_ends"], counts["uncertain"], counts["twins"]) == (0, 1, 1, 0)
+    assert 'ledger_agent_watch_sip_doubts_total{kind="guessed_ends",watch="hep"} 1.0' in metrics
+    assert f'ledger_agent_watch_sip_messages_total{{outcome="in_calls",watch="hep"}} {counts["in_calls"]}.0' in metrics
     callees = {json.loads(call["raw"]["value"])["setup_time"]: call["callee"]["value"] for call in found}
     assert [callees[time] for time in sorted(callees)] == [expected.callee for _, _, expected in CALLS.values()]
     records = [
