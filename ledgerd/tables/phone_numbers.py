@@ -37,10 +37,13 @@ class DialPlan(NamedTuple):
     is_literal: bool = False
     """The user says that every number begins with its country code."""
 
+    def remove_prefix(self, digits: str) -> str:
+        """Return a number without its tech prefix."""
+        return re.sub(self._prefix_pattern(), r"\1", digits) if self.prefixes else digits
+
     def read(self, digits: str) -> int:
         """Return a number with its country code; negative if it lacks that. digits: as from ``dialled_digits_sql``."""
-        if self.prefixes:
-            digits = re.sub(self._prefix_pattern(), r"\1", digits)
+        digits = self.remove_prefix(digits)
         for pattern, lead in _compiled_rules(self):
             if match := pattern.fullmatch(digits):
                 return int(lead + match[1])

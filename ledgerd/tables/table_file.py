@@ -16,8 +16,8 @@ from typing import Final
 from ledger.errors import ConfigError
 from ledgerd.tables.column_names import ColumnVocabulary, guess_columns, normalize_column_name
 from ledgerd.tables.csv_rows import unwrap_single_cell
-from ledgerd.tables.headers import HEAD_LINES_MAX, HeadRow, filled_rows, find_layout, rows_by_delimiter
 from ledgerd.tables.files import HEAD_BYTES, access_error, extract_tables, find_and_repair_quotes, rewrite_lines
+from ledgerd.tables.headers import HEAD_LINES_MAX, HeadRow, filled_rows, find_layout, rows_by_delimiter
 
 HEADERLESS_ROWS: Final = 20
 """Number of rows that are examined to recognise a file without column names."""

@@ -6,6 +6,7 @@ import csv
 import re
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from decimal import Decimal
 from pathlib import Path
@@ -14,9 +15,9 @@ import msgspec
 import pytest
 from playwright.async_api import Page, Route, expect
 
-from ledgerd.settlement.comparison.comparison import Comparison
-from ledgerd.settlement.comparison.notes import comparison_notes
-from ledgerd.settlement.comparison.report import render_comparison_html
+from ledgerd.settlement.comparison.report import PAGE_ROWS, ComparisonReport
+from ledgerd.settlement.reading.choices import Choices
+from ledgerd.settlement.reading.report import render_report_html
 from ledgerd.settlement.service.database_socket import serve_socket
 from tests.browser.kit import BROWSER, DevNode, running_node, serve_modules
 from tests.browser.test_explorer import show
@@ -252,7 +253,7 @@ async def test_what_takes_long_to_sign_is_waited_for(page: Page, settled: Settle
     assert faults == []
 
 
-async def test_two_files_compared_are_one_sheet_to_print(page: Page, tmp_path: Path) -> None:
+async def test_a_comparison_of_two_files_prints_legibly(page: Page, tmp_path: Path) -> None:
     places = range(4_910, 4_970)
     files = [tmp_path / f"{side}, as our billing has them.csv" for side in ("ours", "theirs")]
     for file, some in zip(files, (places[:40], places[20:]), strict=True):
@@ -260,11 +261,16 @@ async def test_two_files_compared_are_one_sheet_to_print(page: Page, tmp_path: P
         file.write_text(f"start,duration,called\n{rows}")
     deck = tmp_path / "deck.csv"
     deck.write_text("prefix,rate,destination\n" + "".join(f"{one},0.1,Some place in {one}\n" for one in places[5:]))
-    with Comparison(*files, deck) as comparison:
-        assert comparison_notes(comparison)
-        await page.set_content(render_comparison_html(comparison, comparison.title))
+    with closing(ComparisonReport(*files, deck, Choices())) as result:
+        assert result.notes
+        await page.set_content(render_report_html(result.to_report(PAGE_ROWS)))
+    # The width of A4 between the margins.
+    await page.set_viewport_size({"width": 703, "height": 1000})
+    await page.emulate_media(media="print")
+    assert await page.evaluate("document.documentElement.scrollWidth") <= 703
+    assert await page.evaluate("parseFloat(getComputedStyle(document.querySelector('td')).fontSize)") >= 12
     printed = await page.pdf(prefer_css_page_size=True)
-    assert re.findall(rb"/Count ([0-9]+)", printed) == [b"1"]
+    assert re.findall(rb"/Count ([0-9]+)", printed) in ([b"2"], [b"3"])
 
 
 async def test_a_node_without_settlement_says_so(page: Page, node: DevNode, faults: list[str]) -> None:

@@ -45,8 +45,23 @@ class FileOptions:
     price_columns: Annotated[list[str] | None, column_names_option("the price lists")] = None
     timezone: Annotated[str, typer.Option(help="Time zone of times that name none, such as Europe/Vienna.")] = ""
     theirs_timezone: Annotated[str, typer.Option(help="Time zone of their file, if it is another one.")] = ""
-    country: Annotated[str, typer.Option(help="Country code of numbers in national form, such as 44.")] = ""
-    dates: Annotated[str, typer.Option(help="day-first | month-first: how to read dates such as 10/12.")] = ""
+    dates: Annotated[str, typer.Option(help="Order of dates such as 10/12/26: day-first, month-first, year-first.")] = (
+        ""
+    )
+    duration_unit: Annotated[str, typer.Option(help="Unit of our durations, e.g. seconds, minutes, milliseconds.")] = ""
+    theirs_duration_unit: Annotated[str, typer.Option(help="Unit of their durations.")] = ""
+    country: Annotated[str, typer.Option(help="Country in which numbers were dialled, e.g. 44 or GB; or none.")] = ""
+    strip_prefix: Annotated[
+        list[str] | None, typer.Option(metavar="DIGITS", help="Tech prefix to remove from called numbers; or none.")
+    ] = None
+    rate_by: Annotated[str, typer.Option(help="Rate ported numbers by lrn or by the dialled number.")] = ""
+    where: Annotated[
+        list[str] | None,
+        typer.Option(metavar="COLUMN=VALUE", help="Count only these calls, e.g. trunk=alpha. Accepts * and !=."),
+    ] = None
+    direction: Annotated[
+        str, typer.Option(help="Which of our calls to count: outbound, inbound or all. [default: outbound]")
+    ] = ""
     currency: Annotated[
         str, typer.Option(help="Which prices to use, if the list has several currencies or names none.")
     ] = ""
@@ -59,9 +74,9 @@ class FileOptions:
     call_rounding: Annotated[
         str, typer.Option(metavar="DECIMALS", help="Round each call's charge, e.g. 2, or 2-up to always round up.")
     ] = ""
-    holiday: Annotated[
-        list[str] | None, typer.Option(metavar="YYYY-MM-DD", help="A day on which the prices of weekends hold.")
-    ] = None
+    holiday: Annotated[list[str] | None, typer.Option(metavar="YYYY-MM-DD", help="A day billed at weekend rates.")] = (
+        None
+    )
     memory_mib: Annotated[
         int,
         typer.Option(

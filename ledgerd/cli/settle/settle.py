@@ -64,46 +64,39 @@ def files(
         list[Path] | None,
         typer.Option(help="Price list: prefix, price a minute, increments, dates. Each further one amends it."),
     ] = None,
-    period: Annotated[str, typer.Option(help="Month or day to read from a database, as 2026-12.")] = "",
+    period: Annotated[str, typer.Option(help="Month or day to compare, e.g. 2026-12. Required for a database.")] = "",
     at: FileOptions,
     reports: ReportOptions,
 ) -> None:
     """Compare two files of calls: what matches, what differs and by how much, in money. Needs no node."""
+    from contextlib import closing
     from tempfile import TemporaryDirectory
 
-    from ledgerd.settlement.comparison.comparison import Comparison
-    from ledgerd.settlement.comparison.notes import comparison_notes, describe_files
+    from ledgerd.cdr.databases.address import is_database_address
     from ledgerd.settlement.comparison.report import (
-        describe_clock_offset,
-        render_comparison_html,
-        report_tables,
+        PAGE_ROWS,
+        ComparisonReport,
         write_comparison_workbook,
         write_differences_csv,
     )
-    from ledgerd.settlement.reading.report import Report
+    from ledgerd.settlement.reading.report import render_report_html
 
     if not prices:
         idle = {"--price-columns": at.price_columns, "--currency": at.currency, "--holiday": at.holiday}
         warn_unused_options("there are no prices without --prices", idle)
-    with (
-        TemporaryDirectory(prefix="ledger-settle-") as folder,
-        Comparison(
-            prepare_call_files(ours, period, Path(folder), "--ours"),
-            prepare_call_files(theirs, period, Path(folder), "--theirs"),
-            prices or None,
-            at.to_choices(),
-        ) as comparison,
-    ):
-        files, notes = describe_files(comparison), comparison_notes(comparison)
-        reports.write(
-            figures=lambda: comparison.summary._asdict() | {"read": files, "notes": notes},
-            write_differences=lambda file: write_differences_csv(comparison, file),
-            render_page=lambda: render_comparison_html(comparison, comparison.title),
-            write_workbook=lambda path: write_comparison_workbook(comparison, path),
-        )
-        print_report(
-            Report(comparison.title, describe_clock_offset(comparison), report_tables(comparison), notes, files)
-        )
+    # A database has its own time zone, in which the period was already applied.
+    choices = at.to_choices(period="" if any(map(is_database_address, (*ours, *theirs))) else period)
+    with TemporaryDirectory(prefix="ledger-settle-") as folder:
+        our_files = prepare_call_files(ours, period, Path(folder), "--ours")
+        their_files = prepare_call_files(theirs, period, Path(folder), "--theirs")
+        with closing(ComparisonReport(our_files, their_files, prices or None, choices)) as result:
+            reports.write(
+                figures=result.to_json,
+                write_differences=lambda file: write_differences_csv(result.comparison, file),
+                render_page=lambda: render_report_html(result.to_report(PAGE_ROWS)),
+                write_workbook=lambda path: write_comparison_workbook(result, path),
+            )
+            print_report(result.to_report())
 
 
 protect_input_files(app)

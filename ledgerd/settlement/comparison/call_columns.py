@@ -115,8 +115,19 @@ CALL_COLUMNS: Final = ColumnVocabulary(
         status: sipcode sipstatus sipresponse sipresponsecode sipstatuscode statuscode responsecode releasecode
             finalcode resultcode code status disposition callstatus result state callresult releasecause
             disconnectcause hangupcause terminationcause cause causecode q850cause endreason answered success
-        direction: direction calldirection calltype type richtung sens direccion
+        direction: direction calldirection richtung sens direccion direzione richting kierunek направление calltype type
         cause:
+        lrn: lrn calledlrn dstlrn destinationlrn termlrn lrnnumber routingnumber locationroutingnumber rn
+        trunk: trunk trunkname trunkgroup trunkid idtrunk outtrunk carrier supplier vendor provider gateway terminator
+            route dstchannel dstgwgroupid lieferant anbieter fournisseur proveedor troncal транк
+        account: account accountcode accountname accountid konto compte cuenta dcontext context
+        charge: charge charged callcharge totalcharge amount totalamount cost callcost totalcost debit callprice
+            sessionbill sellcost customerprice betrag kosten entgelt gebuehr montant cout importe coste costo importo
+            стоимость сумма 费用 price preis prix precio prezzo
+        billed: billedduration billingduration billduration billedseconds billedsec billedtime chargedduration
+            chargeableduration accountedseconds ratedduration roundedduration feetime billedminutes
+        rate: rate rateperminute priceperminute baseprice
+        currency: currency priceunit currencycode
         """
     ),
     (("called",), ("start", "answer", "end"), ("end", "talk")),
@@ -134,8 +145,19 @@ CALL_COLUMNS: Final = ColumnVocabulary(
             r"called|callee|dial|dnis|dnid|dst|dest|cld|to\b|recipient|term(?:inating)?\b|b num|b party", _NO_NUMBER
         ),
         "caller": name_patterns(r"caller|calling|ani\b|cli|src|source|from|orig|a num|a party", _NO_NUMBER),
+        "lrn": name_patterns(r"lrn\b", r"orig\w*|src|source|ani|caller|calling|dip|cost|ocn|lata|state|prefix"),
+        "trunk": name_patterns(
+            r"trunk|gateway|carrier|supplier|vendor",
+            r"in|inbound|incoming|ingress|orig\w*|src|source|caller|cost|rate|price|duration|prefix|call",
+        ),
+        "charge": name_patterns(
+            r"(?:charged?|cost|amount|debit)\b",
+            r"rate|per|min|minute|unit|duration|time|seconds|info|details|source|cent(?:er|re)|type|id|code|number|"
+            r"tax|vat|connect\w*|setup|buy",
+        ),
         "call_id": name_patterns("call ?id|call uuid|sip call id|session id"),
         "cause": name_patterns(r"\w*cause|\w*reason|(?:hang ?up|releas|disconnect|terminat|q ?850)\w* code"),
     },
     name_columns=guess_cdr_columns,
+    by_content=True,
 )

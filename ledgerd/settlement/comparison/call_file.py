@@ -16,13 +16,20 @@ from ledgerd.settlement.comparison.call_columns import CALL_COLUMNS
 from ledgerd.settlement.comparison.column_contents import FIRST_CELLS, Column, Sample
 from ledgerd.settlement.comparison.column_roles import CALL_TIMES, ColumnRoles, have_same_numbers, is_named_utc
 from ledgerd.settlement.comparison.numbering import NumberEvidence, Numbering
-from ledgerd.settlement.comparison.talk_sources import TalkSource, find_talk_sources, other_columns, other_units
+from ledgerd.settlement.comparison.talk_sources import (
+    TalkSource,
+    find_talk_sources,
+    other_columns,
+    other_units,
+    spans_ms,
+)
 from ledgerd.settlement.reading.assumptions import Alternative, Guess
 from ledgerd.settlement.reading.file_reading import ColumnReading, FileReading
 from ledgerd.tables.column_names import find_columns
+from ledgerd.tables.dates import DAY_MS, MINUTE_MS
 from ledgerd.tables.phone_numbers import DialPlan, dialled_digits_sql
 from ledgerd.tables.table_file import Files, open_table
-from ledgerd.tables.time_columns import DAY_MS, MINUTE_MS, NUMERIC_DATE, find_date_orders, time_column_sql
+from ledgerd.tables.time_columns import NUMERIC_DATE, find_date_orders, time_column_sql
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -71,6 +78,7 @@ class CallFile:
         self._check_columns([self.sample.columns[place] for place in named.get("called", ())])
         self.evidence: dict[str, str] = {}
         self._time_sql: dict[str, str] = {}
+        self._numbers: dict[Column, list[str]] = {}
         self.date_orders = self._find_date_orders()
         self.use_date_order(next(iter(self.date_orders), ""))
         self.talk_sources = find_talk_sources(
@@ -133,11 +141,12 @@ class CallFile:
 
     def use_date_order(self, order: str) -> None:
         """Read dates such as 10/12/26 in one of ``date_orders``."""
-        if order:
-            self.date_orders = {order: self.date_orders[order]} | self.date_orders
+        if not order:
+            return
+        self.date_orders = {order: self.date_orders[order]} | self.date_orders
         self._time_sql.clear()
         for column in (self.columns[field] for field in CALL_TIMES if field in self.columns):
-            column.order = order or self._choices.dates
+            column.prefer_date_order(order)
 
     def time_sql(self, field: str) -> str:
         """Return the SQL of a time of the call, such as ``answer``, in UTC milliseconds; null if the file lacks it."""
@@ -186,13 +195,25 @@ class CallFile:
             form = form.for_cells(self.sample.distinct(text))
         return form.sql(text)
 
+    def has_only_longer_durations(self) -> bool:
+        """Return whether the file has other columns of durations, all of which may include ringing or rounding."""
+        others = [is_longer for _, is_longer in other_columns(self.talk_sources)]
+        return bool(others) and all(others)
+
+    def sample_durations_ms(self) -> list[int | None]:
+        """Return the duration of each call in the sample."""
+        source = self.talk_sources[0]
+        return source.durations_ms if source.column else spans_ms(self.roles)
+
     def dialled_numbers(self, column: Column | None) -> list[str]:
         """Return the distinct numbers in the first rows of a column, as digits with or without a plus."""
         if column is None:
             return []
+        if column in self._numbers:
+            return self._numbers[column]
         query = f"""SELECT DISTINCT {dialled_digits_sql(column.sql)} AS digits FROM {self.sample.head}
             WHERE regexp_full_match(digits, '\\+?[0-9]{{1,24}}') ORDER BY hash(digits)"""
-        return [digits for (digits,) in self._db.execute(query).fetchall()]
+        return self._numbers.setdefault(column, [digits for (digits,) in self._db.execute(query).fetchall()])
 
     def choose_numbering(self, other: CallFile | None) -> None:
         """Work out how the numbers were dialled. other: the other carrier's file."""
@@ -297,7 +318,9 @@ class CallFile:
             if field in self.columns
         ]
         source = self.talk_sources[0]
-        others = (other.column.name for other in self.talk_sources if other.column and other.column is not source.column)
+        others = (
+            other.column.name for other in self.talk_sources if other.column and other.column is not source.column
+        )
         talk = source.column.name if source.column else ""
         columns.append(ColumnReading("talk", "duration", talk, source.description, tuple(dict.fromkeys(others))))
         return FileReading(self.name, self.file, self.sheet.names, tuple(columns), tuple(self.sheet.describe_parts()))

@@ -10,14 +10,16 @@ import shutil
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from ledger.errors import ConfigError
 from ledgerd.settlement.call_matching import remove_duplicates
-from ledgerd.settlement.comparison.call_file import CallFile, CallFileOptions
+from ledgerd.settlement.comparison.call_file import CallFile
+from ledgerd.settlement.comparison.call_selection import exclude_calls, select_own_calls, selection_sql
 from ledgerd.settlement.comparison.call_table import CallTable, load_call_table
+from ledgerd.settlement.comparison.doubts import find_doubts
+from ledgerd.settlement.comparison.time_zones import ZONE_MS_MAX, zone_guesses
 from ledgerd.settlement.prices.price_conditions import (
     CURRENCY_TIME_ZONES,
     HOURS,
@@ -27,30 +29,29 @@ from ledgerd.settlement.prices.price_conditions import (
 from ledgerd.settlement.prices.price_list import PriceList, load_price_list
 from ledgerd.settlement.prices.price_list_reader import DeckTerms
 from ledgerd.settlement.prices.rating import price_calls
-from ledgerd.settlement.reading.assumptions import Guess, Totals
+from ledgerd.settlement.reading.assumptions import SECONDS, Alternative, Guess, Totals
 from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.reading.reconciliation import (
+    CALL_KINDS,
     NOT_ANSWERED,
     OUTSIDE_PERIOD,
     RATED,
     REPEATED,
-    UNREADABLE,
     WITHOUT_RATE,
     Part,
     Reconciliation,
 )
 from ledgerd.tables.table_file import Files, refuse_long_lines
-from ledgerd.tables.time_columns import AmbiguousDateError, format_utc
+from ledgerd.tables.time_columns import format_utc
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-TALK_MS: Final = 2_000
-"""The usual tolerance for the talk time of a call in the records of two carriers."""
+    from ledgerd.settlement.reading.file_reading import FileReading
+
+RATING_BY_LRN: Final = "rating by LRN"
 MEMORY_MIB: Final = 3_000
 """Default memory limit of DuckDB; half of the machine's memory if that is less."""
-DAYS_TOLERANCE: Final = timedelta(days=2)
-"""The days of both files may differ by this much, because of time zones and calls past midnight."""
 
 
 class PricedFiles:
@@ -58,6 +59,7 @@ class PricedFiles:
 
     Attributes:
         db: the DuckDB database.
+        country: the calling code of our national numbers, given or recognised; empty if there is none.
         price_list: describes the price list; without a currency and prices if there is none.
         sides: the table of calls of each file, by ``ours`` and ``theirs``.
         conditions: the conditions on which prices depend, such as the hour.
@@ -75,13 +77,14 @@ class PricedFiles:
         import duckdb
 
         self.choices, self._has_details = choices.checked(), has_details
-        self.country = self.choices.country
-        self._outside = dict.fromkeys(files, Part(OUTSIDE_PERIOD, 0, 0))
+        self._guesses: list[Guess] = []
+        self._has_period = False
+        self._zone_offset_ms = 0
         self._folder = Path(tempfile.mkdtemp(prefix="ledger-settle-"))
         self.db: DuckDBPyConnection = duckdb.connect()
         try:
             with refuse_long_lines():
-                self._load_and_price(files, price_list, self.choices)
+                self._load_and_price(files, price_list)
         except duckdb.OutOfMemoryException as error:
             self.close()
             raise ConfigError("not enough memory", where="--memory-mib", actual=error, hint="Allow more") from None
@@ -94,108 +97,156 @@ class PricedFiles:
             self.close()
             raise
 
-    def _load_and_price(self, files: Mapping[str, Files], price_list: Files | None, options: Choices) -> None:
-        self.db.execute(f"""SET memory_limit = '{options.memory_mib or _default_memory_mib()}MiB'; SET TimeZone = 'UTC';
+    def _load_and_price(self, files: Mapping[str, Files], price_list: Files | None) -> None:
+        choices = self.choices
+        self.db.execute(f"""SET memory_limit = '{choices.memory_mib or _default_memory_mib()}MiB'; SET TimeZone = 'UTC';
             SET threads = {os.cpu_count() or 1}; SET temp_directory = '{self._folder}/spill'""")
-        opened = self._open_call_files(files)
-        self._choose_columns(opened)
-        self.price_list = PriceList("", (), ())
-        if price_list is not None:
-            with name_option_in_hints("--price-columns"):
-                self.price_list = load_price_list(
-                    self.db,
-                    price_list,
-                    self.new_temporary_folder("price_list"),
-                    columns=options.price_columns,
-                    currency=options.currency,
-                    dates=options.dates,
-                    time_range=opened["ours"].time_range,
-                    terms=DeckTerms.from_choices(options),
-                )
+        opened = {}
+        for name, paths in files.items():
+            with name_option_in_hints(f"--{name}-columns"):
+                opened[name] = CallFile(self.db, name, paths, self.new_temporary_folder(name), choices)
+        extras = self._choose_columns(opened)
+        for file in opened.values():
+            file.choose_numbering(next((other for other in opened.values() if other is not file), None))
+        self.country = opened["ours"].numbering.plan.country
+        self.price_list = PriceList("", (), ()) if price_list is None else self._load_deck(price_list, opened["ours"])
         self.has_callers = not set(self.price_list.conditions) <= set(HOURS)
+        for name, condition in selection_sql(list(opened.values()), choices.where).items():
+            extras[name]["is_selected"] = condition
         self.sides: dict[str, CallTable] = {}
         for name, file in opened.items():
             with name_option_in_hints(f"--{name}-columns"):
-                self.sides[name] = load_call_table(self.db, file, has_callers=self.has_callers or self._has_details)
-        self._prepare_calls(options)
-        zone = options.timezone or CURRENCY_TIME_ZONES.get(self.price_list.currency, "UTC")
-        self.conditions = PriceListConditions(self.price_list.conditions, self.price_list.region, zone, options.holiday)
+                has_callers = self.has_callers or self._has_details
+                self.sides[name] = load_call_table(self.db, file, extras[name], has_callers=has_callers)
+        self._prepare_calls()
+        self._price()
+
+    def _load_deck(self, price_list: Files, ours: CallFile) -> PriceList:
+        with name_option_in_hints("--price-columns"):
+            return load_price_list(
+                self.db,
+                price_list,
+                self.new_temporary_folder("price_list"),
+                columns=self.choices.price_columns,
+                currency=self.choices.currency,
+                dates=self.choices.dates,
+                time_range=ours.time_range,
+                terms=DeckTerms.from_choices(self.choices),
+            )
+
+    def _choose_columns(self, opened: Mapping[str, CallFile]) -> dict[str, dict[str, str]]:
+        """Make the last choices among columns; return the SQL of further values to read from each file, by name."""
+        return {name: {} for name in opened}
+
+    def _prepare_calls(self) -> None:
+        """Leave out the rows that are repeated or not the supplier's, before the calls are priced."""
+        for name, side in self.sides.items():
+            self._guesses += select_own_calls(self.db, side, self.choices.direction, self.choices.where)
+            remove_duplicates(self.db, name)
+
+    def _price(self) -> None:
+        deck, is_by_lrn = self.price_list, self._choose_rated_number()
+        zone = self.choices.timezone or CURRENCY_TIME_ZONES.get(deck.currency, "UTC")
+        self.conditions = PriceListConditions(deck.conditions, deck.region, zone, self.choices.holiday)
         condition = condition_name_sql(self.db, self.conditions)
+        # A number without its country code would be rated as one of another country.
+        dialled = "CASE WHEN NOT is_national THEN number END"
+        number = f"coalesce(lrn, {dialled})" if is_by_lrn else dialled
         self.calls_by_condition = {
-            name: price_calls(self.db, name, self.price_list, condition, has_details=self._has_details)
+            name: price_calls(self.db, name, deck, condition, has_details=self._needs_details(name), number=number)
             for name in self.sides
         }
 
-    def _choose_columns(self, opened: Mapping[str, CallFile]) -> None:
-        """Choose between several possible columns for the same value. By default, the most likely ones are kept."""
+    def _needs_details(self, _side: str) -> bool:
+        return self._has_details
 
-    def _prepare_calls(self, _options: Choices) -> None:
-        """Remove repeated rows before the calls are priced. Subclasses may also correct the calls."""
-        for name in self.sides:
-            remove_duplicates(self.db, name)
+    def _choose_rated_number(self) -> bool:
+        """Return whether calls are rated by their location routing number. Raises ConfigError if no file has it."""
+        having = [name for name, side in self.sides.items() if "lrn" in side.file.columns]
+        choice, is_stated = self.choices.rate_by, self.price_list.is_by_lrn
+        advice = "name the column with --columns lrn=NAME"
+        if choice == "lrn" and not having:
+            raise ConfigError("no call file has a column with the LRN", where="--rate-by", hint=advice.capitalize())
+        if not choice and is_stated and not having:
+            reading = "the rate deck is by LRN, but the calls have none, so ported numbers may be rated wrongly"
+            self._guesses.append(Guess(RATING_BY_LRN, f"{reading}: {advice}, or confirm with --rate-by number"))
+        elif not choice and is_stated:
+            self._guesses.append(Guess(RATING_BY_LRN, "calls are rated by LRN", evidence="the rate deck says so"))
+        elif not choice and having and self.price_list.lengths:
+            other = Alternative("the supplier rates by LRN", {"rate_by": "lrn"})
+            reading = "calls are rated by the dialled number"
+            self._guesses.append(Guess(RATING_BY_LRN, reading, (other,), confirm={"rate_by": "number"}))
+        if not having or not (choice == "lrn" if choice else is_stated):
+            return False
+        for name in self.sides.keys() - having:
+            self.db.execute(f"""ALTER TABLE {name} ADD COLUMN lrn BIGINT;
+                UPDATE {name} SET lrn = ported.lrn FROM (SELECT number, mode(lrn) AS lrn FROM {having[0]} GROUP BY number)
+                ported WHERE ported.number = {name}.number""")
+        return True
 
-    def _open_call_files(self, files: Mapping[str, Files]) -> dict[str, CallFile]:
-        """Open the call files. If the dates of one are ambiguous, the days of the other file show how to read them."""
-        found: dict[str, CallFile] = {}
-        ambiguous: AmbiguousDateError | None = None
-        for name, file in files.items():
-            try:
-                found[name] = self._open_call_file(name, file, self.choices.dates)
-            except AmbiguousDateError as error:
-                if ambiguous is not None:
-                    raise
-                ambiguous = error
-        if ambiguous is not None:
-            ((known, other),) = found.items()
-            first, last = (datetime.fromtimestamp(time_ms / 1000, UTC).date() for time_ms in other.time_range())
-            order = ambiguous.find_date_order(first - DAYS_TOLERANCE, last + DAYS_TOLERANCE)
-            if not order:
-                raise ambiguous
-            ((name, file),) = ((name, one) for name, one in files.items() if name != known)
-            found[name] = self._open_call_file(name, file, order)
-        return {name: found[name] for name in files}
-
-    def _open_call_file(self, name: str, file: Files, dates: str) -> CallFile:
-        """Open one carrier's call file. name: ``ours`` or ``theirs``."""
-        own = self.choices.for_side(name)
-        options = CallFileOptions(dict(own.columns), own.timezone, self.choices.country, dates)
-        with name_option_in_hints(f"--{name}-columns"):
-            return CallFile(self.db, name, file, self.new_temporary_folder(name), options)
+    # -- results -----------------------------------------------------------------------------------------------------
 
     def restrict_to_period(self, start_ms: int, end_ms: int) -> None:
         """Leave out the calls that were answered, or else began, before ``start_ms`` or from ``end_ms`` on."""
+        self._has_period = True
+        self._exclude_outside(f"NOT BETWEEN {start_ms} AND {end_ms - 1}")
         for name in self.sides:
-            outside = f"coalesce(answer_ms, start_ms) NOT BETWEEN {start_ms} AND {end_ms - 1}"
-            sums = f"SELECT count(*), coalesce(sum((talk_ms + 999) // 1000), 0) FROM {name} WHERE {outside}"
-            self._outside[name] = Part(OUTSIDE_PERIOD, *self.first_row(sums))
-            self.db.execute(f"DELETE FROM {name}_price WHERE row IN (SELECT row FROM {name} WHERE {outside})")
-            self.db.execute(f"DELETE FROM {name} WHERE {outside}")
+            self.db.execute(f"DELETE FROM {name}_price WHERE row IN (SELECT row FROM {name}_excluded)")
+
+    def _exclude_outside(self, is_outside: str) -> None:
+        for name in self.sides:
+            rows = f"SELECT row FROM {name} WHERE coalesce(answer_ms, start_ms) {is_outside}"
+            exclude_calls(self.db, name, OUTSIDE_PERIOD, rows)
 
     def reconciliations(self) -> list[Reconciliation]:
         """Return what became of the rows of each call file."""
-        found = []
+        reconciliations = []
         for name, side in self.sides.items():
-            sums = "SELECT count(*), coalesce(sum((talk_ms + 999) // 1000), 0) FROM"
-            priced = f"SELECT count(*), coalesce(sum(seconds), 0) FROM {name}_price WHERE price"
-            parts = (
-                Part(RATED, *self.first_row(f"{priced} IS NOT NULL")),
-                Part(NOT_ANSWERED, *self.first_row(f"{sums} {name} WHERE answer_ms IS NULL")),
-                self._outside[name],
-                Part(REPEATED, *self.first_row(f"{sums} {name}_twice")),
-                Part(UNREADABLE, sum(side.unread.values()), 0),
-                Part(WITHOUT_RATE, *self.first_row(f"{priced} IS NULL")),
-            )
-            found.append(Reconciliation(Path(side.sheet.name).name, side.rows, parts))
-        return found
+            rows = self.db.execute(f"""SELECT kind, count(*), coalesce(sum(seconds), 0) FROM (
+                SELECT CASE WHEN price IS NULL THEN '{WITHOUT_RATE}' ELSE '{RATED}' END AS kind, seconds FROM {name}_price
+                UNION ALL SELECT '{NOT_ANSWERED}', 0 FROM {name} WHERE answer_ms IS NULL
+                UNION ALL SELECT '{REPEATED}', (talk_ms + 999) // 1000 FROM {name}_twice
+                UNION ALL SELECT kind, seconds FROM {name}_excluded) GROUP BY kind""").fetchall()
+            parts = {row[0]: Part(*row) for row in rows}
+            ordered = tuple(parts.get(kind, Part(kind, 0, 0)) for kind in CALL_KINDS)
+            reconciliations.append(Reconciliation(side.file.file, side.rows, ordered))
+        return reconciliations
 
     def guesses(self) -> list[Guess]:
-        """Return the choices between plausible readings that were made."""
-        return list(self.price_list.guesses)
+        """Return the choices between plausible readings that were made, and the doubts that cannot be priced."""
+        files = {name: side.file for name, side in self.sides.items()}
+        guesses = [*(guess for file in files.values() for guess in file.guesses()), *self._guesses]
+        if self._depends_on_time():
+            guesses += zone_guesses(files, self.choices, self._zone_offset_ms)
+        if self.has_callers and not any("caller" in file.columns for file in files.values()):
+            reading = "the rates depend on the caller, but no call file has the callers' numbers"
+            guesses.append(Guess("callers", f"{reading}: name the column with --columns caller=NAME"))
+        return [*guesses, *self.price_list.guesses, *find_doubts(self)]
+
+    def _depends_on_time(self) -> bool:
+        """Return whether another time zone could change a call's rate, or move it out of the period."""
+        if self._has_period or not set(self.price_list.conditions).isdisjoint(HOURS):
+            return True
+        first, last = self.first_row("SELECT min(answer_ms), max(answer_ms) FROM ours")
+        if first is None or not self.price_list.lengths:
+            return False
+        near = f"BETWEEN {first - ZONE_MS_MAX} AND {last + ZONE_MS_MAX}"
+        return bool(self.first_row(f"SELECT count(*) FROM price_list WHERE from_ms {near} OR until_ms {near}")[0])
 
     def totals(self) -> Totals:
         """Return the results that a guess may move."""
-        query = "SELECT coalesce(sum(price), 0) FROM ours_price"
-        return Totals({"our amount": self.first_row(query)[0]}, self.price_list.currency)
+        column, noun = ("price", "amount") if self.price_list.lengths else ("seconds", "duration")
+        amounts = {
+            f"{name.removesuffix('s')} {noun}": self.first_row(f"SELECT coalesce(sum({column}), 0) FROM {name}_price")[
+                0
+            ]
+            for name in self.sides
+        }
+        return Totals(amounts, self.price_list.currency if self.price_list.lengths else SECONDS)
+
+    def readings(self) -> list[FileReading]:
+        """Return how each call file and rate deck was read."""
+        return [*(side.file.reading() for side in self.sides.values()), *self.price_list.readings]
 
     def new_temporary_folder(self, name: str) -> Path:
         """Return a new folder for temporary files."""
@@ -204,8 +255,9 @@ class PricedFiles:
     @property
     def title(self) -> str:
         """Return a title with the names of the files and the days of the calls."""
-        names = " and ".join(Path(side.sheet.name).name for side in self.sides.values())
-        first, last = self.first_row("SELECT min(start_ms), max(start_ms) FROM ours")
+        begun = "coalesce(start_ms, answer_ms)"
+        names = " and ".join(side.file.file for side in self.sides.values())
+        first, last = self.first_row(f"SELECT min({begun}), max({begun}) FROM ours")
         days = "" if first is None else " to ".join(dict.fromkeys((format_utc(first)[:10], format_utc(last)[:10])))
         return f"{names}: calls of {days}" if days else names
 

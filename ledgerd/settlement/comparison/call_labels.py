@@ -13,13 +13,15 @@ if TYPE_CHECKING:
 OUTBOUND: Final = "outbound"
 _DIRECTIONS: Final = {
     INBOUND: r"i|in|inc|incoming.*|inbound.*|received|terminating|.*[_ -]in|.*[_ -]inbound|eingehend.*|ankommend|entrante?"
-    r"|entrada|in entrata|inkomend|przychodz.*|входящ.*|呼入|from-(?:pstn|trunk.*|did-direct)",
+    r"|entrada|in entrata|inkomend|przychodz.*|входящ.*|呼入",
     OUTBOUND: r"o|out|outgoing.*|outbound.*|dial+ed|originating|trunking-terminating|.*[_ -]out|.*[_ -]outbound|ausgehend.*"
     r"|abgehend|sortant|saliente|salida|sa[ií]da|uscente|in uscita|uitgaand|wychodz.*|исходящ.*|呼出",
     INTERNAL: r"internal|intern[eoa]?|внутренн.*",
 }
 AMBIGUOUS_DIRECTION: Final = re.compile("terminating|originating", re.IGNORECASE)
 """A mobile network terminates inbound calls, a wholesale carrier outbound ones."""
+INBOUND_CONTEXT: Final = re.compile(r"from-(?:pstn|trunk|did|ext).*|ext-did.*|public|.*(?:incoming|inbound).*")
+"""Dial plan contexts in which a PBX receives calls, but a transit switch all of them."""
 _SIP_CODE: Final = re.compile(r"([1-6][0-9]{2})(?: \D*)?")
 _YES_OR_NO: Final = re.compile(r"yes|no|true|false|[ytnf]|ja|nein", re.IGNORECASE)
 _ANSWERED_FLAG: Final = re.compile(r"answer|success|connected", re.IGNORECASE)
@@ -49,7 +51,8 @@ def direction_of(text: str) -> str:
 def direction_sql(column: Column) -> str:
     """Return the SQL for ``direction_of``, with null for an unknown direction."""
     cases = (
-        f"WHEN regexp_full_match(trim({column.sql}), '{words}', 'i') THEN '{name}'" for name, words in _DIRECTIONS.items()
+        f"WHEN regexp_full_match(trim({column.sql}), '{words}', 'i') THEN '{name}'"
+        for name, words in _DIRECTIONS.items()
     )
     return f"CASE {' '.join(cases)} END"
 

@@ -6,16 +6,18 @@ Each is moved to the table ``ours_excluded`` or ``theirs_excluded`` with its hea
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledgerd.runtime.count_format import format_count
-from ledgerd.settlement.comparison.call_labels import AMBIGUOUS_DIRECTION, OUTBOUND
+from ledgerd.settlement.comparison.call_labels import AMBIGUOUS_DIRECTION, INBOUND_CONTEXT, OUTBOUND
 from ledgerd.settlement.reading.assumptions import Alternative, Guess
 from ledgerd.settlement.reading.choices import Condition, parse_condition
 from ledgerd.settlement.reading.reconciliation import INBOUND, OTHER_TRUNK
 from ledgerd.tables.cell_lookup import quote_sql
 from ledgerd.tables.column_names import normalize_column_name
+from ledgerd.tables.phone_numbers import CALLER_DIGITS
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -32,6 +34,8 @@ ABSENT_CALLS_MIN: Final = 3
 CHANCE_MATCH_SHARE: Final = 0.02
 """This share of another supplier's calls may be matched by chance."""
 EXCLUDED_VALUES_MAX: Final = 20
+OWN_NUMBER_SHARE: Final = 0.03
+"""A number that makes this share of the calls is taken for one of our own."""
 
 
 def selection_sql(files: Sequence[CallFile], where: Sequence[str]) -> dict[str, str]:
@@ -45,7 +49,10 @@ def selection_sql(files: Sequence[CallFile], where: Sequence[str]) -> dict[str, 
     selected: dict[str, list[str]] = {}
     for (key, is_negated), conditions in by_column.items():
         columns = {
-            file: column for file in files for column in file.sample.columns if normalize_column_name(column.name) == key
+            file: column
+            for file in files
+            for column in file.sample.columns
+            if normalize_column_name(column.name) == key
         }
         if not columns:
             names = ", ".join(files[0].sheet.names)[:400]
@@ -129,7 +136,37 @@ def select_own_calls(db: DuckDBPyConnection, side: CallTable, direction: str, wh
             other = Alternative("those are the supplier's", {"direction": INBOUND})
             reading = f"terminating calls in {side.file.file} are left out as inbound"
             guesses.append(Guess(DIRECTION, reading, (other,), confirm={"direction": OUTBOUND}))
+    if not (column or direction):
+        guesses += islice(_inbound_guesses(db, side, where), 1)
     return guesses + list(_trunk_guesses(db, side, where))
+
+
+def _inbound_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[str]) -> Iterator[Guess]:
+    """Yield doubts about calls that look inbound in a file that has no column for the direction."""
+    file, confirm = side.file, {"direction": "all"}
+    for column, name in _open_groups(side, where).items():
+        groups = _count_groups(db, file.name, column, is_matched=False)
+        inbound = [group for group in groups if INBOUND_CONTEXT.fullmatch(group.value)]
+        if 0 < len(inbound) < len(groups):
+            other = Alternative("they are inbound", {"where": tuple(f"{name}!={group.value}" for group in inbound)})
+            reading = f"calls in {file.file} with these values of {name} are rated ({_list_groups(inbound)})"
+            yield Guess(DIRECTION, reading, (other,), confirm=confirm)
+    called = file.columns["called"].name
+    if not any(parse_condition(text).column == called for text in where) and (endings := _own_endings(db, file.name)):
+        other = Alternative("they are inbound", {"where": tuple(f"{called}!=*{ending}" for ending in endings)})
+        reading = f"calls in {file.file} to numbers that are frequent callers, such as ...{endings[0]}, are rated"
+        yield Guess(DIRECTION, reading, (other,), confirm=confirm)
+
+
+def _own_endings(db: DuckDBPyConnection, side: str) -> list[str]:
+    """Return the last digits of numbers that make many of the calls, and that are called by strangers."""
+    rows = db.execute(f"""
+        WITH own AS (SELECT caller FROM {side} WHERE length(caller) = {CALLER_DIGITS} GROUP BY caller
+            HAVING count(*) >= greatest({ABSENT_CALLS_MIN}, (SELECT count(*) FROM {side}) * {OWN_NUMBER_SHARE}))
+        SELECT own.caller FROM {side} call JOIN own ON own.caller = right(number::VARCHAR, {CALLER_DIGITS})
+        WHERE answer_ms IS NOT NULL AND left(call.caller, 4) NOT IN (SELECT left(caller, 4) FROM own)
+        GROUP BY 1 ORDER BY count(*) DESC, 1 LIMIT {EXCLUDED_VALUES_MAX}""").fetchall()
+    return [ending for (ending,) in rows]
 
 
 def _exclude_direction(db: DuckDBPyConnection, side: str, direction: str, *, is_matched: bool) -> None:
@@ -149,13 +186,19 @@ def _is_named(side: CallTable, name: str, *fields: str) -> bool:
 
 
 def _trunk_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[str]) -> Iterator[Guess]:
-    if any(_is_named(side, column.name, "trunk") for column in side.groups if column.name not in _open_groups(side, where).values()):
+    if any(
+        _is_named(side, column.name, "trunk")
+        for column in side.groups
+        if column.name not in _open_groups(side, where).values()
+    ):
         return
     for column, name in _open_groups(side, where).items():
         groups = _count_groups(db, side.file.name, column, is_matched=False) if _is_named(side, name, "trunk") else []
         if len(groups) > 1:
             alternatives = tuple(
-                Alternative(f"only {group.value or 'the unnamed one'} is the supplier's", {"where": (f"{name}={group.value}",)})
+                Alternative(
+                    f"only {group.value or 'the unnamed one'} is the supplier's", {"where": (f"{name}={group.value}",)}
+                )
                 for group in groups[:TRUNKS_MAX]
             )
             reading = f"the calls of every {name} in {side.file.file} are rated ({_list_groups(groups)})"
@@ -204,7 +247,13 @@ def _select_trunks(db: DuckDBPyConnection, side: CallTable, where: Sequence[str]
             continue
         # The supplier may well bill calls that we do not have, so its own are never left out without the user's word.
         if file.name == "ours" and _is_named(side, name, "trunk", "account"):
-            exclude_calls(db, "ours", OTHER_TRUNK, f"{_rows_with('ours', column, [group.value for group in absent])} AND rowid IN (SELECT row FROM alone_ours)", is_matched=True)
+            exclude_calls(
+                db,
+                "ours",
+                OTHER_TRUNK,
+                f"{_rows_with('ours', column, [group.value for group in absent])} AND rowid IN (SELECT row FROM alone_ours)",
+                is_matched=True,
+            )
             reading = f"the calls of another {name} in {file.file} are left out ({_list_groups(absent)})"
             yield Guess(TRUNK, reading, evidence="the other file has none of them")
         elif len(absent) <= EXCLUDED_VALUES_MAX:

@@ -29,14 +29,16 @@ from ledgerd.settlement.call_matching import RINGING_MS_MAX
 from ledgerd.settlement.comparison.call_labels import TIMED_OUT, direction_sql, is_answered_sql
 from ledgerd.settlement.reading.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
 from ledgerd.tables.cell_lookup import NO_VALUE
+from ledgerd.tables.dates import DAY_MS
 from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX, dialled_digits_sql, last_digits_sql
-from ledgerd.tables.time_columns import DAY_MS, NO_TIME
+from ledgerd.tables.time_columns import NO_TIME
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
     from ledgerd.settlement.comparison.call_file import CallFile
     from ledgerd.settlement.comparison.column_contents import Column
+    from ledgerd.tables.table_file import TableFile
 
 HOUR_MS: Final = 3_600_000
 """A call that ends up to an hour before its answer, or lasts an hour too long, includes a change of summer time."""
@@ -85,7 +87,9 @@ def load_call_table(
         **extras,
     }
     values = _read_rows(db, file, kept, has_callers=has_callers)
-    rows, timeless = db.execute(f"""SELECT count(*), count(*) FILTER (is_time_invalid) FROM {name}_text""").fetchall()[0]
+    rows, timeless = db.execute(f"""SELECT count(*), count(*) FILTER (is_time_invalid) FROM {name}_text""").fetchall()[
+        0
+    ]
     if timeless > TOTAL_ROWS_MAX and file.learn_other_time_formats():
         _read_rows(db, file, kept, has_callers=has_callers)
     _create_call_table(db, file, [column for column in ("caller_number", "lrn") if column in values])
@@ -100,7 +104,7 @@ def load_call_table(
 
 def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], *, has_callers: bool) -> list[str]:
     """Read the file into the table ``ours_text``; return the names of the columns other than ``kept``."""
-    columns, null = file.columns, "CAST(NULL AS VARCHAR)"
+    columns, null, has_lrn = file.columns, "CAST(NULL AS VARCHAR)", "lrn" in file.columns
     # Even beside the times of answer and end, a duration shows when summer time began or ended during a call.
     talk = next((source for source in file.talk_sources if source.column is not None), None)
     read = {
@@ -110,7 +114,7 @@ def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], 
         "talk_read": file.talk_sql(talk, is_whole_file=True) if talk else "CAST(NULL AS BIGINT)",
         **{
             f"{field}_digits": dialled_digits_sql(columns[field].sql) if field in columns else null
-            for field in ("called", *(["caller"] if has_callers else []), *(["lrn"] if "lrn" in columns else []))
+            for field in ("called", *(["caller"] if has_callers else []), *(["lrn"] if has_lrn else []))
         },
     }
     causes = (f"regexp_matches({column.sql}, '{TIMED_OUT}', 'i')" for column in file.roles.named_columns("cause"))
@@ -126,9 +130,13 @@ def _read_rows(db: DuckDBPyConnection, file: CallFile, kept: Mapping[str, str], 
         "is_talk_invalid": _is_talk_invalid_sql(file),
     }
     if has_callers:
-        values["caller_number"] = f"greatest(nullif({file.callers_plan.sql('caller_digits')}, 0), NULL)" if caller else "-1"
-    if "lrn" in columns:
-        values["lrn"] = "try_cast('1' || nullif(regexp_extract(lrn_digits, '^\\+?1?([2-9][0-9]{9})$', 1), '') AS BIGINT)"
+        values["caller_number"] = (
+            f"nullif({file.callers_plan.sql('caller_digits')}, 0)" if caller else "CAST(-1 AS BIGINT)"
+        )
+    if has_lrn:
+        values["lrn"] = (
+            "try_cast('1' || nullif(regexp_extract(lrn_digits, '^\\+?1?([2-9][0-9]{9})$', 1), '') AS BIGINT)"
+        )
     used = ["c0", *(column.sql for field, column in columns.items() if field in {"start", "answer", "end", "called"})]
     db.execute(f"""
         CREATE OR REPLACE TABLE {file.name}_text AS

@@ -139,7 +139,9 @@ def _use_sources(ours: CallFile, theirs: CallFile, places: tuple[int, int], evid
     sources = [file.talk_sources.pop(place) for file, place in zip((ours, theirs), places, strict=True)]
     is_proven = any(source.has_known_unit for source in sources) or sources[0].unit_option != sources[1].unit_option
     for file, source in zip((ours, theirs), sources, strict=True):
-        file.talk_sources.insert(0, replace(source, evidence=evidence) if is_proven and not source.has_known_unit else source)
+        file.talk_sources.insert(
+            0, replace(source, evidence=evidence) if is_proven and not source.has_known_unit else source
+        )
 
 
 def _choose_unit_by_average(db: DuckDBPyConnection, ours: CallFile, theirs: CallFile) -> None:
@@ -150,7 +152,9 @@ def _choose_unit_by_average(db: DuckDBPyConnection, ours: CallFile, theirs: Call
     medians = []
     for file in (ours, theirs):
         talks = [file.talk_sql(source) for source in file.talk_sources if source.column is file.talk_sources[0].column]
-        query = f"SELECT {', '.join(f'median(nullif(greatest({talk}, 0), 0))' for talk in talks)} FROM {file.sample.head}"
+        query = (
+            f"SELECT {', '.join(f'median(nullif(greatest({talk}, 0), 0))' for talk in talks)} FROM {file.sample.head}"
+        )
         medians.append(db.execute(query).fetchone() or ())
     factors = {
         (mine, yours): max(a / b, b / a)

@@ -10,11 +10,11 @@ from statistics import median
 from typing import TYPE_CHECKING, Final
 
 from ledgerd.tables.cell_lookup import DISTINCT_CELLS_MAX
+from ledgerd.tables.dates import DAY_MS
 from ledgerd.tables.duration_columns import DurationFormat, find_duration_formats, is_no_value
 from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX, is_phone_number
 from ledgerd.tables.time_columns import (
     DAY_FIRST,
-    DAY_MS,
     DAY_NUMBER,
     UNIX_TIME,
     Moment,
@@ -79,20 +79,22 @@ class Column:
     Attributes:
         sql: of its text.
         cells: those of the sample's rows, empty ones included.
-        order: of dates such as 10/12/26; set when the whole file has been examined.
+        is_joined: it is made of two columns.
     """
 
     def __init__(self, sample: Sample, name: str, sql: str, cells: Sequence[str]) -> None:
         """Describe a column."""
         self.sample, self.name, self.sql, self.cells = sample, name, sql, cells
         self.filled = [cell for cell in cells if not is_no_value(cell)]
-        self.order = ""
+        self.is_joined = False
 
     def joined_with(self, clock: Column) -> Column:
         """Return the times that this column's dates and another one's times of day make."""
         cells = [f"{day} {time}" if time else "" for day, time in zip(self.cells, clock.cells, strict=True)]
         sql = f"(trim({self.sql}) || ' ' || nullif(trim({clock.sql}), ''))"
-        return Column(self.sample, f"{self.name} and {clock.name}", sql, cells)
+        joined = Column(self.sample, f"{self.name} and {clock.name}", sql, cells)
+        joined.is_joined = True
+        return joined
 
     def look_further(self) -> None:
         """Take cells from the whole file if the first rows have no values, as at night when nobody answers."""
@@ -120,13 +122,18 @@ class Column:
         return [cell for cell in self.filled if not is_empty_time(cell)]
 
     @cached_property
-    def _likely_order(self) -> str:
+    def date_order(self) -> str:
+        """Return the order in which dates such as 10/12/26 are read; the file may set another."""
         is_numeric = find_date_orders(self.time_cells[:FIRST_CELLS])
         return next(iter(find_date_orders(self.time_cells)), DAY_FIRST) if is_numeric else DAY_FIRST
 
+    def prefer_date_order(self, order: str) -> None:
+        """Read the dates in a certain order, unless they do not fit it."""
+        self.date_order = next(iter(find_date_orders(self.time_cells, order)), order)
+
     def read_time(self, cell: str) -> Moment | None:
         """Return the time in one of the cells."""
-        return read_time(cell, self.order or self._likely_order)
+        return read_time(cell, self.date_order)
 
     @cached_property
     def is_time(self) -> bool:

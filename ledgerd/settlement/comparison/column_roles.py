@@ -17,8 +17,6 @@ from ledgerd.tables.column_names import split_column_name
 
 CALL_TIMES: Final = ("start", "answer", "end")
 RINGING_MS_MAX: Final = 180_000
-CALL_MS_MAX: Final = 3 * 3_600_000
-"""Longest median time from a call's start to its end."""
 ZONE_STEP_MS: Final = 900_000
 """Time zones differ by multiples of this."""
 LONG_NUMBER_SHARE: Final = 0.3
@@ -68,6 +66,10 @@ class ColumnRoles:
         """Return the unassigned columns whose names suggest a field."""
         return [column for column in self._named.get(field, ()) if field in self._given or column not in self._taken]
 
+    def named_columns(self, field: str) -> list[Column]:
+        """Return all columns whose names suggest a field."""
+        return self._named.get(field, [])
+
     def free(self) -> list[Column]:
         """Return the unassigned columns that have values."""
         return [column for column in self._columns if column.filled and column not in self._taken]
@@ -77,7 +79,7 @@ class ColumnRoles:
         return any(column in columns for columns in self._named.values())
 
     def _assign(self, field: str, candidates: Iterable[Column], *, is_by_content: bool = False) -> None:
-        if fitting := list(candidates):
+        if fitting := list(dict.fromkeys(candidates)):
             self.chosen[field], self.candidates[field] = fitting[0], fitting
             self._taken.add(fitting[0])
             if is_by_content:
@@ -97,10 +99,10 @@ class ColumnRoles:
         start = self.chosen.get("start")
         if start is not None and start.is_day:
             self._complete_day(start)
-        if "answer" not in self.chosen and "start" in self.chosen:
-            # An empty column of answer times shows that no call was answered, unless a duration says otherwise.
-            if not any(column.values - {"0"} for column in self.named("talk")):
-                self._assign("answer", (column for column in self.named("answer") if not column.time_cells))
+        # An empty column of answer times shows that no call was answered, unless a duration says otherwise.
+        has_durations = any(column.values - {"0"} for column in self.named("talk"))
+        if "answer" not in self.chosen and start is not None and not has_durations:
+            self._assign("answer", (column for column in self.named("answer") if not column.time_cells))
 
     def _complete_day(self, day: Column) -> None:
         """Find the times of day for a start that is only a date, or a better column for the start."""
@@ -113,13 +115,10 @@ class ColumnRoles:
         if whole and not clocks and "start" not in self._given:
             self._assign("start", whole)
             return
-        unnamed = [
-            column for column in self.free() if ":" in column.filled[0] and column not in self.named("talk")
-        ]  # fmt: skip
-        # Of a time of day and a duration, the time of day is the later one.
-        clocks = clocks or sorted(
-            filter(is_clock, unnamed), key=lambda column: -round((typical_gap_ms(day, day.joined_with(column)) or 0) / CALL_MS_MAX + 0.4)
-        )
+        if not clocks:
+            unnamed = (column for column in self.free() if ":" in column.filled[0] and column not in self.named("talk"))
+            # A duration such as 00:01:05 looks like a time of day, but is always shortly after midnight.
+            clocks = sorted(filter(is_clock, unnamed), key=_is_mostly_below_an_hour)
         if not clocks:
             return
         self._taken.add(clocks[0])
@@ -139,7 +138,9 @@ class ColumnRoles:
             fullest = max(whole or times, key=lambda column: len(column.time_cells))
             complete = [column for column in whole if len(column.time_cells) >= len(fullest.time_cells) - 1]
             near = [column for column in complete if _is_same_zone(column, fullest)] or [fullest]
-            self._assign("start", sorted(near, key=lambda other: typical_gap_ms(fullest, other) or 0), is_by_content=True)
+            self._assign(
+                "start", sorted(near, key=lambda other: typical_gap_ms(fullest, other) or 0), is_by_content=True
+            )
             if not whole:
                 self._complete_day(fullest)
         if "start" in self.chosen:
@@ -174,8 +175,9 @@ class ColumnRoles:
                 for column in self.named(field):
                     column.look_further()
             fitting = [column for column in self.named(field) if column.is_phone]
-            if field == "called" and field not in self._given:
-                fitting.sort(key=lambda column: column.long_number_share < 1 / 2 * max(c.long_number_share for c in self.named(field)))
+            # Of two columns such as "destination" and "called", one may have only a prefix.
+            longest = max((column.long_number_share for column in fitting), default=0)
+            fitting = [*(column for column in fitting if 2 * column.long_number_share >= longest), *fitting]
             self._assign(field, fitting)
 
     def _assign_unnamed_numbers(self) -> None:
@@ -191,8 +193,8 @@ class ColumnRoles:
         numbers.reverse()
         called = self.chosen.get("called")
         if "called" in self._given:
-            pass
-        elif called is None or (numbers and not called.long_number_share):
+            return
+        if called is None or (numbers and not called.long_number_share):
             self._assign("called", [*numbers, *self.candidates.get("called", ())], is_by_content=True)
         elif numbers:
             self.candidates["called"] += [column for column in numbers if column not in self.candidates["called"]]
@@ -226,7 +228,9 @@ class ColumnRoles:
             self._assign("status", (c for c in labels if has_answer_status(c, is_named=False)), is_by_content=True)
         if "call_id" not in self.chosen:
             unique = (column for column in self.free() if len(column.values) >= FITTING_SHARE * len(column.filled))
-            texts = (column for column in unique if not (self.is_suggested(column) or column.is_time or column.is_phone))
+            texts = (
+                column for column in unique if not (self.is_suggested(column) or column.is_time or column.is_phone)
+            )
             self._assign("call_id", (c for c in texts if c.mostly(_IDENTIFIER.fullmatch)), is_by_content=True)
 
     def group_columns(self) -> list[Column]:
@@ -245,6 +249,10 @@ def have_same_numbers(first: Column, second: Column) -> bool:
     """Return whether most rows have the same number in two columns, however it is written."""
     pairs = [[re.sub(r"@.*|\D", "", cell)[-7:] for cell in row] for row in zip(first.cells, second.cells, strict=True)]
     return 2 * sum(a == b for a, b in pairs) > len(pairs)
+
+
+def _is_mostly_below_an_hour(column: Column) -> bool:
+    return 2 * sum(cell.startswith(("0:", "00:")) for cell in column.filled) > len(column.filled)
 
 
 def _variety(column: Column) -> int:

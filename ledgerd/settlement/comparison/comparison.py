@@ -18,15 +18,26 @@ from itertools import combinations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.call_matching import difference_reason_sql, match_calls, remove_remaining_duplicates
-from ledgerd.settlement.clock_offset import measure_clock_offset
+from ledgerd.settlement.call_matching import (
+    difference_reason_sql,
+    match_calls,
+    remove_duplicates,
+    remove_remaining_duplicates,
+)
+from ledgerd.settlement.clock_offset import ClockOffset, measure_clock_offset
 from ledgerd.settlement.comparison.call_file_pricing import PricedFiles
-from ledgerd.settlement.comparison.call_table import remove_unmatched_direction
-from ledgerd.settlement.comparison.column_choice import choose_ambiguous_columns
+from ledgerd.settlement.comparison.call_selection import exclude_calls, select_matched_calls
+from ledgerd.settlement.comparison.column_choice import choose_by_agreement
+from ledgerd.settlement.comparison.notes import doubts_on_matches
 from ledgerd.settlement.comparison.number_correction import IS_SAME_NUMBER, complete_called_numbers, drop_row_counters
+from ledgerd.settlement.comparison.supplier_charges import SupplierCharges
+from ledgerd.settlement.comparison.time_zones import has_known_zone, move_to_other_zone, zone_offset_ms
 from ledgerd.settlement.money import format_total
+from ledgerd.settlement.prices.deck_guesses import INCREMENT
 from ledgerd.settlement.prices.price_conditions import FALLBACK_CONDITIONS
+from ledgerd.settlement.reading.assumptions import Guess, Totals
 from ledgerd.settlement.reading.choices import Choices
+from ledgerd.settlement.reading.reconciliation import OUTSIDE_PERIOD
 from ledgerd.tables.table_file import Files, as_file_list
 from ledgerd.tables.time_columns import format_utc
 
@@ -37,6 +48,8 @@ BY_MINUTE_MS: Final = 90_000
 """Tolerance for the time of a call in both files if one of them has no seconds."""
 READ_ROWS: Final = 10_000
 """Number of rows that are fetched from the database at a time."""
+CONFIRMING_CALLS_MIN: Final = 10
+"""If so many calls are all charged as the rate deck is read, that settles its increments."""
 OUTCOMES: Final = ("differs", "only_ours", "only_theirs", "duplicate_ours", "duplicate_theirs")
 
 
@@ -115,6 +128,7 @@ class Comparison(PricedFiles):
 
     Attributes:
         clocks: the offset between the clocks of the two carriers.
+        charges: what their file charges for each call; None if it does not say.
     """
 
     def __init__(
@@ -130,35 +144,64 @@ class Comparison(PricedFiles):
         _check_two_files(ours, theirs)
         super().__init__({"ours": ours, "theirs": theirs}, price_list, choices or Choices(), has_details=has_details)
 
-    def _load_and_price(self, files: Mapping[str, Files], price_list: Files | None, options: Choices) -> None:
-        super()._load_and_price(files, price_list, options)
-        self._create_difference_table(_reason_sql(options, "a.is_timed_out OR b.is_timed_out"))
+    def _choose_columns(self, opened: Mapping[str, CallFile]) -> dict[str, dict[str, str]]:
+        choose_by_agreement(self.db, opened["ours"], opened["theirs"])
+        charges = SupplierCharges(self.db, opened["theirs"])
+        self.charges = charges if charges.columns else None
+        return {"ours": {}, "theirs": dict(charges.columns)}
 
-    def _choose_columns(self, opened: Mapping[str, CallFile]) -> None:
-        choose_ambiguous_columns(self.db, opened["ours"], opened["theirs"])
+    def _needs_details(self, side: str) -> bool:
+        return self._has_details or (side == "theirs" and self.charges is not None)
 
-    def _prepare_calls(self, options: Choices) -> None:
-        """Match the calls, and correct the numbers of each file with the help of the other one."""
+    def _prepare_calls(self) -> None:
+        """Match the calls, and correct each file with the help of the other one."""
         drop_row_counters(self.db, *self.sides)
-        super()._prepare_calls(options)
-        self.clocks = measure_clock_offset(self.db, "ours", "theirs", round(options.time_tolerance * 1000))
-        if not options.time_tolerance and any(side.is_by_minute for side in self.sides.values()):
-            near_ms = max(self.clocks.near_ms, BY_MINUTE_MS)
-            self.clocks = replace(self.clocks, near_ms=near_ms, far_ms=max(self.clocks.far_ms, near_ms))
-        match_calls(self.db, "ours", "theirs", self.clocks, _reason_sql(options))
-        for side in self.sides.values():
-            if side.has_directions:
-                remove_unmatched_direction(self.db, side)
+        for name in self.sides:
+            remove_duplicates(self.db, name)
+        self.clocks = self._measure_clocks()
+        match_calls(self.db, "ours", "theirs", self.clocks, self._reason_sql())
+        self._guesses += select_matched_calls(self.db, self.sides, self.choices.direction, self.choices.where)
         for name in self.sides:
             remove_remaining_duplicates(self.db, name)
         complete_called_numbers(self.db)
         if self.has_callers:
             self._complete_callers()
+        self._zone_offset_ms = zone_offset_ms(self.clocks)
+        unknown = [side.file for side in self.sides.values() if not has_known_zone(side.file, self.choices)]
+        if self._zone_offset_ms and len(unknown) == 1:
+            self._guesses.append(move_to_other_zone(self.db, unknown[0], self.clocks))
+            self.clocks, self._zone_offset_ms = self._measure_clocks(), 0
+
+    def _measure_clocks(self) -> ClockOffset:
+        clocks = measure_clock_offset(self.db, "ours", "theirs", round(self.choices.time_tolerance * 1000))
+        if self.choices.time_tolerance or not any(side.file.is_by_minute for side in self.sides.values()):
+            return clocks
+        near_ms = max(clocks.near_ms, BY_MINUTE_MS)
+        return replace(clocks, near_ms=near_ms, far_ms=max(clocks.far_ms, near_ms))
+
+    def _reason_sql(self, is_timed_out: str = "FALSE") -> str:
+        """Return SQL for the reason why two paired calls differ; null if they agree within the user's tolerance."""
+        return difference_reason_sql(round(self.choices.talk_tolerance * 1000), IS_SAME_NUMBER, is_timed_out)
+
+    def _price(self) -> None:
+        super()._price()
+        self._create_difference_table(self._reason_sql("a.is_timed_out OR b.is_timed_out"))
+        if self.charges is not None:
+            self.charges.check()
+
+    def _exclude_outside(self, is_outside: str) -> None:
+        """Decide by our clock, and for a call that both files have by our record, so that no pair is torn apart."""
+        time = "coalesce(answer_ms, start_ms)"
+        alone = f"row IN (SELECT row FROM alone_theirs) AND {self.clocks.to_our_clock_sql(time)}"
+        for name, condition in (("ours", time), ("theirs", alone)):
+            rows = f"SELECT row FROM {name} WHERE {condition} {is_outside}"
+            exclude_calls(self.db, name, OUTSIDE_PERIOD, rows, is_matched=True)
+            self.db.execute(f"DELETE FROM difference WHERE row_{name} IN (SELECT row FROM {name}_excluded)")
 
     def _complete_callers(self) -> None:
         """Copy the callers' numbers of paired calls from the other file if a file has no column for them."""
         for name, other in (("ours", "theirs"), ("theirs", "ours")):
-            if "caller" not in self.sides[name].columns:
+            if "caller" not in self.sides[name].file.columns:
                 self.db.execute(f"""UPDATE {name} SET caller_number = other.caller_number
                     FROM pair JOIN {other} other ON other.row = pair.{other} WHERE pair.{name} = {name}.row""")
 
@@ -201,6 +244,32 @@ class Comparison(PricedFiles):
         """)
 
     # -- results -----------------------------------------------------------------------------------------------------
+
+    def guesses(self) -> list[Guess]:
+        """Return the guesses of both files, and the doubts that their comparison raises."""
+        guesses = [*super().guesses(), *doubts_on_matches(self)]
+        if self.charges is None:
+            return guesses
+        total = self.charges.total()
+        if total.calls >= CONFIRMING_CALLS_MIN and not total.wrong and total.charge is not None and total.price:
+            # Each call costs what the supplier charges for it, so it bills by the increments that were assumed.
+            evidence = "this gives the supplier's own charge for every call"
+            guesses = [guess._replace(evidence=evidence) if guess.subject == INCREMENT else guess for guess in guesses]
+        return guesses + self.charges.guesses(self.price_list.currency)
+
+    def totals(self) -> Totals:
+        """Return the amounts of both files, and what the supplier charges."""
+        totals, charge = super().totals(), self.amount_charged
+        return (
+            totals._replace(amounts={**totals.amounts, "the amount charged": charge})
+            if charge and self.price_list.lengths
+            else totals
+        )
+
+    @property
+    def amount_charged(self) -> int | None:
+        """Return the sum of the charges in their file, in 10^-4 of the currency; None if it has none."""
+        return self.charges.total().charge if self.charges else None
 
     @property
     def summary(self) -> ComparisonSummary:
@@ -251,7 +320,7 @@ class Comparison(PricedFiles):
 
     def differences(self, limit: int = 0) -> Iterator[CallDifference]:
         """Yield calls that do not match, the largest difference in money first. limit: 0 for all."""
-        texts = {name: f"t_{name}.call_id" for name, side in self.sides.items() if "call_id" in side.columns}
+        texts = {name: f"t_{name}.call_id" for name, side in self.sides.items() if "call_id" in side.file.columns}
         found = self.db.execute(f"""
             SELECT outcome, coalesce(why, ''), d.start_ms, d.number,
                 coalesce(nullif(a.destination, ''), b.destination, ''),
@@ -268,11 +337,6 @@ class Comparison(PricedFiles):
         while rows := found.fetchmany(READ_ROWS):
             for outcome, why, start_ms, number, *rest in rows:
                 yield CallDifference(outcome, why, format_utc(start_ms), str(number), *rest)
-
-
-def _reason_sql(options: Choices, is_timed_out: str = "FALSE") -> str:
-    """Return SQL for the reason why two paired calls differ; null if they agree within the user's tolerance."""
-    return difference_reason_sql(round(options.talk_tolerance * 1000), IS_SAME_NUMBER, is_timed_out)
 
 
 def _check_two_files(ours: Files, theirs: Files) -> None:

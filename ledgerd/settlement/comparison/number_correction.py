@@ -78,10 +78,12 @@ def complete_called_numbers(db: DuckDBPyConnection) -> None:
         code, is_longer, count, pairs = usual
         if count < USUAL_SHARE * pairs:
             _complete_local_numbers(db, side)
-        db.execute(f"UPDATE {side} SET number = corrected.number FROM corrected WHERE corrected.row = {side}.row")
+        db.execute(
+            f"UPDATE {side} SET number = corrected.number, is_national = FALSE FROM corrected WHERE corrected.row = {side}.row"
+        )
         with_code = f"'{code}' || number" if is_longer else f"regexp_replace(number::VARCHAR, '^{code}', '')"
-        is_so = "TRUE" if count >= USUAL_SHARE * pairs else "is_national"
-        db.execute(f"""UPDATE {side} SET number = ({with_code})::BIGINT
+        is_so = "TRUE" if count >= USUAL_SHARE * pairs else f"is_national AND number >= {LOCAL_END}"
+        db.execute(f"""UPDATE {side} SET number = coalesce(try_cast({with_code} AS BIGINT), number), is_national = FALSE
             WHERE {is_so} AND row IN (SELECT row FROM alone_{side})""")
 
 
@@ -102,7 +104,7 @@ def _complete_local_numbers(db: DuckDBPyConnection, side: str) -> None:
             SELECT digits, arg_max(code, calls) AS code FROM local GROUP BY digits
             HAVING max(calls) FILTER (code IS NOT NULL) >= {USUAL_SHARE} * sum(calls)
         )
-        UPDATE {side} SET number = (usual.code || number)::BIGINT FROM usual
-        WHERE {is_local} AND length(number::VARCHAR) = usual.digits AND NOT is_national
+        UPDATE {side} SET number = (usual.code || number)::BIGINT, is_national = FALSE FROM usual
+        WHERE {is_local} AND length(number::VARCHAR) = usual.digits
             AND row IN (SELECT row FROM alone_{side})
     """)

@@ -30,10 +30,58 @@ PREFIX_DIGITS_MAX: Final = 10
 PREFIXES_MAX: Final = 3
 NATIONAL_DIGITS_MAX: Final = 10
 """Longer numbers without a leading zero begin with a country code."""
-COUNTRIES: Final = (
-    "1 44 49 33 61 91 34 39 31 43 41 32 48 46 55 52 27 353 64 7 90 351 45 47 358 420 36 40 30 380 81 82 86 62 63 60 65 "
-    "66 84 92 880 971 966 972 20 234 254 54 56 57"
-).split()
+COUNTRIES: Final = [
+    "1",
+    "44",
+    "49",
+    "33",
+    "61",
+    "91",
+    "34",
+    "39",
+    "31",
+    "43",
+    "41",
+    "32",
+    "48",
+    "46",
+    "55",
+    "52",
+    "27",
+    "353",
+    "64",
+    "7",
+    "90",
+    "351",
+    "45",
+    "47",
+    "358",
+    "420",
+    "36",
+    "40",
+    "30",
+    "380",
+    "81",
+    "82",
+    "86",
+    "62",
+    "63",
+    "60",
+    "65",
+    "66",
+    "84",
+    "92",
+    "880",
+    "971",
+    "966",
+    "972",
+    "20",
+    "234",
+    "254",
+    "54",
+    "56",
+    "57",
+]
 """The countries that are tried if nothing suggests one. Of several that fit equally well, the first is taken."""
 
 
@@ -50,7 +98,9 @@ def has_possible_length(beginning: int, length: int) -> bool:
     country = country_of(beginning)
     if not country:
         return False
-    metadata = PhoneMetadata.metadata_for_region_or_calling_code(int(country), region_code_for_country_code(int(country)))
+    metadata = PhoneMetadata.metadata_for_region_or_calling_code(
+        int(country), region_code_for_country_code(int(country))
+    )
     freephone = metadata.toll_free.possible_length if metadata and metadata.toll_free else ()
     return length - len(country) in (*national_lengths(country), *freephone)
 
@@ -89,12 +139,16 @@ class Numbering(NamedTuple):
 
     plan: DialPlan
     guesses: tuple[Guess, ...] = ()
+    has_unmarked_numbers: bool = False
+    """Some numbers do not begin with a plus."""
 
 
 class NumberEvidence:
     """The numbers of one call file, and what is known about them."""
 
-    def __init__(self, file: str, called: Sequence[str], callers: Sequence[str], other: Callable[[], list[str]]) -> None:
+    def __init__(
+        self, file: str, called: Sequence[str], callers: Sequence[str], other: Callable[[], list[str]]
+    ) -> None:
         """Collect the evidence. called, callers: distinct numbers as dialled. other: returns the other file's."""
         self._file, self._callers, self._other = file, callers, other
         self._unmarked = [digits for digits in called if digits[0] != "+" and len(digits) > EXTENSION_DIGITS_MAX]
@@ -131,7 +185,7 @@ class NumberEvidence:
                 guesses = [guess for guess in guesses if guess.subject != COUNTRY]
                 stripped = self._choose_country(DialPlan(prefixes=stripped.prefixes), guesses)
             plan = stripped
-        return Numbering(plan, tuple(guesses))
+        return Numbering(plan, tuple(guesses), bool(self._unmarked))
 
     def _has_prefix(self, plan: DialPlan, prefix: str) -> bool:
         """Return whether a prefix that the user gave is in this file, where 9 may as well begin India's 91."""
@@ -187,7 +241,8 @@ class NumberEvidence:
             if country and fit(country) >= least and fit(country) > as_written + RIVAL_MARGIN:
                 guesses.append(Guess(COUNTRY, self._describe(country, numbers[0]), evidence=evidence))
                 return self._with_bare_lengths(plan._replace(country=country))
-        if as_written >= VALID - RIVAL_MARGIN and fit("1") < VALID - RIVAL_MARGIN:
+        # Local numbers also lack their area code; matching completes them from the other file.
+        if other_country or (as_written >= VALID - RIVAL_MARGIN > fit("1")):
             return plan
         fits = {country: fit(country) for country in dict.fromkeys(("", self.callers_country, *COUNTRIES))}
         rivals = [country for country, score in fits.items() if score >= max(fits.values()) - RIVAL_MARGIN]
@@ -207,7 +262,9 @@ class NumberEvidence:
         if len(rivals) == 1 and len(numbers) >= CERTAIN_NUMBERS:
             return [Guess(COUNTRY, reading, evidence="they fit no other numbering plan")] if rivals[0] else []
         alternatives = tuple(
-            Alternative(f"they are of country code {rival}" if rival else "they are complete", {"country": rival or NONE})
+            Alternative(
+                f"they are of country code {rival}" if rival else "they are complete", {"country": rival or NONE}
+            )
             for rival in rivals[1 : RIVALS_MAX + 1] or ([""] if rivals[0] else [])
         )
         return [Guess(COUNTRY, reading, alternatives, confirm={"country": rivals[0] or NONE})] if alternatives else []
@@ -219,7 +276,9 @@ class NumberEvidence:
         numbers = self._unmarked[:: len(self._unmarked) // (2 * SCORED_NUMBERS) + 1]
         countries = dict.fromkeys((plan.country, *((self.callers_country, "1") if is_country_open else ())))
         for _ in range(PREFIXES_MAX):
-            doubtful = [digits for digits, score in zip(numbers, self._scores(plan, numbers), strict=True) if score < VALID]
+            doubtful = [
+                digits for digits, score in zip(numbers, self._scores(plan, numbers), strict=True) if score < VALID
+            ]
             if len(doubtful) < 2:
                 break
             gains = []

@@ -6,16 +6,26 @@ Amounts are text with all decimals, or numbers in the workbook. Text from the fi
 from __future__ import annotations
 
 import csv
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from datetime import datetime, time, timedelta
 from decimal import Decimal
+from functools import cached_property
 from pathlib import Path
-from typing import IO, Final
+from typing import IO, Any, Final
+from zoneinfo import ZoneInfo
 
+from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.comparison.comparison import CallDifference, Comparison, OutcomeTotals
-from ledgerd.settlement.comparison.notes import comparison_notes
+from ledgerd.settlement.comparison.notes import comparison_notes, describe_files
+from ledgerd.settlement.comparison.supplier_charges import ChargeTotals, WrongCharge
 from ledgerd.settlement.money import CALL_PLACES, format_price, format_total
-from ledgerd.settlement.reading.report import Report, Table, render_report_html
+from ledgerd.settlement.periods import parse_period
+from ledgerd.settlement.reading.assumptions import Totals, mark_provisional, price_guesses
+from ledgerd.settlement.reading.choices import Choices
+from ledgerd.settlement.reading.report import Report, Table, assumption_sentences, reconciliation_table
 from ledgerd.settlement.workbooks import MONEY, TEXT_STAYS_TEXT, write_sheet
+from ledgerd.tables.table_file import Files
+from ledgerd.tables.time_columns import format_utc
 
 SHOWN_ROWS: Final = 12
 PAGE_ROWS: Final = 24
@@ -39,6 +49,9 @@ DESTINATION_COLUMNS: Final = (
     "destination", "calls_ours", "calls_theirs", "seconds_ours", "seconds_theirs", "amount_ours", "amount_theirs",
     "difference",
 )  # fmt: skip
+CHARGE_COLUMNS: Final = (
+    "start", "called", "destination", "seconds", "billed_seconds", "deck_seconds", "amount_charged", "amount_theirs",
+)  # fmt: skip
 _FORMULA: Final = ("=", "+", "-", "@", "\t", "\r")
 
 
@@ -51,33 +64,184 @@ def describe_clock_offset(comparison: Comparison) -> str:
     far = f"{abs(ahead_ms) / 1000:,.1f} s {'ahead of' if ahead_ms > 0 else 'behind'}"
     least, most = clocks.range_ms
     changes = f" ({least / 1000:+,.0f} to {most / 1000:+,.0f} s within the file)" if most - least > 2_000 else ""
-    return f"Their clock is {far} ours{changes}: taken off before calls were matched."
+    return f"Their clock is {far} ours{changes}: corrected before matching."
+
+
+class ComparisonReport:
+    """A comparison with its priced assumptions, and everything that is reported about it. Close it when done.
+
+    Attributes:
+        comparison: the calls.
+        assumptions: each guess with its most expensive alternative, the provisional ones first.
+    """
+
+    def __init__(
+        self, ours: Files, theirs: Files, price_list: Files | None, choices: Choices, *, has_details: bool = False
+    ) -> None:
+        """Compare the files, and again for each guess that they leave open. Raises ConfigError."""
+
+        def evaluate(other: Choices) -> Totals:
+            with _compare(ours, theirs, price_list, other) as comparison:
+                return comparison.totals()
+
+        self.comparison = comparison = _compare(ours, theirs, price_list, choices, has_details=has_details)
+        try:
+            self.assumptions = price_guesses(comparison.guesses(), comparison.choices, comparison.totals(), evaluate)
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        """Delete the temporary files."""
+        self.comparison.close()
+
+    @cached_property
+    def verdict(self) -> str:
+        """Return the result in a sentence or two."""
+        comparison = self.comparison
+        summary, (ours, theirs, *_) = comparison.summary, comparison.totals().amounts.values()
+        odd = summary.differs + summary.only_ours + summary.only_theirs
+        calls = format_count(summary.matched + odd, "call")
+        matches = (
+            f"{odd:,} of {calls} {'differs' if odd == 1 else 'differ'} or {'is' if odd == 1 else 'are'} in only one file"
+            if odd
+            else f"the files agree on {calls}"
+        )
+        if not comparison.price_list.lengths:
+            gap = f"{abs(theirs - ours):,} s {'longer' if theirs > ours else 'shorter'} than"
+            return mark_provisional(
+                f"Their calls are {gap if theirs != ours else 'as long as'} ours; {matches}.", self.assumptions
+            )
+        verdict = f"By the rate deck, their calls cost {self._compared(theirs, ours)} ours; {matches}."
+        total = comparison.charges.total() if comparison.charges else None
+        if total is not None and total.wrong and total.charge is not None:
+            charges = (
+                f"They charge {self._compared(total.charge, total.price)} the rate deck gives for their own calls."
+            )
+            verdict = f"{charges} {verdict}"
+        elif total is not None and total.wrong:
+            verdict = (
+                f"They bill {format_count(total.wrong, 'call')} for other durations than the deck gives. {verdict}"
+            )
+        return mark_provisional(verdict, self.assumptions)
+
+    def _compared(self, amount: int, other: int) -> str:
+        """Return ``12.00 EUR, 2.00 more than``."""
+        text, gap = format_total(amount), Decimal(format_total(amount)) - Decimal(format_total(other))
+        relation = f"{abs(gap)} {'more' if gap > 0 else 'less'} than" if gap else "the same as"
+        return f"{f'{text} {self.comparison.price_list.currency}'.strip()}, {relation}"
+
+    @cached_property
+    def notes(self) -> list[str]:
+        """Return the open assumptions, and what else is unusual."""
+        return [*assumption_sentences(self.assumptions, is_provisional=True), *comparison_notes(self.comparison)]
+
+    def to_report(self, rows: int = SHOWN_ROWS) -> Report:
+        """Return the report, with at most ``rows`` destinations and calls in each table."""
+        comparison = self.comparison
+        tables = [reconciliation_table(comparison.reconciliations()), *report_tables(comparison, rows)]
+        settled = assumption_sentences(self.assumptions, is_provisional=False)
+        read = [*describe_files(comparison), *settled, describe_clock_offset(comparison)]
+        return Report(comparison.title, self.verdict, tables, self.notes, read)
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the figures for ``--json``."""
+        comparison, charge = self.comparison, self.comparison.amount_charged
+        reconciliations = zip(comparison.sides, comparison.reconciliations(), strict=True)
+        return comparison.summary._asdict() | {
+            "amount_charged": None if charge is None else format_total(charge),
+            "charged_differently": comparison.charges.total().wrong if comparison.charges else None,
+            "verdict": self.verdict,
+            "provisional": any(assumption.is_provisional for assumption in self.assumptions),
+            "reconciliation": {name: reconciliation.to_json() for name, reconciliation in reconciliations},
+            "assumptions": [assumption.to_json() for assumption in self.assumptions],
+            "read": describe_files(comparison),
+            "notes": self.notes,
+        }
+
+
+def _compare(
+    ours: Files, theirs: Files, price_list: Files | None, choices: Choices, *, has_details: bool = False
+) -> Comparison:
+    """Return the comparison of the calls in ``choices.period``, whose days are those of the user's time zone."""
+    days = parse_period(choices.period, "--period") if choices.period else None
+    comparison = Comparison(ours, theirs, price_list, choices, has_details=has_details)
+    if days is not None:
+        zone = ZoneInfo(choices.timezone or "UTC")
+        start, end = (datetime.combine(day, time(), zone) for day in (days[0], days[1] + timedelta(days=1)))
+        comparison.restrict_to_period(int(start.timestamp()) * 1000, int(end.timestamp()) * 1000)
+    return comparison
 
 
 def report_tables(comparison: Comparison, rows: int = SHOWN_ROWS) -> list[Table]:
-    """Return the tables of totals, outcomes, destinations and calls; the last two have at most ``rows`` rows."""
+    """Return the tables of totals, outcomes, destinations, calls and charges; lists have at most ``rows`` rows."""
     currency = comparison.price_list.currency
-    tables = [_totals_table(comparison), _outcomes_table(comparison.outcomes(), currency)]
+    outcomes, calls = (
+        _outcomes_table(comparison.outcomes(), currency),
+        calls_table(comparison.differences(rows), currency),
+    )
+    if not comparison.price_list.lengths:
+        # The amounts, in the last three columns, would all be zero.
+        return [
+            _totals_table(comparison),
+            _without_columns(outcomes, -3, -2, -1),
+            _without_columns(calls, 3, -3, -2, -1),
+        ]
     destinations = [
         (
-            one.destination or "(no price)",
-            *_format_counts(one.calls_ours, one.calls_theirs),
-            *_format_counts(one.seconds_ours, one.seconds_theirs),
-            *_format_amounts(one.price_ours, one.price_theirs),
+            total.destination or "(unnamed or no rate)",
+            *_format_counts(total.calls_ours, total.calls_theirs, total.seconds_ours, total.seconds_theirs),
+            *_format_amounts(total.price_ours, total.price_theirs),
         )
-        for one in comparison.destinations()[:rows]
+        for total in comparison.destinations()[:rows]
     ]
-    if comparison.price_list.lengths:
-        names = ("destination", "calls ours", "theirs", "seconds ours", "theirs", *_amount_names(currency))
-        tables.append(Table("Destinations, by difference", names, destinations))
-    tables.append(calls_table(comparison.differences(rows), currency))
-    return tables
+    names = ("destination", "our calls", "theirs", "our seconds", "theirs", *_amount_names(currency))
+    tables = [_totals_table(comparison), outcomes, Table("Destinations, largest difference first", names, destinations)]
+    return [*tables, calls, *_charge_tables(comparison, rows)]
+
+
+def _without_columns(table: Table, *places: int) -> Table:
+    dropped = {place % len(table.names) for place in places}
+    names, *rows = ([cell for at, cell in enumerate(row) if at not in dropped] for row in (table.names, *table.rows))
+    return Table(table.title, names, rows, table.text_columns - sum(place < table.text_columns for place in dropped))
+
+
+def _charge_tables(comparison: Comparison, rows: int) -> list[Table]:
+    """Return the destinations and calls for which the supplier charges or bills something else than the deck gives."""
+    charges = comparison.charges
+    if charges is None:
+        return []
+    names = ("billed seconds", "by deck", f"charged {comparison.price_list.currency}".strip(), "by deck", "difference")
+
+    def cells(billed: ChargeTotals | WrongCharge, format_amount: Callable[[int], str]) -> tuple[str, ...]:
+        charge, price = billed.charge or 0, billed.price or 0
+        amounts = format_amount(charge), format_amount(price), with_plus_sign(format_amount(charge - price))
+        return *_format_counts(billed.billed_s or 0, billed.deck_s or 0), *amounts
+
+    destinations = [
+        (total.destination, *_format_counts(total.calls, total.wrong), *cells(total, format_total))
+        for total in charges.by_destination()[:rows]
+    ]
+    calls = [
+        (_format_start(format_utc(call.start_ms)), str(call.called), f"{call.seconds:,}", *cells(call, format_price))
+        for call in charges.wrong_calls(rows)
+    ]
+    unknown = [*(() if charges.has_billed else (-5, -4)), *(() if charges.has_charges else (-3, -2, -1))]
+    title = "Their charges against the rate deck"
+    return [
+        _without_columns(Table(title, ("destination", "calls", "that differ", *names), destinations), *unknown),
+        _without_columns(Table(f"{title}, by call", ("start", "called", "seconds", *names), calls, 2), *unknown),
+    ]
+
+
+def _format_start(start: str) -> str:
+    return start[:19].replace("T", " ")
 
 
 def calls_table(calls: Iterable[CallDifference], currency: str) -> Table:
     """Return a table of calls that differ or are missing in one file."""
-    columns = ("what", "start (UTC, our clock)", "called", "destination", "s ours", "theirs", *_amount_names(currency))
-    title = "Calls that do not match, the most expensive first"
+    columns = ("outcome", "start (UTC)", "called", "destination", "our seconds", "theirs", *_amount_names(currency))
+    title = "Calls that do not match, largest difference first"
     return Table(title, columns, [_difference_cells(call) for call in calls], 4)
 
 
@@ -98,20 +262,23 @@ def _totals_table(comparison: Comparison) -> Table:
     ]
     if comparison.price_list.lengths:
         rows.append((f"amount, {summary.currency}".rstrip(", "), *_format_amounts(*price)))
-    return Table("", ("", "ours", "theirs", "difference"), rows)
+    if (charge := comparison.amount_charged) is not None:
+        gap = with_plus_sign(format_total(charge - price[0])) if comparison.price_list.lengths else ""
+        rows.append(("charged in their file", "", format_total(charge), gap))
+    return Table("Totals", ("", "ours", "theirs", "difference"), rows)
 
 
 def _outcomes_table(outcomes: Sequence[OutcomeTotals], currency: str) -> Table:
     rows = []
-    for one in outcomes:
+    for one in (outcome for outcome in outcomes if outcome.calls):
         rows.append((OUTCOME_WORDS[one.outcome], f"{one.calls:,}", *_format_amounts(one.price_ours, one.price_theirs)))
         if one.unanswered and one.outcome.startswith("only"):
             rows.append(("of these, not answered", f"{one.unanswered:,}", *_format_amounts(0, 0)))
-    return Table("", ("", "calls", *_amount_names(currency)), rows)
+    return Table("Calls by outcome", ("", "calls", *_amount_names(currency)), rows)
 
 
 def _amount_names(currency: str) -> tuple[str, str, str]:
-    return f"{currency} ours", "theirs", "difference"
+    return f"our {currency or 'amount'}", "theirs", "difference"
 
 
 def _format_counts(*values: int) -> tuple[str, ...]:
@@ -138,7 +305,7 @@ def _difference_cells(call: CallDifference) -> tuple[str, ...]:
     seconds = ("-" if value is None else f"{value:,}" for value in (call.seconds_ours, call.seconds_theirs))
     amounts = ("-" if value is None else format_price(value) for value in (call.price_ours, call.price_theirs))
     difference = with_plus_sign(format_price(call.price_difference))
-    return what, call.start[:19].replace("T", " "), call.called, call.destination, *seconds, *amounts, difference
+    return what, _format_start(call.start), call.called, call.destination, *seconds, *amounts, difference
 
 
 # -- files -----------------------------------------------------------------------------------------------------------
@@ -178,41 +345,33 @@ def _decimal_amount(units: int | None) -> Decimal | None:
     return None if units is None else Decimal(units).scaleb(-CALL_PLACES)
 
 
-def render_comparison_html(comparison: Comparison, title: str) -> str:
-    """Return the comparison as an HTML page."""
-    notes, tables = comparison_notes(comparison), report_tables(comparison, PAGE_ROWS)
-    return render_report_html(Report(title, describe_clock_offset(comparison), tables, notes, ()))
-
-
-def write_comparison_workbook(comparison: Comparison, path: Path) -> None:
-    """Write an Excel workbook with the summary, all destinations, and the calls that differ or are missing."""
+def write_comparison_workbook(result: ComparisonReport, path: Path) -> None:
+    """Write an Excel workbook with the summary, the reconciliation, all destinations, and the calls that differ."""
     import xlsxwriter
 
+    comparison, report = result.comparison, result.to_report(1)
     with xlsxwriter.Workbook(str(path), {**TEXT_STAYS_TEXT, "constant_memory": True}) as book:
         sheet, money = book.add_worksheet("Summary"), book.add_format({"num_format": MONEY})
         sheet.set_column(0, 0, 24)
-        for row, (name, value) in enumerate(comparison.summary._asdict().items()):
+        figures, charge = comparison.summary._asdict(), comparison.amount_charged
+        figures |= {} if charge is None else {"amount_charged": format_total(charge)}
+        for row, (name, value) in enumerate(figures.items()):
             is_amount = name.startswith("amount")
             sheet.write_row(row, 0, [name, Decimal(value) if is_amount else value], money if is_amount else None)
-        for row, note in enumerate(
-            [comparison.title, describe_clock_offset(comparison), *comparison_notes(comparison)],
-            len(comparison.summary) + 1,
-        ):
+        for row, note in enumerate([report.title, report.verdict, *report.notes, *report.read], len(figures) + 1):
             sheet.write_string(row, 0, note)
         destinations = (
-            (
-                *destination[:5],
-                *map(
-                    _decimal_amount,
-                    (
-                        destination.price_ours,
-                        destination.price_theirs,
-                        destination.price_theirs - destination.price_ours,
-                    ),
-                ),
-            )
-            for destination in comparison.destinations()
+            (*total[:5], *map(_decimal_amount, (*total[5:], total.price_theirs - total.price_ours)))
+            for total in comparison.destinations()
         )
         write_sheet(book, "Destinations", DESTINATION_COLUMNS, destinations)
         differences = map(_difference_values, comparison.differences(SHEET_ROWS_MAX))
         write_sheet(book, "Differences", DIFFERENCE_COLUMNS, differences)
+        parts = ((file.file, *part) for file in comparison.reconciliations() for part in file.parts)
+        write_sheet(book, "Reconciliation", ("file", "heading", "rows", "seconds"), parts)
+        if comparison.charges is not None and (wrong := comparison.charges.wrong_calls(SHEET_ROWS_MAX)):
+            charges = (
+                (format_utc(call.start_ms), str(call.called), *call[2:6], *map(_decimal_amount, call[6:]))
+                for call in wrong
+            )
+            write_sheet(book, "Charges", CHARGE_COLUMNS, charges)

@@ -95,7 +95,9 @@ class SupplierCharges:
         sign = -1 if sum(amounts) < 0 else 1
         digits = f"replace(regexp_replace({column.sql}, '[^-0-9{separator}]', '', 'g'), ',', '.')"
         plain = f"try_cast({column.sql} AS DECIMAL(18, 8))" if separator == "." else "NULL"
-        self.columns["charge"] = f"CAST(coalesce({plain}, try_cast({digits} AS DECIMAL(18, 8))) AS DECIMAL(28, 8)) * {sign * 10**RATE_PLACES}"
+        self.columns["charge"] = (
+            f"CAST(coalesce({plain}, try_cast({digits} AS DECIMAL(18, 8))) AS DECIMAL(28, 8)) * {sign * 10**RATE_PLACES}"
+        )
         self.columns["charge"] = f"CAST({self.columns['charge']} AS BIGINT)"
 
     def check(self) -> None:
@@ -171,7 +173,9 @@ def _find_charge_columns(file: CallFile) -> list[Column]:
     talks = file.sample_durations_ms()
     # A price may be that of the call or of a minute.
     named = [column for column in named if not _MAY_BE_RATE.search(column.name) or _grows_with(column, talks)]
-    unnamed = (column for column in file.roles.free() if not file.roles.is_suggested(column) and column not in durations)
+    unnamed = (
+        column for column in file.roles.free() if not file.roles.is_suggested(column) and column not in durations
+    )
     decimals = (column for column in unnamed if any(re.search(r"[0-9][.,][0-9]{2}", cell) for cell in column.filled))
     return named or [c for c in decimals if _has_amounts(c) and _grows_with(c, talks) and not _is_duration(c, talks)]
 

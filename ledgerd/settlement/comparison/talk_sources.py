@@ -10,8 +10,8 @@ from typing import Final
 
 from ledgerd.settlement.comparison.column_contents import FITTING_SHARE, Column
 from ledgerd.settlement.comparison.column_roles import RINGING_MS_MAX, ColumnRoles
+from ledgerd.tables.dates import MINUTE_MS
 from ledgerd.tables.duration_columns import DurationFormat, find_unit_in_name
-from ledgerd.tables.time_columns import MINUTE_MS
 
 TALK_SHARE_MIN: Final = 0.2
 """A column whose sum is a smaller share than this of the largest sum has ringing or hold times."""
@@ -96,7 +96,7 @@ def find_talk_sources(roles: ColumnRoles, unit: str, *, is_given: bool, is_by_mi
     for column in roles.named("talk"):
         column.look_further()
     columns = [column for column in roles.named("talk") if column.duration_formats]
-    spans = _spans_ms(roles)
+    spans = spans_ms(roles)
     slack_ms = MINUTE_MS if is_by_minute else 1_100
     if not columns and not is_given:
         roles.by_content.add("talk")
@@ -118,7 +118,7 @@ def find_talk_sources(roles: ColumnRoles, unit: str, *, is_given: bool, is_by_mi
     return sources or [TalkSource(begun=begun)]
 
 
-def _spans_ms(roles: ColumnRoles) -> list[int | None]:
+def spans_ms(roles: ColumnRoles) -> list[int | None]:
     """Return for each row the time from its answer, or else its start, to its end."""
     begun, end = roles.chosen.get("answer") or roles.chosen.get("start"), roles.chosen.get("end")
     if begun is None or end is None:
@@ -188,10 +188,11 @@ def _is_in_other_zone(spans: Sequence[int | None], source: TalkSource) -> bool:
 def other_units(sources: Sequence[TalkSource]) -> Iterator[TalkSource]:
     """Yield the other units in which the column of the first source would be plausible."""
     first = sources[0]
+    is_open = not first.is_plausible or first.unit_option == "milliseconds"
     for source in sources[1:]:
-        if source.column is first.column and source.format and source.is_plausible:
-            if source.format.unit in UNITS_IN_USE or not first.is_plausible or first.unit_option == "milliseconds":
-                yield source
+        is_in_use = source.format is not None and source.format.unit in UNITS_IN_USE
+        if source.column is first.column and (is_in_use or is_open) and source.is_plausible:
+            yield source
 
 
 def other_columns(sources: Sequence[TalkSource]) -> Iterator[tuple[TalkSource, bool]]:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Sequence
 from typing import Final
 
 from ledgerd.tables.column_names import ColumnVocabulary, name_patterns, parse_column_names
@@ -17,13 +15,6 @@ _NO_PREFIX: Final = r"orig\w*|source|caller|a|tech|strip|add|prepend|name"
 _NO_SECONDS: Final = r"rate|rates|price|cost|charge|fee|pence|cents?|buy\w*|new|date|id"
 _REGION: Final = r"(?:eea|eer|eu|europe)\b"
 _OUTSIDE: Final = "non|not|outside|extra|ex|out of"
-
-
-def _number_columns(rows: Sequence[Sequence[str]]) -> tuple[str, ...]:
-    """Return the names ``column 1`` and so on if the first row has a rate, and so is not a header."""
-    is_table = bool(rows) and len(rows[0]) > 1 and all(len(row) == len(rows[0]) for row in rows)
-    has_rate = is_table and any(re.fullmatch(r"\W{0,3}[0-9]*[.,][0-9]+", cell) for cell in rows[0])
-    return tuple(f"column {number}" for number in range(1, len(rows[0]) + 1)) if has_rate else ()
 
 
 DECK_COLUMNS: Final = ColumnVocabulary(
@@ -120,5 +111,5 @@ DECK_COLUMNS: Final = ColumnVocabulary(
             r"(?:invalid|no|without|missing|unknown) (?:valid )?(?:cli|a ?number|number|caller|origin)"
         ),
     },
-    _number_columns,
+    by_content=True,
 )

@@ -19,7 +19,13 @@ _USUAL: Final = ("rate", "fee", "minimum_s", "increment_s", "destination")
 
 
 def price_calls(
-    db: DuckDBPyConnection, side: str, price_list: PriceList, condition: str, *, has_details: bool = False
+    db: DuckDBPyConnection,
+    side: str,
+    price_list: PriceList,
+    condition: str,
+    *,
+    has_details: bool = False,
+    number: str = "number",
 ) -> dict[str, int]:
     """Create the table ``SIDE_price`` with the talk time, price and destination of each answered call in ``side``.
 
@@ -28,12 +34,13 @@ def price_calls(
 
     condition: SQL of the price condition that a call meets; empty if prices have no conditions. For prices with
     conditions, this also creates the table ``SIDE_met`` with the condition of each call, and returns the number of
-    calls by condition.
+    calls by condition. number: SQL of the number by which a call is rated.
     """
     details = ", rate BIGINT, billed BIGINT" if has_details else ""
     db.execute(f"CREATE TABLE {side}_price (row BIGINT, seconds BIGINT, price BIGINT, destination VARCHAR{details})")
+    rated = f"(SELECT row, {number} AS number, answer_ms, talk_ms FROM {side})"
     if not price_list.conditions:
-        _add_prices(db, side, f"FROM {side}", "price_list", price_list, has_details=has_details)
+        _add_prices(db, side, f"FROM {rated}", "price_list", price_list, has_details=has_details)
         return {}
     db.execute(f"""CREATE OR REPLACE TEMP TABLE {side}_met AS SELECT row, {condition} AS condition FROM {side}
         WHERE answer_ms IS NOT NULL""")
@@ -48,7 +55,7 @@ def price_calls(
         )
         if len(listed.intersection(held)) > 1:
             _keep_one_price_per_prefix(db)
-        calls = f"FROM {side} SEMI JOIN (FROM {side}_met WHERE condition = '{name}') USING (row)"
+        calls = f"FROM {rated} SEMI JOIN (FROM {side}_met WHERE condition = '{name}') USING (row)"
         _add_prices(db, side, calls, "applicable_price", price_list, has_details=has_details)
     return met
 

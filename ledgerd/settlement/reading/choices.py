@@ -25,7 +25,18 @@ ALLOWED_VALUES: Final[Mapping[str, tuple[str, ...]]] = {
     "rate_by": ("lrn", "number"),
     **dict.fromkeys(
         ("duration_unit", "theirs_duration_unit"),
-        ("seconds", "minutes", "milliseconds", "centiseconds", "microseconds", "nanoseconds", "hours", "days"),
+        (
+            "seconds",
+            "minutes",
+            "milliseconds",
+            "centiseconds",
+            "microseconds",
+            "nanoseconds",
+            "hours",
+            "days",
+            "minutes.seconds",
+            "hhmmss",
+        ),
     ),
 }
 """The values of the fields that are a choice from a list."""

@@ -12,11 +12,11 @@ from datetime import date
 from decimal import Decimal
 from itertools import product
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledgerd.runtime.count_format import format_count
-from ledgerd.settlement.comparison.call_file_pricing import PricedFiles, name_option_in_hints
+from ledgerd.settlement.comparison.call_file_pricing import name_option_in_hints, rate_calls
 from ledgerd.settlement.comparison.comparison import Comparison
 from ledgerd.settlement.prices.price_conditions import country_code_sql, local_time_sql
 from ledgerd.settlement.prices.price_list_reader import PriceListReader
@@ -33,9 +33,6 @@ from ledgerd.settlement.supplier_invoices.explanation import (
 from ledgerd.settlement.supplier_invoices.invoice_file import CALLS, TOTAL, InvoiceFile, InvoiceLine, InvoiceOptions
 from ledgerd.settlement.supplier_invoices.line_groups import CallGroup, LineGroup, group_lines
 from ledgerd.tables.table_file import Files, TableFile, refuse_long_lines
-
-if TYPE_CHECKING:
-    from ledgerd.settlement.comparison.call_file import CallFile
 
 WRONG_UNIT_FACTOR: Final = 10
 RIGHT_UNIT_FACTOR: Final = 2
@@ -94,35 +91,6 @@ class CheckedLines(NamedTuple):
         return self.amount - self.amount_ours
 
 
-class OwnCalls(PricedFiles):
-    """Reads and prices our calls, for an invoice that is checked without the supplier's call file.
-
-    If the unit of the talk time is uncertain, the unit is chosen that fits the invoiced minutes best.
-    """
-
-    def __init__(self, ours: Files, price_list: Files, options: Choices, invoice: InvoiceFile) -> None:
-        """Read and price the calls. Raises ConfigError."""
-        self._invoice = invoice
-        super().__init__({"ours": ours}, price_list, options, has_details=True)
-
-    def _choose_columns(self, opened: Mapping[str, CallFile]) -> None:
-        file, minutes = opened["ours"], self._invoice.minutes
-        readings = [place for place, one in enumerate(file.talk_sources) if one.column == file.talk_sources[0].column]
-        sums = ", ".join(f"sum({file.talk_sources[place].sql})" for place in readings)
-        calls, *talks = self.first_row(f"""SELECT count(*) FILTER ({file.talk_sources[0].sql} > 0), {sums}
-            FROM {file.sheet.rows_sql()}""")
-        if not calls:
-            return
-        averages = [
-            self._invoice.average_talk_s(place, calls)
-            for place in range(1 if self._invoice.is_certain else len(minutes))
-        ]
-        found = _choose_units([float(talk or 0) / 1000 / calls for talk in talks], averages)
-        if found is not None:
-            file.talk_sources.insert(0, file.talk_sources.pop(readings[found[0]]))
-            self._invoice.choose_minutes(found[1])
-
-
 class InvoiceCheck:
     """Compares an invoice with calls. Close it to delete the temporary files.
 
@@ -150,7 +118,7 @@ class InvoiceCheck:
             self.files = (
                 Comparison(ours, theirs, price_list, calls, has_details=True)
                 if theirs
-                else OwnCalls(ours, price_list, calls, self.invoice)
+                else rate_calls(ours, price_list, calls)
             )
             try:
                 self.period = options.period or self.invoice.period
@@ -202,7 +170,7 @@ class InvoiceCheck:
         """Compare the lines of the invoice with their calls. prefixes: as from ``_read_prefixes``."""
         calls = [one for side in self.files.sides for one in self._sum_calls(side, prefixes)]
         base = "theirs" if self.comparison else "ours"
-        if self.comparison and not self.invoice.is_certain:
+        if not self.invoice.is_certain:
             sums = [call.sums for call in calls if call.side == base]
             count = max(sum(total.calls for total in sums), 1)
             averages = [self.invoice.average_talk_s(place, count) for place in range(len(self.invoice.minutes))]

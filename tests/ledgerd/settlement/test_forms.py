@@ -6,6 +6,7 @@ import gzip
 import re
 import zipfile
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ import xlsxwriter
 from ledger.errors import ConfigError
 from ledgerd.settlement.comparison.comparison import Comparison
 from ledgerd.settlement.comparison.notes import comparison_notes
+from ledgerd.settlement.comparison.report import ComparisonReport
 from ledgerd.settlement.reading.choices import Choices
 
 PLAIN = """start,answer,end,called,call_id
@@ -212,7 +214,7 @@ def test_a_hint_names_the_option_of_the_file_that_it_is_about(tmp_path: Path) ->
     same = tmp_path / "same.csv"
     plain.write_text(PLAIN)
     same.write_text(PLAIN)
-    other.write_text(PLAIN.replace("called", "k4"))
+    other.write_text(PLAIN.replace("+", "room "))
     deck.write_text("name,rate\nUK,0.01\n")
     for files, option in (
         ((plain, other), "--theirs-columns called="),
@@ -261,13 +263,16 @@ def test_a_call_while_summer_time_ends_is_no_hour_longer_than_the_file_says(tmp_
         assert comparison.summary[:8] == (1, 0, 0, 0, 0, 0, 50, 50)
 
 
-def test_a_date_that_may_be_two_is_asked_about(tmp_path: Path) -> None:
-    ours, theirs = tmp_path / "a.csv", tmp_path / "b.csv"
+def test_a_date_that_may_be_two_is_provisional_if_the_rate_depends_on_it(tmp_path: Path) -> None:
+    ours, theirs, deck = tmp_path / "a.csv", tmp_path / "b.csv", tmp_path / "deck.csv"
     for file in (ours, theirs):
-        file.write_text("start,duration,called\n10/12/2026 10:00,60,+442079460001\n")
-    with pytest.raises(ConfigError, match="two ways") as caught:
-        Comparison(ours, theirs)
-    assert "--dates day-first" in caught.value.hint
+        file.write_text("start,seconds,called\n10/12/2026 10:00,60,+442079460001\n")
+    for later_rate, is_provisional in (("0.10", False), ("0.20", True)):
+        deck.write_text(f"prefix,rate,increment,from\n44,0.10,60,2026-01-01\n44,{later_rate},60,2026-11-01\n")
+        with closing(ComparisonReport(ours, theirs, deck, Choices())) as result:
+            assert result.verdict.startswith("Provisional (check: date order)") == is_provisional
+            hint = "our amount is 0.10 instead of 0.20: use --dates month-first, or confirm with --dates day-first"
+            assert any(note.endswith(hint) for note in result.notes) == is_provisional
 
 
 @pytest.mark.parametrize(
@@ -276,7 +281,7 @@ def test_a_date_that_may_be_two_is_asked_about(tmp_path: Path) -> None:
         ("", "no names of columns"),
         ("who,when\nAnna,today\n", "no names of columns"),
         ("start,duration,called\n2026-12-10 10:00,60,Anna\n", "no telephone numbers"),
-        ("start,duration\n2026-12-10 10:00,60\n", "without called"),
+        ("start,duration\n2026-12-10 10:00,60\n", "no column with called numbers"),
         ("start,duration,called\n", "no calls in it"),
         ("<!DOCTYPE html>\n<p>Your session has ended", "this is a web page"),
         ("%PDF-1.7\n", "this is a PDF"),
@@ -329,7 +334,7 @@ def test_a_file_of_answered_calls_alone_is_told_of(tmp_path: Path) -> None:
     for files in ((ours, theirs), (theirs, ours)):
         with Comparison(*files) as comparison:
             (note,) = (one for one in comparison_notes(comparison) if "answered calls only" in one)
-        assert note == f"{ours} has answered calls only; {theirs} also has 1 that nobody answered"
+        assert note == "a.csv has answered calls only; b.csv also has 1 unanswered call"
 
 
 def test_a_file_that_ends_early_is_told_of(tmp_path: Path) -> None:
@@ -339,7 +344,7 @@ def test_a_file_that_ends_early_is_told_of(tmp_path: Path) -> None:
         file.write_text("start,duration,called\n" + "".join(some))
     with Comparison(ours, theirs) as comparison:
         (note,) = comparison_notes(comparison)
-    assert note == f"{theirs} ends at 2026-12-10T12:00:00Z: 11 calls of the other file are later"
+    assert note == "b.csv ends at 2026-12-10T12:00:00Z: 11 calls of the other file are later"
 
 
 def test_a_file_of_another_day_is_told_of(tmp_path: Path) -> None:
@@ -347,8 +352,9 @@ def test_a_file_of_another_day_is_told_of(tmp_path: Path) -> None:
     ours.write_text(PLAIN)
     theirs.write_text(PLAIN.replace("2026-12", "2026-11").replace(",a", ",b"))
     with Comparison(ours, theirs) as comparison:
-        assert "hardly any call is in both files" in comparison_notes(comparison)[0]
-        assert "2026-11-10" in comparison_notes(comparison)[0]
+        (doubt,) = comparison.guesses()
+        assert "hardly any call is in both files" in doubt.reading
+        assert "2026-11-10" in doubt.reading
         assert "clocks could not be measured" in comparison_notes(comparison)[-1]
     theirs.write_text(PLAIN)
     with Comparison(ours, theirs) as comparison:

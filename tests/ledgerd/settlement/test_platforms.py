@@ -13,7 +13,7 @@ import xlsxwriter
 
 from ledger.errors import ConfigError
 from ledgerd.settlement.comparison.comparison import Comparison
-from ledgerd.settlement.comparison.notes import comparison_notes, describe_files
+from ledgerd.settlement.comparison.notes import describe_files
 from ledgerd.settlement.reading.choices import Choices
 
 
@@ -289,8 +289,8 @@ def test_ringing_is_no_talk_whatever_the_other_file_has(tmp_path: Path) -> None:
     )
     with Comparison(tmp_path / "ours.csv", tmp_path / "theirs.csv") as comparison:
         assert comparison.summary.seconds_ours == sum(TALKS)
-        (note,) = (note for note in comparison_notes(comparison) if "amounts are likely wrong" in note)
-        assert "theirs.csv duration, in seconds" in note
+        (note,) = (guess.reading for guess in comparison.guesses() if "amounts may be wrong" in guess.reading)
+        assert "duration, in seconds (theirs.csv)" in note
 
 
 def test_a_column_that_the_user_names_is_used(tmp_path: Path) -> None:
@@ -302,7 +302,7 @@ def test_a_column_that_the_user_names_is_used(tmp_path: Path) -> None:
     options = Choices(ours_columns={"talk": "billed"})
     with Comparison(tmp_path / "ours.csv", tmp_path / "theirs.csv", choices=options) as comparison:
         assert comparison.summary.seconds_ours == sum(rounded(talk, 60) for talk in TALKS)
-        assert describe_files(comparison)[0].endswith("talk = billed, in seconds; 10 rows")
+        assert describe_files(comparison)[0].endswith("duration = billed, in seconds")
 
 
 def test_a_duration_that_unanswered_calls_have_is_doubted(tmp_path: Path) -> None:
@@ -313,7 +313,7 @@ def test_a_duration_that_unanswered_calls_have_is_doubted(tmp_path: Path) -> Non
     for name in ("a.csv", "b.csv"):
         (tmp_path / name).write_text(text)
     with Comparison(tmp_path / "a.csv", tmp_path / "b.csv") as comparison:
-        assert sum("ringing counts as talk" in note for note in comparison_notes(comparison)) == 2
+        assert sum("ringing counts as talk" in guess.reading for guess in comparison.guesses()) == 2
 
 
 def test_a_unit_is_told_by_the_usual_talk_if_all_calls_go_to_one_number(tmp_path: Path) -> None:

@@ -12,8 +12,9 @@ from hypothesis import strategies as st
 
 from ledger.errors import FieldError
 from ledgerd.cdr.platforms.local_times import parse_time_in_format, possible_times
+from tests.ledgerd.tables.cells import SPELLED_TIME, TIME_SPELLINGS
 
-AT = datetime(2026, 11, 24, 11, 0, 5, tzinfo=UTC)
+AT = SPELLED_TIME
 VIENNA = ZoneInfo("Europe/Vienna")
 
 
@@ -23,48 +24,7 @@ def moments(text: str, form: str = "iso", zone=UTC) -> list[datetime]:
     return [datetime.fromtimestamp(ms / 1000, UTC) for ms in found]
 
 
-@pytest.mark.parametrize(
-    "text",
-    [
-        "11:00:05.000 UTC Tue Nov 24 2026",
-        "*11:00:05.000 UTC Tue Nov 24 2026",
-        ".11:00:05 Tue Nov 24 2026",
-        "Tue Nov 24 11:00:05 2026",
-        "Tue Nov 24 11:00:05 UTC 2026",
-        "24/Nov/2026:11:00:05 +0000",
-        "2026-11-24-11.00.05.000000",
-        "20261124110005",
-        "20261124T110005Z",
-        "20261124110005000",
-        "20261124 11:00:05",
-        "26-11-24 11:00:05",
-        "26/11/24 11:00:05",
-        "2026.11.24. 11:00:05",
-        "2026-11-24 12:00:05 +0100 CET",
-        "2026-11-24 11:00:05.000 +0000 UTC m=+0.012",
-        "1795518005000000000",
-        "/Date(1795518005000)/",
-        r"\/Date(1795518005000+0100)\/",
-        "2026-11-24T11:00:05Z[UTC]",
-        "2026-11-24T10:00:05\u221201:00",
-        "11/24/2026, 11:00:05\u202fAM",
-        "24.11.2026  11:00:05",
-        "24.11.2026 11:00:05 Uhr",
-        "2026\u5e7411\u670824\u65e5 11:00:05",
-        "24 \u043d\u043e\u044f\u0431\u0440\u044f 2026 11:00:05",
-        "24 Kas\u0131m 2026 11:00:05",
-        "2026/11/24 \u4e0a\u534811:00:05",
-        "2026. 11. 24. \uc624\uc804 11:00:05",
-        "24 novembre 2026 \u00e0 11:00:05",
-        "24. November 2026 um 11:00:05",
-        "24/11/2026 - 11:00:05",
-        "11:00:05 24/11/2026",
-        "11:00:05 AM 11/24/2026",
-        "2026-11-24 11:00:05 (UTC)",
-        "2026-11-24 16:30:05 UTC+5:30",
-        "Tue Nov 24 2026 12:00:05 GMT+0100 (Central European Standard Time)",
-    ],
-)
+@pytest.mark.parametrize("text", TIME_SPELLINGS)
 def test_one_moment_however_a_program_writes_it(text):
     assert moments(text) == [AT]
 

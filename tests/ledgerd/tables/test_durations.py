@@ -7,40 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ledgerd.tables.durations import parse_duration_ms
+from tests.ledgerd.tables.cells import DURATION_SPELLINGS
 
 
-@pytest.mark.parametrize(
-    ("text", "span_ms"),
-    [
-        ("0:05:36", 336_000),
-        ("00:05:36.5", 336_500),
-        ("26:00:00", 93_600_000),
-        ("1.02:00:00", 93_600_000),
-        ("1 day, 2:00:00", 93_600_000),
-        ("12:05:36 AM", 336_000),
-        ("1899-12-30 00:05:36", 336_000),
-        ("1/0/1900 0:05:36", 336_000),
-        ("30/12/1899 00:05:36", 336_000),
-        ("0.00388888888888889", 336_000),
-        ("0,003888889", 336_000),
-        ("0.0038888888888888888", 336_000),
-        ("0.061342592592592594", 5_300_000),
-        ("0.0352893518518518", 3_049_000),
-        ("4.6296296296296294e-05", 4_000),
-        ("4,62963E-05", 4_000),
-        ("0.000625", 54_000),
-        ("1.05.36", 3_936_000),
-        ("PT5M36S", 336_000),
-        ("5m 36s", 336_000),
-        ("5:36 min", 336_000),
-        ("5:36 h", 20_160_000),
-        ("5 minutes 36 seconds", 336_000),
-        ("336 s", 336_000),
-        ("336s (5m 36s)", 336_000),
-        ("336 (00:05:36)", 336_000),
-        ("0:05:36 (336)", 336_000),
-    ],
-)
+@pytest.mark.parametrize(("text", "span_ms"), DURATION_SPELLINGS)
 def test_length_in_every_spelling(text, span_ms):
     assert {parse_duration_ms(text, is_clock=is_clock) for is_clock in (True, False)} == {span_ms}
 

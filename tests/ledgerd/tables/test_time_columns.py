@@ -1,45 +1,99 @@
-"""Times as programs write them."""
+"""Columns of times in SQL have the values that the agent reads from the same cells."""
 
 from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from zoneinfo import ZoneInfo
 
 import duckdb
 import pytest
 
-from ledgerd.tables.time_columns import detect_time_format, mixed_time_sql
+from ledgerd.cdr.platforms.local_times import parse_time_in_format
+from ledgerd.tables.time_columns import (
+    DAY_FIRST,
+    AmbiguousDateError,
+    find_date_orders,
+    mixed_time_sql,
+    time_column_sql,
+)
+from tests.ledgerd.tables.cells import SPELLED_TIME, TIME_SPELLINGS
 
-TEN_O_CLOCK_MS = 1_796_896_800_000
+
+@pytest.fixture(scope="module")
+def db():
+    with duckdb.connect(config={"threads": 1}) as connection:
+        yield connection.execute("SET TimeZone = 'UTC'")
+
+
+def read_column(db, cells, zone=""):
+    db.execute("CREATE OR REPLACE TABLE cell AS SELECT unnest(?::VARCHAR[]) AS c", [cells])
+
+    def distinct(sql):
+        return [text for (text,) in db.execute(f"SELECT DISTINCT {sql} FROM cell").fetchall()]
+
+    sql = time_column_sql("c", cells, distinct, next(iter(find_date_orders(cells)), DAY_FIRST), zone)
+    return [ms for (ms,) in db.execute(f"SELECT {sql} FROM cell").fetchall()]
+
+
+def to_ms(time):
+    return round(time.timestamp() * 1000)
+
+
+@pytest.mark.parametrize("text", TIME_SPELLINGS)
+def test_every_spelling_that_the_agent_reads(db, text):
+    assert read_column(db, [text, "0", "0000-00-00 00:00:00", "N/A", "soon"]) == [to_ms(SPELLED_TIME), *[None] * 4]
 
 
 @pytest.mark.parametrize(
-    "text",
+    "form",
     [
-        "2026-12-10 10:00:00",
-        "2026-12-10T11:00:00+01:00",
-        "2026-12-10 11:00:00 +0100",
-        "10.12.2026, 10:00:00",
-        "10 Dec 2026 10:00:00",
-        "10-DEC-26 10:00:00 AM",
-        "Thu, 10 Dec 2026 10:00:00 GMT",
-        "December 10, 2026 10:00",
-        "Thu Dec 10 10:00:00 2026",
-        "*10:00:00.000 UTC Thu Dec 10 2026",
-        "20261210T100000Z",
-        "20261210100000",
-        "1796896800",
-        "46366.4166666667",
+        "%Y-%m-%d %H:%M:%S", "%Y-%m-%dT%H:%M:%S.%fZ", "%Y-%m-%d %H:%M:%S UTC", "%Y-%m-%d %H:%M:%S.%f-05", "%Y%m%d%H%M%S",
+        "%d.%m.%Y %H.%M.%S", "%m/%d/%Y %I:%M:%S %p", "%d/%m/%y %H:%M", "%a, %d %b %Y %H:%M:%S +0530", "%d-%b-%y %H:%M:%S,%f",
+    ],
+)  # fmt: skip
+def test_a_time_zone_moves_only_times_that_name_none(db, form):
+    zone, first = ZoneInfo("Europe/Vienna"), datetime(2026, 10, 13, tzinfo=UTC)
+    cells = [(first + timedelta(seconds=30_011.123 * step)).strftime(form) for step in range(30)]
+    agent = [parse_time_in_format(cell, "iso", "start").time for cell in cells]
+    assert read_column(db, cells, str(zone)) == [to_ms(time.replace(tzinfo=time.tzinfo or zone)) for time in agent]
+
+
+def test_spreadsheet_days_are_rounded_as_the_agent_does(db):
+    cells = [f"{46350 + second / 86_400:.{places}f}" for second in range(7, 86_400, 4_001) for places in (4, 6, 10)]
+    agent = [to_ms(parse_time_in_format(cell, "iso", "start").time.replace(tzinfo=UTC)) for cell in cells]
+    assert read_column(db, cells) == agent
+
+
+@pytest.mark.parametrize(
+    ("cells", "given", "orders"),
+    [
+        (["10/12/2026"], "", ["day-first", "month-first"]),
+        (["10/12/2026"], "month-first", ["month-first"]),
+        (["10/12/2026", "13/12/2026"], "month-first", ["day-first"]),
+        (["10.12.2026"], "", ["day-first"]),
+        (["12/12/2026"], "", ["day-first"]),
+        (["26-12-01 10:00"], "", ["year-first"]),
+        (["26-12-01 10:00"], "day-first", ["day-first"]),
+        (["31/12/10"], "", ["day-first"]),
+        (["26-11-25"], "", ["day-first", "year-first"]),
+        (["2026-12-10 10.00.05"], "", []),
     ],
 )
-def test_one_moment(text: str) -> None:
-    form = detect_time_format([text, "0", "0000-00-00 00:00:00"], "")
-    assert form is not None
-    with duckdb.connect() as db:
-        db.execute("SET TimeZone = 'UTC'")
-        assert db.execute(f"SELECT {form.sql('c')} FROM (SELECT ? AS c)", [text]).fetchone() == (TEN_O_CLOCK_MS,)
+def test_possible_date_orders(cells, given, orders):
+    assert list(find_date_orders(cells, given)) == orders
 
 
-def test_a_column_may_have_days_and_times() -> None:
-    texts = ["10.12.2026", "2026-12-10T00:00:00Z", "10-Dec-2026", "2026-12-10"]
-    with duckdb.connect() as db:
-        db.execute("SET TimeZone = 'UTC'")
-        query = f"SELECT DISTINCT {mixed_time_sql(texts, '')('c')} FROM (SELECT unnest(?) AS c)"
-        assert db.execute(query, [texts]).fetchall() == [(TEN_O_CLOCK_MS - 36_000_000,)]
+def test_a_column_may_have_days_and_times(db):
+    texts = [
+        "10.12.2026",
+        "2026-12-10T00:00:00Z",
+        "10-Dec-2026",
+        "2026-12-10",
+        "20261210",
+        "46366",
+        "December 10, 2026",
+    ]
+    query = f"SELECT DISTINCT {mixed_time_sql(texts, '')('c')} FROM (SELECT unnest(?) AS c)"
+    assert db.execute(query, [texts]).fetchall() == [(to_ms(datetime(2026, 12, 10, tzinfo=UTC)),)]
+    with pytest.raises(AmbiguousDateError, match="--dates day-first or --dates month-first"):
+        mixed_time_sql(["10/12/2026"], "")

@@ -179,11 +179,6 @@ def test_a_date_that_may_be_two_is_asked_about_only_if_it_matters(tmp_path: Path
         compare(tmp_path, ["prefix,rate,effective\n49,0.02,11/12/2026\n"], [at(UK, GERMANY)])
 
 
-def test_amounts_that_may_be_cents_are_doubted(tmp_path: Path) -> None:
-    with compare(tmp_path, ["prefix,rate\n49,2.00\n"], [at(UK, GERMANY)]) as comparison:
-        assert any("a minute costs 2.0000 on average" in note for note in comparison_notes(comparison))
-
-
 def test_a_column_that_the_user_names_means_nothing_else(tmp_path: Path) -> None:
     options = Choices(price_columns={"fee": "surcharge"})
     with compare(tmp_path, ["prefix,rate,surcharge\n49,0.02,0.25\n"], [at(TEXAS, GERMANY)], options) as comparison:

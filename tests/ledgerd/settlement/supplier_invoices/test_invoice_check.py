@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.supplier_invoices.invoice_check import InvoiceCheck, InvoiceCheckOptions
 
 NUMBERS = {
@@ -224,15 +223,6 @@ def test_what_cannot_be_compared_is_refused(folder: Path) -> None:
     plain = write(folder / "plain.csv", [["Destination", "Minutes", "Amount"], ["Germany", 15, "4.50"]])
     with pytest.raises(ConfigError, match="no calls from the time of the invoice"):
         check_of(folder, plain, **november)
-
-
-def test_the_unit_of_our_own_calls_comes_from_the_invoice(folder: Path) -> None:
-    """Talk times in decimal minutes whose column does not say so."""
-    text = (folder / "ours.csv").read_text().replace(",90,", ",2,").replace("duration", "usage")
-    (folder / "ours.csv").write_text(text)
-    rows: list[list[object]] = [["Destination", "Calls", "Minutes", "Amount"], ["Germany", 10, 20, "6.00"]]
-    calls = Choices()
-    assert "Germany" not in reasons_of(folder, write(folder / "invoice.csv", rows), calls=calls)
 
 
 def test_the_suppliers_calls_show_the_unit_of_the_invoiced_minutes(folder: Path) -> None:

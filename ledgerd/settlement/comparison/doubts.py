@@ -1,0 +1,95 @@
+"""Finds what puts a result in doubt although there is no other reading to price, such as calls without a rate."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from ledgerd.runtime.count_format import format_count
+from ledgerd.settlement.comparison.call_table import NOT_A_CALL
+from ledgerd.settlement.comparison.numbering import COUNTRY, has_possible_length
+from ledgerd.settlement.money import format_total
+from ledgerd.settlement.reading.assumptions import MATERIAL_SHARE, Guess
+from ledgerd.settlement.reading.reconciliation import UNREADABLE, WITHOUT_RATE
+
+if TYPE_CHECKING:
+    from ledgerd.settlement.comparison.call_file_pricing import PricedFiles
+    from ledgerd.settlement.comparison.call_table import CallTable
+
+
+def find_doubts(files: PricedFiles) -> Iterator[Guess]:
+    """Yield the doubts that may move the result by more than MATERIAL_SHARE."""
+    for side in files.sides.values():
+        yield from _unreadable_rows(files, side)
+        if files.price_list.lengths:
+            yield from _unrated_calls(files, side)
+            yield from _impossible_numbers(files, side)
+        file, source = side.file, side.file.talk_sources[0]
+        if side.has_ringing and source.column is not None:
+            advice = f"if another column has the talk time, use --{file.name}-columns talk=NAME"
+            reading = f"unanswered calls in {file.file} have a {source.column.name} too, so ringing counts as talk"
+            yield Guess("ringing", f"{reading}: {advice}")
+        if source.begun == "start" and not _has_same_durations(files):
+            yield Guess("ringing", f"{file.file} has only the start and end of calls, so ringing counts as talk")
+
+
+def _has_same_durations(files: PricedFiles) -> bool:
+    """Return whether the other file, which does not include ringing, shows that a file's start is the answer."""
+    if len(files.sides) < 2 or all(side.file.talk_sources[0].begun == "start" for side in files.sides.values()):
+        return False
+    (gap,) = files.first_row("""SELECT median(abs(a.talk_ms - b.talk_ms)) FROM pair
+        JOIN ours a ON a.row = pair.ours JOIN theirs b ON b.row = pair.theirs""")
+    return gap is not None and gap <= 1000
+
+
+def _estimate(files: PricedFiles, side: str, seconds: float) -> str:
+    """Return what some seconds would cost at the average rate, as the end of a sentence."""
+    price, rated = files.first_row(f"SELECT sum(price), sum(seconds) FROM {side}_price WHERE price IS NOT NULL")
+    amount = f"{format_total(round(price * seconds / rated))} {files.price_list.currency}".strip() if rated else ""
+    return f"; at the average rate they would add {amount}" if amount else ""
+
+
+def _unreadable_rows(files: PricedFiles, side: CallTable) -> Iterator[Guess]:
+    name = side.file.name
+    # A row whose time or duration is invalid may be a call of average length.
+    calls, total = files.first_row(f"SELECT count(*), coalesce(sum(seconds), 0) FROM {name}_price")
+    seconds, count, first = files.first_row(f"""
+        SELECT sum(CASE WHEN seconds > 0 OR why LIKE '%number' THEN seconds ELSE {total / max(calls, 1)} END), count(*),
+            min(row) FROM {name}_excluded WHERE kind = '{UNREADABLE}' AND why <> '{NOT_A_CALL}'""")
+    (others,) = files.first_row(f"SELECT count(*) FROM {name}_excluded WHERE why = '{NOT_A_CALL}'")
+    if (seconds or 0) > MATERIAL_SHARE * total:
+        rows = f"{format_count(count, 'row')} of {side.file.file} cannot be read, first row {first + 1} of the table"
+        yield Guess("unreadable rows", rows + _estimate(files, name, float(seconds)))
+    elif others > max(side.rows // 5, 10):
+        yield Guess("unreadable rows", f"{others:,} of the {side.rows:,} rows of {side.file.file} are not calls")
+
+
+def _unrated_calls(files: PricedFiles, side: CallTable) -> Iterator[Guess]:
+    name = side.file.name
+    query = f"SELECT coalesce(sum(seconds) FILTER (price IS NULL), 0), coalesce(sum(seconds), 0) FROM {name}_price"
+    seconds, total = files.first_row(query)
+    if seconds <= MATERIAL_SHARE * total:
+        return
+    count, national, example = files.first_row(f"""SELECT count(*), count(*) FILTER (is_national), mode(number)
+        FROM {name} SEMI JOIN (FROM {name}_price WHERE price IS NULL) USING (row)""")
+    reading = f"the rate deck has no rate for {format_count(count, 'call')} in {side.file.file}, e.g. to {example}"
+    advice = f". {national:,} of the numbers lack a country code: use --country" if national else ""
+    yield Guess(f"calls {WITHOUT_RATE}", reading + _estimate(files, name, seconds) + advice)
+
+
+def _impossible_numbers(files: PricedFiles, side: CallTable) -> Iterator[Guess]:
+    name, numbering = side.file.name, side.file.numbering
+    if not numbering.has_unmarked_numbers or numbering.plan.is_literal:
+        return
+    groups = files.db.execute(f"""SELECT left(number::VARCHAR, 3)::INT, strlen(number::VARCHAR), count(*), sum(price),
+        min(number) FROM {name} JOIN {name}_price USING (row) WHERE price > 0 GROUP BY ALL ORDER BY 4 DESC, 5""").fetchall()
+    impossible = [group[2:] for group in groups if not has_possible_length(*group[:2])]
+    amount = sum(price for _, price, _ in impossible)
+    if amount > MATERIAL_SHARE * sum(group[3] for group in groups):
+        calls = format_count(sum(count for count, _, _ in impossible), "call")
+        cost = f"{format_total(amount)} {files.price_list.currency}".strip()
+        yield Guess(
+            COUNTRY,
+            f"numbers such as {impossible[0][2]} in {side.file.file} fit no numbering plan, and were rated by their "
+            f"first digits ({calls}, {cost}): use --country or --strip-prefix, or confirm with --country none",
+        )
