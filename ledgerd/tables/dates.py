@@ -66,7 +66,10 @@ _NAMED_ZONE: Final = re.compile(r"(.*[0-9](?: ?[AP]M)?) ([A-Z]{3,5})", re.ASCII)
 _CZECH: Final = re.compile(r"\A([0-9]{1,2})\. ([0-9]{1,2})\. ([0-9]{4})\b")
 _FRENCH: Final = re.compile(r"(?<= )([0-9]{1,2}) ?h ?([0-5][0-9])\Z")
 
-_MIDNIGHT: Final = re.compile(r"[ T](?:0?0:00(?::00(?:\.0+)?)?|12:00(?::00)? AM)(?=[ T].*[0-9])", re.IGNORECASE)
+_MIDNIGHT: Final = re.compile(
+    r"[ T](?:0?0:00(?::00(?:\.0+)?)?|12:00(?::00)? AM)(?=[ T](?:[0-9]{0,4}[-/.:,][0-9]|[0-9]{6})(?<![ T]-[0-9]))",
+    re.IGNORECASE,
+)
 """The midnight that spreadsheets add to a date whose time is in the next column."""
 _FIRST_DAY: Final = re.compile(
     r"(?<=[ T])(?:1899-12-3[01]|1900-01-0[01]|1970-01-01|3[01]([/.])12\1(?:18)?99|12/3[01]/(?:18)?99"
@@ -214,7 +217,7 @@ def _parse_common(text: str, field: str, order: DateOrder, mark: str, other: Dat
     if found is None:
         return None
     parts = found.groupdict()
-    if "first" in parts and _is_year_first(parts):
+    if "first" in parts and is_year_first(parts["first"], parts["next"], parts["year"]):
         parts["year"], day, month = parts["first"], int(parts["year"]), int(parts["next"])
     elif "first" in parts:
         known = order if mark in ("", parts["mark"]) else other
@@ -239,13 +242,12 @@ def _parse_common(text: str, field: str, order: DateOrder, mark: str, other: Dat
     return ParsedTime(time, MINUTE_MS if second is None else 1 if fraction else 1000)
 
 
-def _is_year_first(parts: dict[str, str]) -> bool:
+def is_year_first(first: str, month: str, last: str) -> bool:
     """Return whether a date of three short numbers has its year first, ``26-11-24``, as in Sweden and Hungary.
 
     If the last number were the year, the date would be older than any ledger.
     """
-    first, month, last = (int(parts[name]) for name in ("first", "next", "year"))
-    return len(parts["first"]) == 2 and last < _FIRST_LEDGER_YEAR <= first <= 99 and month <= 12 and 0 < last <= 31
+    return len(first) == 2 and 0 < int(last) < _FIRST_LEDGER_YEAR <= int(first) and int(month) <= 12
 
 
 def date_order_of_format(form: str) -> tuple[DateOrder, str]:

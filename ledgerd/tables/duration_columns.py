@@ -28,7 +28,7 @@ _CLOCK_FACTORS: Final = {
 """What each format's duration is, relative to reading its last number as seconds."""
 MEDIAN_S_MAX: Final = 20_000
 MEDIAN_S_MAX_OF_MANY: Final = 3_000
-"""If the median call would be longer, the unit is smaller than a second. The second limit applies from MANY_CELLS on."""
+"""If the median call would be longer, the unit is smaller than a second. The second limit is for MANY_CELLS."""
 MANY_CELLS: Final = 20
 MEDIAN_MINUTES_MAX: Final = 15
 """Numbers with one or two decimals are taken for minutes if their median is below this."""

@@ -98,15 +98,16 @@ def _compiled_rules(plan: DialPlan) -> list[tuple[re.Pattern[str], str]]:
 
 @lru_cache(maxsize=512)
 def national_lengths(country: str) -> tuple[int, ...]:
-    """Return the lengths that a country's fixed, mobile and freephone numbers have without any prefix."""
+    """Return the lengths that a country's fixed and mobile numbers have without any prefix."""
     from phonenumbers import COUNTRY_CODE_TO_REGION_CODE, PhoneMetadata
 
     regions = COUNTRY_CODE_TO_REGION_CODE.get(int(country), ())
     metadata = PhoneMetadata.metadata_for_region_or_calling_code(int(country), regions[0]) if regions else None
     if metadata is None:
         return ()
-    kinds = [kind for kind in (metadata.fixed_line, metadata.mobile) if kind and kind.national_number_pattern]
-    lengths = {length for kind in kinds or [metadata.general_desc] if kind for length in kind.possible_length}
+    usual = [kind for kind in (metadata.fixed_line, metadata.mobile) if kind and kind.national_number_pattern]
+    kinds = (*usual,) or (metadata.general_desc,)
+    lengths = {length for kind in kinds if kind for length in kind.possible_length}
     return tuple(sorted(length for length in lengths if length > 0))
 
 

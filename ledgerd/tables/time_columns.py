@@ -17,7 +17,15 @@ from zoneinfo import ZoneInfo
 from ledger.errors import ConfigError, FieldError
 from ledgerd.tables.cell_lookup import NO_VALUE, DistinctValues, lookup_sql, quote_sql
 from ledgerd.tables.cell_values import clean_cell
-from ledgerd.tables.dates import DAY_MS, MINUTE_MS, ParsedTime, normalize_date, parse_date, split_zone_name
+from ledgerd.tables.dates import (
+    DAY_MS,
+    MINUTE_MS,
+    ParsedTime,
+    is_year_first,
+    normalize_date,
+    parse_date,
+    split_zone_name,
+)
 
 DAY_FIRST: Final = "day-first"
 MONTH_FIRST: Final = "month-first"
@@ -178,6 +186,8 @@ def find_date_orders(texts: Iterable[str], given: str = "") -> dict[str, list[da
         if not recent and spans[YEAR_FIRST] >= min(span for order, span in spans.items() if order != YEAR_FIRST):
             del days[YEAR_FIRST]
         days = recent or days
+        if YEAR_FIRST in days and all(is_year_first(first, month, last) for first, _, month, last in dates):
+            days = {YEAR_FIRST: days[YEAR_FIRST]} | days
     return days
 
 

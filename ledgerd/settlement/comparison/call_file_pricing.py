@@ -180,8 +180,9 @@ class PricedFiles:
             return False
         for name in self.sides.keys() - having:
             self.db.execute(f"""ALTER TABLE {name} ADD COLUMN lrn BIGINT;
-                UPDATE {name} SET lrn = ported.lrn FROM (SELECT number, mode(lrn) AS lrn FROM {having[0]} GROUP BY number)
-                ported WHERE ported.number = {name}.number""")
+                UPDATE {name} SET lrn = ported.lrn
+                FROM (SELECT number, mode(lrn) AS lrn FROM {having[0]} GROUP BY number) ported
+                WHERE ported.number = {name}.number""")
         return True
 
     # -- results -----------------------------------------------------------------------------------------------------
@@ -203,7 +204,8 @@ class PricedFiles:
         reconciliations = []
         for name, side in self.sides.items():
             rows = self.db.execute(f"""SELECT kind, count(*), coalesce(sum(seconds), 0) FROM (
-                SELECT CASE WHEN price IS NULL THEN '{WITHOUT_RATE}' ELSE '{RATED}' END AS kind, seconds FROM {name}_price
+                SELECT CASE WHEN price IS NULL THEN '{WITHOUT_RATE}' ELSE '{RATED}' END AS kind, seconds
+                    FROM {name}_price
                 UNION ALL SELECT '{NOT_ANSWERED}', 0 FROM {name} WHERE answer_ms IS NULL
                 UNION ALL SELECT '{REPEATED}', (talk_ms + 999) // 1000 FROM {name}_twice
                 UNION ALL SELECT kind, seconds FROM {name}_excluded) GROUP BY kind""").fetchall()

@@ -12,10 +12,10 @@ if TYPE_CHECKING:
 
 OUTBOUND: Final = "outbound"
 _DIRECTIONS: Final = {
-    INBOUND: r"i|in|inc|incoming.*|inbound.*|received|terminating|.*[_ -]in|.*[_ -]inbound|eingehend.*|ankommend|entrante?"
-    r"|entrada|in entrata|inkomend|przychodz.*|входящ.*|呼入",
-    OUTBOUND: r"o|out|outgoing.*|outbound.*|dial+ed|originating|trunking-terminating|.*[_ -]out|.*[_ -]outbound|ausgehend.*"
-    r"|abgehend|sortant|saliente|salida|sa[ií]da|uscente|in uscita|uitgaand|wychodz.*|исходящ.*|呼出",
+    INBOUND: r"i|in|inc|incoming.*|inbound.*|received|terminating|.*[_ -]in|.*[_ -]inbound|eingehend.*|ankommend"
+    r"|entrante?|entrada|in entrata|inkomend|przychodz.*|входящ.*|呼入",
+    OUTBOUND: r"o|out|outgoing.*|outbound.*|dial+ed|originating|trunking-terminating|.*[_ -]out|.*[_ -]outbound"
+    r"|ausgehend.*|abgehend|sortant|saliente|salida|sa[ií]da|uscente|in uscita|uitgaand|wychodz.*|исходящ.*|呼出",
     INTERNAL: r"internal|intern[eoa]?|внутренн.*",
 }
 AMBIGUOUS_DIRECTION: Final = re.compile("terminating|originating", re.IGNORECASE)

@@ -218,7 +218,6 @@ def select_matched_calls(
     db: DuckDBPyConnection, sides: Mapping[str, CallTable], direction: str, where: Sequence[str]
 ) -> list[Guess]:
     """Leave out the directions and trunks that the other file shows to be somebody else's; return the guesses."""
-    guesses = []
     for name, side in sides.items():
         if "direction" in side.file.columns and direction != "all":
             groups = {group.value: group for group in _count_groups(db, name, "direction", is_matched=True)}
@@ -228,9 +227,7 @@ def select_matched_calls(
             kept = kept or (OUTBOUND if name == "ours" and OUTBOUND in groups else "")
             if kept:
                 _exclude_direction(db, name, INBOUND if kept == OUTBOUND else OUTBOUND, is_matched=True)
-    for side in sides.values():
-        guesses += _select_trunks(db, side, where)
-    return guesses
+    return [guess for side in sides.values() for guess in _select_trunks(db, side, where)]
 
 
 def _select_trunks(db: DuckDBPyConnection, side: CallTable, where: Sequence[str]) -> Iterator[Guess]:
@@ -247,13 +244,8 @@ def _select_trunks(db: DuckDBPyConnection, side: CallTable, where: Sequence[str]
             continue
         # The supplier may well bill calls that we do not have, so its own are never left out without the user's word.
         if file.name == "ours" and _is_named(side, name, "trunk", "account"):
-            exclude_calls(
-                db,
-                "ours",
-                OTHER_TRUNK,
-                f"{_rows_with('ours', column, [group.value for group in absent])} AND rowid IN (SELECT row FROM alone_ours)",
-                is_matched=True,
-            )
+            rows = _rows_with("ours", column, [group.value for group in absent])
+            exclude_calls(db, "ours", OTHER_TRUNK, f"{rows} INTERSECT SELECT row FROM alone_ours", is_matched=True)
             reading = f"the calls of another {name} in {file.file} are left out ({_list_groups(absent)})"
             yield Guess(TRUNK, reading, evidence="the other file has none of them")
         elif len(absent) <= EXCLUDED_VALUES_MAX:

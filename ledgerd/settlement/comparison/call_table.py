@@ -16,7 +16,8 @@ The table, ``ours`` or ``theirs``, has a row for each call attempt:
     lrn           if the file has them: the location routing number
 
 ``ours_text`` has further values of each row, by ``rowid``: ``call_id``, ``direction``, ``charge``, ``billed_ms``, and
-``group_0`` and so on for columns that may name a trunk. Rows that are not calls to the supplier move to ``ours_excluded``.
+``group_0`` and so on for columns that may name a trunk. Rows that are not calls to the supplier move to
+``ours_excluded``.
 """
 
 from __future__ import annotations
@@ -151,7 +152,8 @@ def _is_time_invalid_sql(file: CallFile) -> str:
     """Return the SQL condition for a row without any time, or whose answer or needed end cannot be read."""
     needed = ["answer", *(["end"] if file.talk_sources[0].column is None else [])]
     invalid = (
-        f"CASE WHEN {field}_read IS NULL THEN NOT regexp_full_match(trim({file.columns[field].sql}), '{NO_TIME}', 'i') END"
+        f"CASE WHEN {field}_read IS NULL "
+        f"THEN NOT regexp_full_match(trim({file.columns[field].sql}), '{NO_TIME}', 'i') END"
         for field in needed
         if field in file.columns
     )
@@ -183,7 +185,8 @@ def _create_call_table(db: DuckDBPyConnection, file: CallFile, optional: list[st
             FROM {file.name}_text
         ),
         timed AS (
-            SELECT *, coalesce(start_read, CASE WHEN answered IS NULL THEN end_ms - coalesce(talk_read, 0) END) AS start_ms,
+            SELECT *,
+                coalesce(start_read, CASE WHEN answered IS NULL THEN end_ms - coalesce(talk_read, 0) END) AS start_ms,
                 CASE WHEN NOT says_answered THEN NULL WHEN answered IS NOT NULL THEN answered
                      WHEN {is_answered} THEN {answer} END AS answer_ms
             FROM (SELECT * REPLACE (CASE WHEN NOT is_talk_invalid THEN talk_read END AS talk_read) FROM dated)

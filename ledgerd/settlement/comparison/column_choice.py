@@ -190,7 +190,8 @@ def _is_match_conclusive(file: CallFile, place: int, other: TalkSource) -> bool:
 def _durations_sql(file: CallFile) -> str:
     """Return SQL that selects the calls to numbers that were called once, with their duration by each source."""
     talks = ", ".join(map(file.talk_sql, file.talk_sources))
-    return f"""SELECT right({dialled_digits_sql(file.columns["called"].sql)}, 7) AS digits, any_value([{talks}]) AS talks
+    number = dialled_digits_sql(file.columns["called"].sql)
+    return f"""SELECT right({number}, 7) AS digits, any_value([{talks}]) AS talks
         FROM {file.sample.head} GROUP BY digits HAVING count(*) = 1"""
 
 

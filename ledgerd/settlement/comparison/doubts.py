@@ -82,7 +82,8 @@ def _impossible_numbers(files: PricedFiles, side: CallTable) -> Iterator[Guess]:
     if not numbering.has_unmarked_numbers or numbering.plan.is_literal:
         return
     groups = files.db.execute(f"""SELECT left(number::VARCHAR, 3)::INT, strlen(number::VARCHAR), count(*), sum(price),
-        min(number) FROM {name} JOIN {name}_price USING (row) WHERE price > 0 GROUP BY ALL ORDER BY 4 DESC, 5""").fetchall()
+        min(number) FROM {name} JOIN {name}_price USING (row) WHERE price > 0
+        GROUP BY ALL ORDER BY 4 DESC, 5""").fetchall()
     impossible = [group[2:] for group in groups if not has_possible_length(*group[:2])]
     amount = sum(price for _, price, _ in impossible)
     if amount > MATERIAL_SHARE * sum(group[3] for group in groups):

@@ -83,7 +83,8 @@ def complete_called_numbers(db: DuckDBPyConnection) -> None:
         )
         with_code = f"'{code}' || number" if is_longer else f"regexp_replace(number::VARCHAR, '^{code}', '')"
         is_so = "TRUE" if count >= USUAL_SHARE * pairs else f"is_national AND number >= {LOCAL_END}"
-        db.execute(f"""UPDATE {side} SET number = coalesce(try_cast({with_code} AS BIGINT), number), is_national = FALSE
+        db.execute(f"""UPDATE {side} SET number = coalesce(try_cast({with_code} AS BIGINT), number),
+            is_national = FALSE
             WHERE {is_so} AND row IN (SELECT row FROM alone_{side})""")
 
 

@@ -102,11 +102,7 @@ class ComparisonReport:
         summary, (ours, theirs, *_) = comparison.summary, comparison.totals().amounts.values()
         odd = summary.differs + summary.only_ours + summary.only_theirs
         calls = format_count(summary.matched + odd, "call")
-        matches = (
-            f"{odd:,} of {calls} {'differs' if odd == 1 else 'differ'} or {'is' if odd == 1 else 'are'} in only one file"
-            if odd
-            else f"the files agree on {calls}"
-        )
+        matches = f"{odd:,} of {calls} {'does' if odd == 1 else 'do'} not match" if odd else "every call matches"
         if not comparison.price_list.lengths:
             gap = f"{abs(theirs - ours):,} s {'longer' if theirs > ours else 'shorter'} than"
             return mark_provisional(

@@ -95,10 +95,8 @@ class SupplierCharges:
         sign = -1 if sum(amounts) < 0 else 1
         digits = f"replace(regexp_replace({column.sql}, '[^-0-9{separator}]', '', 'g'), ',', '.')"
         plain = f"try_cast({column.sql} AS DECIMAL(18, 8))" if separator == "." else "NULL"
-        self.columns["charge"] = (
-            f"CAST(coalesce({plain}, try_cast({digits} AS DECIMAL(18, 8))) AS DECIMAL(28, 8)) * {sign * 10**RATE_PLACES}"
-        )
-        self.columns["charge"] = f"CAST({self.columns['charge']} AS BIGINT)"
+        amount = f"coalesce({plain}, try_cast({digits} AS DECIMAL(18, 8)))::DECIMAL(28, 8)"
+        self.columns["charge"] = f"CAST({amount} * {sign * 10**RATE_PLACES} AS BIGINT)"
 
     def check(self) -> None:
         """Create the view ``charged``, after their calls were priced with details."""
@@ -111,17 +109,19 @@ class SupplierCharges:
         self._db.execute(f"""
             CREATE VIEW charged AS
             SELECT *, coalesce(abs(charge - price) > {tolerance} OR abs(billed_s - deck_s) > 1, FALSE) AS is_wrong
-            FROM (SELECT row, coalesce(start_ms, answer_ms) AS start_ms, number, coalesce(destination, '') AS destination,
-                coalesce(seconds, 0) AS seconds, charge // {self._scale} AS charge,
+            FROM (SELECT row, coalesce(start_ms, answer_ms) AS start_ms, number,
+                coalesce(destination, '') AS destination, coalesce(seconds, 0) AS seconds,
+                charge // {self._scale} AS charge,
                 CASE WHEN answer_ms IS NULL THEN 0 ELSE price * {UNITS_PER_CALL_UNIT} END AS price,
-                billed_ms // 1000 AS billed_s, CASE WHEN answer_ms IS NULL THEN 0 ELSE billed END AS deck_s FROM {calls})
+                billed_ms // 1000 AS billed_s, CASE WHEN answer_ms IS NULL THEN 0 ELSE billed END AS deck_s
+                FROM {calls})
         """)
 
     def _sums(self, destination: str, rest: str) -> list[ChargeTotals]:
         rows = self._db.execute(f"""SELECT {destination}, count(*) FILTER (seconds > 0 OR is_wrong),
             count(*) FILTER (is_wrong), round(sum(charge) / {UNITS_PER_CALL_UNIT})::BIGINT AS charges,
-            coalesce(sum(price) // {UNITS_PER_CALL_UNIT}, 0)::BIGINT AS prices, sum(billed_s)::BIGINT, sum(deck_s)::BIGINT
-            FROM charged {rest}""")
+            coalesce(sum(price) // {UNITS_PER_CALL_UNIT}, 0)::BIGINT AS prices,
+            sum(billed_s)::BIGINT, sum(deck_s)::BIGINT FROM charged {rest}""")
         return [ChargeTotals(*row) for row in rows.fetchall()]
 
     def total(self) -> ChargeTotals:

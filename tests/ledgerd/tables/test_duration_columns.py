@@ -21,10 +21,10 @@ def read_column(db, form, cells):
     return [ms for (ms,) in db.execute(f"SELECT {form.sql('c')} FROM (SELECT unnest(?) AS c)", [cells]).fetchall()]
 
 
-@pytest.mark.parametrize(("text", "span_ms"), DURATION_SPELLINGS)
-def test_every_spelling_that_the_agent_reads(db, text, span_ms):
-    form = find_duration_formats([text, *MISSING], "duration")[0]
-    assert read_column(db, form, [text, *MISSING]) == [span_ms, *[None] * len(MISSING)]
+def test_every_spelling_that_the_agent_reads(db):
+    for text, span_ms in DURATION_SPELLINGS:
+        form = find_duration_formats([text, *MISSING], "duration")[0]
+        assert read_column(db, form, [text, *MISSING]) == [span_ms, *[None] * len(MISSING)]
 
 
 @pytest.mark.parametrize(

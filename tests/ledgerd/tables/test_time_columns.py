@@ -39,16 +39,18 @@ def to_ms(time):
     return round(time.timestamp() * 1000)
 
 
-@pytest.mark.parametrize("text", TIME_SPELLINGS)
-def test_every_spelling_that_the_agent_reads(db, text):
-    assert read_column(db, [text, "0", "0000-00-00 00:00:00", "N/A", "soon"]) == [to_ms(SPELLED_TIME), *[None] * 4]
+def test_every_spelling_that_the_agent_reads(db):
+    for text in TIME_SPELLINGS:
+        cells = [text, "0", "0000-00-00 00:00:00", "N/A", "soon"]
+        assert read_column(db, cells) == [to_ms(SPELLED_TIME), *[None] * 4], text
 
 
 @pytest.mark.parametrize(
     "form",
     [
-        "%Y-%m-%d %H:%M:%S", "%Y-%m-%dT%H:%M:%S.%fZ", "%Y-%m-%d %H:%M:%S UTC", "%Y-%m-%d %H:%M:%S.%f-05", "%Y%m%d%H%M%S",
-        "%d.%m.%Y %H.%M.%S", "%m/%d/%Y %I:%M:%S %p", "%d/%m/%y %H:%M", "%a, %d %b %Y %H:%M:%S +0530", "%d-%b-%y %H:%M:%S,%f",
+        "%Y-%m-%d %H:%M:%S", "%Y-%m-%dT%H:%M:%S.%fZ", "%Y-%m-%d %H:%M:%S UTC", "%Y-%m-%d %H:%M:%S.%f-05",
+        "%Y%m%d%H%M%S", "%d.%m.%Y %H.%M.%S", "%m/%d/%Y %I:%M:%S %p", "%d/%m/%y %H:%M", "%a %b %d %H:%M:%S %Y",
+        "%a, %d %b %Y %H:%M:%S +0530", "%a, %d %b %Y %H:%M:%S -0500", "%d-%b-%y %H:%M:%S,%f",
     ],
 )  # fmt: skip
 def test_a_time_zone_moves_only_times_that_name_none(db, form):
