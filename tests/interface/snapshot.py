@@ -102,7 +102,7 @@ def configuration():
         ("agent", config.AgentConfig, renamed_options.RENAMED_AGENT_OPTIONS),
     ):
         yield f"configuration {name}", [*(field.name for field in dataclasses.fields(kind)), *renamed]
-    yield "configuration energy", energy_options.FIELDS
+    yield "configuration energy", energy_options.EnergyTable.__struct_fields__
 
 
 # -- HTTP, metrics and errors ------------------------------------------------------------------------------------------
