@@ -36,7 +36,17 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 structlog.configure(logger_factory=lambda *_: structlog.PrintLogger(sys.stderr))
 
 SYSTEM_PROGRAMS = ("kamailio", "rtpengine", "baresip", "sipp")
-LONGEST = ("browser", "cluster", "documents", "sip-lab", "carriers", "runbook", "tests/simulation/", "tests/p2p/")
+LONGEST = (
+    "browser",
+    "cluster",
+    "documents",
+    "scripts",
+    "sip-lab",
+    "carriers",
+    "runbook",
+    "tests/simulation/",
+    "tests/p2p/",
+)
 """Groups and folders that take longest, in this order. Begun late, one would keep a worker busy alone at the end."""
 ID_MAX = 100
 SBIN = "/usr/local/sbin:/usr/sbin:/sbin"  # not on everybody's PATH, yet where the daemons are

@@ -16,6 +16,7 @@ import msgspec
 from rich.console import Console
 
 from benchmarks.report import WIDTH_PIPED, Figure, print_table, write_json
+from benchmarks.scale import SMOKE_VARIABLE
 from ledgerd.runtime.logs import set_up_logs
 
 PARTS = {
@@ -54,8 +55,11 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="./scripts/bench", description=__doc__)
     parser.add_argument("parts", nargs="*", metavar="PART", help=", ".join(PARTS) + "; all without a name")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures as one flat JSON object")
+    parser.add_argument("--smoke", action="store_true", help="use tiny sizes, only to check that the parts run")
     parser.add_argument("--child", metavar="MODULE", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
+    if arguments.smoke:
+        os.environ[SMOKE_VARIABLE] = "1"
     if arguments.child:
         return _run_here(arguments.child)
     unknown = [part for part in arguments.parts if part not in PARTS]

@@ -18,6 +18,7 @@ from benchmarks.aged_chain import BLOCK_RECORDS, aged_cluster, endless_batches, 
 from benchmarks.load import Load
 from benchmarks.processes import own_bytes, pid_of, rss_bytes
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.traffic import BATCH_RECORDS
 from ledger.errors import LedgerError
 from ledgerd.audit.archive.archive_file import HEIGHTS_PER_FILE
@@ -25,9 +26,9 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.cluster import Cluster
 from ledgerd.setup.local_processes import LocalNode, stop_all
 
-BEST_S = 10.0
+BEST_S = scaled(10.0, 0.5)
 """How long the node is asked for all that it can do; half of that is sealed while it archives."""
-LOAD_RECORDS = 5_000_000
+LOAD_RECORDS = scaled(5_000_000, 60_000)
 LOAD_S = 300.0
 JOIN_S = 300.0
 UNFINAL_RECORDS_MAX = 60_000

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from benchmarks.scale import scaled
 from benchmarks.traffic import (
     BATCH_RECORDS,
     KEEP_S,
@@ -40,10 +41,10 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.cluster import Cluster, ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 
-RECORDS: Final = 10_000_000
-DISTINCT_RECORDS: Final = 1_000_000
+RECORDS: Final = scaled(10_000_000, 24_000)
+DISTINCT_RECORDS: Final = scaled(1_000_000, 12_000)
 """Each comes several times, as another call."""
-BLOCK_RECORDS: Final = 4 * BATCH_RECORDS
+BLOCK_RECORDS: Final = scaled(4, 1) * BATCH_RECORDS
 MEMBERS: Final = ("aged", "late")
 """The second has no seat, and its node nothing yet."""
 AGE_MS: Final = 3_600_000

@@ -16,6 +16,7 @@ from statistics import median
 
 from benchmarks.processes import own_bytes
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.solo import fill_chain
 from benchmarks.traffic import DAY_RECORDS, prepare_records
 from ledger.genesis import genesis_from_json, genesis_to_json
@@ -27,7 +28,7 @@ RECORDS = DAY_RECORDS
 FIRST_RECORDS = DAY_RECORDS * 3 // 5
 """From here on memory is to stay as it is: the index holds as many keys as it ever does."""
 LOAD_S = 180.0
-ROUNDS = 7
+ROUNDS = scaled(7, 1)
 """The best CPU time of each block counts, since what else the machine does is no cost of an audit's, and the worst
 growth of memory. One job has another core each round: others may be busy on one of them. A speedup compares audits of
 one round, for a machine's speed changes in minutes, and is the median."""

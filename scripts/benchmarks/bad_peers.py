@@ -15,6 +15,7 @@ from synthetic_records import Traffic, generate_records
 
 from benchmarks.processes import cpu_s, pid_of, running_cluster
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from ledger.block import (
     EMPTY_TOTALS,
     Block,
@@ -37,13 +38,14 @@ from ledgerd.setup.local_processes import LocalNode
 from p2p.messages import Announce, GetHeaders, GetTransactions, Message, PeerAddress, Peers, Transactions, Votes
 from p2p.transport import Transport, TransportConfig
 
-SETTLE_S = 12.0
+SETTLE_S = scaled(12.0, 0.05)
 """A peer may cost a second at once; after this, only its share counts."""
-MEASURE_S = 20.0
+MEASURE_S = scaled(20.0, 0.1)
+NEW_NODES_FOR_EACH = scaled(True, False)
 WAITING_BYTES = 4 * 1024 * 1024
 """What the bad peer keeps under way."""
-BLOCK_IDS = 40_000
-RECORDS = 500
+BLOCK_IDS = scaled(40_000, 400)
+RECORDS = scaled(500, 5)
 HOUR_MS = 3_600_000
 TARGET_PERCENT = 60.0
 """Answers may take half a core."""
@@ -155,7 +157,6 @@ def run() -> list[Figure]:
     kinds: list[str | None] = [None]
     shares: dict[str | None, float] = {}
     while kinds:
-        kind = kinds.pop(0)
         with (
             tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory,
             running_cluster(Path(directory), 4) as (cluster, nodes),
@@ -165,9 +166,13 @@ def run() -> list[Figure]:
                 time.sleep(0.1)
             # Its own node is not needed: whoever has the key may be anywhere.
             nodes[-1].kill()
-            if kind is None:
-                kinds = list(peer.kinds())
-            shares[kind] = asyncio.run(_share(peer, kind, nodes[0]))
+            while kinds:
+                kind = kinds.pop(0)
+                if kind is None:
+                    kinds = list(peer.kinds())
+                shares[kind] = asyncio.run(_share(peer, kind, nodes[0]))
+                if NEW_NODES_FOR_EACH:
+                    break
             nodes[-1].start()
             nodes[-1].wait_ready()
     idle = shares.pop(None)

@@ -12,15 +12,16 @@ from typing import Final
 
 from benchmarks.chromium import Page, find_chromium, running_chromium
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
 
 from demo_phone import BEN, make_phone_cluster, phone_carriers
 from siplab.programs import NEEDED_MODULES, PHONE_MODULES, missing_packages
 
-RINGS: Final = 15
-RECORDS: Final = 5
-WARM_UP: Final = 2
+RINGS: Final = scaled(15, 1)
+RECORDS: Final = scaled(5, 1)
+WARM_UP: Final = scaled(2, 0)
 TALK_S: Final = 1.0
 MICROPHONE: Final = ("--use-fake-device-for-media-stream", "--use-fake-ui-for-media-stream")
 SEE: Final = """

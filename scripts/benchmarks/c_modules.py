@@ -20,16 +20,17 @@ from benchmarks import solo, traffic, way
 from benchmarks.processes import tree_cpu_s
 from benchmarks.report import Figure
 from benchmarks.rules import measure_streaming
+from benchmarks.scale import scaled
 from benchmarks.solo import Filled
 from benchmarks.way_documents import PLATFORMS
 from ledger.transaction import ITEMS_MAX
 from ledgerd.audit.chain.source import DirectorySource
 from ledgerd.audit.chain.verify import verify_chain
 
-ROUNDS: Final = 3
-CDRS: Final = 100_000
-RECORDS: Final = 200_000
-SINGLE_RECORDS: Final = 30_000
+ROUNDS: Final = scaled(3, 1)
+CDRS: Final = scaled(100_000, 1_000)
+RECORDS: Final = scaled(200_000, 2_000)
+SINGLE_RECORDS: Final = scaled(30_000, 200)
 CHAIN_S: Final = 60.0
 BLOCK: Final = "import os, sys\nsys.modules[os.environ['WITHOUT_MODULE']] = None\n"
 """A ``sitecustomize``: an import of a module that is None there raises ImportError."""
@@ -37,7 +38,8 @@ BLOCK: Final = "import os, sys\nsys.modules[os.environ['WITHOUT_MODULE']] = None
 
 def run() -> list[Figure]:
     """Measure each module in a job that uses it."""
-    return [_measure(module, job) for module, job in MODULES.items()]
+    one_for_each_job = {job: module for module, job in MODULES.items()}.values()
+    return [_measure(module, MODULES[module]) for module in scaled(MODULES.keys(), one_for_each_job)]
 
 
 def _measure(module: str, job: str) -> Figure:

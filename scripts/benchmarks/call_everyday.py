@@ -27,8 +27,9 @@ from benchmarks.call_load import (
 )
 from benchmarks.calls import first, running_carriers
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 
-CALLS: Final = 10_000
+CALLS: Final = scaled(10_000, 200)
 RATE: Final = 200
 STRANGER: Final = "+12025550{:03d}"
 """Customers of a carrier that is no member."""

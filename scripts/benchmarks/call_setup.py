@@ -13,6 +13,7 @@ from typing import Final
 from benchmarks.call_load import Carrier
 from benchmarks.calls import running_carriers
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
 
@@ -20,9 +21,9 @@ from siplab.border import Border
 from siplab.places import Place
 from siplab.programs import missing_packages
 
-PAIRS: Final = 60
+PAIRS: Final = scaled(60, 2)
 """Of calls, one with nodes and one without, by turns: whatever else the machine does concerns both."""
-WARM_UP: Final = 3
+WARM_UP: Final = scaled(3, 1)
 ROUTING: Final = """
     $avp(way) = CUSTOMERS;
     if ($si == "{own}") {{

@@ -22,6 +22,7 @@ from benchmarks.four_nodes import UNFINAL_RECORDS_MAX, sign_for
 from benchmarks.load import Load, percentile
 from benchmarks.processes import own_bytes, pid_of, running_cluster, tree_cpu_s
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.traffic import prepare_records
 from ledger.codec import Wire, encode
 from ledger.crypto import PrivateKey
@@ -36,16 +37,16 @@ from ledgerd.setup.local_processes import LocalNode
 
 PREFIXES: Final = ("4420", "4930", "3314", "3906")
 """Numbers of each carrier."""
-RATE: Final = 1_000
-CALLS_S: Final = 20.0
-BUSY_RECORDS: Final = 800_000
+RATE: Final = scaled(1_000, 50)
+CALLS_S: Final = scaled(20.0, 0.5)
+BUSY_RECORDS: Final = scaled(800_000, 4_000)
 """Enough for the time that calls are made meanwhile."""
-BUSY_S: Final = 15.0
-DOWN_RATE: Final = 200
-DOWN_S: Final = 10.0
-SETTLE_S: Final = 7.0
+BUSY_S: Final = scaled(15.0, 0.5)
+DOWN_RATE: Final = scaled(200, 20)
+DOWN_S: Final = scaled(10.0, 0.5)
+SETTLE_S: Final = scaled(7.0, 0.5)
 """Until the silence of every carrier means something to the others."""
-WARM_S: Final = 2.0
+WARM_S: Final = scaled(2.0, 0.2)
 """Until the nodes are as busy as they get."""
 FINAL_S: Final = 20.0
 MEMBER_SHARE: Final = 4

@@ -18,6 +18,7 @@ import msgspec
 
 from benchmarks.processes import pid_of
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.solo import SoloChain, fill_chain
 from benchmarks.traffic import prepare_records
 from ledger.crypto import PrivateKey
@@ -26,8 +27,8 @@ from ledgerd.setup.cluster import Cluster, ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import LocalNode, stop_all
 
-RECORDS = 1_000_000
-ROUNDS = 3
+RECORDS = scaled(1_000_000, 4_000)
+ROUNDS = scaled(3, 1)
 """The best counts: others slow the machine down by changing amounts."""
 FILL_S = 240.0
 CATCH_UP_S = 300.0

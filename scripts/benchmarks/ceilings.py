@@ -19,15 +19,16 @@ from cryptography.hazmat.primitives.asymmetric.utils import Prehashed
 
 from benchmarks.processes import pin_to_one_core
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.traffic import CHUNK_RECORDS, prepare_records, read_batches
 from ledger.cdr import CallRecord
 from ledger.crypto import PrivateKey
-from ledger.signatures import IS_NATIVE, SignatureToVerify, SignatureVerifier
+from ledger.signatures import IS_NATIVE, SignatureVerifier
 from ledger.storage.leveldb_handle import plyvel
 
-MEASURE_S = 1.0
+MEASURE_S = scaled(1.0, 0.01)
 """How long each ceiling is measured; the best of ROUNDS counts, since a ceiling is what is possible."""
-ROUNDS = 3
+ROUNDS = scaled(3, 1)
 TOGETHER = 32
 """Signatures that a node verifies in one call."""
 MESSAGE_BYTES = 200
@@ -97,7 +98,7 @@ def _make_verify_often() -> Callable[[], int]:
     if IS_NATIVE:
         signatures.make_table(key.public_key)
     digests = [os.urandom(32) for _ in range(TOGETHER)]
-    claims = [SignatureToVerify(key.public_key, digest, key.sign(digest)) for digest in digests]
+    claims = [(key.public_key, digest, key.sign(digest)) for digest in digests]
 
     def step() -> int:
         if not all(signatures.are_valid(claims)):

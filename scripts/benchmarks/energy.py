@@ -16,6 +16,7 @@ from benchmarks.load import Load
 from benchmarks.processes import cpu_s, pid_of, running_cluster
 from benchmarks.proof_of_work import mine
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.traffic import prepare_records, read_batches
 
 CORE_W: Final = 850 / 64
@@ -24,7 +25,7 @@ RECORDS_PER_S: Final = 200
 """A large wholesale carrier's busiest hour."""
 TOGETHER: Final = 100
 """Records that a carrier's agent signs together at that rate."""
-LOAD_S: Final = 30.0
+LOAD_S: Final = scaled(30.0, 2.0)
 COUNTERS: Final = Path("/sys/class/powercap")
 """Where Linux shows what the processors of many machines count of their energy, in microjoules."""
 

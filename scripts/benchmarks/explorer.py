@@ -17,6 +17,7 @@ from pathlib import Path
 from benchmarks.chromium import Browser, Page, find_chromium, running_chromium
 from benchmarks.processes import cpu_s
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.solo import SoloChain, fill_chain
 from benchmarks.traffic import prepare_records
 from ledger.genesis import genesis_from_json
@@ -27,16 +28,16 @@ from ledgerd.setup.config import NodeConfig
 from ledgerd.setup.development import make_development_chain
 from ledgerd.setup.local_processes import STOP_SECONDS
 
-RECORDS = 2_000_000
+RECORDS = scaled(2_000_000, 2_000)
 LOAD_S = 180.0
-PAINTS = 5
+PAINTS = scaled(5, 1)
 PAINT_S = 20.0
 """How long a page may take before it counts as broken."""
 READ_AGAIN_S = 120.0
 """How long the node may take, after its start, to add up what is on its disk."""
-CALM_S = 3.0
+CALM_S = scaled(3.0, 0.3)
 CALM_PERCENT = 5.0
-IDLE_S = 10.0
+IDLE_S = scaled(10.0, 0.3)
 TARGET_MS = 1_000.0
 TARGET_IDLE_PERCENT = 2.0
 WATCH = """

@@ -16,6 +16,7 @@ from benchmarks.frames import frame_cost_us
 from benchmarks.load import percentile
 from benchmarks.processes import pin_to_one_core
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.traffic import CHUNK_RECORDS, LIFETIME_MS, prepare_records, read_batches
 from benchmarks.virtual import Network, running_network
 from ledger.codec import encode
@@ -29,16 +30,16 @@ from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 DELAY_MS = 50.0
 """Of every message, one way."""
 KEYS = {4: "finality_slots_p99_4", 7: "finality_slots_p99_7", 21: "finality_slots_p99_21"}
-SLOTS = {4: 200, 7: 200, 21: 120}
+SLOTS = scaled({4: 200, 7: 200, 21: 120}, {4: 6})
 """How long each chain runs, by its producers."""
-WARM_UP_SLOTS = 10
+WARM_UP_SLOTS = scaled(10, 2)
 """Until connections, status and caches are as they stay."""
 PARTS_PER_SLOT = 4
 PART_RECORDS = 25
 """Four members a second are handed 25 records each: 100 records a second."""
-CHANGE_SEATS = 7
-CHANGE_EPOCH_SLOTS = 12
-CHANGES = 5
+CHANGE_SEATS = scaled(7, 2)
+CHANGE_EPOCH_SLOTS = scaled(12, 4)
+CHANGES = scaled(5, 1)
 EPOCHS_PER_CHANGE = 3
 """Weight is shifted to seven others every three epochs: elected in one, they seal, and vote from the next."""
 FINALITY_SLOTS = 2.5

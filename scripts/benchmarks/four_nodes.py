@@ -11,6 +11,7 @@ from pathlib import Path
 from benchmarks.load import Load, percentile
 from benchmarks.processes import cpu_s, pid_of, running_cluster
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.traffic import DAY_RECORDS, prepare_records, read_batches, sign_batches
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
@@ -19,7 +20,7 @@ from ledgerd.setup.cluster import Cluster
 from ledgerd.setup.local_processes import LocalNode
 
 NODES = 4
-LOAD_S = 60.0
+LOAD_S = scaled(60.0, 1.0)
 UNFINAL_RECORDS_MAX = 60_000
 """Submitters beside other measurements pause above this, as an agent would."""
 WINDOW_RECORDS = 150_000

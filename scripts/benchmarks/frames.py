@@ -7,6 +7,7 @@ import time
 
 from aiohttp import web
 
+from benchmarks.scale import scaled
 from ledger.block import Vote
 from ledger.crypto import PrivateKey
 from ledger.genesis import Role
@@ -15,7 +16,7 @@ from ledgerd.setup.cluster import HOST, free_ports
 from p2p.messages import Message, Votes, encode_message
 from p2p.transport import Transport, TransportConfig
 
-FRAMES = 5_000
+FRAMES = scaled(5_000, 100)
 CHAIN_ID = bytes(32)
 CONNECT_S = 10.0
 

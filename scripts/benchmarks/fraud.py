@@ -15,17 +15,18 @@ from dataclasses import dataclass, field
 
 from benchmarks.fraud_month import DAY_MS, LEARNING_DAYS, MINUTE_MS, START_MS, Call, Month
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from ledgerd.calls.fraud.countries import country_code_of
 from ledgerd.calls.fraud.fraud_detector import FraudDetector
 
-SEEDS = (101, 102, 103)
+SEEDS = scaled((101, 102, 103), (101,))
 """Of months that nobody had seen when the watch was made."""
 HOME = "44"
 
 
 def run() -> list[Figure]:
     """Play the months to both."""
-    months = [Month(seed) for seed in SEEDS]
+    months = [Month(seed, scale=scaled(1.0, 0.05)) for seed in SEEDS]
     began = time.process_time()
     watched = [_watch(month) for month in months]
     calls = sum(len(month.calls) for month in months)

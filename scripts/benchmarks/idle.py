@@ -10,12 +10,13 @@ from pathlib import Path
 
 from benchmarks.processes import cpu_s, pid_of, running_cluster
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from ledgerd.setup.cluster import HOST, free_ports
 from ledgerd.setup.local_processes import STOP_SECONDS
 
-SETTLE_S = 5.0
+SETTLE_S = scaled(5.0, 0.1)
 """After the start: connections, first status, conformance vectors."""
-MEASURE_S = 20.0
+MEASURE_S = scaled(20.0, 0.5)
 TARGET_PERCENT = 2.0
 
 

@@ -24,24 +24,25 @@ from benchmarks.ingest_load import Load, LoadResult, numbers_of, template_of
 from benchmarks.processes import cpu_s, end
 from benchmarks.report import Figure
 from benchmarks.rules import measure_rules, measure_streaming
+from benchmarks.scale import scaled
 from ledgerd.agent.spool.frames import HEADER_BYTES
 from ledgerd.agent.spool.spool import GROUP_BYTES_MAX, Spool
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.setup.config import NodeConfig
 from ledgerd.setup.development import make_development_chain
 
-ROUNDS = 5
+ROUNDS = scaled(5, 1)
 """Of each load; the best one counts: what else the machine does is no cost of the agent's."""
-ROUND_S = 5.0
+ROUND_S = scaled(5.0, 0.2)
 SINGLE_CONNECTIONS = 64
 ARRAY_CONNECTIONS = 16
 ARRAY_CDRS = 50
-SYNC_S = 2.0
-OUTAGE_RECORDS = 1_000_000
+SYNC_S = scaled(2.0, 0.1)
+OUTAGE_RECORDS = scaled(1_000_000, 2_000)
 """At least so many: a large wholesale carrier takes in 700,000 in its busiest hour."""
 OUTAGE_S = 600.0
 """Until all of it is built, or all of it is final, at most."""
-MEMORY_RECORDS = 1_000_000
+MEMORY_RECORDS = scaled(1_000_000, 2_000)
 MIB = 1 << 20
 BUILT = "ledger_agent_built_records_total"
 NOBODY = "http://127.0.0.1:9"

@@ -12,14 +12,15 @@ from benchmarks.four_nodes import sign_for
 from benchmarks.load import Load
 from benchmarks.processes import pid_of, rss_bytes, running_cluster
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.traffic import BATCH_RECORDS, DAY_RECORDS, prepare_records
 from ledgerd.setup.cluster import Cluster
 
-FIRST_RECORDS = 100_000
+FIRST_RECORDS = scaled(100_000, 2_000)
 LAST_RECORDS = DAY_RECORDS
 UNFINAL_RECORDS_MAX = 50_000
 LOAD_S = 400.0
-SETTLE_S = 3.0
+SETTLE_S = scaled(3.0, 0.1)
 """After the load: what is only on its way is gone then."""
 MIB = 1 << 20
 

@@ -10,10 +10,11 @@ from pathlib import Path
 
 from benchmarks.processes import pin_to_one_core
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.solo import fill_chain, make_chain
 from benchmarks.traffic import DAY_RECORDS, prepare_records
 
-LOAD_S = 20.0
+LOAD_S = scaled(20.0, 0.5)
 """Batches are handed in for this long; then the node finishes."""
 SLOT_MS = 500
 """By default a block holds 200,000 records and a slot lasts a second: that, and not the node, would be measured."""

@@ -15,13 +15,14 @@ from benchmarks.four_nodes import sign_for
 from benchmarks.load import GROUP_BATCHES, PAUSE_S, Load, percentile
 from benchmarks.processes import cpu_s, pid_of, running_cluster
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.traffic import prepare_records
 from ledgerd.setup.cluster import Cluster, ClusterNode
 from ledgerd.setup.local_processes import LocalNode
 
 TIMES = 5
-RECORDS = 1_500_000
-SECONDS = 15.0
+RECORDS = scaled(1_500_000, 20_000)
+SECONDS = scaled(15.0, 0.5)
 """Each of the two loads lasts so long."""
 WINDOW_RECORDS = 60_000
 """A sender that waits for finality has no more under way."""

@@ -15,6 +15,7 @@ from benchmarks.four_nodes import NODES, WINDOW_RECORDS, sign
 from benchmarks.load import Load
 from benchmarks.one_node import SLOT_MS
 from benchmarks.processes import cpu_s, pid_of, running_cluster
+from benchmarks.scale import scaled
 from benchmarks.side_by_side import Measured, rest_s
 from benchmarks.solo import fill_chain, make_chain
 from benchmarks.way import PLATFORMS, beside_a_node, make_bodies
@@ -22,12 +23,12 @@ from benchmarks.way import measure as measure_way
 from ledgerd.setup.cluster import Cluster
 from ledgerd.setup.local_processes import LocalNode
 
-LOAD_S: Final = 20.0
-ALONE: Final = 10
-WAY_RECORDS: Final = 100_000
-SINGLES: Final = 100_000
+LOAD_S: Final = scaled(20.0, 0.5)
+ALONE: Final = scaled(10, 1)
+WAY_RECORDS: Final = scaled(100_000, 1_000)
+SINGLES: Final = scaled(100_000, 1_000)
 """Signed each on its own for one node: more than it takes in ``SINGLES_S``."""
-SINGLES_S: Final = 10.0
+SINGLES_S: Final = scaled(10.0, 0.3)
 
 
 def measure_four(batches: list[list[bytes]]) -> Measured:

@@ -9,8 +9,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.solo import fill_chain
-from benchmarks.traffic import prepare_records
+from benchmarks.traffic import BATCH_RECORDS, prepare_records
 from consensus.rows import read_block, read_final_id
 from ledger.block import Block
 from ledger.storage.leveldb import LevelStore
@@ -18,10 +19,10 @@ from ledger.storage.store import Store
 from ledgerd.audit.proofs.final_block import ProofReader
 from ledgerd.audit.receipts.receipt import make_receipt, verify_receipt
 
-RECORDS = 20_000
+RECORDS = scaled(20_000, 2_000)
 LOAD_S = 20.0
-ROUNDS = 60
-INDEX = 500
+ROUNDS = scaled(60, 2)
+INDEX = BATCH_RECORDS // 2
 """In the middle of a transaction of 1,000."""
 
 

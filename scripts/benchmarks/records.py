@@ -14,6 +14,7 @@ import msgspec
 
 from benchmarks.processes import cpu_s, pid_of, run_python
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.solo import SoloChain, fill_chain
 from benchmarks.traffic import DAY_MS, prepare_records, yesterday_ms
 from ledger.crypto import PrivateKey
@@ -22,7 +23,7 @@ from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import LocalNode, stop_all
 
-SIZES = (100_000, 1_000_000)
+SIZES = scaled((100_000, 1_000_000), (500, 1_000))
 KEYS = {
     SIZES[0]: (
         "first_page_ms_100000",
@@ -35,7 +36,7 @@ KEYS = {
 FILL_S = 240.0
 READ_S = 300.0
 """How long the node may take, after its start, to have its chain in the table."""
-PAGES = 40
+PAGES = scaled(40, 2)
 MEMBER = "solo"
 
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.solo import fill_chain
 from benchmarks.traffic import prepare_records
 from ledger.genesis import genesis_to_json
@@ -15,7 +16,7 @@ from ledger.storage.leveldb import LevelStore
 from ledgerd.audit.chain.export import write_export
 from ledgerd.audit.reference.chain import verify_export
 
-RECORDS = 100_000
+RECORDS = scaled(100_000, 1_000)
 LOAD_S = 20.0
 TARGET = 40_000
 

@@ -15,6 +15,7 @@ from random import Random
 from msgspec.structs import replace
 from synthetic_records import Traffic, generate_records
 
+from benchmarks.scale import scaled
 from ledger.cdr import CallRecord, Leg, QualityMethod, ReleasedBy, StreamRecord, StreamRecordService, talk_ms
 from ledger.codec import encode
 from ledger.models import carbon, emodel, energy, rtpengine10_mos, streaming_mos
@@ -40,7 +41,7 @@ RECORDS = 1_000
 """No more than a core's cache holds: a record is rated and checked right after it was made, not fetched from afar."""
 CHUNK = 50
 """Records timed at once, for some 200 us: less than the time after which another process may get the core."""
-ROUNDS = 400
+ROUNDS = scaled(400, 2)
 """The best round of each chunk counts: what else the machine does is no cost of a record."""
 START_MS = 1_767_225_600_000
 

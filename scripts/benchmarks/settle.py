@@ -16,9 +16,10 @@ import duckdb
 
 from benchmarks.processes import Run, run_python
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 
-CALLS: Final = 1_000_000
-DECK_ROWS: Final = 250_000
+CALLS: Final = scaled(1_000_000, 2_000)
+DECK_ROWS: Final = scaled(250_000, 1_000)
 AHEAD_MS: Final = 41_000
 ODD: Final = 1_000
 """One call of so many is of each kind of difference."""

@@ -17,6 +17,7 @@ from typing import Final
 import msgspec
 
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.traffic import prepare_records, read_batches
 from ledger.block import EMPTY_TOTALS, BodyItem, Header, SealedHeader
 from ledger.cdr import CallRecord, Leg, LinkedRecord, read_records
@@ -40,13 +41,13 @@ from ledgerd.settlement.live.live_matching import HashedCalledNumber, LiveMatche
 from ledgerd.settlement.live.partner_records import RecordsToMatchReader, RecordToMatch, short_token
 from ledgerd.setup.cluster import make_cluster
 
-CALLS: Final = 100_000
+CALLS: Final = scaled(100_000, 2_000)
 """Each is recorded by both carriers."""
 BATCHES_PER_BLOCK: Final = 10
 """Of each carrier: 20,000 records in a block."""
-ODD: Final = 1_000
+ODD: Final = scaled(1_000, 20)
 """In one call of so many the partner has more talk."""
-LINKS: Final = 50_000
+LINKS: Final = scaled(50_000, 1_000)
 FOLLOW_TARGET: Final = 20_000
 LINK_BYTES_TARGET: Final = 45
 LINK_US_TARGET: Final = 5
@@ -196,7 +197,7 @@ def follow(traffic: Traffic, genesis: Genesis, directory: Path) -> float:
 
 def measure_links() -> list[Figure]:
     """Return what links add to records: bytes, and time for each."""
-    (records,) = (read_records(batch) for batch in read_batches(prepare_records(1_000), 1_000))
+    records = [record for batch in read_batches(prepare_records(1_000), 1_000) for record in read_records(batch)]
     longer = sum(len(encode(linked(record, bytes(40)))) - len(encode(record)) for record in records) / len(records)
     calls = [ReferencedCall(0, f"{place}@sbc.example", f"+4420{place:08}") for place in range(LINKS)]
     names = [(place.to_bytes(16), 0) for place in range(LINKS)]

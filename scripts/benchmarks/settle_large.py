@@ -7,9 +7,10 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.settle import compare_files
 
-CALLS: Final = 10_000_000
+CALLS: Final = scaled(10_000_000, 3_000)
 SETTLE_S_TARGET: Final = 70
 RSS_MB_TARGET: Final = 4_096
 

@@ -19,6 +19,7 @@ from typing import Final
 import msgspec
 
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from ledger.errors import LedgerError
 from ledger.partner_references import DAY_MS
 from ledger.state_entries import DisputeRules, OverdueOutcome
@@ -32,7 +33,7 @@ from ledgerd.settlement.service.database_socket import DatabaseRequest, request_
 from ledgerd.setup.cluster import ClusterAgent, ClusterNode, add_agent, make_cluster
 from ledgerd.setup.local_processes import LocalAgent, LocalNode, LocalProcess, LocalSettlement, stop_all
 
-CALLS: Final = 20
+CALLS: Final = scaled(20, 1)
 SEEN_TARGET_S: Final = 2
 LIMIT_S: Final = 60
 LOOK_S: Final = 0.02
@@ -113,7 +114,7 @@ def agree(places: tuple[ClusterNode, ...]) -> list[Path]:
     theirs.publish_mailbox_key()
     rules = DisputeRules(30, OverdueOutcome.DROPPED, None)
     first_day = now_ms() // DAY_MS - 1
-    offer = ours.offer_agreement(theirs.member_id, terms, [deck], first_day=first_day, days=1, disputes=rules)
+    offer = ours.offer_agreement(theirs.member_id, terms, [(deck, None)], first_day=first_day, days=1, disputes=rules)
     theirs.accept_offer(ours.member_id, offer.terms.hex())
     ours.update_reference_keys_with(theirs.member_id)
     return [place.home / "settle" for place in places]

@@ -11,11 +11,12 @@ from benchmarks import ingest_load
 from benchmarks.ingest import metric
 from benchmarks.processes import tree_cpu_s
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.way import FINAL, PLATFORMS, STUCK_S, Served, Way, beside_a_node
 from benchmarks.way_documents import make_documents
 
 PROXIES: Final = 16
-LOAD_S: Final = 10.0
+LOAD_S: Final = scaled(10.0, 0.3)
 POLL_S: Final = 0.02
 POSTS_TARGET: Final = 10_000
 

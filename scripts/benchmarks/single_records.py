@@ -11,6 +11,7 @@ from pathlib import Path
 from benchmarks.load import Load, percentile
 from benchmarks.processes import cpu_s, pid_of, running_cluster
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.traffic import prepare_records, read_batches, sign_batches
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
@@ -19,10 +20,10 @@ from ledgerd.setup.cluster import Cluster
 from ledgerd.setup.local_processes import LocalNode
 
 NODES = 4
-LOAD_S = 20.0
-RECORDS = 150_000
+LOAD_S = scaled(20.0, 0.5)
+RECORDS = scaled(150_000, 1_000)
 """More than are taken in that time."""
-WARM_UP = 6_000
+WARM_UP = scaled(6_000, 256)
 """Records before the time runs: until then no key has signed often."""
 WARM_UP_S = 10.0
 GROUP = 256

@@ -21,16 +21,17 @@ from pathlib import Path
 import msgspec
 from synthetic_records import Traffic, generate_records
 
+from benchmarks.scale import scaled
 from ledger.codec import encode
 from ledger.crypto import PrivateKey
 from ledger.transaction import ITEMS_MAX, make_transaction
 
 DAY_MS = 86_400_000
-DAY_RECORDS = 2_000_000
+DAY_RECORDS = scaled(2_000_000, 20_000)
 """Call attempts of the day: 23 a second on average."""
-CHUNK_RECORDS = 50_000
+CHUNK_RECORDS = scaled(50_000, 10_000)
 """Records of one file, 36 minutes of the day."""
-BATCH_RECORDS = ITEMS_MAX
+BATCH_RECORDS = scaled(ITEMS_MAX, 20)
 LIFETIME_MS = 4 * 3_600_000
 KEEP_S = 86_400
 """Records of another day or version are deleted when they are this old."""

@@ -12,20 +12,21 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from ledger.codec import encode
 from ledger.commitment import make_private_part
 from ledgerd.vault.compression import compress
 from ledgerd.vault.record_rows import EncodedEntry
 from ledgerd.vault.vault import RecordPosition, Vault
 
-RECORDS = 10_000_000
-NUMBERS = 250_000
+RECORDS = scaled(10_000_000, 10_000)
+NUMBERS = scaled(250_000, 250)
 """Callers and callees: each has 80 calls in the mean, over MONTHS."""
 MONTHS = 10
-COMMIT_RECORDS = 5_000
-LAST_COMMITS = 100
+COMMIT_RECORDS = scaled(5_000, 500)
+LAST_COMMITS = scaled(100, 2)
 """Those of which the cost is told."""
-SEARCHES = 200
+SEARCHES = scaled(200, 5)
 SECRET = bytes(range(32))
 FIRST_MS = 1_767_225_600_000
 """2026-01-01."""

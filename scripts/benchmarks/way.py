@@ -23,6 +23,7 @@ from urllib.parse import urlsplit
 from benchmarks.ingest import metric
 from benchmarks.processes import end, tree_cpu_s
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.way_documents import (
     MESSAGES_PER_CALL,
     PLATFORMS,
@@ -33,15 +34,15 @@ from benchmarks.way_documents import (
 )
 
 CORES: Final = 2
-RECORDS: Final = 600_000
+RECORDS: Final = scaled(600_000, 2_000)
 """Kamailio's; half a minute, of which the last block takes a second or two."""
-OTHER_RECORDS: Final = 30_000
+OTHER_RECORDS: Final = scaled(30_000, 1_000)
 """Of each other platform."""
 WARM_RECORDS: Final = 1_000
 """Final before the clock starts: by then everything is loaded and the node has told the time."""
 PER_POST: Final = 1_000
 CONNECTIONS: Final = 4
-MIRRORED_CALLS: Final = 10_000
+MIRRORED_CALLS: Final = scaled(10_000, 100)
 MESSAGE_US_TARGET: Final = 100
 """So that one core does 10,000 messages a second."""
 STUCK_S: Final = 240.0
@@ -106,7 +107,7 @@ def run() -> list[Figure]:
         Figure("way_agent_us", "the agent's CPU time", way.agent_us, "us", target=AGENT_US_TARGET, at_most=True),
         Figure("way_node_us", "the node's", way.node_us, "us", note=f"{way.load_us:.0f} us to post it"),
     ]
-    for platform in others:
+    for platform in scaled(others, others[:1]):
         with beside_a_node() as served:
             way = measure(served, platform, make_bodies(platform, OTHER_RECORDS))
         figures.append(

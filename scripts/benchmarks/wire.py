@@ -12,17 +12,18 @@ from benchmarks.four_nodes import UNFINAL_RECORDS_MAX, sign_for
 from benchmarks.load import Load, percentile
 from benchmarks.processes import running_cluster
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.traffic import prepare_records
 from ledgerd.setup.cluster import Cluster
 
 PROGRAM: Final = ("-m", "benchmarks.wire_node")
-IDLE_S: Final = 10.0
-LOAD_S: Final = 20.0
-SETTLE_S: Final = 3.0
+IDLE_S: Final = scaled(10.0, 0.5)
+LOAD_S: Final = scaled(20.0, 0.5)
+SETTLE_S: Final = scaled(3.0, 0.5)
 """Until the nodes have each other's keys."""
-HEARD_MIN: Final = 200
+HEARD_MIN: Final = scaled(200, 1)
 """Fewer say nothing of 99 in 100. A node whose event loop is busy announces fewer calls than it should."""
-RECORDS: Final = 1_500_000
+RECORDS: Final = scaled(1_500_000, 4_000)
 
 
 def run() -> list[Figure]:

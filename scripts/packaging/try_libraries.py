@@ -9,6 +9,7 @@ import typer
 from typer.testing import CliRunner
 
 import ledgerd
+from ledgerd.runtime.logs import get_log, set_up_logs
 
 PROGRAMS = ("ledgerd", "ledgerctl", "agent.agent", "settle.settle", "verify.verify")
 CALLS = "start,caller,callee,duration\n2026-12-01 10:00:00,+442071838750,+442071838751,{}\n"
@@ -29,6 +30,9 @@ def show_help(app: typer.Typer, command: object, *words: str) -> None:
 for module in pkgutil.walk_packages(ledgerd.__path__, "ledgerd."):
     if not module.name.endswith("__main__"):
         import_module(module.name)
+for log_format in ("text", "json"):
+    set_up_logs("info", log_format)
+    get_log("release").info("logged", format=log_format)
 for program in PROGRAMS:
     app = import_module(f"ledgerd.cli.{program}").app
     show_help(app, typer.main.get_command(app))
