@@ -255,7 +255,7 @@ def _result(check: LineCheck, assumptions: list[Assumption]) -> InvoiceCheck:
         zone=check.zone,
         choices=check.choices,
         assumptions=assumptions,
-        readings=[check.invoice.reading(), *check.files.price_list.readings],
+        readings=[check.invoice.reading(), *check.files.readings()],
         invoice=check.reconciliation,
         calls=check.files.reconciliations(),
         is_pdf=check.invoice.is_pdf,
