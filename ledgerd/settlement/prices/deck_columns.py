@@ -185,13 +185,20 @@ class DeckColumns:
             # Rates vary by destination more than fees do.
             self.candidates["rate"] = [max(columns, key=lambda column: len(set(self._cells[column])))]
         rates = [column for column in self.candidates.get("rate", ()) if column not in others]
+        if is_named and rates:
+            # The same amount in all rows is a fee rather than the rate, whatever it is called.
+            self.candidates["rate"] = [
+                c for c in self.candidates["rate"] if self._is_varied(c) or c not in rates or c == rates[0]
+            ]
         for rival in (rates[1:] if is_named else self._amount_columns())[:2]:
             if self._cells[rival] != self._cells[self.candidates["rate"][0]] and self._is_rival_rate(rival):
                 self._doubt(self.candidates["rate"][0], "has the rates", {"rate": self._names[rival]})
 
+    def _is_varied(self, column: int) -> bool:
+        return len(set(self._cells[column])) > 1 or len(self._rows) == 1
+
     def _is_rival_rate(self, column: int) -> bool:
-        is_varied = len(set(self._cells[column])) > 1 or len(self._rows) == 1
-        return is_varied and not _NOT_CHARGED.search(split_column_name(self._names[column]))
+        return self._is_varied(column) and not _NOT_CHARGED.search(split_column_name(self._names[column]))
 
     def _choose_fee(self) -> None:
         """Take a further column of amounts for the connection fee if it has no name, and doubt it in any case."""
@@ -199,7 +206,7 @@ class DeckColumns:
             return
         rates = guess_columns(self._names, DECK_COLUMNS).get("rate", ())
         columns = [column for column in self._amount_columns() if self._share(column, _is_not_zero)]
-        for column in [column for column in columns if column not in rates][:2]:
+        for column in [column for column in columns if column not in rates or not self._is_varied(column)][:2]:
             if _is_unnamed(self._names[column]) and "fee" not in self.candidates:
                 self.candidates["fee"] = [column]
                 self._doubt(column, "is a connection fee", {"fee": NO_COLUMN})

@@ -20,7 +20,7 @@ from ledgerd.settlement.prices.destination_names import country_codes_of
 from ledgerd.settlement.prices.price_list_reader import detect_rate_unit
 from ledgerd.settlement.supplier_invoices.billing_period import find_dates
 from ledgerd.settlement.supplier_invoices.column_names import INVOICE_COLUMNS
-from ledgerd.settlement.supplier_invoices.line_kinds import is_total
+from ledgerd.settlement.supplier_invoices.line_kinds import is_total, mentions_calls
 from ledgerd.tables.amounts import CURRENCY, CURRENCY_SIGNS, detect_decimal_separator, read_amount
 from ledgerd.tables.column_names import find_columns, split_column_name
 from ledgerd.tables.durations import parse_duration_ms
@@ -130,6 +130,14 @@ class InvoiceColumns:
             column for column in range(len(self.names)) if column not in taken and self._share(column, fits) > 1 / 2
         ]
 
+    def _keys(self, fits: Callable[[str], object]) -> list[int]:
+        """Return the free columns whose cells fit, apart from the names of other charges that stand among them."""
+        return [
+            column
+            for column in self._free(lambda cell: fits(cell) or _has_words(cell))
+            if self._share(column, fits) > 1 / 4
+        ]
+
     def _candidates(self, field: str, free: Sequence[int]) -> list[int]:
         """Return those of the columns ``free`` whose name suggests a field."""
         return [column for column in self._named.get(field, ()) if column in free]
@@ -142,7 +150,7 @@ class InvoiceColumns:
 
     def _choose_texts(self) -> None:
         self._choose("currency", self._free(lambda cell: CURRENCY.fullmatch(cell) or cell in CURRENCY_SIGNS))
-        dates = self._free(lambda cell: len(cell) < 50 and find_dates(cell) and not country_codes_of(cell))
+        dates = self._keys(_is_date)
         dates = [column for column in dates if not re.search("invoice|due|issue|rechnung", self.names[column].lower())]
         self._choose("valid_to", self._candidates("valid_to", dates))
         self._choose(
@@ -150,9 +158,9 @@ class InvoiceColumns:
         )
         self._choose("valid_to", [column for column in dates if column == self.chosen.get("valid_from", -2) + 1])
         numbers = [
-            column for column in self._free(_PHONE_NUMBER.fullmatch) if column not in self._named.get("talk", ())
+            column for column in self._keys(_PHONE_NUMBER.fullmatch) if column not in self._named.get("talk", ())
         ]
-        parties = [*self._candidates("number", self._free(str.isdecimal)), *numbers]
+        parties = [*self._candidates("number", self._keys(str.isdecimal)), *numbers]
         self._choose("number", [column for column in parties if len(set(self._cells(column))) > 1])
         words = self._free(_has_words)
         named = self._candidates("destination", words)
@@ -161,7 +169,7 @@ class InvoiceColumns:
         self._choose("destination", sorted(named, key=lambda column: -len(set(self._cells(column)))))
 
     def _choose_prefix(self) -> None:
-        free = self._free(_PREFIXES.fullmatch)
+        free = self._keys(_PREFIXES.fullmatch)
         named = self._candidates("prefix", free)
         rows = [self._rows[at] for at in self._sample]
         codes = [tuple(code for cell in row if _has_words(cell) for code in country_codes_of(cell)) for row in rows]
@@ -371,6 +379,17 @@ class InvoiceColumns:
     def includes_tax(self) -> bool:
         """Return whether the name of the amounts says that they include tax."""
         return bool(_NOT_NET.search(split_column_name(self.names[self.chosen["amount"]])))
+
+
+def _is_date(cell: str) -> bool:
+    """Return whether a cell has a date or a period, and no description."""
+    dates = find_dates(cell) if len(cell) < 60 else ()
+    return (
+        bool(dates)
+        and len(dates[0].label) <= len("wednesday, ")
+        and not mentions_calls(cell)
+        and not country_codes_of(cell)
+    )
 
 
 def _has_words(cell: str) -> bool:

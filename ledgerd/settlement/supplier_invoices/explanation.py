@@ -191,9 +191,12 @@ def explain_lines(
     rate = Fraction(our_calls.worth, our_calls.billed)
     parts = _explain_minutes(billed, our_calls, listed, style)
     # If other calls are billed than ours, and their rates vary, the average rate says nothing about the prices.
-    is_comparable = len({price.rate for price in listed}) == 1 or not parts or _has_other_rate(printed, listed)
-    if abs(rest) > precision and billed.seconds and is_comparable and not (style.is_opaque and billed.rate is None):
-        parts += _explain_price(billed, our_calls, rate, listed, precision)
+    is_comparable = len({price.rate for price in listed}) == 1 or not parts
+    # Neither does the amount, if there are connection fees for an unknown number of calls.
+    is_comparable &= not (parts and billed.calls is None and _average_fee(our_calls, rate))
+    if abs(rest) > precision and billed.seconds and not (style.is_opaque and billed.rate is None):
+        prices = _explain_price(billed, our_calls, rate, listed, precision)
+        parts += [part for part in prices if is_comparable or (part[0] == "price" and _has_other_rate(printed, listed))]
     explained = [Reason(kind, round(amount), text) for kind, amount, text in parts]
     if left := difference - sum(reason.amount for reason in explained):
         is_small = abs(left) <= precision + len(parts)

@@ -149,7 +149,7 @@ class InvoiceTable:
         return lines
 
     def _heading_kind(self, text: str) -> str:
-        kind = line_kinds.kind_by_words(text) if len(text.split()) <= HEADING_WORDS_MAX else ""
+        kind = line_kinds.kind_by_words(text) if len(text.split()) <= HEADING_WORDS_MAX and ":" not in text[:-1] else ""
         is_mixed = re.search(r"outbound|outgoing|\band\b|&", text, re.IGNORECASE)
         is_for_calls = kind == OTHER and line_kinds.mentions_calls(text)
         return kind if kind in {INBOUND, line_kinds.MESSAGES, OTHER} and not is_mixed and not is_for_calls else ""
