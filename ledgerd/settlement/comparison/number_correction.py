@@ -79,8 +79,8 @@ def complete_called_numbers(db: DuckDBPyConnection) -> None:
         if count < USUAL_SHARE * pairs:
             _complete_local_numbers(db, side)
         db.execute(
-            f"UPDATE {side} SET number = corrected.number,
-            is_national = FALSE FROM corrected WHERE corrected.row = {side}.row"
+            f"""UPDATE {side} SET number = corrected.number,
+            is_national = FALSE FROM corrected WHERE corrected.row = {side}.row"""
         )
         with_code = f"'{code}' || number" if is_longer else f"regexp_replace(number::VARCHAR, '^{code}', '')"
         is_so = "TRUE" if count >= USUAL_SHARE * pairs else f"is_national AND number >= {LOCAL_END}"
