@@ -9,11 +9,14 @@ from __future__ import annotations
 import gzip
 import io
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from ledger.errors import EncodingError
-from ledgerd.cdr.platforms.base import BODY_BYTES_MAX, Adapter, FoundDocument, NonCallRow, TextReader
+from ledgerd.cdr.captures.capture_file import READ_BYTES as CAPTURE_READ_BYTES
+from ledgerd.cdr.captures.capture_file import is_capture
+from ledgerd.cdr.platforms.base import BODY_BYTES_MAX, Adapter, DocumentKind, FoundDocument, NonCallRow, TextReader
 from ledgerd.cdr.platforms.json_documents import JsonDocumentReader
 from ledgerd.cdr.platforms.json_text import has_object_per_line
 from ledgerd.cdr.platforms.masked_errors import mask_values
@@ -55,6 +58,8 @@ class DocumentChunk(NamedTuple):
     left_out: list[NonCallRow]
     body: bytes
     """The body of a post with only these documents."""
+    notes: Sequence[str] = ()
+    """Sentences about the whole text. The last chunk of a capture has a summary, and then what is missing from it."""
 
 
 def detect_format(adapter: Adapter, begin: bytes) -> TextFormat | None:
@@ -99,8 +104,35 @@ def read_documents(adapter: Adapter, read: Read) -> Iterator[DocumentChunk]:
     of ``read``.
     """
     begin = read_up_to(read, BEGIN_BYTES)
+    if is_capture(begin):
+        yield from _read_capture(adapter, begin, read)
+        return
     opened = detect_format(adapter, begin) if begin.strip() else None
     yield from _read_whole(adapter, begin, read) if opened is None else _read_by_rows(opened, begin, read)
+
+
+def _read_capture(adapter: Adapter, begin: bytes, read: Read) -> Iterator[DocumentChunk]:
+    """Yield the CDRs of the calls in a packet capture. Their line is their number, in the order in which they ended."""
+    # Imported here, because dpkt takes a tenth of a second to load.
+    from ledgerd.cdr.captures.captured_calls import CaptureReader
+
+    if adapter.kind is not DocumentKind.HEP:
+        raise EncodingError("this is a packet capture", where="file", hint="Read it with the source pcap")
+    pieces = chain([begin], iter(lambda: read(CAPTURE_READ_BYTES), b""))
+    capture, count = CaptureReader(lambda _size: next(pieces, b"")), 0
+    try:
+        for cdrs in capture.cdrs():
+            # An empty chunk gives the caller a turn during a long stretch without calls.
+            for first in range(0, len(cdrs) or 1, PIECE_DOCUMENTS):
+                some = cdrs[first : first + PIECE_DOCUMENTS]
+                found = [FoundDocument(cdr, None, number) for number, cdr in enumerate(some, count + 1)]
+                count += len(some)
+                yield DocumentChunk(found, [], b"[%b]" % b",".join(some))
+    except EncodingError as error:
+        if not count:
+            raise
+        yield DocumentChunk([FoundDocument(b"{}", error, count + 1)], [], b"{}")
+    yield DocumentChunk([], [], b"", capture.notes())
 
 
 def _read_by_rows(opened: TextFormat, begin: bytes, read: Read) -> Iterator[DocumentChunk]:

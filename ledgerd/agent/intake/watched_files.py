@@ -268,6 +268,9 @@ class WatchedFolder:
                 if has_too_many_invalid(valid=documents - refused, invalid=refused):
                     stop = too_many_invalid_error(EncodingError, valid=documents - refused, invalid=refused)
                     return [stop.sentence(), *faults]
+                if piece.notes:
+                    log = self._log.warning if len(piece.notes) > 1 else self._log.info
+                    log("capture read", summary=piece.notes[0], problems=list(piece.notes[1:]))
                 judged = await self._keep(self._adapter, piece.found)
                 bad = [
                     describe_fault(fault, one.line)

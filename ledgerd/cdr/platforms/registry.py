@@ -44,6 +44,9 @@ MAKERS: Final[Mapping[str, AdapterFactory]] = {
 }
 """The functions that create adapters, by the name of their configuration table, ``[sources.NAME]``."""
 
+CAPTURES: Final = "pcap"
+"""The name under which users read packet captures. Their calls are reconstructed like mirrored ones, by ``hep``."""
+
 
 class Adapters:
     """All adapters, with the options in one agent's configuration.
@@ -65,7 +68,7 @@ class Adapters:
         self.built_in: Mapping[str, Adapter] = {adapter.name: adapter for adapter in made}
         # Each mapping receives posts under its own name, but in the spool, their documents all have the same kind.
         mappings = next(adapter.mappings for adapter in made if isinstance(adapter, MappingAdapters))
-        self.by_name: Mapping[str, Adapter] = {**self.built_in, **mappings}
+        self.by_name: Mapping[str, Adapter] = {**self.built_in, CAPTURES: self.built_in["hep"], **mappings}
         self.by_kind: Mapping[int, Adapter] = {int(adapter.kind): adapter for adapter in made}
 
 

@@ -11,6 +11,7 @@ import asyncio
 import io
 import os
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
 from pathlib import Path
@@ -22,6 +23,7 @@ from ledgerd.agent.intake.document_reader import GZIP_MAGIC, check_supports_grow
 from ledgerd.agent.intake.hep_receiver import sample_calls
 from ledgerd.agent.intake.kafka_messages import MessageReader
 from ledgerd.agent.intake.radius_server import parse_radius_settings, sample_requests
+from ledgerd.cdr.captures.capture_file import is_capture
 from ledgerd.cdr.databases.address import parse_database_address
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.cdr.platforms.mapping import preset_names
@@ -36,6 +38,7 @@ from ledgerd.cli.agent.cdr_trial import (
     read_beginning,
 )
 from ledgerd.cli.agent.check import choose_adapter
+from ledgerd.cli.reading_progress import reading_progress
 from ledgerd.kafka.clients import read_newest_messages
 from ledgerd.kafka.topic_address import parse_topic_address
 from ledgerd.runtime.clock import now_ms
@@ -161,11 +164,11 @@ def _sample_file(
         begin, call_source.watch[name].get("source", ""), call_source, options, timezone
     )
     results = _convert_newest_calls(file, begin, adapter, trial)
-    table: dict[str, Any] = {"source": platform, "follow": str(file)}
-    try:
-        check_supports_growing_files(adapter)
-    except EncodingError:
-        table = {"source": platform, "directory": str(file.parent), "pattern": f"*{file.suffix}"}
+    table: dict[str, Any] = {"source": platform, "directory": str(file.parent), "pattern": f"*{file.suffix}"}
+    if not is_capture(begin):
+        with suppress(EncodingError):
+            check_supports_growing_files(adapter)
+            table = {"source": platform, "follow": str(file)}
     return CallSample(
         replace(call_source, watch={platform if name == "calls" else name: table}, sources=sources), results
     )
@@ -234,7 +237,8 @@ def _convert_newest_calls(file: Path, begin: bytes, adapter: Adapter, trial: Tri
     with file.open("rb") as stream:
         has_rows = adapter.table is not None or begin[:1] == b"{"
         if not has_rows or file.stat().st_size <= 2 * TAIL_BYTES or begin.startswith(GZIP_MAGIC):
-            return list(islice(convert_file(adapter, gunzip_reader(stream.read), trial), SAMPLE_DOCUMENTS_MAX))
+            with reading_progress(stream, file.name) as read:
+                return list(islice(convert_file(adapter, gunzip_reader(read), trial), SAMPLE_DOCUMENTS_MAX))
         has_names = adapter.table is not None and adapter.table.has_names
         names = stream.readline() if has_names else b""
         stream.seek(-TAIL_BYTES, os.SEEK_END)

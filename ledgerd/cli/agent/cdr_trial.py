@@ -87,7 +87,13 @@ class IncompleteCall(NamedTuple):
     why: str
 
 
-TrialResult = ConvertedCall | RefusedCdr | NonCallRow | IncompleteCall
+class FileNote(NamedTuple):
+    """A remark about a whole file, such as what is missing from a packet capture."""
+
+    text: str
+
+
+TrialResult = ConvertedCall | RefusedCdr | NonCallRow | IncompleteCall | FileNote
 
 
 def convert_file(adapter: Adapter, read: Read, trial: TrialSettings) -> Iterator[TrialResult]:
@@ -98,19 +104,20 @@ def convert_file(adapter: Adapter, read: Read, trial: TrialSettings) -> Iterator
     return convert_documents(adapter, _split_file(adapter, read), trial)
 
 
-def _split_file(adapter: Adapter, read: Read) -> Iterator[FoundDocument | NonCallRow]:
+def _split_file(adapter: Adapter, read: Read) -> Iterator[FoundDocument | NonCallRow | FileNote]:
     for piece in read_documents(adapter, read):
         yield from piece.left_out
         yield from piece.found
+        yield from map(FileNote, piece.notes)
 
 
 def convert_documents(
-    adapter: Adapter, documents: Iterable[FoundDocument | NonCallRow], trial: TrialSettings
+    adapter: Adapter, documents: Iterable[FoundDocument | NonCallRow | FileNote], trial: TrialSettings
 ) -> Iterator[TrialResult]:
     """Convert each CDR to a record, and yield the results. Calls that consist of several CDRs come last."""
     parts: list[tuple[PendingDocument, Source]] = []
     for found in documents:
-        if isinstance(found, NonCallRow):
+        if isinstance(found, NonCallRow | FileNote):
             yield found
             continue
         if found.fault is not None:

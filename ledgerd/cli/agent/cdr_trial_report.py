@@ -12,10 +12,11 @@ from rich.table import Table
 from ledger.cdr import ReleasedBy, StreamRecord
 from ledger.errors import EncodingError, LedgerError
 from ledger.readable_json import to_readable
+from ledgerd.cdr.captures.measured_rtp import NO_ROUND_TRIP
 from ledgerd.cdr.platforms.masked_errors import mask_values
 from ledgerd.cdr.record_quality import LEFT_OUT_PREFIX
 from ledgerd.cdr.redundant_figures import ADVICE, DISAGREE, DisagreementWindow
-from ledgerd.cli.agent.cdr_trial import ConvertedCall, IncompleteCall, RefusedCdr, TrialResult
+from ledgerd.cli.agent.cdr_trial import ConvertedCall, FileNote, IncompleteCall, RefusedCdr, TrialResult
 from ledgerd.cli.output import escape_unprintable, format_cell, print_line, print_table
 from ledgerd.tables.cell_values import mask_text
 
@@ -25,6 +26,8 @@ LINES_SHOWN_MAX: Final = 3
 VALUE_CHARACTERS_MAX: Final = 60
 CARRIER_FIELDS: Final = ("version", "party_commitment", "call_commitment", "energy")
 """Fields of a record that do not come from the CDR."""
+DOUBTS: Final = (DISAGREE, "uncertain record", NO_ROUND_TRIP)
+"""The beginnings of notes about values that are recorded, but may be wrong."""
 REMARK_KINDS: Final = ("refused", "left out", "waiting", "again", "in doubt", "not recorded", "MOS")
 """The kinds of remarks about CDRs, in the order of the report."""
 
@@ -54,6 +57,7 @@ class TrialReport:
         self._is_masked = is_masked
         self._first: list[ConvertedCall] = []
         self._calls = 0
+        self._file_notes: list[str] = []
         self._seen: dict[tuple[bytes, int, bool], int] = {}
         self._figures = DisagreementWindow(size=None)
         self._kinds: dict[str, dict[str, _RepeatedProblem]] = {sort: {} for sort in REMARK_KINDS}
@@ -66,7 +70,7 @@ class TrialReport:
     @property
     def is_empty(self) -> bool:
         """Return whether the file had no CDRs."""
-        return not self._calls and not any(self._kinds.values())
+        return not self._calls and not any(self._kinds.values()) and not self._file_notes
 
     @property
     def doubt(self) -> str:
@@ -80,6 +84,8 @@ class TrialReport:
         """Add the result for the next CDR."""
         if isinstance(result, ConvertedCall):
             self._add_call(result)
+        elif isinstance(result, FileNote):
+            self._file_notes.append(result.text)
         elif isinstance(result, RefusedCdr):
             error = result.error
             kind = f"{error.where}: {error.what} ({error.expected})" if result.value else error.sentence()
@@ -95,7 +101,7 @@ class TrialReport:
             self._figures.add(call.notes)
         for note in call.notes:
             if not (call.rating and note.startswith(LEFT_OUT_PREFIX)):
-                self._add_remark("in doubt" if note.startswith(DISAGREE) else "not recorded", call.line, note)
+                self._add_remark("in doubt" if note.startswith(DOUBTS) else "not recorded", call.line, note)
         if call.rating:
             self._add_remark("MOS", call.line, call.rating)
         # An answered call is recorded even if a failed attempt has the same identity.
@@ -128,8 +134,10 @@ class TrialReport:
             print_table(self._calls_table())
         if self._calls > len(self._first):
             print_line(f"and {self._calls - len(self._first):,} more" if self._first else "")
-        if any(self._kinds.values()):
+        if any(self._kinds.values()) or self._file_notes:
             print_line("")
+        for text in self._file_notes:
+            print_line(f"capture: {text}")
         for sort, kinds in self._kinds.items():
             for kind in list(kinds.values())[:KINDS_SHOWN_MAX]:
                 print_line(escape_unprintable(f"{sort}: {kind.sentence()}"))
@@ -183,6 +191,8 @@ class TrialReport:
 
 def result_to_json(result: TrialResult, *, is_masked: bool = False) -> str:
     """Return a result as a line of JSON. is_masked: mask numbers and names."""
+    if isinstance(result, FileNote):
+        return json.dumps({"capture": result.text})
     document: dict[str, Any] = {"line": result.line}
     if isinstance(result, ConvertedCall):
         record = to_readable(result.record)

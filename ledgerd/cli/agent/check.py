@@ -32,6 +32,7 @@ from ledgerd.cli.agent.cdr_trial import TrialSettings, convert_file, read_beginn
 from ledgerd.cli.agent.cdr_trial_report import TrialReport, result_to_json
 from ledgerd.cli.agent.platform_guess import guess_platforms
 from ledgerd.cli.output import print_line, read_file
+from ledgerd.cli.reading_progress import reading_progress
 from ledgerd.setup.config import AgentConfig, load_agent_config
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 
@@ -39,7 +40,7 @@ ROWS_SHOWN: Final = 10
 
 
 def check(
-    file: Annotated[str, typer.Argument(metavar="FILE", help="CDRs as a platform writes them; - for standard input.")],
+    file: Annotated[str, typer.Argument(metavar="FILE", help="CDRs or a packet capture; - for standard input.")],
     source: Annotated[str, typer.Option(help="Platform, preset, or a mapping's name or file. [default: guessed]")] = "",
     config: Annotated[Path | None, typer.Option(help="The agent's TOML file, for its mappings and platforms.")] = None,
     rows: Annotated[int, typer.Option(min=0, help="Number of calls to show; all are checked.")] = ROWS_SHOWN,
@@ -96,7 +97,7 @@ def _open_input(file: str, stack: ExitStack) -> Read:
     if file == "-":
         return sys.stdin.buffer.read
     try:
-        return stack.enter_context(Path(file).open("rb")).read
+        return stack.enter_context(reading_progress(stack.enter_context(Path(file).open("rb")), Path(file).name))
     except OSError as error:
         raise ConfigError(f"cannot be read: {error.strerror}", where=file) from None
 

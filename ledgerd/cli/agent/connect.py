@@ -17,6 +17,7 @@ import typer
 from ledger.errors import ConfigError
 from ledgerd.cdr.numbers import is_national_number
 from ledgerd.cdr.platforms.local_times import parse_zone
+from ledgerd.cdr.platforms.registry import CAPTURES
 from ledgerd.cli.agent.call_samples import CALLS_MAX, LOCAL_TIME_PLATFORMS, CallSample, read_sample
 from ledgerd.cli.agent.cdr_trial import REPORT_NOTE, ConvertedCall, IncompleteCall
 from ledgerd.cli.agent.cdr_trial_report import TrialReport
@@ -40,7 +41,7 @@ def connect(
         str,
         typer.Argument(
             metavar="[PLACE]",
-            help="Configuration file, folder, file of CDRs, database, hep://HOST:PORT or radius://HOST:PORT. "
+            help="Configuration file, folder, file of CDRs, packet capture, database, hep://HOST:PORT or radius://HOST:PORT. "
             "[default: the platform on this machine]",
         ),
     ] = "",
@@ -196,6 +197,8 @@ def _notes_on_source(source: CallSource, zone: str, *, is_old: bool) -> Iterator
     zones += [table.get("timezone") for table in source.sources.get("mapped", {}).values()]
     if any(each == zone for each in zones) or any("database" in table for table in source.watch.values()):
         yield f"time zone: times that name none are read as {zone}. If that is wrong: --timezone Europe/Vienna"
+    if any(table.get("source") == CAPTURES for table in source.watch.values()):
+        yield "each capture is read on its own: a call that outlasts its file is recorded too short, see docs/captures.md"
     if any("directory" in table for table in source.watch.values()):
         yield "the agent moves each file to done/ in its folder once it is read"
         if is_old:

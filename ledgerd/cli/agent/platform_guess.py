@@ -8,10 +8,12 @@ from typing import TypeGuard
 
 from ledger.errors import EncodingError
 from ledgerd.agent.intake.document_reader import read_documents
+from ledgerd.cdr.captures.capture_file import is_capture
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter, decode_document
 from ledgerd.cdr.platforms.named_row import NamedRow, decode_exact
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall
+from ledgerd.cdr.platforms.registry import CAPTURES
 from ledgerd.cdr.platforms.table_header import find_column_names
 from ledgerd.tables.cell_values import normalize_word
 from ledgerd.tables.column_names import normalize_name
@@ -19,6 +21,8 @@ from ledgerd.tables.column_names import normalize_name
 
 def guess_platforms(begin: bytes, adapters: Mapping[str, Adapter]) -> list[str]:
     """Return the platforms that may have written a file, the most likely first. ``begin``: the first bytes."""
+    if is_capture(begin):
+        return [CAPTURES]
     begin = begin[: begin.rfind(b"\n") + 1] or begin
     names = find_column_names(begin)
     scores: dict[str, tuple[int, int]] = {}
