@@ -177,11 +177,33 @@ class AgentHttpApi:
         return Reply(200, generate_latest(self._registry), b"text/plain; version=0.0.4; charset=utf-8")
 
 
+def _sip_metrics(watches: Sequence[Watch]) -> Iterator[Metric]:
+    """Yield what became of the SIP messages in mirrored traffic, and how many of their records are in doubt."""
+    messages = CounterMetricFamily(
+        "ledger_agent_watch_sip_messages", "Mirrored SIP messages, by outcome", labels=["watch", "outcome"]
+    )
+    doubts = CounterMetricFamily(
+        "ledger_agent_watch_sip_doubts",
+        "Records from mirrored SIP that may be wrong, by kind",
+        labels=["watch", "kind"],
+    )
+    for watch in watches:
+        if watch.counters.sip is not None:
+            counts = asdict(watch.counters.sip)
+            for outcome in ("in_calls", "outside_calls", "unmatched", "late", "flooded"):
+                messages.add_metric([watch.name, outcome], counts[outcome])
+            for kind in ("uncertain", "guessed_ends", "late_byes", "twins"):
+                doubts.add_metric([watch.name, kind], counts[kind])
+    yield from (messages, doubts)
+
+
 def _watch_status(counters: WatchCounters) -> dict[str, Any]:
     """Return the status of a watched source of CDRs as JSON; for a Kafka topic, with the number of partitions."""
     found: dict[str, Any] = {"waiting": counters.waiting, "unit": counters.waiting_unit, "error": counters.error}
     if counters.packets is not None:
         found["packets"] = asdict(counters.packets)
+    if counters.sip is not None:
+        found["sip"] = asdict(counters.sip)
     if counters.tables:
         found["tables"] = {name: asdict(result) for name, result in counters.tables.items()}
     return found if counters.partitions is None else {**found, "partitions": counters.partitions}
@@ -305,6 +327,7 @@ class Metrics:
             for outcome, count in asdict(counters.packets).items() if counters.packets is not None else ():
                 packets.add_metric([watch.name, outcome], count)
         yield from (files, documents, *waiting.values(), partitions, packets, failing)
+        yield from _sip_metrics(self._watches)
 
 
 def check_content_type(types: frozenset[str], headers: Mapping[bytes, bytes]) -> None:

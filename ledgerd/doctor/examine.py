@@ -18,6 +18,30 @@ from ledgerd.runtime.count_format import format_count
 BACKLOG_AGE_WARN_MS: Final = 60_000
 BACKLOG_AGE_BAD_MS: Final = 300_000
 """Age of an agent's oldest record from which on a backlog is urgent, as in the alert in docs/metrics.md."""
+UNMATCHED_RARE: Final = 100
+"""One unmatched SIP message in this many is normal, for example from scanners and from calls older than the agent."""
+_SIP_FINDINGS: Final = (
+    (
+        "unmatched",
+        "SIP message",
+        "matched no call",
+        "Check that the servers mirror both directions and are all senders",
+    ),
+    ("uncertain", "record", "marked as uncertain", "The `uncertain` field of each CDR gives the reason"),
+    ("guessed_ends", "call", "ended by a guess", "Check that BYE requests pass through a mirroring server"),
+    (
+        "late_byes",
+        "BYE",
+        "arrived after the record",
+        "These records are too short; compare them with the platform's CDRs",
+    ),
+    (
+        "twins",
+        "record",
+        "may duplicate another leg",
+        "List every server address in senders, or set correlation_headers",
+    ),
+)
 
 
 def examine(answers: Answers) -> list[Finding]:
@@ -47,6 +71,7 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[Finding]:
         )
     yield from _check_topics(agent)
     yield from _check_ports(agent)
+    yield from _check_mirrored_calls(agent)
     yield from _check_tables(agent)
     yield from _check_durations(agent)
     if agent.metrics_fault:
@@ -123,6 +148,17 @@ def _check_durations(agent: AgentAnswers) -> Iterator[Finding]:
     for name, counts in agent.health.sources_in_doubt.items():
         share = f"{counts.get('disagreeing')} of the last {counts.get('calls')} answered calls"
         yield warn("agent", f"agent {agent.url}", f"source {name}: {DISAGREE} in {share}", ADVICE)
+
+
+def _check_mirrored_calls(agent: AgentAnswers) -> Iterator[Finding]:
+    """Yield the findings about SIP messages that belong to no call, and about records that may be wrong."""
+    for name, watch in agent.health.watches.items():
+        for key, noun, problem, advice in _SIP_FINDINGS:
+            if count := watch.sip.get(key, 0):
+                what = f"port {name}: {format_count(count, noun)} {problem}"
+                is_rare = key == "unmatched" and count * UNMATCHED_RARE <= watch.sip.get("messages", 0)
+                about = f"agent {agent.url}"
+                yield good("agent", about, what) if is_rare else warn("agent", about, what, f"{advice}: docs/hep.md")
 
 
 def _check_topics(agent: AgentAnswers) -> Iterator[Finding]:
