@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from ledger.cdr import Observer
 from ledger.errors import FieldError
+from ledgerd.cdr.captures.measured_rtp import measured_qualities
 from ledgerd.cdr.platforms.base import U32_MAX, Adapter, DocumentKind
 from ledgerd.cdr.platforms.fields import Fields, Values, check_options, parse_pairs
 from ledgerd.cdr.platforms.kamailio import KamailioAdapter
@@ -55,6 +56,8 @@ def read_call(document: bytes) -> SourceCall:
         values = Values(_decode(call.raw), notes)
         found = (_quality(observer, values.text(name)) for observer, name in FIELDS_BY_OBSERVER.items())
         qualities += [quality for quality in found if quality is not None]
+    if b'"rtp_' in document:
+        qualities += measured_qualities(Values(_decode(call.raw), notes), call.codec)
     if b'"uncertain"' in document and (doubts := Values(_decode(call.raw), notes).text("uncertain")):
         notes.append(f"uncertain record: {doubts}")
     return replace(call, platform=NAME, qualities=tuple(qualities), notes=tuple(notes))

@@ -66,7 +66,7 @@ def export_database_calls(address: DatabaseAddress, days: tuple[date, date], fol
                 zone = parse_zone(address.timezone or "UTC", "timezone")
                 for call in merge_groups(_join_call_parts(_parse_rows(pages, table, address, skipped), skipped)):
                     if days[0] <= datetime.fromtimestamp(call.setup_ms / 1000, zone).date() <= days[1]:
-                        writer.writerow(_csv_row(call))
+                        writer.writerow(csv_row(call))
     return ExportedCalls(path, skipped.notes())
 
 
@@ -144,7 +144,7 @@ def _join_call_parts(sources: Iterator[Source], skipped: _SkippedRows) -> Iterat
     skipped.half_calls = sum(map(len, waiting.values()))
 
 
-def _csv_row(call: SourceCall) -> Sequence[str]:
+def csv_row(call: SourceCall) -> Sequence[str]:
     """Return the values of a call in the order of COLUMN_NAMES."""
     talk_ms = call.end_ms - call.answer_ms if call.answer_ms else 0
     return (
