@@ -23,6 +23,7 @@ from urllib.parse import urlsplit
 from benchmarks.ingest import metric
 from benchmarks.processes import end, tree_cpu_s
 from benchmarks.report import Figure
+from benchmarks.way_capture import measure_captures
 from benchmarks.way_documents import (
     MESSAGES_PER_CALL,
     PLATFORMS,
@@ -120,7 +121,7 @@ def run() -> list[Figure]:
                 note=f"{way.records_per_s:,.0f} records/s",
             )
         )
-    return [*figures, _measure_mirror()]
+    return [*figures, _measure_mirror(), *measure_captures()]
 
 
 def _measure_mirror() -> Figure:

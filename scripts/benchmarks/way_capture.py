@@ -38,7 +38,9 @@ def measure_captures() -> list[Figure]:
             if f"{calls:,} calls, 0 refused" not in output or (talk_s and "calculated by G.107" not in output):
                 raise RuntimeError(f"the capture was not read as expected: {output[-500:]}")
             note = f"{megabytes:.0f} MB, {calls:,} calls"
-            figures.append(Figure(f"way_capture_{key}_mb_per_s", f"a capture {label}", megabytes / cpu_s, "MB/s", note=note))
+            figures.append(
+                Figure(f"way_capture_{key}_mb_per_s", f"a capture {label}", megabytes / cpu_s, "MB/s", note=note)
+            )
             if shutil.which("tshark"):
                 cpu_s, _ = _run("tshark", "-n", "-q", "-r", str(path), "-z", "sip,stat", "-z", "rtp,streams")
                 figures.append(Figure(f"way_tshark_{key}_mb_per_s", "the same by tshark", megabytes / cpu_s, "MB/s"))

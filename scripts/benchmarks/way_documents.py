@@ -111,7 +111,7 @@ _MESSAGES: Final = (
 """Of a call: first line, transaction, CSeq, and the callee's tag."""
 MESSAGES_PER_CALL: Final = len(_MESSAGES)
 _SDP: Final = (
-    "v=0\r\no=- 1 1 IN IP4 192.0.2.8\r\ns=-\r\nc=IN IP4 192.0.2.8\r\nt=0 0\r\nm=audio 4000 RTP/AVP 8 0 101\r\n"
+    "v=0\r\no=- 1 1 IN IP4 192.0.2.8\r\ns=-\r\nc=IN IP4 192.0.2.{host}\r\nt=0 0\r\nm=audio {port} RTP/AVP 8 0 101\r\n"
 )
 
 
@@ -128,11 +128,19 @@ def make_hep_packets(calls: int) -> list[bytes]:
     return packets
 
 
-def _hep_packet(message: tuple[str, str, str, str], number: int, time_ms: int) -> bytes:
+def sip_messages(number: int, caller: bytes, proxy: bytes, callee: bytes) -> list[tuple[bytes, bytes, bytes]]:
+    """Return source address, destination address and text of each SIP message of a call through a proxy."""
+    return [_sip_message(message, number, (caller, proxy, callee)) for message in _MESSAGES]
+
+
+def _sip_message(
+    message: tuple[str, str, str, str], number: int, addresses: tuple[bytes, bytes, bytes]
+) -> tuple[bytes, bytes, bytes]:
     start, transaction, cseq, to_tag = message
     caller, callee = (f"+883{side}{number % SUBSCRIBERS:08d}" for side in (2, 3))
     call_id = f"{number}-{SEED}@sbc.example"
-    body = _SDP if cseq == "1 INVITE" and "100" not in start and "180" not in start else ""
+    sdp = _SDP.format(host=9 if start.startswith("SIP/") else 7, port=20_000 + 2 * (number % 20_000))
+    body = sdp if cseq == "1 INVITE" and "100" not in start and "180" not in start else ""
     lines = [
         start.format(callee=callee),
         f"Via: SIP/2.0/UDP 192.0.2.8:5060;branch=z9hG4bK{number}{transaction};rport",
@@ -148,10 +156,16 @@ def _hep_packet(message: tuple[str, str, str, str], number: int, time_ms: int) -
         "Allow: INVITE, ACK, BYE, CANCEL, OPTIONS, UPDATE",
         f"Content-Length: {len(body)}",
     ]
-    # The proxy is the sender itself, on loopback.
-    caller_ip, proxy_ip, callee_ip = bytes([192, 0, 2, 7]), bytes([127, 0, 0, 1]), bytes([192, 0, 2, 9])
+    caller_ip, proxy_ip, callee_ip = addresses
     hop = (proxy_ip, callee_ip) if transaction in {"out", "ack2", "bye2"} else (caller_ip, proxy_ip)
     source, destination = hop[::-1] if start.startswith("SIP/") else hop
+    return source, destination, ("\r\n".join(lines) + "\r\n\r\n" + body).encode()
+
+
+def _hep_packet(message: tuple[str, str, str, str], number: int, time_ms: int) -> bytes:
+    # The proxy is the sender itself, on loopback.
+    addresses = bytes([192, 0, 2, 7]), bytes([127, 0, 0, 1]), bytes([192, 0, 2, 9])
+    source, destination, text = _sip_message(message, number, addresses)
     values = {
         1: b"\2",
         2: b"\x11",
@@ -163,8 +177,8 @@ def _hep_packet(message: tuple[str, str, str, str], number: int, time_ms: int) -
         10: struct.pack(">I", time_ms % 1000 * 1000),
         11: b"\1",
         12: struct.pack(">I", 1),
-        17: call_id.encode(),
-        15: ("\r\n".join(lines) + "\r\n\r\n" + body).encode(),
+        17: f"{number}-{SEED}@sbc.example".encode(),
+        15: text,
     }
     chunks = b"".join(struct.pack(">HHH", 0, kind, len(value) + 6) + value for kind, value in values.items())
     return b"HEP3" + struct.pack(">H", len(chunks) + 6) + chunks

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import io
+import random
 import secrets
 from collections.abc import Iterator
 from functools import cache, partial
@@ -23,10 +24,12 @@ from ledgerd.calls.prefixes import parse_digits
 from ledgerd.cdr.builder import CarrierProfile, build_record
 from ledgerd.cdr.numbers import normalize_party
 from ledgerd.cdr.platforms.base import Adapter
+from ledgerd.cdr.platforms.hep_cdrs import make_hep
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from tests.fuzzing.target import Target
 from tests.ledgerd.agent.building.test_kamailio_record_builder import PROFILES, made, makers
 from tests.ledgerd.agent.intake.test_kafka_messages import FORMS, PLACE
+from tests.ledgerd.cdr.captures.capture_kit import call_with_audio, capture_of, over_tcp, over_udp, write_capture
 from tests.ledgerd.cdr.documents import split_documents
 from tests.ledgerd.cdr.platforms.fuzzing import outcome
 from tests.ledgerd.cdr.test_builder import KEY, SALTS, energy_profile
@@ -110,6 +113,17 @@ def check_party(data: bytes) -> None:
         assert not party.startswith(("+", "tel:")) or normalize_party(party, region) == party, (text, party)
 
 
+def captures() -> list[bytes]:
+    """Return short captures of a call: with audio, in fragments of IPv6, over TCP, and in tunnels."""
+    sip, to_caller, to_callee = call_with_audio()
+    return [
+        capture_of(sip, to_caller[:8], to_callee[:8]),
+        write_capture(over_udp(sip, is_v6=True, mtu=128), "cooked", is_pcapng=True),
+        write_capture(over_tcp(sip, random.Random(1)), "erspan"),
+        write_capture(over_udp(sip, mtu=128), "vxlan", is_pcapng=True),
+    ]
+
+
 def documents_of(adapter: Adapter) -> list[bytes]:
     """Return some documents of each fixture that an adapter reads."""
     return [document for body in texts_of(adapter) for document in split_documents(adapter, body)[0][:40]]
@@ -137,6 +151,7 @@ TARGETS: Final = (
     *chain.from_iterable(map(targets_of, ADAPTERS, NAMES)),
     Target("topic-message", lambda: [value for value, _ in FORMS.values() if value], check_message),
     Target("radius-request", lambda: [radius_request()], check_radius, (EncodingError,)),
+    Target("capture", captures, partial(check_text, make_hep({})), (EncodingError,)),
     Target("usual-record", lambda: documents_of(KAMAILIO), check_usual_record),
     Target("party", lambda: list(PARTIES), check_party),
     Target(

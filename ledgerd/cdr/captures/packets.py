@@ -26,6 +26,8 @@ _IPV4_HEADERS: Final = {_ETHERNET: (12, 14), _COOKED: (14, 16), _COOKED_2: (0, 2
 _BARE_IP: Final = {0: 4, 108: 4, 12: 0, 14: 0, 101: 0, 228: 0, 229: 0}
 """The link types of loopback and tunnel interfaces, each with the offset of the IP header."""
 _LINKS: Final = {_ETHERNET: dpkt.ethernet.Ethernet, _COOKED: dpkt.sll.SLL, _COOKED_2: dpkt.sll2.SLL2}
+_ERSPAN_2, _ERSPAN_3 = 0x88BE, 0x22EB
+_ERSPAN_HEADER_BYTES: Final = {_ERSPAN_2: 8, _ERSPAN_3: 12}
 _VLAN_TYPES: Final = frozenset({0x8100, 0x88A8})
 _IPV4_UDP: Final = struct.Struct(">B5xHxB2x4s4sHHH")
 _DECODING_ERRORS: Final = (dpkt.Error, struct.error, LookupError, AttributeError, ValueError, TypeError, RecursionError)
@@ -122,6 +124,10 @@ class PacketDecoder:
                     if layer.dport != VXLAN_PORT or layer.data[:1] != b"\x08":
                         return (ip.src, layer.sport), (ip.dst, layer.dport), layer.data[: max(size, 0)], size
                     layer = dpkt.ethernet.Ethernet(layer.data[8:])
+                elif isinstance(layer, dpkt.gre.GRE) and layer.p in _ERSPAN_HEADER_BYTES:
+                    # The first version of ERSPAN has neither a sequence number nor a header.
+                    is_first = layer.p == _ERSPAN_2 and not layer.flags & dpkt.gre.GRE_SP
+                    layer = dpkt.ethernet.Ethernet(layer.data[0 if is_first else _ERSPAN_HEADER_BYTES[layer.p] :])
                 elif isinstance(layer, dpkt.icmp.ICMP | dpkt.icmp6.ICMP6):
                     # An error quotes the packet that caused it, which must not be read a second time.
                     return None

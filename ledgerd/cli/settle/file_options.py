@@ -11,7 +11,7 @@ from typing import IO, TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ledger.errors import ConfigError
+from ledger.errors import ConfigError, EncodingError
 
 if TYPE_CHECKING:
     from ledgerd.cdr.databases.address import DatabaseAddress
@@ -83,15 +83,35 @@ class FileOptions:
 
 
 def prepare_call_files(sources: Sequence[str], period: str, folder: Path, option: str) -> list[Path]:
-    """Return the paths of call files. Calls of a database are written to a file in ``folder``. Raises ConfigError."""
+    """Return the paths of call files. Calls of a database or capture are written to a file in ``folder``.
+
+    Raises ConfigError, or EncodingError for a capture that cannot be read.
+    """
     from ledgerd.cdr.databases.address import is_database_address, parse_database_address
 
     return [
         _export_database(parse_database_address(place, where=option), period, folder, option)
         if is_database_address(place)
-        else Path(place)
-        for place in sources
+        else _export_if_capture(Path(place), folder / f"{option.strip('-')}-{number}")
+        for number, place in enumerate(sources)
     ]
+
+
+def _export_if_capture(path: Path, folder: Path) -> Path:
+    from ledgerd.cli.reading_progress import reading_progress
+    from ledgerd.settlement.file_formats.capture_calls import export_capture_calls, is_capture_file
+
+    if not is_capture_file(path):
+        return path
+    folder.mkdir()
+    with path.open("rb") as stream, reading_progress(stream, path.name) as read:
+        try:
+            exported = export_capture_calls(read, folder / f"{path.name}.csv")
+        except EncodingError as error:
+            raise EncodingError(error.sentence().removeprefix("file: "), where=str(path)) from None
+    for note in exported.notes:
+        typer.echo(f"{path.name}: {note}", err=True)
+    return exported.file
 
 
 def _export_database(address: DatabaseAddress, period: str, folder: Path, option: str) -> Path:

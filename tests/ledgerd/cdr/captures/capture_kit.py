@@ -30,7 +30,9 @@ def _ethernet(packet: bytes, tags: bytes = b"") -> bytes:
 
 
 def _tunnelled(protocol: int, header: bytes, inner: bytes) -> bytes:
-    return _ethernet(bytes(dpkt.ip.IP(src=bytes([10, 0, 0, 1]), dst=bytes([10, 0, 0, 2]), p=protocol, data=header + inner)))
+    return _ethernet(
+        bytes(dpkt.ip.IP(src=bytes([10, 0, 0, 1]), dst=bytes([10, 0, 0, 2]), p=protocol, data=header + inner))
+    )
 
 
 def _vxlan(packet: bytes) -> bytes:
@@ -66,15 +68,22 @@ def ip_packets(packet: Packet, protocol: int, data: bytes, number: int, *, is_v6
             prefix = b"\x20\x01\x0d\xb8" + bytes(8)
             fragments.append(header + prefix + source + prefix + destination + extension + part)
         else:
-            header = struct.pack(">BxHHHBBxx", 0x45, 20 + len(part), number & 0xFFFF, has_more << 13 | offset // 8, 64, protocol)
+            header = struct.pack(
+                ">BxHHHBBxx", 0x45, 20 + len(part), number & 0xFFFF, has_more << 13 | offset // 8, 64, protocol
+            )
             fragments.append(header + source + destination + part)
     return fragments
 
 
-def over_udp(packets: Iterable[Packet], *, is_v6: bool = False, mtu: int = 1480, rng: random.Random | None = None) -> Iterator[TimedPacket]:
+def over_udp(
+    packets: Iterable[Packet], *, is_v6: bool = False, mtu: int = 1480, rng: random.Random | None = None
+) -> Iterator[TimedPacket]:
     """Yield packets as UDP. rng: shuffles the fragments of each."""
     for number, packet in enumerate(packets):
-        data = struct.pack(">HHHH", packet.source.port, packet.destination.port, 8 + len(packet.payload), 1) + packet.payload
+        data = (
+            struct.pack(">HHHH", packet.source.port, packet.destination.port, 8 + len(packet.payload), 1)
+            + packet.payload
+        )
         fragments = ip_packets(packet, 17, data, number, is_v6=is_v6, mtu=mtu)
         yield from ((packet.time_ms, each) for each in (rng.sample(fragments, len(fragments)) if rng else fragments))
 
@@ -115,11 +124,14 @@ def read_capture(capture: bytes, read_bytes: int = 1 << 20) -> tuple[list[Source
     return [read_call(cdr) for cdrs in reader.cdrs() for cdr in cdrs], reader.notes()[1:]
 
 
-def audio(source: Endpoint, destination: Endpoint, start_ms: int, count: int, delays_ms: Callable[[int], int] = lambda _: 0) -> list[Packet]:
+def audio(
+    source: Endpoint, destination: Endpoint, start_ms: int, count: int, delays_ms: Callable[[int], int] = lambda _: 0
+) -> list[Packet]:
     """Return packets of G.711 A-law, one every 20 ms. Sequence numbers and timestamps wrap around."""
     ends = source._replace(port=AUDIO_PORT), destination._replace(port=AUDIO_PORT)
     headers = (
-        struct.pack(">BBHII", 0x80, 8, (65_500 + n) % 2**16, (160 * (n - 50)) % 2**32, source.address[3]) for n in range(count)
+        struct.pack(">BBHII", 0x80, 8, (65_500 + n) % 2**16, (160 * (n - 50)) % 2**32, source.address[3])
+        for n in range(count)
     )
     return [Packet(start_ms + 20 * n + delays_ms(n), *ends, header + bytes(160)) for n, header in enumerate(headers)]
 
@@ -136,4 +148,6 @@ def call_with_audio(start_ms: int = START_MS, seconds: int = 10) -> tuple[list[P
 
 
 def capture_of(*packets: list[Packet]) -> bytes:
-    return write_capture(over_udp(sorted((packet for some in packets for packet in some), key=lambda each: each.time_ms)))
+    return write_capture(
+        over_udp(sorted((packet for some in packets for packet in some), key=lambda each: each.time_ms))
+    )

@@ -27,12 +27,17 @@ from tests.ledgerd.sip.flows import CUSTOMER, GATEWAYS, SCENARIOS, START_MS, STR
 
 FLOWS = [generate(scenario, 1, START_MS + 7000 * number) for number, scenario in enumerate(SCENARIOS)]
 PACKETS = sorted((packet for flow in FLOWS for packet in flow.packets), key=lambda packet: packet.time_ms)
-TRUTHS = sorted((truth.caller, truth.sip_code, truth.end_ms - truth.answer_ms) for flow in FLOWS for truth in flow.truths)
+TRUTHS = sorted(
+    (truth.caller, truth.sip_code, truth.end_ms - truth.answer_ms) for flow in FLOWS for truth in flow.truths
+)
 
 
 def assert_true_calls(capture: bytes, read_bytes: int = 1 << 20) -> None:
     calls, problems = read_capture(capture, read_bytes)
-    found = sorted((each.caller[4:].partition("@")[0], each.sip_code, each.answer_ms and each.end_ms - each.answer_ms) for each in calls)
+    found = sorted(
+        (each.caller[4:].partition("@")[0], each.sip_code, each.answer_ms and each.end_ms - each.answer_ms)
+        for each in calls
+    )
     assert [each[:2] for each in found] == [each[:2] for each in TRUTHS]
     assert all(abs(one[2] - truth[2]) <= 200 for one, truth in zip(found, TRUTHS, strict=True))
     assert [problem for problem in problems if "match no call" not in problem] == []
@@ -75,7 +80,9 @@ def test_each_interface_and_section_has_its_own_link_and_clock() -> None:
         for number, (time_ms, packet) in enumerate(half):
             link, digits = interfaces[number % 2]
             frame, ticks = LINKS[link][1](packet), time_ms * 10 ** (digits - 3)
-            capture += block(order, 6, struct.pack(f"{order}5I", number % 2, *divmod(ticks, 2**32), len(frame), len(frame)) + frame)
+            capture += block(
+                order, 6, struct.pack(f"{order}5I", number % 2, *divmod(ticks, 2**32), len(frame), len(frame)) + frame
+            )
     assert_true_calls(capture)
 
 
@@ -135,7 +142,12 @@ def test_a_capture_alone_gives_a_record_with_loss_jitter_and_a_mos() -> None:
         assert (problems, built.warnings) == ([], [NO_ROUND_TRIP])
         records.append(built.record)
     clean, bad = (record.quality for record in records)
-    assert (bad.method, bad.observer, bad.packets_expected, bad.packets_lost) == (QualityMethod.G107, Observer.CALLER, 500, 25)
+    assert (bad.method, bad.observer, bad.packets_expected, bad.packets_lost) == (
+        QualityMethod.G107,
+        Observer.CALLER,
+        500,
+        25,
+    )
     assert (records[1].packets_sent, records[1].packets_received, records[1].octets_received) == (500, 475, 475 * 160)
     assert (clean.mean.jitter_us, 7000 < bad.mean.jitter_us <= 8000) == (0, True)
     assert bad.mean.mos_milli < 3500 < 4300 < clean.mean.mos_milli

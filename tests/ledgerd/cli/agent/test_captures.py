@@ -48,9 +48,13 @@ def test_connect_watches_the_directory_of_a_capture(capture: Path) -> None:
 
 async def test_a_watched_directory_records_no_call_that_damage_has_cut_short(capture: Path) -> None:
     sip, _, _ = call_with_audio(START_MS + 60_000)
-    capture.with_name("damaged.pcap").write_bytes(capture_of(call_with_audio(START_MS + 30_000)[0], sip[:-2]) + b"\xff" * 99)
+    capture.with_name("damaged.pcap").write_bytes(
+        capture_of(call_with_audio(START_MS + 30_000)[0], sip[:-2]) + b"\xff" * 99
+    )
     sample, adapter = DocumentSample(), Adapters().by_name["pcap"]
-    await WatchedFolder(FolderSettings("c", "pcap", capture.parent, settle_s=0), adapter, sample.keep, steady_ms=int).poll()
+    await WatchedFolder(
+        FolderSettings("c", "pcap", capture.parent, settle_s=0), adapter, sample.keep, steady_ms=int
+    ).poll()
     calls = [adapter.parse(one.document) for one in sample.found if one.fault is None]
     assert [round((call.end_ms - call.answer_ms) / 1000) for call in calls] == [10, 10]
     assert ["damaged" in one.fault.what for one in sample.found if one.fault] == [True]
@@ -61,8 +65,15 @@ def test_a_capture_is_compared_with_a_partners_file(capture: Path) -> None:
     numbers = ",".join(party[4:].partition("@")[0] for party in (call.caller, call.callee))
     theirs, summary = capture.with_name("theirs.csv"), capture.with_name("summary.json")
     theirs.write_text(f"start,caller,called,seconds\n{format_time(call.answer_ms)},{numbers},70\n")
-    done = CliRunner().invoke(settle.app, ["files", "--ours", str(capture), "--theirs", str(theirs), "--json", str(summary)])
+    done = CliRunner().invoke(
+        settle.app, ["files", "--ours", str(capture), "--theirs", str(theirs), "--json", str(summary)]
+    )
     assert done.exit_code == 0, done.output
     figures = json.loads(summary.read_text())
-    assert (figures["differs"], figures["only_ours"], figures["only_theirs"], figures["seconds_theirs"]) == (1, 0, 0, 70)
+    assert (figures["differs"], figures["only_ours"], figures["only_theirs"], figures["seconds_theirs"]) == (
+        1,
+        0,
+        0,
+        70,
+    )
     assert figures["seconds_ours"] in {10, 11}
