@@ -61,7 +61,9 @@ TALK_S = 2.5
 """The database has whole seconds, so its duration is half a second off, one way or the other."""
 OUTCOMES = {
     **dict.fromkeys((ANSWERED, FAILED_OVER, FORKED, TRANSFERRED, TARGET, WITHHELD), 200),
-    **{BUSY: 486, FAILED_TWICE: 486, CANCELLED: 487},
+    BUSY: 486,
+    FAILED_TWICE: 486,
+    CANCELLED: 487,
 }
 
 
@@ -97,10 +99,11 @@ def configuration(database_url: str, hep_port: int, other: Callee) -> str:
     """Return the manual's kamailio.cfg with its lines for the database and for HEP, and a second gateway."""
     parameters, flags = re.findall(r"```kamailio\n(.*?)```", (DOCS / "databases.md").read_text(), re.DOTALL)
     (mirror,) = re.findall(r'```\n(loadmodule "siptrace.*?)```', (DOCS / "hep.md").read_text(), re.DOTALL)
+    mirror = mirror.replace("10.0.0.5:9060", f"127.0.0.1:{hep_port}")
     gateway = f"{other.host}:{other.port}"
     insertions = {
         'loadmodule "acc_json.so"\n': f"""loadmodule "db_mysql.so"\nloadmodule "corex.so"
-            modparam("acc", "db_url", "{database_url}")\n{parameters}{mirror.replace("10.0.0.5:9060", f"127.0.0.1:{hep_port}")}""",
+            modparam("acc", "db_url", "{database_url}")\n{parameters}{mirror}""",
         "route[WITHIN_DIALOG] {\n": 'if (is_method("BYE")) { setflag(1); }\n',
         "\n    if (!t_check_trans()) {\n": flags,
         "route[TO_DOWNSTREAM] {\n": f"""
@@ -149,7 +152,7 @@ def database() -> Iterator[MariaDB]:
 @asynccontextmanager
 async def network(folder: Path, database: MariaDB, hep_port: int) -> AsyncIterator[tuple[Caller, Callee, Sink]]:
     """Run Kamailio between a telephone and two gateways, and capture the packets at its port to ``calls.pcapng``."""
-    if subprocess.run(["dumpcap", "-i", "lo", "-L"], check=False, capture_output=True).returncode:  # noqa: ASYNC221, S607
+    if subprocess.run(["dumpcap", "-i", "lo", "-L"], check=False, capture_output=True).returncode:  # noqa: ASYNC221
         pytest.skip("this user may not capture packets")
     async with AsyncExitStack() as stack:
         proxy, sink = ("127.0.0.1", free_udp_port()), Sink("token", lambda _cdr: None)

@@ -55,6 +55,7 @@ NOT_TYPED = {
     ),
     r"kafka-|.*kafka://": "needs a cluster; tests/integration/test_kafka.py has one",
     r"ledger-agent connect": "needs a platform; tests/integration/test_connect.py has some",
+    r"tcpdump |.*\.pcap": "needs calls to capture; tests/integration/test_all_sources.py captures and reads some",
     r".*(radclient|--radius)": "needs FreeRADIUS' client; tests/integration/test_radius.py has it",
     r".*(mysql|postgresql)://": "needs a database; tests/integration/test_databases.py starts them",
     r"ledger-verify archive \S+": "a young chain has no archive; tests/integration/test_archive.py makes one",

@@ -142,4 +142,5 @@ class TableReconciler:
             oldest = min([*self._state.segments(), segment_of(self._table, self._state.key or "0")], key=order)
         else:
             oldest = (datetime.fromtimestamp(now_s, UTC) - timedelta(days=SEGMENT_DAYS)).strftime("%Y-%m-%d 00:00:00")
-        return max(oldest, self._state.first, self._state.counted_from, key=order)
+        bounds: list[str] = [oldest, self._state.first, self._state.counted_from]
+        return max(bounds, key=order)

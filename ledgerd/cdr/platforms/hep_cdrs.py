@@ -2,6 +2,7 @@
 
 They have the fields of Kamailio's CDRs, and the quality by RTCP reports: ``rtcp_a`` is what the caller heard,
 ``rtcp_b`` what the callee heard, and ``rtcp`` both together. Such a field contains ``reports=12;packets=3000;...``.
+``rtp_a`` and ``rtp_b`` have figures that were measured in a capture: ``expected=500;lost=2;...``.
 The field ``uncertain`` lists the reasons why a CDR may be wrong.
 
 Source: docs/hep.md.
@@ -15,20 +16,26 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from ledger.cdr import Observer
+from ledger.cdr import Observer, QualityMethod
 from ledger.errors import FieldError
-from ledgerd.cdr.captures.measured_rtp import measured_qualities
+from ledger.models.delay import total_us
+from ledger.models.quality_rating import Network, delay_budget
+from ledger.models.rounding import divide_half_up
 from ledgerd.cdr.platforms.base import U32_MAX, Adapter, DocumentKind
+from ledgerd.cdr.platforms.codec_names import find_codecs
 from ledgerd.cdr.platforms.fields import Fields, Values, check_options, parse_pairs
 from ledgerd.cdr.platforms.kamailio import KamailioAdapter
 from ledgerd.cdr.platforms.kamailio_fields import PROXY
-from ledgerd.cdr.platforms.parsed_calls import ReportStage, SourceCall, SourceQuality
+from ledgerd.cdr.platforms.parsed_calls import ReportStage, SourceCall, SourceQuality, SourceQualityReading
 from ledgerd.cdr.platforms.rtcp_reports import RtcpQuality, read_reports
 from ledgerd.cdr.platforms.rtcp_xr import make_quality
 from ledgerd.sip.calls import Call, Side
 
 NAME: Final = "hep"
 PPM: Final = 1_000_000
+NO_ROUND_TRIP: Final = (
+    "the round trip is unknown without RTCP reports from both sides: the MOS assumes no network delay"
+)
 
 FIELDS_BY_OBSERVER: Final[Mapping[Observer, str]] = {
     Observer.CALLER: "rtcp_a",
@@ -57,7 +64,7 @@ def read_call(document: bytes) -> SourceCall:
         found = (_quality(observer, values.text(name)) for observer, name in FIELDS_BY_OBSERVER.items())
         qualities += [quality for quality in found if quality is not None]
     if b'"rtp_' in document:
-        qualities += measured_qualities(Values(_decode(call.raw), notes), call.codec)
+        qualities += _measured_qualities(Values(_decode(call.raw), notes), call.codec)
     if b'"uncertain"' in document and (doubts := Values(_decode(call.raw), notes).text("uncertain")):
         notes.append(f"uncertain record: {doubts}")
     return replace(call, platform=NAME, qualities=tuple(qualities), notes=tuple(notes))
@@ -139,3 +146,31 @@ def _quality(observer: Observer, text: str) -> SourceQuality | None:
         loss_ppm=figures.optional_number("loss_ppm", PPM),
         stage=ReportStage(packets=figures.optional_number("packets", U32_MAX) or 0),
     )
+
+
+def _measured_qualities(values: Values, codec: str) -> list[SourceQuality]:
+    """Return what the caller and the callee heard, by the fields ``rtp_a`` and ``rtp_b``, to be rated by G.107."""
+    qualities = []
+    for observer, name in ((Observer.CALLER, "rtp_a"), (Observer.CALLEE, "rtp_b")):
+        figures = Values(parse_pairs(values.text(name)), values.notes)
+        expected, lost, events, jitter_us, rtt_us = (
+            figures.optional_number(key, U32_MAX) or 0
+            for key in ("expected", "lost", "loss_events", "jitter_us", "rtt_us")
+        )
+        if lost >= expected:
+            continue
+        loss_ppm, codecs = divide_half_up(PPM * lost, expected), find_codecs(codec)
+        quality = SourceQuality(
+            observer,
+            samples=1,
+            average=SourceQualityReading(0, rtt_us or None, jitter_us, loss_ppm),
+            method=QualityMethod.G107,
+            one_way_us=total_us(delay_budget(codecs[0], Network(rtt_us, jitter_us, loss_ppm))) if codecs else None,
+            packets_expected=expected,
+            packets_lost=lost,
+            loss_events=events,
+        )
+        qualities.append(quality)
+        if not rtt_us and NO_ROUND_TRIP not in values.notes:
+            values.notes.append(NO_ROUND_TRIP)
+    return qualities

@@ -30,6 +30,7 @@ from ledgerd.cdr.platforms.mapping import preset_names
 from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cli.agent.cdr_trial import (
+    RefusedCdr,
     TrialResult,
     TrialSettings,
     convert_call,
@@ -54,7 +55,13 @@ TAIL_BYTES: Final = 256 * 1024
 """Number of bytes that are read from the end of a long file, in addition to the line with the column names."""
 LOCAL_TIME_PLATFORMS: Final = frozenset({"asterisk", "asterisk-json"})
 """Platforms whose CDRs have times without a time zone. CDRs that are read by a preset may have such times, too."""
-FILE_PATTERNS: Final = {"cucm-cdr": "cdr_*", "cucm-cmr": "cmr_*", "freeswitch": "*.json", "freeswitch-xml": "*.xml"}
+FILE_PATTERNS: Final = {
+    "cucm-cdr": "cdr_*",
+    "cucm-cmr": "cmr_*",
+    "freeswitch": "*.json",
+    "freeswitch-xml": "*.xml",
+    "pcap": "*.*cap*",
+}
 """Patterns for the names of the files that platforms write."""
 CMR_WAIT_S: Final = 180
 """How long to wait for CUCM's quality reports, which are in separate files, written a minute or two later."""
@@ -198,7 +205,10 @@ def _sample_folder(
         watch.setdefault(platform, {"source": platform, "directory": str(folder), "pattern": pattern})
         sources |= more
         if len(results) < SAMPLE_DOCUMENTS_MAX:
-            results += _convert_newest_calls(file, begin, adapter, trial)
+            try:
+                results += _convert_newest_calls(file, begin, adapter, trial)
+            except EncodingError as error:
+                results.append(RefusedCdr(0, EncodingError(error.sentence(), where=file.name), ""))
     if files and not watch:
         raise ConfigError("no file of a known platform", where=str(folder), expected="see docs/mapping.md")
     if "cucm-cmr" in watch:

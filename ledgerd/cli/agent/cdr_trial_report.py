@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import shutil
+import sys
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -12,7 +14,7 @@ from rich.table import Table
 from ledger.cdr import ReleasedBy, StreamRecord
 from ledger.errors import EncodingError, LedgerError
 from ledger.readable_json import to_readable
-from ledgerd.cdr.captures.measured_rtp import NO_ROUND_TRIP
+from ledgerd.cdr.platforms.hep_cdrs import NO_ROUND_TRIP
 from ledgerd.cdr.platforms.masked_errors import mask_values
 from ledgerd.cdr.record_quality import LEFT_OUT_PREFIX
 from ledgerd.cdr.redundant_figures import ADVICE, DISAGREE, DisagreementWindow
@@ -23,6 +25,7 @@ from ledgerd.tables.cell_values import mask_text
 KINDS_SHOWN_MAX: Final = 25
 """Maximum number of different problems to print in each section."""
 LINES_SHOWN_MAX: Final = 3
+WIDE_COLUMNS: Final = 100
 VALUE_CHARACTERS_MAX: Final = 60
 CARRIER_FIELDS: Final = ("version", "party_commitment", "call_commitment", "energy")
 """Fields of a record that do not come from the CDR."""
@@ -164,7 +167,9 @@ class TrialReport:
         for title, width in (("line", 4), ("begin (UTC)", 19), ("caller", 12), ("callee", 12), ("rang", 4)):
             table.add_column(title, justify="right" if title == "line" else "left", overflow="fold", min_width=width)
         for title, width in (("talked", 6), ("ended", 8), ("MOS", 4)):
-            table.add_column(title, overflow="fold", min_width=width)
+            table.add_column(
+                title, overflow="fold", min_width=width, max_width=9 if title == "ended" and _is_narrow() else None
+            )
         for call in self._first:
             table.add_row(*(format_cell(cell) for cell in self._call_cells(call)))
         return table
@@ -177,16 +182,22 @@ class TrialReport:
         ended = "answered" if record.answer_ms else unanswered
         if record.released_by is not ReleasedBy.UNKNOWN:
             ended += f", by {record.released_by.name.lower()}"
+        rang_ms = (record.answer_ms or record.end_ms) - record.setup_ms
         rated = stream.quality if stream else record.quality and record.quality.mean
         return [
             f"{call.line:,}",
-            _format_utc(record.setup_ms),
+            _format_utc(record.setup_ms - record.setup_ms % 1000 * _is_narrow()),
             *(mask_text(party) if self._is_masked else party for party in parties),
-            _format_duration((record.answer_ms or record.end_ms) - record.setup_ms),
+            _format_duration(rang_ms - rang_ms % 100 * _is_narrow()),
             _format_duration(record.end_ms - record.answer_ms) if record.answer_ms else "-",
             ended,
             f"{rated.mos_milli / 1000:.2f}" if rated else "-",
         ]
+
+
+def _is_narrow() -> bool:
+    """Return whether the terminal is so narrow that the full table would push the MOS off the screen."""
+    return sys.stdout.isatty() and shutil.get_terminal_size().columns < WIDE_COLUMNS
 
 
 def result_to_json(result: TrialResult, *, is_masked: bool = False) -> str:

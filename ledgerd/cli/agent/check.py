@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -22,13 +22,21 @@ from ledger.genesis import GENESIS_BYTES_MAX, VERSION_NEWEST, genesis_from_json
 from ledger.rules.ruleset import RuleSet, default_rule_set_pin
 from ledgerd.agent.intake.document_reader import Read, gunzip_reader
 from ledgerd.cdr.builder import CarrierProfile
+from ledgerd.cdr.captures.capture_file import is_capture
 from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.mapping import preset_names
 from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter, read_mapping
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.platforms.table_header import find_column_names
 from ledgerd.cdr.sensitive_calls import parse_sensitive
-from ledgerd.cli.agent.cdr_trial import TrialSettings, convert_file, read_beginning
+from ledgerd.cli.agent.cdr_trial import (
+    ConvertedCall,
+    FileNote,
+    TrialResult,
+    TrialSettings,
+    convert_file,
+    read_beginning,
+)
 from ledgerd.cli.agent.cdr_trial_report import TrialReport, result_to_json
 from ledgerd.cli.agent.platform_guess import guess_platforms
 from ledgerd.cli.output import print_line, read_file
@@ -81,7 +89,7 @@ def convert_and_print(
     with ExitStack() as stack:
         begin, read = read_beginning(gunzip_reader(_open_input(file, stack)))
         name, adapter = choose(begin)
-        for result in convert_file(adapter, read, trial):
+        for result in (_convert_capture if is_capture(begin) else convert_file)(adapter, read, trial):
             report.add_result(result)
             if as_json:
                 print_line(result_to_json(result, is_masked=trial.is_masked))
@@ -90,6 +98,16 @@ def convert_and_print(
     if not as_json:
         report.print_report(name)
     return 0 if report.is_successful else 1
+
+
+def _convert_capture(adapter: Adapter, read: Read, trial: TrialSettings) -> Iterator[TrialResult]:
+    """Convert a capture. Calls that are too old for a chain are shown too, because evidence is often old."""
+    oldest_ms, too_old = trial.now_ms - trial.parameters.record_window_ms, 0
+    for result in convert_file(adapter, read, trial.accept_old_calls()):
+        too_old += isinstance(result, ConvertedCall) and result.record.end_ms < oldest_ms
+        yield result
+    if too_old:
+        yield FileNote(f"calls that are too old to be recorded on a chain: {too_old:,}")
 
 
 def _open_input(file: str, stack: ExitStack) -> Read:

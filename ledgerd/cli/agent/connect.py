@@ -41,8 +41,8 @@ def connect(
         str,
         typer.Argument(
             metavar="[PLACE]",
-            help="Configuration file, folder, file of CDRs, packet capture, database, hep://HOST:PORT or radius://HOST:PORT. "
-            "[default: the platform on this machine]",
+            help="Configuration file, folder, file of CDRs, packet capture, database, hep://HOST:PORT or "
+            "radius://HOST:PORT. [default: the platform on this machine]",
         ),
     ] = "",
     config: Annotated[Path, typer.Option(help="The agent's TOML file to write.")] = Path("agent.toml"),
@@ -198,7 +198,7 @@ def _notes_on_source(source: CallSource, zone: str, *, is_old: bool) -> Iterator
     if any(each == zone for each in zones) or any("database" in table for table in source.watch.values()):
         yield f"time zone: times that name none are read as {zone}. If that is wrong: --timezone Europe/Vienna"
     if any(table.get("source") == CAPTURES for table in source.watch.values()):
-        yield "each capture is read on its own: a call that outlasts its file is recorded too short, see docs/captures.md"
+        yield "each capture is read on its own: a call that outlasts its file is cut short, see docs/captures.md"
     if any("directory" in table for table in source.watch.values()):
         yield "the agent moves each file to done/ in its folder once it is read"
         if is_old:

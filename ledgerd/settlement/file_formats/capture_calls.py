@@ -12,7 +12,7 @@ from pathlib import Path
 from ledger.errors import EncodingError
 from ledgerd.agent.intake.document_reader import gunzip_reader, read_documents, read_up_to
 from ledgerd.cdr.captures.capture_file import is_capture
-from ledgerd.cdr.platforms.hep_cdrs import make_hep
+from ledgerd.cdr.platforms.hep_cdrs import make_hep, read_call
 from ledgerd.settlement.file_formats.database_calls import COLUMN_NAMES, ExportedCalls, csv_row
 
 
@@ -29,7 +29,7 @@ def is_capture_file(path: Path) -> bool:
 
 def export_capture_calls(read: Callable[[int], bytes], path: Path) -> ExportedCalls:
     """Write the calls of the capture that ``read`` returns to ``path``. Raises EncodingError, also if it is damaged."""
-    adapter, notes = make_hep({}), []
+    adapter, notes = make_hep({}), list[str]()
     with path.open("w", encoding="utf-8", newline="") as file:
         writer = csv.writer(file)
         writer.writerow(COLUMN_NAMES)
@@ -37,6 +37,6 @@ def export_capture_calls(read: Callable[[int], bytes], path: Path) -> ExportedCa
             for one in chunk.found:
                 if one.fault is not None:
                     raise one.fault
-                writer.writerow(csv_row(adapter.parse(one.document)))
+                writer.writerow(csv_row(read_call(one.document)))
             notes += chunk.notes
     return ExportedCalls(path, notes)

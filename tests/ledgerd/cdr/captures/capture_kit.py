@@ -6,6 +6,7 @@ import io
 import random
 import struct
 from collections.abc import Callable, Iterable, Iterator
+from itertools import pairwise
 
 import dpkt
 
@@ -99,7 +100,7 @@ def over_tcp(packets: Iterable[Packet], rng: random.Random, *, is_v6: bool = Fal
         segments = [] if way in sequences else [(2**32 - 301, 2, b"")]
         first = sequences.setdefault(way, 2**32 - 300)
         cuts = sorted({0, size, *(rng.randrange(size) for _ in range(3))})
-        spans = [(max(begin - rng.choice([0, 0, 9]), 0), end) for begin, end in zip(cuts, cuts[1:], strict=False)]
+        spans = [(max(begin - rng.choice([0, 0, 9]), 0), end) for begin, end in pairwise(cuts)]
         spans = rng.sample([*spans, rng.choice(spans)], len(spans) + 1)
         segments += [(first + begin, 8, packet.payload[begin:end]) for begin, end in spans]
         sequences[way] += size

@@ -10,9 +10,9 @@ import pytest
 from ledger.cdr import Observer, QualityMethod
 from ledger.errors import EncodingError
 from ledgerd.cdr.builder import CarrierProfile, build_record
-from ledgerd.cdr.captures.measured_rtp import NO_ROUND_TRIP
 from ledgerd.cdr.captures.packets import PacketDecoder
 from ledgerd.cdr.captures.rtp_streams import RtpStream
+from ledgerd.cdr.platforms.hep_cdrs import NO_ROUND_TRIP
 from tests.ledgerd.cdr.captures.capture_kit import (
     LINKS,
     audio,
@@ -150,7 +150,7 @@ def test_a_capture_alone_gives_a_record_with_loss_jitter_and_a_mos() -> None:
     )
     assert (records[1].packets_sent, records[1].packets_received, records[1].octets_received) == (500, 475, 475 * 160)
     assert (clean.mean.jitter_us, 7000 < bad.mean.jitter_us <= 8000) == (0, True)
-    assert bad.mean.mos_milli < 3500 < 4300 < clean.mean.mos_milli
+    assert (bad.mean.mos_milli < 3500, clean.mean.mos_milli > 4300) == (True, True)
 
 
 def test_audio_is_found_behind_nat_and_counts_once_on_two_hops() -> None:

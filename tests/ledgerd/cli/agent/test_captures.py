@@ -38,6 +38,12 @@ def test_check_shows_the_calls_and_accounts_for_the_packets(capture: Path) -> No
     assert "this is a packet capture" in wrong.output + str(wrong.exception)
 
 
+def test_check_shows_calls_that_are_too_old_for_a_chain() -> None:
+    done = CliRunner().invoke(app, ["check", "-", "--json"], input=capture_of(*call_with_audio(1_105_725_000_000)))
+    call, _, note = map(json.loads, done.output.splitlines())
+    assert (done.exit_code, call["record"]["sip_code"], "too old" in note["capture"]) == (0, 200, True)
+
+
 def test_connect_watches_the_directory_of_a_capture(capture: Path) -> None:
     config = capture.with_name("agent.toml")
     done = CliRunner().invoke(app, ["connect", str(capture), "--config", str(config)])
