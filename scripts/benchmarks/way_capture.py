@@ -16,11 +16,12 @@ from typing import Final
 import dpkt
 
 from benchmarks.report import Figure
+from benchmarks.scale import scaled
 from benchmarks.way_documents import sip_messages
 
-AUDIO_CALLS: Final = 500
+AUDIO_CALLS: Final = scaled(500, 100)
 TALK_S: Final = 10
-SIGNALLING_CALLS: Final = 10_000
+SIGNALLING_CALLS: Final = scaled(10_000, 100)
 CALLER, PROXY, CALLEE = (bytes([192, 0, 2, last]) for last in (7, 8, 9))
 
 
