@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import shutil
+import sys
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -12,19 +14,23 @@ from rich.table import Table
 from ledger.cdr import ReleasedBy, StreamRecord
 from ledger.errors import EncodingError, LedgerError
 from ledger.readable_json import to_readable
+from ledgerd.cdr.platforms.hep_cdrs import NO_ROUND_TRIP
 from ledgerd.cdr.platforms.masked_errors import mask_values
 from ledgerd.cdr.record_quality import LEFT_OUT_PREFIX
 from ledgerd.cdr.redundant_figures import ADVICE, DISAGREE, DisagreementWindow
-from ledgerd.cli.agent.cdr_trial import ConvertedCall, IncompleteCall, RefusedCdr, TrialResult
+from ledgerd.cli.agent.cdr_trial import ConvertedCall, FileNote, IncompleteCall, RefusedCdr, TrialResult
 from ledgerd.cli.output import escape_unprintable, format_cell, print_line, print_table
 from ledgerd.tables.cell_values import mask_text
 
 KINDS_SHOWN_MAX: Final = 25
 """Maximum number of different problems to print in each section."""
 LINES_SHOWN_MAX: Final = 3
+WIDE_COLUMNS: Final = 100
 VALUE_CHARACTERS_MAX: Final = 60
 CARRIER_FIELDS: Final = ("version", "party_commitment", "call_commitment", "energy")
 """Fields of a record that do not come from the CDR."""
+DOUBTS: Final = (DISAGREE, "uncertain record", NO_ROUND_TRIP)
+"""The beginnings of notes about values that are recorded, but may be wrong."""
 REMARK_KINDS: Final = ("refused", "left out", "waiting", "again", "in doubt", "not recorded", "MOS")
 """The kinds of remarks about CDRs, in the order of the report."""
 
@@ -54,6 +60,7 @@ class TrialReport:
         self._is_masked = is_masked
         self._first: list[ConvertedCall] = []
         self._calls = 0
+        self._file_notes: list[str] = []
         self._seen: dict[tuple[bytes, int, bool], int] = {}
         self._figures = DisagreementWindow(size=None)
         self._kinds: dict[str, dict[str, _RepeatedProblem]] = {sort: {} for sort in REMARK_KINDS}
@@ -66,7 +73,7 @@ class TrialReport:
     @property
     def is_empty(self) -> bool:
         """Return whether the file had no CDRs."""
-        return not self._calls and not any(self._kinds.values())
+        return not self._calls and not any(self._kinds.values()) and not self._file_notes
 
     @property
     def doubt(self) -> str:
@@ -80,6 +87,8 @@ class TrialReport:
         """Add the result for the next CDR."""
         if isinstance(result, ConvertedCall):
             self._add_call(result)
+        elif isinstance(result, FileNote):
+            self._file_notes.append(result.text)
         elif isinstance(result, RefusedCdr):
             error = result.error
             kind = f"{error.where}: {error.what} ({error.expected})" if result.value else error.sentence()
@@ -95,7 +104,7 @@ class TrialReport:
             self._figures.add(call.notes)
         for note in call.notes:
             if not (call.rating and note.startswith(LEFT_OUT_PREFIX)):
-                self._add_remark("in doubt" if note.startswith(DISAGREE) else "not recorded", call.line, note)
+                self._add_remark("in doubt" if note.startswith(DOUBTS) else "not recorded", call.line, note)
         if call.rating:
             self._add_remark("MOS", call.line, call.rating)
         # An answered call is recorded even if a failed attempt has the same identity.
@@ -128,8 +137,10 @@ class TrialReport:
             print_table(self._calls_table())
         if self._calls > len(self._first):
             print_line(f"and {self._calls - len(self._first):,} more" if self._first else "")
-        if any(self._kinds.values()):
+        if any(self._kinds.values()) or self._file_notes:
             print_line("")
+        for text in self._file_notes:
+            print_line(f"capture: {text}")
         for sort, kinds in self._kinds.items():
             for kind in list(kinds.values())[:KINDS_SHOWN_MAX]:
                 print_line(escape_unprintable(f"{sort}: {kind.sentence()}"))
@@ -156,7 +167,9 @@ class TrialReport:
         for title, width in (("line", 4), ("begin (UTC)", 19), ("caller", 12), ("callee", 12), ("rang", 4)):
             table.add_column(title, justify="right" if title == "line" else "left", overflow="fold", min_width=width)
         for title, width in (("talked", 6), ("ended", 8), ("MOS", 4)):
-            table.add_column(title, overflow="fold", min_width=width)
+            table.add_column(
+                title, overflow="fold", min_width=width, max_width=9 if title == "ended" and _is_narrow() else None
+            )
         for call in self._first:
             table.add_row(*(format_cell(cell) for cell in self._call_cells(call)))
         return table
@@ -169,20 +182,28 @@ class TrialReport:
         ended = "answered" if record.answer_ms else unanswered
         if record.released_by is not ReleasedBy.UNKNOWN:
             ended += f", by {record.released_by.name.lower()}"
+        rang_ms = (record.answer_ms or record.end_ms) - record.setup_ms
         rated = stream.quality if stream else record.quality and record.quality.mean
         return [
             f"{call.line:,}",
-            _format_utc(record.setup_ms),
+            _format_utc(record.setup_ms - record.setup_ms % 1000 * _is_narrow()),
             *(mask_text(party) if self._is_masked else party for party in parties),
-            _format_duration((record.answer_ms or record.end_ms) - record.setup_ms),
+            _format_duration(rang_ms - rang_ms % 100 * _is_narrow()),
             _format_duration(record.end_ms - record.answer_ms) if record.answer_ms else "-",
             ended,
             f"{rated.mos_milli / 1000:.2f}" if rated else "-",
         ]
 
 
+def _is_narrow() -> bool:
+    """Return whether the terminal is so narrow that the full table would push the MOS off the screen."""
+    return sys.stdout.isatty() and shutil.get_terminal_size().columns < WIDE_COLUMNS
+
+
 def result_to_json(result: TrialResult, *, is_masked: bool = False) -> str:
     """Return a result as a line of JSON. is_masked: mask numbers and names."""
+    if isinstance(result, FileNote):
+        return json.dumps({"capture": result.text})
     document: dict[str, Any] = {"line": result.line}
     if isinstance(result, ConvertedCall):
         record = to_readable(result.record)
