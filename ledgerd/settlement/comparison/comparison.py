@@ -28,7 +28,7 @@ from ledgerd.settlement.clock_offset import ClockOffset, measure_clock_offset
 from ledgerd.settlement.comparison.call_file_pricing import PricedFiles
 from ledgerd.settlement.comparison.call_selection import exclude_calls, select_matched_calls
 from ledgerd.settlement.comparison.column_choice import choose_by_agreement
-from ledgerd.settlement.comparison.notes import doubts_on_matches
+from ledgerd.settlement.comparison.doubts import doubts_on_matches
 from ledgerd.settlement.comparison.number_correction import IS_SAME_NUMBER, complete_called_numbers, drop_row_counters
 from ledgerd.settlement.comparison.supplier_charges import SupplierCharges
 from ledgerd.settlement.comparison.time_zones import has_known_zone, move_to_other_zone, zone_offset_ms

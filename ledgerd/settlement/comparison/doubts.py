@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.comparison.call_table import NOT_A_CALL
@@ -11,13 +11,35 @@ from ledgerd.settlement.comparison.numbering import COUNTRY, has_possible_length
 from ledgerd.settlement.money import format_total
 from ledgerd.settlement.reading.assumptions import MATERIAL_SHARE, Guess
 from ledgerd.settlement.reading.reconciliation import UNREADABLE, WITHOUT_RATE
+from ledgerd.tables.time_columns import format_utc
 
 if TYPE_CHECKING:
-    from ledgerd.settlement.comparison.call_file_pricing import PricedFiles
+    from duckdb import DuckDBPyConnection
+
     from ledgerd.settlement.comparison.call_table import CallTable
+    from ledgerd.settlement.prices.price_list import PriceList
+
+UNRELATED_SHARE: Final = 0.05
+"""If a smaller share of the calls is in both files, the files are probably of different days or partners."""
+MISREAD_SHARE: Final = 0.2
+MISREAD_CALLS: Final = 3
+"""If at least this many calls, and a larger share, differ for one reason, a column was probably misread."""
+INCOMPLETE_SHARE: Final = 0.5
+"""If a smaller share of the calls is in both files, the called number was probably misread, or calls are missing."""
 
 
-def find_doubts(files: PricedFiles) -> Iterator[Guess]:
+class RatedCalls(Protocol):
+    """The tables of one or two call files, after the calls were rated."""
+
+    db: DuckDBPyConnection
+    sides: dict[str, CallTable]
+    price_list: PriceList
+
+    def first_row(self, query: str) -> Any:
+        """Return the first row of a query's result."""
+
+
+def find_doubts(files: RatedCalls) -> Iterator[Guess]:
     """Yield the doubts that may move the result by more than MATERIAL_SHARE."""
     for side in files.sides.values():
         yield from _unreadable_rows(files, side)
@@ -33,7 +55,7 @@ def find_doubts(files: PricedFiles) -> Iterator[Guess]:
             yield Guess("ringing", f"{file.file} has only the start and end of calls, so ringing counts as talk")
 
 
-def _has_same_durations(files: PricedFiles) -> bool:
+def _has_same_durations(files: RatedCalls) -> bool:
     """Return whether the other file, which does not include ringing, shows that a file's start is the answer."""
     if len(files.sides) < 2 or all(side.file.talk_sources[0].begun == "start" for side in files.sides.values()):
         return False
@@ -42,14 +64,14 @@ def _has_same_durations(files: PricedFiles) -> bool:
     return gap is not None and gap <= 1000
 
 
-def _estimate(files: PricedFiles, side: str, seconds: float) -> str:
+def _estimate(files: RatedCalls, side: str, seconds: float) -> str:
     """Return what some seconds would cost at the average rate, as the end of a sentence."""
     price, rated = files.first_row(f"SELECT sum(price), sum(seconds) FROM {side}_price WHERE price IS NOT NULL")
     amount = f"{format_total(round(price * seconds / rated))} {files.price_list.currency}".strip() if rated else ""
     return f"; at the average rate they would add {amount}" if amount else ""
 
 
-def _unreadable_rows(files: PricedFiles, side: CallTable) -> Iterator[Guess]:
+def _unreadable_rows(files: RatedCalls, side: CallTable) -> Iterator[Guess]:
     name = side.file.name
     # A row whose time or duration is invalid may be a call of average length.
     calls, total = files.first_row(f"SELECT count(*), coalesce(sum(seconds), 0) FROM {name}_price")
@@ -64,7 +86,7 @@ def _unreadable_rows(files: PricedFiles, side: CallTable) -> Iterator[Guess]:
         yield Guess("unreadable rows", f"{others:,} of the {side.rows:,} rows of {side.file.file} are not calls")
 
 
-def _unrated_calls(files: PricedFiles, side: CallTable) -> Iterator[Guess]:
+def _unrated_calls(files: RatedCalls, side: CallTable) -> Iterator[Guess]:
     name = side.file.name
     query = f"SELECT coalesce(sum(seconds) FILTER (price IS NULL), 0), coalesce(sum(seconds), 0) FROM {name}_price"
     seconds, total = files.first_row(query)
@@ -77,7 +99,7 @@ def _unrated_calls(files: PricedFiles, side: CallTable) -> Iterator[Guess]:
     yield Guess(f"calls {WITHOUT_RATE}", reading + _estimate(files, name, seconds) + advice)
 
 
-def _impossible_numbers(files: PricedFiles, side: CallTable) -> Iterator[Guess]:
+def _impossible_numbers(files: RatedCalls, side: CallTable) -> Iterator[Guess]:
     name, numbering = side.file.name, side.file.numbering
     if not numbering.has_unmarked_numbers or numbering.plan.is_literal:
         return
@@ -94,3 +116,58 @@ def _impossible_numbers(files: PricedFiles, side: CallTable) -> Iterator[Guess]:
             f"numbers such as {impossible[0][2]} in {side.file.file} fit no numbering plan, and were rated by their "
             f"first digits ({calls}, {cost}): use --country or --strip-prefix, or confirm with --country none",
         )
+
+
+def _count_calls(files: RatedCalls) -> tuple[int, int]:
+    """Return the number of calls that are in both files, and in the smaller one."""
+    counts = (f"(SELECT count(*) FROM {table})" for table in ("pair", "ours", "theirs"))
+    pairs, *calls = files.first_row(f"SELECT {', '.join(counts)}")
+    return pairs, min(calls)
+
+
+def are_unrelated(files: RatedCalls) -> bool:
+    """Return whether hardly any call is in both files."""
+    pairs, fewest = _count_calls(files)
+    return pairs < UNRELATED_SHARE * fewest or not fewest
+
+
+def doubts_on_matches(files: RatedCalls) -> Iterator[Guess]:
+    """Yield a doubt if so few calls match that the files are unrelated, or one of them was misread."""
+    pairs, fewest = _count_calls(files)
+    call_files = [side.file for side in files.sides.values()]
+    if are_unrelated(files):
+        begun = "coalesce(start_ms, answer_ms)"
+        ranges = {
+            file.file: files.first_row(f"SELECT min({begun}), max({begun}) FROM {file.name}") for file in call_files
+        }
+        spans = "; ".join(
+            f"{name}: {format_utc(first)[:16]} to {format_utc(last)[:16]}"
+            for name, (first, last) in ranges.items()
+            if first
+        )
+        yield Guess("matches", f"hardly any call is in both files: check their period and carrier ({spans})")
+        return
+    if pairs < INCOMPLETE_SHARE * fewest:
+        columns = " and ".join(f"{file.columns['called'].name} of {file.file}" for file in call_files)
+        reading = f"only {pairs:,} of {fewest:,} calls are in both files; called numbers are read from {columns}"
+        yield Guess("matches", reading)
+    query = "SELECT count(*), why FROM difference WHERE outcome = 'differs' GROUP BY why ORDER BY 1 DESC, 2"
+    count, why = files.first_row(query) or (0, "")
+    if count >= MISREAD_CALLS and count > MISREAD_SHARE * pairs:
+        differ = f"{count:,} of the {pairs:,} calls in both files differ in {why}"
+        yield Guess("matches", differ + _describe_misread_column(files, why))
+
+
+def _describe_misread_column(files: RatedCalls, why: str) -> str:
+    field = {"origin": "caller", "called number": "called"}.get(why, "talk")
+    columns = " and ".join(
+        f"{', '.join(filter(None, (column.column, column.format)))} ({reading.file})"
+        for reading in (side.file.reading() for side in files.sides.values())
+        for column in reading.columns
+        if column.field == field
+    )
+    (ratio,) = files.first_row("""SELECT median(b.talk_ms / a.talk_ms) FROM pair JOIN ours a ON a.row = pair.ours
+        JOIN theirs b ON b.row = pair.theirs WHERE a.talk_ms > 0 AND b.talk_ms > 0""")
+    factor = f", typically by a factor of {ratio:.3g}" if why == "talk" and ratio else ""
+    advice = f"if one is wrong, use --ours-columns {field}=NAME or --theirs-columns {field}=NAME"
+    return f"{factor}, so the amounts may be wrong. The columns compared are {columns}: {advice}"

@@ -3,28 +3,20 @@
 from __future__ import annotations
 
 import filecmp
-from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from ledgerd.runtime.count_format import format_count
+from ledgerd.settlement.comparison.doubts import are_unrelated
 from ledgerd.settlement.money import format_total
 from ledgerd.settlement.prices.price_conditions import describe_condition, describe_conditions
-from ledgerd.settlement.reading.assumptions import Guess
 from ledgerd.tables.time_columns import format_utc
 
 if TYPE_CHECKING:
     from ledgerd.settlement.comparison.call_file_pricing import PricedFiles
     from ledgerd.settlement.comparison.comparison import Comparison
 
-UNRELATED_SHARE: Final = 0.05
-"""If a smaller share of the calls is in both files, the files are probably of different days or partners."""
 OUTSIDE_CALLS_MIN: Final = 10
 """This many calls before the first or after the last call of the other file are worth a note."""
-MISREAD_SHARE: Final = 0.2
-MISREAD_CALLS: Final = 3
-"""If at least this many calls, and a larger share, differ for one reason, a column was probably misread."""
-INCOMPLETE_SHARE: Final = 0.5
-"""If a smaller share of the calls is in both files, the called number was probably misread, or calls are missing."""
 
 
 def describe_files(files: PricedFiles) -> list[str]:
@@ -38,7 +30,7 @@ def comparison_notes(comparison: Comparison) -> list[str]:
     ours, theirs = (side.sheet.name for side in comparison.sides.values())
     if filecmp.cmp(ours, theirs, shallow=False):
         notes.append("both files have the same contents, so one may be a copy of the other")
-    if not _is_unrelated(comparison):
+    if not are_unrelated(comparison):
         notes += [*_notes_on_time_ranges(comparison), *_notes_on_unanswered_calls(comparison)]
     notes += notes_on_rows(comparison)
     count, charge = comparison.charges.uncompared() if comparison.charges else (0, 0)
@@ -71,60 +63,6 @@ def notes_on_prices(files: PricedFiles) -> list[str]:
         )
         notes.append(f"{differ} ({counts})")
     return notes
-
-
-def _count_calls(comparison: Comparison) -> tuple[int, int]:
-    """Return the number of calls that are in both files, and in the smaller one."""
-    counts = (f"(SELECT count(*) FROM {table})" for table in ("pair", "ours", "theirs"))
-    pairs, *calls = comparison.first_row(f"SELECT {', '.join(counts)}")
-    return pairs, min(calls)
-
-
-def _is_unrelated(comparison: Comparison) -> bool:
-    pairs, fewest = _count_calls(comparison)
-    return pairs < UNRELATED_SHARE * fewest or not fewest
-
-
-def doubts_on_matches(comparison: Comparison) -> Iterator[Guess]:
-    """Yield a doubt if so few calls match that the files are unrelated, or one of them was misread."""
-    pairs, fewest = _count_calls(comparison)
-    files = [side.file for side in comparison.sides.values()]
-    if _is_unrelated(comparison):
-        begun = "coalesce(start_ms, answer_ms)"
-        ranges = {
-            file.file: comparison.first_row(f"SELECT min({begun}), max({begun}) FROM {file.name}") for file in files
-        }
-        spans = "; ".join(
-            f"{name}: {format_utc(first)[:16]} to {format_utc(last)[:16]}"
-            for name, (first, last) in ranges.items()
-            if first
-        )
-        yield Guess("matches", f"hardly any call is in both files: check their period and carrier ({spans})")
-        return
-    if pairs < INCOMPLETE_SHARE * fewest:
-        columns = " and ".join(f"{file.columns['called'].name} of {file.file}" for file in files)
-        reading = f"only {pairs:,} of {fewest:,} calls are in both files; called numbers are read from {columns}"
-        yield Guess("matches", reading)
-    query = "SELECT count(*), why FROM difference WHERE outcome = 'differs' GROUP BY why ORDER BY 1 DESC, 2"
-    count, why = comparison.first_row(query) or (0, "")
-    if count >= MISREAD_CALLS and count > MISREAD_SHARE * pairs:
-        differ = f"{count:,} of the {pairs:,} calls in both files differ in {why}"
-        yield Guess("matches", differ + _describe_misread_column(comparison, why))
-
-
-def _describe_misread_column(comparison: Comparison, why: str) -> str:
-    field = {"origin": "caller", "called number": "called"}.get(why, "talk")
-    columns = " and ".join(
-        f"{', '.join(filter(None, (column.column, column.format)))} ({reading.file})"
-        for reading in (side.file.reading() for side in comparison.sides.values())
-        for column in reading.columns
-        if column.field == field
-    )
-    (ratio,) = comparison.first_row("""SELECT median(b.talk_ms / a.talk_ms) FROM pair JOIN ours a ON a.row = pair.ours
-        JOIN theirs b ON b.row = pair.theirs WHERE a.talk_ms > 0 AND b.talk_ms > 0""")
-    factor = f", typically by a factor of {ratio:.3g}" if why == "talk" and ratio else ""
-    advice = f"if one is wrong, use --ours-columns {field}=NAME or --theirs-columns {field}=NAME"
-    return f"{factor}, so the amounts may be wrong. The columns compared are {columns}: {advice}"
 
 
 def _notes_on_unanswered_calls(comparison: Comparison) -> list[str]:
