@@ -11,7 +11,7 @@ Source: docs/api.md, "Records in".
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Final
@@ -62,6 +62,9 @@ class IncomingRecord:
     """One sentence for each value that was left out of the record."""
     refusal: LedgerError | None = None
     """Why the record is too late for any new block, else None. Ignored if the record is already on the ledger."""
+    after_conflict: Callable[[bytes], IncomingRecord | None] | None = None
+    """Gets the document of an earlier record with the same key and other content. If that was a failed attempt at this
+    call, returns the record to store instead."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,9 +174,26 @@ class RecordIntake:
             todo = list(range(len(incoming)))
             while todo:
                 todo = await self._store_unless_in_flight(incoming, todo, outcomes)
+            others = await self._records_after_failed_attempts(incoming, outcomes)
+            incoming, todo = [others.get(i, record) for i, record in enumerate(incoming)], list(others)
+            while todo:
+                todo = await self._store_unless_in_flight(incoming, todo, outcomes)
         finally:
             self._waiting -= len(incoming)
         return [outcome for outcome in outcomes if outcome is not None]
+
+    async def _records_after_failed_attempts(
+        self, incoming: Sequence[IncomingRecord], outcomes: Sequence[Outcome | None]
+    ) -> dict[int, IncomingRecord]:
+        """Return the records to store for answered calls that conflict with a failed attempt, by index."""
+        others = {}
+        for i, (record, outcome) in enumerate(zip(incoming, outcomes, strict=True)):
+            if isinstance(outcome, ContentConflict) and record.after_conflict is not None:
+                view = await self._writer.private_view(record.record_key)
+                raw = view.fields.get("raw") if view is not None else None
+                if raw is not None and (other := record.after_conflict(raw.value)) is not None:
+                    others[i] = other
+        return others
 
     async def add_missing_positions(self) -> int:
         """Add positions on the ledger that are missing after a crash; return how many were found.

@@ -5,6 +5,8 @@ Nothing is stored here. Errors name the field, what was expected and what was fo
 
 from __future__ import annotations
 
+from contextlib import suppress
+from dataclasses import replace
 from typing import Any, Protocol
 
 from ledger.cdr import CallRecord, check_quality_method, record_key_of, record_type_of_json
@@ -17,10 +19,13 @@ from ledger.state.validation import MINUTE_MS
 from ledgerd.api.backend import Backend
 from ledgerd.api.record_intake import IncomingRecord
 from ledgerd.cdr.builder import CarrierProfile, build_record, fresh_salts
+from ledgerd.cdr.joining import with_second_identity
 from ledgerd.cdr.platforms import kamailio
 from ledgerd.cdr.platforms.base import can_encode_utf8
 from ledgerd.cdr.platforms.masked_errors import mask_values
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.record_checks import EndsInFuture, TooLate, check_valid
+from ledgerd.cdr.sensitive_calls import parse_stored
 from ledgerd.http.errors import CallEndsInFuture
 from ledgerd.vault.private_parts import PrivateView
 
@@ -91,11 +96,20 @@ def parse_kamailio_record(
         raise mask_values(error) from None
     if profile.sensitive.is_sensitive(call):
         call = profile.sensitive.remove_parties(call)
-    built = build_record(call, profile, fresh_salts(), version=node.rules.version)
     content = content_hash(b"kamailio/" + call.raw.encode())
-    return _check_record(
-        built.record, encode(built.record), built.private, content, tuple(built.warnings), node, now_ms
-    )
+
+    def check(call: SourceCall) -> IncomingRecord:
+        record, private, warnings = build_record(call, profile, fresh_salts(), version=node.rules.version)
+        return _check_record(record, encode(record), private, content, tuple(warnings), node, now_ms)
+
+    def after_conflict(earlier: bytes) -> IncomingRecord | None:
+        with suppress(LedgerError):
+            recorded = parse_stored(kamailio.KamailioAdapter(), earlier)
+            if isinstance(recorded, SourceCall) and not recorded.answer_ms:
+                return check(with_second_identity(call))
+        return None
+
+    return replace(check(call), after_conflict=after_conflict) if call.answer_ms else check(call)
 
 
 def parse_private_part(document: object) -> PrivatePart:

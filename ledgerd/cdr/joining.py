@@ -37,6 +37,8 @@ from ledgerd.cdr.platforms.parsed_calls import (
 
 RAW_LEFT_OUT: Final = "not all documents of the call fit into its raw record: the longest reports were left out"
 
+ANSWERED_CSEQ: Final = 2 << 32
+"""Added to the CSeq of an answered call whose own identity a failed attempt has taken. A real CSeq has 32 bits."""
 OPEN_GROUPS: Final = 20_000
 CANCELLING_MS: Final = 2000
 """How long after an answer the other branches of a forked call may take to end."""
@@ -134,6 +136,11 @@ def is_failed_attempt(attempt: SourceCall, other: SourceCall) -> bool:
         # The end is 0 if ``other`` is only the beginning of a call.
         return attempt.end_ms <= other.answer_ms + CANCELLING_MS and not 0 < other.end_ms <= attempt.end_ms
     return (attempt.end_ms, attempt.sip_code) < (other.end_ms, other.sip_code)
+
+
+def with_second_identity(call: SourceCall) -> SourceCall:
+    """Return an answered call as it is recorded if the record of a failed attempt has its identity."""
+    return replace(call, invite_cseq=call.invite_cseq + ANSWERED_CSEQ)
 
 
 def merge_call_documents(rows: Sequence[SourceCall]) -> list[SourceCall | None]:

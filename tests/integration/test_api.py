@@ -389,6 +389,16 @@ async def test_cdrs_of_a_kamailio_are_taken_once(api):
     assert (status, problem["type"]) == (409, "urn:ledgerd:problem:other-content")
 
 
+async def test_a_failed_attempt_does_not_displace_the_answered_call(api):
+    answered = next(cdr for cdr in CDRS if cdr["sip_code"] == "200")
+    failed = {**answered, "sip_code": "503", "end_time": answered["start_time"], "duration": "0", "bye_from": ""}
+    status, answer = await api.post("/v1/ingest/kamailio", [failed, answered])
+    assert (status, len({result["url"] for result in answer["results"]})) == (201, 2)
+    status, again = await api.post("/v1/ingest/kamailio", answered)
+    assert (status, again["url"]) == (200, answer["results"][1]["url"])
+    assert (await api.post("/v1/ingest/kamailio", {**answered, "src_ip": "127.0.0.2"}))[0] == 409
+
+
 async def test_a_batch_with_a_bad_cdr_is_no_success(api):
     """A proxy sends the CDRs of such a batch again one by one, and learns which is the bad one."""
     bad = {**CDRS[1], "start_time": "yesterday"}

@@ -11,23 +11,19 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final, Literal
 
-from msgspec.structs import replace
-
 from ledger.cdr import Leg
 from ledgerd.agent.building.build_results import BuiltRecord, RejectedDocument, content_hash_input
 from ledgerd.agent.building.call_assembly import AssembledCall, JoinTimeouts, assemble_calls, document_role
 from ledgerd.agent.building.pending_documents import DocumentRole, PendingDocument
 from ledgerd.agent.building.record_builder import RecordBuilder
 from ledgerd.agent.spool.frames import Frame
-from ledgerd.cdr.joining import first_document, is_failed_attempt
+from ledgerd.cdr.joining import first_document, is_failed_attempt, with_second_identity
 from ledgerd.cdr.platforms.base import TIME_MS_MAX, DocumentKind
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.row_documents import encode_row
 from ledgerd.cdr.sensitive_calls import is_reduced
 from ledgerd.vault.vault import Vault
 
-ANSWERED_CSEQ: Final = 2 << 32
-"""Added to the CSeq of an answered call whose own identity a failed attempt has taken. A real CSeq has 32 bits."""
 SUPERSEDED: Final = "superseded"
 
 Documents = Sequence[Frame | PendingDocument]
@@ -63,7 +59,7 @@ class AttemptConflicts:
         if recorded is None or (recorded.group and recorded.leg is Leg.TERMINATING):
             return None
         if new.bare.answer_ms and not recorded.answer_ms and recorded.stream is None:
-            call, bare = (replace(each, invite_cseq=each.invite_cseq + ANSWERED_CSEQ) for each in new[:2])
+            call, bare = (with_second_identity(each) for each in (new.call, new.bare))
             (built,) = self._builder.build_records([(call, bare)], now_ms)
             return built if isinstance(built, BuiltRecord) else None
         is_attempt = is_failed_attempt(new.bare, recorded) or is_failed_attempt(recorded, new.bare)
