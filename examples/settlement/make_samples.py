@@ -75,9 +75,9 @@ def main() -> None:
     billed = [call for call in calls if call[3]]
     missed = [call for call in billed if call[2] == "United Kingdom Mobile"][10:12]
     ours = [(f"{time:%F %T}Z", number, seconds) for time, number, _, seconds in sorted(set(calls) - set(missed))]
-    theirs = [(f"{time + timedelta(seconds=3):%F %T}Z", number, seconds) for time, number, _, seconds in billed]
+    theirs = [(f"{time + timedelta(seconds=3):%F %T}Z", number, seconds) for time, number, _, seconds in calls]
     write_csv("ours.csv", [("start", "called", "billsec"), *ours])
-    write_csv("theirs.csv", [("Connect time", "B number", "Duration (s)"), *theirs])
+    write_csv("theirs.csv", [("Start time", "B number", "Duration (s)"), *theirs])
     rates = [(prefix, name, rate, "1/1") for name, (prefix, _, rate) in DECK.items()]
     write_csv("rates.csv", [("Prefix", "Destination", "Rate (EUR)", "Increment"), *rates])
     write_invoice(billed)

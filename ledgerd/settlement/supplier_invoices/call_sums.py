@@ -66,21 +66,6 @@ class CallGroup(NamedTuple):
     """Identifies the group in the table ``SIDE_group``."""
 
 
-class RatedCall(NamedTuple):
-    """One of our calls. The rate is per minute in 10^-8 of the currency, and the price in 10^-4."""
-
-    row: int
-    """Position in our call file, from 0."""
-    answer_ms: int
-    caller: str
-    called: str
-    destination: str
-    seconds: int
-    billed: int | None
-    rate: int | None
-    price: int | None
-
-
 def party_key(text: str) -> str:
     """Return the digits by which a telephone number on an invoice is compared."""
     return "".join(filter(str.isdecimal, text))[-PARTY_DIGITS:].lstrip("0")
@@ -138,18 +123,19 @@ def sum_calls(files: PricedFiles, lines: Sequence[InvoiceLine], zone: tzinfo, wh
     return groups
 
 
-def calls_of_groups(files: PricedFiles, keys: Sequence[int]) -> list[RatedCall]:
-    """Return our calls in the groups with these keys, in the order of time."""
-    same = " AND ".join(f"call.{key} IS NOT DISTINCT FROM chosen.{key}" for key in _KEYS.split(", "))
-    rows = files.db.execute(
-        f"""SELECT row, answer_ms, CASE WHEN caller_number > 0 THEN CAST(caller_number AS VARCHAR) ELSE '' END,
-            '+' || digits, destination, seconds, billed, rate, price
-        FROM ours_invoiced call SEMI JOIN
-            (FROM ours_group WHERE rowid IN (SELECT try_cast(unnest(string_split(?, ',')) AS BIGINT))) chosen ON {same}
-        ORDER BY answer_ms, row""",
-        [",".join(map(str, keys))],
-    ).fetchall()
-    return list(map(RatedCall._make, rows))
+def create_line_calls(files: PricedFiles, keys: Sequence[Sequence[tuple[str, int]]]) -> None:
+    """Create the table ``line_call``. keys: for each line, the side and the key of its groups of calls."""
+    same = " AND ".join(f"call.{key} IS NOT DISTINCT FROM alike.{key}" for key in _KEYS.split(", "))
+    files.db.execute("CREATE OR REPLACE TEMP TABLE line_call (line BIGINT, side VARCHAR, row BIGINT)")
+    for side in files.sides:
+        lines = {key: line for line, groups in enumerate(keys) for own, key in groups if own == side}
+        files.db.execute(
+            f"""INSERT INTO line_call SELECT line, '{side}', row FROM {side}_invoiced call
+            JOIN {side}_group alike ON {same}
+            JOIN (SELECT unnest(CAST($1 AS BIGINT[])) AS key, unnest(CAST($2 AS BIGINT[])) AS line)
+                ON key = alike.rowid""",
+            [str(list(lines)), str(list(lines.values()))],
+        )
 
 
 def _party_sql(files: PricedFiles, lines: Sequence[InvoiceLine]) -> str:

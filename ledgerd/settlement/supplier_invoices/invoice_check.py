@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import date, tzinfo
 from pathlib import Path
-from typing import Final, NamedTuple, Self
+from typing import Final, Self
 
 import msgspec
 
@@ -24,7 +24,7 @@ from ledgerd.settlement.reading.assumptions import MATERIAL_SHARE, Alternative, 
 from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.reading.file_reading import FileReading
 from ledgerd.settlement.reading.reconciliation import Reconciliation
-from ledgerd.settlement.supplier_invoices.call_sums import RatedCall, calls_of_groups, day_sql
+from ledgerd.settlement.supplier_invoices.call_sums import create_line_calls
 from ledgerd.settlement.supplier_invoices.document import read_document
 from ledgerd.settlement.supplier_invoices.evidence import Fit, may_adopt, measure_fit, settle_increment, unit_guesses
 from ledgerd.settlement.supplier_invoices.invoice_table import InvoiceLine
@@ -35,15 +35,6 @@ from ledgerd.tables.table_file import Files
 
 ADOPTIONS_MAX: Final = 4
 """Number of guesses that the invoice may overturn, one after the other."""
-
-
-class DayTotal(NamedTuple):
-    """The totals of our answered calls on one day. The price is in 10^-4 of the currency."""
-
-    day: date
-    calls: int
-    billed: int
-    price: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,15 +97,13 @@ class InvoiceCheck:
         first, last = self.period or self.days
         return f"{self.readings[0].file} checked against {calls}, {first} to {last}"
 
-    def calls_of(self, line: CheckedLines) -> list[RatedCall]:
-        """Return our calls behind one of ``lines``, in the order of time."""
-        return calls_of_groups(self.files, line.call_keys)
+    def create_line_calls(self) -> None:
+        """Create the table ``line_call`` in ``files.db``, with the calls behind each line.
 
-    def totals_by_day(self) -> list[DayTotal]:
-        """Return the totals of our answered calls for each day."""
-        query = f"""SELECT {day_sql("answer_ms", self.zone)}, count(*), sum(coalesce(billed, seconds)),
-            coalesce(sum(price), 0) FROM ours_invoiced GROUP BY 1 ORDER BY 1"""
-        return list(map(DayTotal._make, self.files.db.execute(query).fetchall()))
+        Its columns are ``line``, an index in ``lines``; ``side``, ``ours`` or ``theirs``; and the call's ``row``, by
+        which the views ``ours_invoiced`` and ``theirs_invoiced`` have its time, number, duration and price.
+        """
+        create_line_calls(self.files, [line.call_keys for line in self.lines])
 
     def close(self) -> None:
         """Delete the temporary files."""

@@ -81,8 +81,8 @@ class CheckedLines(NamedTuple):
     amount_ours: int
     reasons: tuple[Reason, ...]
     """The reasons for the difference; their amounts add up to it."""
-    call_keys: tuple[int, ...] = ()
-    """Identifies our calls, for ``InvoiceCheck.calls_of``."""
+    call_keys: tuple[tuple[str, int], ...] = ()
+    """The side and key of each ``CallGroup``, for ``InvoiceCheck.create_line_calls``."""
 
     @property
     def difference(self) -> int:
@@ -264,7 +264,7 @@ class LineCheck:
             amount=amount,
             amount_ours=price,
             reasons=tuple(round_reasons(reasons, amount - price, places)),
-            call_keys=tuple(call.key for call in group.calls if call.side == "ours"),
+            call_keys=tuple((call.side, call.key) for call in group.calls),
         )
 
     def __enter__(self) -> Self:

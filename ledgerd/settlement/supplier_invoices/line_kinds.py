@@ -64,6 +64,7 @@ _KINDS: Final = (
             r"mrc|nrc|licen[cs]es?|dids?|ddis?|channels?(?! island)|"
             r"phone numbers?|number (?:fee|charge)s?|porting|recordings?|transcriptions?|lookups?|cnam|e911|support|"
             r"installation|maintenance|storage|seats?|late fee|interest|shortfall|commitment|pcs|(?<=\| )months?|per month|"
+            r""
             r"\w*miete|grund(?:gebühr|preis)|monatlich\w*|abonnement|mensuel\w*|cuota|alquiler|mensual|"
             r"canone|huur|abonament"
         ),

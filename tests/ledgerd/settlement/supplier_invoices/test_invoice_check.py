@@ -266,10 +266,11 @@ def test_an_itemised_invoice_is_checked_call_by_call(folder):
 
 def test_the_calls_behind_each_line(folder):
     with check_of(folder, write(folder / "invoice.csv", next(invoices())[2])) as check:
-        calls = {line.name: check.calls_of(line) for line in check.lines}
-        assert sorted(call.row for each in calls.values() for call in each) == list(range(80))
-        assert {(call.called[:4], call.price) for call in calls["United Kingdom - Mobile"]} == {("+447", 3_000)}
-        assert sum(day.price for day in check.totals_by_day()) == check.amount_ours
+        check.create_line_calls()
+        query = "SELECT line, count(*), coalesce(sum(price), 0) FROM line_call JOIN ours_price USING (row) GROUP BY 1"
+        lines = {(at, line.calls_ours, line.amount_ours) for at, line in enumerate(check.lines) if line.calls_ours}
+        assert set(check.files.db.execute(query).fetchall()) == lines
+        assert check.files.first_row("SELECT count(*), count(DISTINCT row) FROM line_call") == (80, 80)
 
 
 def test_whole_minutes_on_the_invoice_are_offered_and_not_assumed(folder):
