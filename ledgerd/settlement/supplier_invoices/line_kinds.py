@@ -65,7 +65,8 @@ _KINDS: Final = (
             r"phone numbers?|number (?:fee|charge)s?|porting|recordings?|transcriptions?|lookups?|cnam|e911|support|"
             r"installation|maintenance|storage|seats?|late fee|interest|shortfall|commitment|pcs|(?<=\| )months?|per month|"
             r""
-            r"\w*miete|grund(?:gebühr|preis)|monatlich\w*|abonnement|mensuel\w*|cuota|alquiler|mensual|"
+            r"\w*miete|grund(?:gebühr|preis)|monatlich\w*|abonnement|mensuel\w*|"
+            r"cuota|alquiler|mensual|"
             r"canone|huur|abonament"
         ),
     ),
