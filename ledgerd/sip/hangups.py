@@ -69,6 +69,11 @@ def find_hangup(
     accepted_ms = min((bye.time_ms for bye in byes if bye.is_accepted), default=0)
     byes = [bye for bye in byes if bye.is_accepted or bye.time_ms + timers.RETRY_MS >= accepted_ms]
     first = min(byes, key=lambda bye: (bye.doubt is not None, bye.wait_ms, bye.time_ms))
+    for bye in byes:
+        # One party hung up in vain, and the other noticed a little later.
+        is_probable = bye.wait_ms == timers.UNCONFIRMED_MS and bye.side is not first.side
+        if is_probable and BRIEF_MS < first.time_ms - bye.time_ms <= timers.RETRY_MS:
+            first = bye
     # Of two BYEs that cross, the earlier one shows who hung up, whatever became of it.
     crossing = [bye for bye in byes if abs(bye.time_ms - first.time_ms) <= BRIEF_MS]
     first = first._replace(side=min(crossing, key=lambda bye: bye.time_ms).side)

@@ -7,37 +7,52 @@ headers and numbers freely, so a leg from outside is never an outbound leg.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from enum import IntEnum
 from typing import Final
 
 from msgspec.structs import replace
 
 from ledgerd.sip import timers
 from ledgerd.sip.calls import BRIEF_MS, GUESSED_ENDS, Call, Doubt, Side
-from ledgerd.sip.legs import Leg, last_digits
+from ledgerd.sip.legs import Leg, party_key
 
 _UNKNOWN_MS: Final = 2 * BRIEF_MS
 """The distance between two events of which only one has happened."""
+SAME_TIME_MS: Final = 1_000
+"""How far the times of two legs may differ if they only share one party."""
 
 
-def share_id(inbound: Leg, outbound: Leg) -> bool:
-    """Return whether two legs have the same Call-ID, correlation header or similar."""
-    return any(link in inbound.ids for link in outbound.ids)
+class Link(IntEnum):
+    """What two legs have in common, the strongest evidence first."""
+
+    IDENTIFIER = 0
+    """The Call-ID, a correlation header or similar."""
+    BOTH_PARTIES = 1
+    """Caller and callee. A withheld caller matches any."""
+    ONE_PARTY = 2
+    """A PBX replaces an extension with a user name, or with the company's number."""
 
 
-def share_numbers(inbound: Leg, outbound: Leg) -> bool:
-    """Return whether two legs are between the same numbers. A withheld caller matches any."""
-    return any(
-        callee == other_callee and (caller == other_caller or not caller or not other_caller)
-        for caller, callee in inbound.numbers
-        for other_caller, other_callee in outbound.numbers
-    )
+def find_link(first: Leg, second: Leg) -> Link | None:
+    """Return the strongest evidence that two legs belong to one call."""
+    if any(identifier in first.ids for identifier in second.ids):
+        return Link.IDENTIFIER
+    link = None
+    for caller, callee in first.numbers:
+        for other_caller, other_callee in second.numbers:
+            if callee == other_callee and (caller == other_caller or not caller or not other_caller):
+                return Link.BOTH_PARTIES
+            if callee == other_callee or (caller and caller == other_caller):
+                link = Link.ONE_PARTY
+    return link
 
 
-def distance_ms(inbound: Call, outbound: Call, *, by_id: bool) -> int | None:
-    """Return how far the times of two legs are apart; None if they cannot be legs of one call.
-
-    by_id: the legs share an identifier, not only their numbers.
-    """
+def distance_ms(inbound: Call, outbound: Call, link: Link) -> int | None:
+    """Return how far the times of two legs are apart; None if they cannot be legs of one call."""
+    if link is Link.ONE_PARTY:
+        is_prompt = is_one_host(inbound, outbound) and abs(outbound.setup_ms - inbound.setup_ms) <= SAME_TIME_MS
+        if not is_prompt or (outbound.answer_ms and not are_simultaneous(inbound, outbound, SAME_TIME_MS)):
+            return None
     if not _may_feed(inbound, outbound):
         return None
     if not inbound.answer_ms and outbound.answer_ms and inbound.has_end and not outbound.is_brief:
@@ -45,7 +60,7 @@ def distance_ms(inbound: Call, outbound: Call, *, by_id: bool) -> int | None:
     both_answered = inbound.answer_ms and outbound.answer_ms
     answer_ms = abs(inbound.answer_ms - outbound.answer_ms) if both_answered else 0
     end_ms = abs(inbound.end_ms - outbound.end_ms) if inbound.has_end and outbound.has_end else 0
-    if not by_id and not is_one_host(inbound, outbound):
+    if link is Link.BOTH_PARTIES and not is_one_host(inbound, outbound):
         # Across the two addresses of a border controller, only the times show that the legs belong together.
         began_later = 0 < inbound.answer_ms < outbound.setup_ms
         are_parallel = inbound.server == outbound.server or inbound.destination == outbound.destination
@@ -55,10 +70,10 @@ def distance_ms(inbound: Call, outbound: Call, *, by_id: bool) -> int | None:
     return abs(outbound.setup_ms - inbound.setup_ms) + answer_ms + end_ms + mismatches * _UNKNOWN_MS
 
 
-def are_simultaneous(first: Call, second: Call) -> bool:
+def are_simultaneous(first: Call, second: Call, tolerance_ms: int = BRIEF_MS) -> bool:
     """Return whether two calls were answered, or not, and ended at the same times."""
     gap_ms = max(abs(first.answer_ms - second.answer_ms), abs(first.end_ms - second.end_ms))
-    return first.has_end and second.has_end and gap_ms <= BRIEF_MS
+    return first.has_end and second.has_end and gap_ms <= tolerance_ms
 
 
 def join(inbound: Call, outbound: Sequence[Call], legs: str) -> list[Call]:
@@ -151,7 +166,7 @@ def _with_both_ends(call: Call, inbound: Call, outbound: Call) -> Call:
     if inbound.ended_by is Side.CALLEE and outbound.ended_by is Side.CALLER:
         # The server sent a BYE to both sides.
         call = replace(call, ended_by=Side.NETWORK)
-    is_other_callee = last_digits(inbound.request_uri or inbound.callee) != last_digits(call.request_uri)
+    is_other_callee = party_key(inbound.request_uri or inbound.callee) != party_key(call.request_uri)
     if outbound.has_end:
         # A server often answers early, to play a ringing tone; that alone is no reason for doubt.
         differ = inbound.end_ms > outbound.end_ms + BRIEF_MS or (

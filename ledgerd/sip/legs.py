@@ -40,6 +40,8 @@ HEADER_TEXT_MAX: Final = 6_000
 COMPARED_DIGITS: Final = 7
 """Numbers are compared by their last digits, because a server between two legs may change the prefix."""
 
+USER_MAX: Final = 32
+_WITHHELD: Final = frozenset({"anonymous", "restricted", "unavailable", "unknown"})
 _KEPT_HEADERS: Final = {
     b"privacy": "Privacy",
     b"diversion": "Diversion",
@@ -96,7 +98,7 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
     ids: tuple[int, ...] = ()
     """Hashes of the identifiers that other legs of the same call may share."""
     numbers: tuple[tuple[str, str], ...] = ()
-    """The last digits of caller and callee, in each combination that the INVITEs show; no caller is ``""``."""
+    """The ``party_key`` of caller and callee, in each combination that the INVITEs show."""
     reports: Reports | None = None
     recorded_until_ms: int = 0
     """The end of a record that already covers the beginning of this leg."""
@@ -195,9 +197,9 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
         ids += [charging[1] if charging else None, envelope.correlation]
         self.ids = tuple(dict.fromkeys([*self.ids, *(digest(value) for value in ids if value)]))[:LINKS_MAX]
         uris = [message.address(b"from"), message.asserted_identity()]
-        callers = [digits for uri in uris if (digits := last_digits(uri))] or [""]
+        callers = [key for uri in uris if (key := party_key(uri))] or [""]
         uris = [decode_text(message.uri), message.address(b"to")]
-        pairs = [(caller, digits) for uri in uris if (digits := last_digits(uri)) for caller in callers]
+        pairs = [(caller, key) for uri in uris if (key := party_key(uri)) for caller in callers]
         self.numbers = tuple(dict.fromkeys([*self.numbers, *pairs]))[:LINKS_MAX]
 
     def _add_to_dialog(self, message: Message, envelope: Envelope) -> None:
@@ -242,9 +244,16 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
         return dialog
 
 
-def last_digits(uri: str) -> str:
-    """Return the digits of a URI's telephone number by which it is compared; empty if it has none."""
-    return number_in(uri)[-COMPARED_DIGITS:]
+def party_key(uri: str) -> str:
+    """Return the text by which a party is compared: the last digits of its number, or else the end of its user name.
+
+    It is empty if the party is unknown or withheld.
+    """
+    number = number_in(uri)
+    if number:
+        return number[-COMPARED_DIGITS:]
+    user, at, _ = uri.partition(":")[2].lower().partition("@")
+    return user[-USER_MAX:] if at and user not in _WITHHELD else ""
 
 
 def _add_to(transactions: list[Transaction], message: Message, envelope: Envelope) -> None:

@@ -8,8 +8,8 @@ from typing import Final
 
 import msgspec
 
-from ledgerd.sip.calls import Call
-from ledgerd.sip.joining import are_simultaneous, distance_ms, is_one_host, share_id, share_numbers
+from ledgerd.sip.calls import BRIEF_MS, Call
+from ledgerd.sip.joining import Link, are_simultaneous, distance_ms, find_link, is_one_host
 from ledgerd.sip.legs import Leg
 from ledgerd.sip.messages import Message, digest
 from ledgerd.sip.outcomes import Outcome, decide
@@ -17,6 +17,7 @@ from ledgerd.sip.outcomes import Outcome, decide
 CANDIDATES_MAX: Final = 16
 """How many of the latest legs with the same identifier or number are considered for a join."""
 NEIGHBOURS_MAX: Final = 64
+NEAREST_MAX: Final = 2
 TAGS_MAX: Final = 8
 CHAIN_MAX: Final = 8
 """The maximum number of legs in a row that are joined."""
@@ -110,7 +111,8 @@ class OpenLegs:
     def update_links(self, entry: OpenLeg) -> None:
         """Index a leg by its identifiers and numbers, and introduce it to the legs that share one."""
         leg = entry.leg
-        for link in (*leg.ids, *map(hash, leg.numbers), *(hash(callee) for _, callee in leg.numbers)):
+        parties = [hash((role, key)) for pair in leg.numbers for role, key in enumerate(pair) if key]
+        for link in (*leg.ids, *map(hash, leg.numbers), *parties):
             if link in entry.links:
                 continue
             entry.links += (link,)
@@ -147,9 +149,12 @@ class OpenLegs:
         """Return the legs that a server began for this one."""
         fits = [(fit, other) for other in self._neighbours(inbound) if (fit := _fit(inbound, other)) is not None]
         fits.sort(key=lambda pair: pair[0])
+        # Of many answered calls between the same parties, only the nearest in time are worth a closer look.
+        talks = [other for (link, _), other in fits if link is not Link.IDENTIFIER and _is_conversation(other)]
+        fits = [(fit, other) for fit, other in fits if other not in talks[NEAREST_MAX:]]
         own = [(fit, other) for fit, other in fits if self._inbound_leg(other) is inbound]
         # Numbers alone never join two conversations to one inbound leg.
-        talks = [other for fit, other in own if fit[0] and _is_conversation(other)]
+        talks = [other for fit, other in own if fit[0] is not Link.IDENTIFIER and _is_conversation(other)]
         legs = [other for _, other in own if other not in talks[1:]]
         call = inbound.joinable_call
         if call is not None and not any(
@@ -159,7 +164,9 @@ class OpenLegs:
             legs += [
                 other
                 for fit, other in fits
-                if fit[0] and other not in legs and are_simultaneous(call, other.outcome.calls[0])
+                if fit[0] is not Link.IDENTIFIER
+                and other not in legs
+                and are_simultaneous(call, other.outcome.calls[0])
             ][:1]
         return legs
 
@@ -189,11 +196,14 @@ def _may_be_one_call(first: Leg, second: Leg) -> bool:
     one, other = first.invites[0], second.invites[0]
     if not (one.from_server or other.from_server) or one.client == other.client:
         return False
-    return share_id(first, second) or share_numbers(first, second)
+    link = find_link(first, second)
+    if link is Link.ONE_PARTY:
+        return abs(one.time_ms - other.time_ms) <= BRIEF_MS
+    return link is not None
 
 
-def _fit(inbound: OpenLeg, outbound: OpenLeg) -> tuple[bool, int] | None:
-    """Return whether two legs only share numbers, and how far their times are apart; None if they are not one call."""
+def _fit(inbound: OpenLeg, outbound: OpenLeg) -> tuple[Link, int] | None:
+    """Return what two legs share, and how far their times are apart; None if they are not one call."""
     first, second = inbound.joinable_call, outbound.joinable_call
     if first is None or second is None:
         return None
@@ -203,9 +213,9 @@ def _fit(inbound: OpenLeg, outbound: OpenLeg) -> tuple[bool, int] | None:
         is_later = (first.setup_ms, inbound.number) > (second.setup_ms, outbound.number)
         if is_later if is_forward == is_backward else is_backward:
             return None
-    by_id = share_id(inbound.leg, outbound.leg)
-    distance = distance_ms(first, second, by_id=by_id)
-    return None if distance is None else (not by_id, distance)
+    link = find_link(inbound.leg, outbound.leg)
+    distance = None if link is None else distance_ms(first, second, link)
+    return None if link is None or distance is None else (link, distance)
 
 
 def _is_conversation(entry: OpenLeg) -> bool:

@@ -111,7 +111,8 @@ def _find_answers(leg: Leg, routes: Routes) -> list[_Answer]:
 
 def _follow_open_hops(leg: Leg, routes: Routes, answer: _Answer) -> None:
     """Extend an answer's path to the callee if the copies of the 2xx response on the last hops were lost."""
-    paths = [routes.path_to(hop) for hop in routes.hops if hop.is_open and _cancel_of(leg, hop) is None]
+    ringing = [hop for hop in routes.hops if hop.is_open and hop.responses and _cancel_of(leg, hop) is None]
+    paths = [routes.path_to(hop) for hop in ringing]
     paths = [path for path in paths if _continues(path, answer.path) and path[-1].time_ms <= answer.response.time_ms]
     paths = [path for path in paths if not any(_continues(other, path) for other in paths)]
     if paths:

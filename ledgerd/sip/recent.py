@@ -9,7 +9,7 @@ import msgspec
 
 from ledgerd.sip import timers
 from ledgerd.sip.calls import Call, Doubt
-from ledgerd.sip.legs import Leg, last_digits
+from ledgerd.sip.legs import Leg, party_key
 from ledgerd.sip.messages import BRANCH_BYTES, Message, digest
 
 RECENT_MS: Final = 300_000
@@ -133,7 +133,7 @@ class RecentRecords:
         """
         if not call.answer_ms or not call.has_end or call.is_brief:
             return False
-        numbers = last_digits(call.caller), last_digits(call.request_uri or call.callee)
+        numbers = party_key(call.caller), party_key(call.request_uri or call.callee)
         source, destination, second = call.source.address, call.destination.address, call.answer_ms // TWIN_MS
         is_twin = False
         for role, number in enumerate(numbers):

@@ -32,7 +32,7 @@ RINGING_MAX: Final = LEGS_MAX // 4
 """The maximum number of unanswered legs from one address, so that one sender cannot displace the calls of others."""
 EARLY_MAX: Final = 10_000
 """The maximum number of messages that wait for an INVITE that they may have overtaken."""
-CHECKS_AT_ONCE: Final = 20_000
+CHECKS_AT_ONCE: Final = 5_000
 """The maximum number of legs that one call of ``pop_ended`` checks."""
 
 _NEVER_IN_CALLS: Final = (b"REGISTER ", b"PUBLISH ")

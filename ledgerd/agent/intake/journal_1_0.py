@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from ledgerd.sip.legs import Dialog, Leg, last_digits
+from ledgerd.sip.legs import Dialog, Leg, party_key
 from ledgerd.sip.messages import Audio, Endpoint, branch_checksum, digest
 from ledgerd.sip.reports import Reports
 from ledgerd.sip.transactions import Parties, Response, Transaction
@@ -59,7 +59,7 @@ def to_leg(call: ReleasedCall) -> Leg:
     """Return the evidence from which the same record results."""
     leg = Leg(call.call_id, call.from_tag, touched_ms=call.touched_ms, last_ms=max(call.last_ms, call.end_ms))
     leg.invites, leg.ids = _invites(call), (digest(call.call_id.encode()),)
-    leg.numbers = ((last_digits(call.caller), last_digits(call.callee)),) if last_digits(call.callee) else ()
+    leg.numbers = ((party_key(call.caller), party_key(call.callee)),) if party_key(call.callee) else ()
     cancelled = set(map(branch_checksum, call.cancelled))
     leg.cancels = [_request(hop.client, hop.server, hop.via, call) for hop in leg.invites if hop.branch in cancelled]
     if call.answer_ms:

@@ -209,11 +209,11 @@ def test_messages_of_a_call_that_began_earlier_are_unmatched() -> None:
     assert (counts.messages, counts.unmatched, counts.outside_calls, len(mirror.calls)) == (5, 4, 1, 0)
 
 
-def bridge(mirror: Mirror, **headers: str) -> Mirror:
+def bridge(mirror: Mirror, ring_s: float = 3, **headers: str) -> Mirror:
     """Answer a call to an extension on both sides of a PBX; return the outbound leg."""
     mirror.send(f"INVITE {CALLED}", 0, (PHONE, PROXY), **headers)
     behind = Mirror(mirror.calls, "behind")
-    behind.send("INVITE sip:200@pbx", 0.1, (PROXY, DESK), To="<sip:200@pbx>", **headers)
+    behind.send("INVITE sip:200@pbx", ring_s, (PROXY, DESK), To="<sip:200@pbx>", **headers)
     behind.send("SIP/2.0 200 OK", 4, (DESK, PROXY), tags=("near", "far"), To="<sip:200@pbx>;tag=far")
     mirror.send("SIP/2.0 200 OK", 4, (PROXY, PHONE), tags=("near", "far"))
     return behind
@@ -229,6 +229,37 @@ def test_legs_are_joined_by_the_configured_header_or_counted_as_twins(
     behind.send("BYE sip:200@pbx", 64, (PROXY, DESK), tags=("near", "far"), cseq="2 BYE")
     assert [doubts(call) for call in mirror.ended(100)] == expected
     assert mirror.calls.counts.twins == expected.count("twin")
+
+
+@pytest.mark.parametrize(("end_s", "records"), [(64.2, 1), (70, 2)])
+def test_legs_that_share_only_the_caller_are_joined_if_all_times_agree(end_s: float, records: int) -> None:
+    mirror = Mirror()
+    behind = bridge(mirror, ring_s=0.1)
+    exchange(mirror, "2 BYE", 64)
+    behind.send("BYE sip:200@pbx", end_s, (PROXY, DESK), tags=("near", "far"), cseq="2 BYE")
+    assert len(mirror.ended(100)) == records
+
+
+def test_call_ends_with_a_failed_bye_if_the_other_party_hangs_up_soon_after() -> None:
+    mirror = Mirror()
+    begin(mirror)
+    mirror.answer(5)
+    exchange(mirror, "2 BYE", 60, 503)
+    mirror.send("BYE sip:a", 65, (DESK, PROXY), tags=("far", "near"), cseq="1 BYE")
+    (call,) = mirror.ended(100)
+    assert (seconds(call)[2], call.released_by, doubts(call)) == (60, ReleasedBy.CALLER, "unconfirmed_bye")
+
+
+@pytest.mark.parametrize("is_ringing", [True, False], ids=["its 200 was lost", "it is down"])
+def test_callee_is_the_branch_that_rang(is_ringing: bool) -> None:
+    mirror, mobile = Mirror(), "sip:+12025550199@mobile.example"
+    mirror.send(f"INVITE {CALLED}", 0, (PHONE, PROXY))
+    mirror.invite(0.01, uri=mobile)
+    if is_ringing:
+        mirror.send("SIP/2.0 180 Ringing", 1, (DESK, PROXY), tags=("near", "far"), branch="z9hG4bK-b")
+    mirror.send("SIP/2.0 200 OK", 5, (PROXY, PHONE), tags=("near", "far"))
+    exchange(mirror, "2 BYE", 60)
+    assert [call.request_uri for call in mirror.ended(100)] == [mobile if is_ringing else CALLED]
 
 
 @pytest.mark.parametrize("goes_on", [False, True], ids=["BYE lost", "transferred"])
@@ -365,7 +396,7 @@ def test_flood_of_one_sender_leaves_room_for_others(monkeypatch: pytest.MonkeyPa
     assert len(calls) == 0
 
 
-@pytest.mark.parametrize(("invites", "bytes_max"), [(1, 12_000), (300, 100_000)])
+@pytest.mark.parametrize(("invites", "bytes_max"), [(1, 12_000), (80, 100_000)])
 def test_memory_of_a_call_is_bounded(invites: int, bytes_max: int) -> None:
     mirror, long = Mirror(call_id="c" * 50_000), "x" * 3_000
     Mirror(mirror.calls, "warm-up").send(f"INVITE {CALLED}", 0, (PHONE, PROXY))

@@ -245,8 +245,8 @@ async def test_only_the_leg_that_is_billed_is_recorded(store: Store, legs: str, 
     near.send("INVITE sip:100@pbx.example", 0, (PHONE, PROXY))
     near.send("SIP/2.0 486 Busy Here", 1, (PROXY, PHONE), tags=("near", "x"))
     far = Mirror(receiver._calls, "far")
-    far.send("INVITE sip:+12025550777@carrier.example", 0, (PROXY, DESK), To="<sip:+12025550777@carrier.example>")
-    far.send("SIP/2.0 486 Busy Here", 1, (DESK, PROXY), tags=("near", "x"))
+    far.send("INVITE sip:+12025550777@carrier.example", 2, (PROXY, DESK), To="<sip:+12025550777@carrier.example>")
+    far.send("SIP/2.0 486 Busy Here", 3, (DESK, PROXY), tags=("near", "x"))
     receiver._clock_ms = lambda: START_MS + 10_000
     await receiver.poll()
     await receiver.close()
