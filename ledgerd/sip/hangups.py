@@ -57,8 +57,13 @@ def find_hangup(
         for dialog in dialogs
         for bye in read_byes(leg, dialog, path)
         # A BYE that was not accepted yields to any later sign of life.
-        if bye.is_accepted or alive_ms <= bye.time_ms + BRIEF_MS
+        if (bye.is_accepted or alive_ms <= bye.time_ms + BRIEF_MS)
+        # An earlier call may have had the same Call-ID and tags.
+        and bye.time_ms >= path[0].time_ms - (0 if path[0].has_request else timers.RINGING_MS)
     ]
+    gone_ms = max((dialog.gone_ms for dialog in dialogs), default=0)
+    if not byes and gone_ms > alive_ms:
+        return Hangup(gone_ms, Side.UNKNOWN, timers.UNCONFIRMED_MS, Doubt.NO_BYE)
     if not byes:
         if refresh.refreshed_ms > answer_ms:
             session_s = refresh.session_s
@@ -107,16 +112,19 @@ def _read_bye(leg: Leg, hops: list[Transaction], side: Side, path: Sequence[Tran
     is_accepted = any(hop.answers for hop in responded) or (is_from_member and not codes.isdisjoint(GONE))
     if not is_accepted and not (is_from_member and (requests or codes)):
         return None
-    first = min(requests or responded, key=lambda hop: (hop.time_ms, len(hop.via)))
+    # The hop next to the caller is timed by the same clock as the answer.
+    caller = path[0].client.address
+    first = min(
+        requests or responded, key=lambda hop: (caller not in {hop.client.address, hop.server.address}, hop.time_ms)
+    )
     wait_ms, doubt = timers.LINGER_MS, None
     if not requests and not any(hop.to_server for hop in responded):
         # Either party could invent a response to a BYE that nobody sent.
         wait_ms, doubt, is_accepted = timers.UNCONFIRMED_MS, Doubt.UNCONFIRMED_BYE, False
     elif codes and not is_accepted:
-        # If a proxy rejects a party's BYE, the other party is still in the call, and will send its own.
-        was_passed_on = any(hop.from_server for hop in requests) or side is Side.CALLEE
-        is_probable = not codes.isdisjoint(UNREACHABLE) or (was_passed_on and codes.isdisjoint(CHALLENGES))
-        is_probable = is_probable or (path[0].server == path[-1].server and codes.isdisjoint(CHALLENGES))
+        # If a proxy rejects the caller's BYE, the callee is still in the call, and will send its own.
+        is_rejected = side is Side.CALLER and len(path) > 1 and not any(hop.from_server for hop in requests)
+        is_probable = not codes.isdisjoint(UNREACHABLE) or (codes.isdisjoint(CHALLENGES) and not is_rejected)
         wait_ms, doubt = timers.UNCONFIRMED_MS if is_probable else timers.GUESS_MS, Doubt.UNCONFIRMED_BYE
     is_from_party = any(_is_party(hop.client, path) for hop in responded)
     return Hangup(first.time_ms, side, wait_ms, doubt, first.reason, is_accepted, is_from_party)

@@ -50,8 +50,9 @@ def find_link(first: Leg, second: Leg) -> Link | None:
 def distance_ms(inbound: Call, outbound: Call, link: Link) -> int | None:
     """Return how far the times of two legs are apart; None if they cannot be legs of one call."""
     if link is Link.ONE_PARTY:
-        is_prompt = is_one_host(inbound, outbound) and abs(outbound.setup_ms - inbound.setup_ms) <= SAME_TIME_MS
-        if not is_prompt or (outbound.answer_ms and not are_simultaneous(inbound, outbound, SAME_TIME_MS)):
+        is_prompt = abs(outbound.setup_ms - inbound.setup_ms) <= SAME_TIME_MS
+        times_agree = are_simultaneous(inbound, outbound, SAME_TIME_MS) if outbound.answer_ms else is_prompt
+        if not times_agree or not is_one_host(inbound, outbound):
             return None
     if not _may_feed(inbound, outbound):
         return None
@@ -104,7 +105,10 @@ def join(inbound: Call, outbound: Sequence[Call], legs: str) -> list[Call]:
     if legs == "received":
         return [call]
     lacks_answer = bool(answered) and not inbound.answer_ms and not inbound.has_end
-    if lacks_answer or len(answered) > 1 or (legs == "sent" and (answered or inbound.answer_ms)):
+    is_transferred = len(answered) > 1 or (
+        first.has_end and first.end_ms + BRIEF_MS < inbound.end_ms and _was_referred(first)
+    )
+    if lacks_answer or is_transferred or (legs == "sent" and (answered or inbound.answer_ms)):
         return [_with_times_of(call, first), *answered[1:]]
     return [_with_both_ends(call, inbound, first) if answered and inbound.answer_ms else call]
 
@@ -130,6 +134,10 @@ def is_one_host(inbound: Call, outbound: Call) -> bool:
     return inbound.destination == outbound.source or (
         inbound.source.address != inbound.destination.address == outbound.source.address
     )
+
+
+def _was_referred(call: Call) -> bool:
+    return any(name == "Refer-To" for name, _ in call.headers)
 
 
 def _is_surplus(call: Call, answered: Sequence[Call]) -> bool:
@@ -173,7 +181,7 @@ def _with_both_ends(call: Call, inbound: Call, outbound: Call) -> Call:
             is_other_callee and not are_simultaneous(inbound, outbound)
         )
     else:
-        differ = any(name == "Refer-To" for name, _ in outbound.headers)
+        differ = _was_referred(outbound)
     if differ:
         call = replace(call, doubts=(*call.doubts, Doubt.LEGS_DIFFER))
     return call

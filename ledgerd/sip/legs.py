@@ -40,6 +40,7 @@ HEADER_TEXT_MAX: Final = 6_000
 COMPARED_DIGITS: Final = 7
 """Numbers are compared by their last digits, because a server between two legs may change the prefix."""
 
+NO_DIALOG: Final = 481
 USER_MAX: Final = 32
 _WITHHELD: Final = frozenset({"anonymous", "restricted", "unavailable", "unknown"})
 _KEPT_HEADERS: Final = {
@@ -76,6 +77,8 @@ class Dialog(msgspec.Struct, array_like=True, gc=False):
     caller_audio: tuple[Audio, ...] = ()
     callee_audio: tuple[Audio, ...] = ()
     refer_to: str = ""
+    gone_ms: int = 0
+    """When a party responded to a re-INVITE or UPDATE that it does not know the dialog (RFC 3261, 12.2.1.2)."""
 
 
 class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
@@ -94,7 +97,7 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
     cancels: list[Transaction] = []
     dialogs: list[Dialog] = []
     contacted: tuple[bytes, ...] = ()
-    """The addresses to which one of the carrier's servers sent an ACK or BYE, or confirmed a BYE."""
+    """The addresses that one of the carrier's servers treats as a party, for example by sending them an ACK."""
     ids: tuple[int, ...] = ()
     """Hashes of the identifiers that other legs of the same call may share."""
     numbers: tuple[tuple[str, str], ...] = ()
@@ -136,6 +139,11 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
         parties = {invite.parties for invite in self.invites if invite.parties}
         uris = {uri for party in parties for uri in (party.shown, party.callee, party.asserted)}
         return (uris | {invite.uri for invite in self.invites}) - {""}
+
+    def add_contact(self, endpoint: Endpoint) -> None:
+        """Note that one of the carrier's servers treats an address as a party to this leg."""
+        if endpoint.address not in self.contacted and len(self.contacted) < INVITES_MAX:
+            self.contacted += (endpoint.address,)
 
     def has_party(self, endpoint: Endpoint) -> bool:
         """Return whether an INVITE of this leg came from an address or went to it."""
@@ -211,7 +219,7 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
         dialog = self._find_or_add_dialog(message.to_tag if is_from_caller else message.from_tag)
         is_success = 200 <= message.code <= 299
         if method in {"ACK", "BYE"} and envelope.from_server and (is_success or not message.code):
-            self.contacted = tuple(dict.fromkeys([*self.contacted, envelope.destination.address]))[:INVITES_MAX]
+            self.add_contact(envelope.destination)
         if method == "BYE":
             _add_to(dialog.caller_byes if is_from_caller else dialog.callee_byes, message, envelope)
             return
@@ -224,6 +232,8 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
                 dialog.callee_audio = tuple(dict.fromkeys([*dialog.callee_audio, audio]))[-AUDIO_MAX:]
         if is_success:
             _note_success(dialog, message, time_ms)
+        elif message.code == NO_DIALOG and method in _REFRESHES:
+            dialog.gone_ms = time_ms
         elif method == "ACK":
             if not dialog.ack_ms or time_ms < dialog.ack_ms:
                 dialog.ack_ms, dialog.ack_branch = time_ms, message.via[:BRANCH_BYTES]

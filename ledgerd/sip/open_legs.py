@@ -119,7 +119,7 @@ class OpenLegs:
             others = self._by_link.get(link, ())
             self._by_link[link] = (*others[1 - CANDIDATES_MAX :], entry)
             for other in others:
-                if other.number not in entry.neighbours and _may_be_one_call(other.leg, leg):
+                if other.number not in entry.neighbours and _may_be_one_call(other, entry):
                     self._introduce(entry, other)
                     self._introduce(other, entry)
 
@@ -171,6 +171,9 @@ class OpenLegs:
         return legs
 
     def _inbound_leg(self, outbound: OpenLeg) -> OpenLeg | None:
+        call = outbound.joinable_call
+        if call is None or call.is_received:
+            return None
         fits = [(fit, other) for other in self._neighbours(outbound) if (fit := _fit(other, outbound)) is not None]
         return min(fits, key=lambda pair: pair[0])[1] if fits else None
 
@@ -191,14 +194,14 @@ class OpenLegs:
                 del self.ringing[address]
 
 
-def _may_be_one_call(first: Leg, second: Leg) -> bool:
+def _may_be_one_call(first: OpenLeg, second: OpenLeg) -> bool:
     """Return whether two legs are worth comparing when they end. This is a cheap test of their first INVITEs."""
-    one, other = first.invites[0], second.invites[0]
+    one, other = first.leg.invites[0], second.leg.invites[0]
     if not (one.from_server or other.from_server) or one.client == other.client:
         return False
-    link = find_link(first, second)
+    link = find_link(first.leg, second.leg)
     if link is Link.ONE_PARTY:
-        return abs(one.time_ms - other.time_ms) <= BRIEF_MS
+        return first.ringing_from is not None or abs(one.time_ms - other.time_ms) <= BRIEF_MS
     return link is not None
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from ledgerd.sip import timers
 from ledgerd.sip.calls import BRIEF_MS, Call, Doubt, Side
 from ledgerd.sip.hangups import CHALLENGES, Hangup, find_hangup, read_byes
-from ledgerd.sip.legs import Dialog, Leg
+from ledgerd.sip.legs import Dialog, Leg, party_key
 from ledgerd.sip.messages import Audio
 from ledgerd.sip.routes import Routes, is_same_host
 from ledgerd.sip.transactions import Parties, Response, Transaction
@@ -33,6 +33,8 @@ class Outcome(NamedTuple):
     stray_responses: int = 0
     is_challenged: bool = False
     """The caller was asked for credentials and did not try again, so there is no call."""
+    attempts: Sequence[Call] = ()
+    """Failed calls that only reused the Call-ID and tag, at another time."""
 
 
 @dataclass(slots=True)
@@ -51,10 +53,17 @@ def decide(leg: Leg) -> Outcome:
     """Return the outcome of a leg."""
     routes = Routes(leg)
     answers = _find_answers(leg, routes) or list(_infer_answer(leg, routes))
-    if not answers:
-        return _decide_unanswered(leg, routes)
     known_tags = {tag for answer in answers for tag in answer.tags}
     ended = [(answer, _find_end(leg, answer, known_tags)) for answer in answers]
+    ended = [pair for pair in ended if not _is_absorbed(*pair)]
+    outcome = _decide_answered(leg, routes, ended) if ended else _decide_unanswered(leg, routes)
+    if len(routes.heads()) > 1:
+        return outcome._replace(attempts=list(_separate_attempts(leg, routes, outcome.calls)))
+    return outcome
+
+
+def _decide_answered(leg: Leg, routes: Routes, ended: list[tuple[_Answer, Hangup]]) -> Outcome:
+    answers = [answer for answer, _ in ended]
     if len(ended) > 1:
         ended = _without_surplus_forks(leg, ended)
     due_ms = 0
@@ -219,6 +228,13 @@ def _find_end(leg: Leg, answer: _Answer, known_tags: set[str]) -> Hangup:
     return hangup
 
 
+def _is_absorbed(answer: _Answer, hangup: Hangup) -> bool:
+    """Return whether a server hung up on an answer that came after it had refused the caller."""
+    head = answer.path[0]
+    is_brief = hangup.doubt is not Doubt.NO_BYE and hangup.time_ms - answer.response.time_ms <= BRIEF_MS
+    return is_brief and head.failure is not None and not head.answers
+
+
 def _without_surplus_forks(leg: Leg, ended: list[tuple[_Answer, Hangup]]) -> list[tuple[_Answer, Hangup]]:
     """Leave out the answers that the caller dropped or ignored because another branch answered (RFC 3261, 13.2.2.4)."""
 
@@ -275,12 +291,34 @@ def _distinct(streams: Iterable[Audio | None]) -> tuple[Audio, ...]:
 
 def _decide_unanswered(leg: Leg, routes: Routes) -> Outcome:
     """Return the outcome of the caller's last INVITE."""
-    heads = routes.heads()
-    # A stranger's INVITE with the same Call-ID does not change the call.
-    heads = [head for head in heads if head.from_server or is_same_host(heads[0], head.client)]
+    heads = _callers_heads(routes)
     if not heads:
         return Outcome([], leg.touched_ms + timers.RINGING_MS, routes.stray_responses)
-    head = max(heads, key=lambda hop: (hop.cseq, hop.time_ms))
+    return _decide_attempt(leg, routes, max(heads, key=lambda hop: (hop.cseq, hop.time_ms)))
+
+
+def _callers_heads(routes: Routes) -> list[Transaction]:
+    """Return the caller's INVITEs. A stranger's INVITE with the same Call-ID does not change the call."""
+    heads = routes.heads()
+    return [head for head in heads if head.from_server or is_same_host(heads[0], head.client)]
+
+
+def _separate_attempts(leg: Leg, routes: Routes, calls: list[Call]) -> Iterator[Call]:
+    """Yield the failed INVITEs that the caller did not follow up at once, and that are not part of ``calls``."""
+    heads = _callers_heads(routes)
+    for head in heads:
+        if head.failure is None or head.answers or not head.has_request:
+            continue
+        until_ms = head.failure.time_ms + _find_failure(leg, head, [])[1]
+        is_retried = any(other is not head and head.time_ms <= other.time_ms <= until_ms for other in heads)
+        is_within = any(
+            call.setup_ms <= head.time_ms and (head.time_ms <= call.end_ms or not call.has_end) for call in calls
+        )
+        if not is_retried and not is_within:
+            yield from _decide_attempt(leg, routes, head).calls
+
+
+def _decide_attempt(leg: Leg, routes: Routes, head: Transaction) -> Outcome:
     below = routes.below(head)
     response, wait_ms, doubts = _find_failure(leg, head, below)
     refusers = [hop for hop in below if hop.failure and hop.failure.code == response.code]
@@ -289,7 +327,8 @@ def _decide_unanswered(leg: Leg, routes: Routes) -> Outcome:
         if head.failure is None and (routes.stray_tags or not leg.dialogs):
             return Outcome([], leg.touched_ms + timers.RINGING_MS, routes.stray_responses)
         doubts.append(Doubt.NO_INVITE)
-    dialogs = [dialog for dialog in leg.dialogs if dialog.tag not in routes.false_tags]
+    explained = routes.false_tags | {answer.tag for hop in routes.hops for answer in hop.answers}
+    dialogs = [dialog for dialog in leg.dialogs if dialog.tag not in explained]
     if any(dialog.is_ack_from_server or dialog.callee_byes for dialog in dialogs):
         # A dialog was in use, so an answer may have been missed.
         doubts.append(Doubt.NO_ANSWER)
@@ -353,7 +392,7 @@ def _call_on(leg: Leg, path: list[Transaction], response: Response) -> Call:
         # Towards an untrusted party, servers only remove the asserted identity if the caller wants privacy (RFC 3325,
         # 7). Otherwise they removed it because it was not true.
         if parties.asserted or "id" not in headers.get("Privacy", "").lower():
-            caller = parties.asserted or parties.shown
+            caller = parties.asserted or (parties.shown if party_key(parties.shown) else described[0].shown)
     return Call(
         call_id=leg.call_id,
         from_tag=leg.tag,

@@ -21,10 +21,11 @@ from ledgerd.sip.calls import BRIEF_MS, GUESSED_ENDS, Call, Doubt
 from ledgerd.sip.framing import Framer, is_keep_alive
 from ledgerd.sip.joining import join
 from ledgerd.sip.legs import Leg
-from ledgerd.sip.messages import NAME_MAX, Endpoint, Envelope, Message, MessageParser
+from ledgerd.sip.messages import BRANCH_BYTES, NAME_MAX, Endpoint, Envelope, Message, MessageParser
 from ledgerd.sip.open_legs import CHAIN_MAX, OpenLeg, OpenLegs
 from ledgerd.sip.recent import RECENT_MAX, Generations, RecentRecords, Trace
 from ledgerd.sip.reports import Reports
+from ledgerd.sip.transactions import Transaction
 
 LEGS_MAX: Final = 200_000
 """The maximum number of open legs. Beyond it, the oldest ends as if its BYE were lost."""
@@ -32,6 +33,8 @@ RINGING_MAX: Final = LEGS_MAX // 4
 """The maximum number of unanswered legs from one address, so that one sender cannot displace the calls of others."""
 EARLY_MAX: Final = 10_000
 """The maximum number of messages that wait for an INVITE that they may have overtaken."""
+EARLY_PER_CALL_MAX: Final = 32
+SERVERS_MAX: Final = 10_000
 CHECKS_AT_ONCE: Final = 5_000
 """The maximum number of legs that one call of ``pop_ended`` checks."""
 
@@ -103,6 +106,7 @@ class CallTracker:
         self._early_order: deque[tuple[int, str, Message]] = deque()
         self._reinvites: Generations[int, bool] = Generations(timers.RETRY_MS, RECENT_MAX)
         self._ended: list[Call] = []
+        self._sending_servers: set[bytes] = set()
         self._changes: dict[int, Leg | Trace] | None = None if saved is None else {}
         for leg in saved[0] if saved else ():
             entry = self._open.add(leg, None)
@@ -176,6 +180,8 @@ class CallTracker:
             counts.messages += 1
             counts.outside_calls += 1
             return
+        if envelope.from_server and len(self._sending_servers) < SERVERS_MAX:
+            self._sending_servers.add(envelope.source.address)
         message = self._parse(data)
         if message is None:
             counts.invalid += not is_keep_alive(data)
@@ -197,16 +203,24 @@ class CallTracker:
         entry.messages += 1
         if links != (leg.ids, leg.numbers):
             self._open.update_links(entry)
+        if invite is not None and not invite.has_request:
+            self._vouch_for_responder(leg, invite, envelope)
         if invite is not None and 200 <= message.code <= 299:
             is_credible = invite.has_request or invite.to_server or invite.server.address in leg.contacted
             if is_credible:
                 self._open.mark_answered(entry, message.to_tag)
                 self._note_change(entry, leg)
-        elif message.method in {"BYE", "CANCEL"} or (invite is not None and message.code >= 300):
+        elif message.method in {"BYE", "CANCEL"} or message.code >= 300:
             self._check_at(entry, now_ms + timers.LINGER_MS)
         elif message.method == "ACK" and envelope.from_server and entry.ringing_from and leg.dialog(message.to_tag):
             self._open.mark_answered(entry, message.to_tag)
             self._note_change(entry, leg)
+
+    def _vouch_for_responder(self, leg: Leg, invite: Transaction, envelope: Envelope) -> None:
+        """Accept a response by its Via headers alone if it goes to a proxy that only mirrors what it receives."""
+        is_receive_only = envelope.to_server and envelope.destination.address not in self._sending_servers
+        if is_receive_only and any(hop.has_request and hop.via == invite.via[BRANCH_BYTES:] for hop in leg.invites):
+            leg.add_contact(envelope.source)
 
     def _add_without_leg(self, message: Message, envelope: Envelope, now_ms: int) -> None:
         """Handle a message that begins a leg, comes after its record, or has overtaken its INVITE."""
@@ -227,7 +241,7 @@ class CallTracker:
             elif not (message.code and self._reinvites.get(transaction)):
                 self._begin_leg(message, envelope, now_ms)
                 return
-        if len(self._early_order) >= EARLY_MAX or len(self._early.get(call_id, ())) >= CHAIN_MAX * 4:
+        if len(self._early_order) >= EARLY_MAX or len(self._early.get(call_id, ())) >= EARLY_PER_CALL_MAX:
             self.counts.unmatched += 1
             return
         message = replace(
@@ -342,7 +356,10 @@ class CallTracker:
 
     def _end_call(self, first: OpenLeg, now_ms: int) -> None:
         """Make the records of a leg and of the legs that continue it."""
-        for joined in self._end_legs(first, now_ms, 0):
+        self._publish(self._end_legs(first, now_ms, 0))
+
+    def _publish(self, calls: list[Call]) -> None:
+        for joined in calls:
             if (self._legs == "received" and not joined.is_received) or (self._legs == "sent" and not joined.is_sent):
                 continue
             call = joined
@@ -375,23 +392,32 @@ class CallTracker:
         leg, outcome, counts = entry.leg, entry.outcome, self.counts
         self._open.remove(entry)
         stray = min(outcome.stray_responses, entry.messages)
-        if outcome.calls:
+        if outcome.calls or outcome.attempts:
             counts.in_calls += entry.messages - stray
         elif outcome.is_challenged:
             counts.outside_calls += entry.messages - stray
         else:
             stray = entry.messages
         counts.unmatched += stray
+        calls = _remainders(outcome.calls, leg.recorded_until_ms)
         earlier = self._recent.find(leg.call_id, leg.tag)
-        calls, used = [], set(earlier.cseqs if earlier else ())
-        for call in _remainders(outcome.calls, leg.recorded_until_ms):
-            if earlier is None or not earlier.covers(call):
-                # Call-ID, tag and CSeq identify a record, so a second call with the same three needs another tag.
-                calls.append(replace(call, from_tag=f"{call.from_tag};{call.end_ms}") if call.cseq in used else call)
-                used.add(call.cseq)
+        used = set(earlier.cseqs if earlier else ())
         # The trace also tells the journal that the leg has ended.
-        self._note_change(entry, self._recent.add_leg(leg, outcome.calls))
+        self._note_change(entry, self._recent.add_leg(leg, [*outcome.calls, *outcome.attempts]))
+        calls = _unrecorded(calls, earlier, used)
+        self._publish(_unrecorded(outcome.attempts, earlier, used))
         return calls
+
+
+def _unrecorded(calls: Iterable[Call], earlier: Trace | None, used_cseqs: set[int]) -> list[Call]:
+    """Return the calls of a leg that have no record yet, each with a key of its own; adds to ``used_cseqs``."""
+    result = []
+    for call in calls:
+        if earlier is None or not earlier.covers(call):
+            # Call-ID, tag and CSeq identify a record, so a second call with the same three needs another tag.
+            result.append(replace(call, from_tag=f"{call.from_tag};{call.end_ms}") if call.cseq in used_cseqs else call)
+            used_cseqs.add(call.cseq)
+    return result
 
 
 def _remainders(calls: list[Call], recorded_until_ms: int) -> list[Call]:

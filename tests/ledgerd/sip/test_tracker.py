@@ -219,16 +219,79 @@ def bridge(mirror: Mirror, ring_s: float = 3, **headers: str) -> Mirror:
     return behind
 
 
-@pytest.mark.parametrize(("configured", "expected"), [(["X-Ref"], [""]), ([], ["", "twin"])])
-def test_legs_are_joined_by_the_configured_header_or_counted_as_twins(
-    configured: list[str], expected: list[str]
-) -> None:
+@pytest.mark.parametrize(("configured", "records"), [(["X-Ref"], 1), ([], 2)])
+def test_legs_are_joined_by_the_configured_header(configured: list[str], records: int) -> None:
     mirror = Mirror(CallTracker(is_server=PROXY.__eq__, correlation_headers=configured))
     behind = bridge(mirror, x_ref="17")
     exchange(mirror, "2 BYE", 64)
-    behind.send("BYE sip:200@pbx", 64, (PROXY, DESK), tags=("near", "far"), cseq="2 BYE")
-    assert [doubts(call) for call in mirror.ended(100)] == expected
-    assert mirror.calls.counts.twins == expected.count("twin")
+    behind.send("BYE sip:200@pbx", 65.5, (PROXY, DESK), tags=("near", "far"), cseq="2 BYE")
+    assert len(mirror.ended(100)) == records
+
+
+def test_legs_around_an_unlisted_server_are_counted_as_twins() -> None:
+    mirror = Mirror()
+    for call_id, source in (("in", PHONE), ("out", DESK)):
+        leg = Mirror(mirror.calls, call_id)
+        leg.send(f"INVITE {CALLED}", 0, (source, PROXY))
+        leg.send("SIP/2.0 200 OK", 4, (PROXY, source), tags=("near", "far"))
+        leg.send("BYE sip:b", 64, (source, PROXY), tags=("near", "far"), cseq="2 BYE")
+    assert [doubts(call) for call in mirror.ended(100)] == ["", "twin"]
+    assert mirror.calls.counts.twins == 1
+
+
+@pytest.mark.parametrize("is_backlog", [False, True])
+def test_calls_that_reuse_all_identifiers_stay_apart(is_backlog: bool) -> None:
+    """The records do not depend on whether the first call ends before the next one arrives."""
+    mirror, calls = Mirror(), []
+    for number, code in enumerate([486, 200, 200]):
+        at_s, branch = 100 * number, f"z9hG4bK-{number}"
+        mirror.send(f"INVITE {CALLED}", at_s, (PHONE, PROXY), branch=branch)
+        mirror.send(f"SIP/2.0 {code} X", at_s + 1, (PROXY, PHONE), tags=("near", "far"), branch=branch)
+        if code == 200:
+            exchange(mirror, f"{number + 1} BYE", at_s + 61)
+        calls += [] if is_backlog else mirror.ended(at_s + 99)
+    calls += mirror.ended(1000)
+    assert sorted(map(seconds, calls)) == [(0, 0, 1), (100, 101, 161), (200, 201, 261)]
+    assert len({call.from_tag for call in calls}) == 3
+
+
+def test_duration_is_measured_by_one_clock() -> None:
+    """The clock of the second proxy is five seconds slow."""
+    mirror = Mirror(CallTracker(is_server=lambda endpoint: endpoint in {PROXY, MOBILE}))
+    mirror.send(f"INVITE {CALLED}", 10, (PHONE, PROXY))
+    mirror.send("SIP/2.0 200 OK", 15, (PROXY, PHONE), tags=("near", "far"))
+    exchange(mirror, "2 BYE", 75)
+    mirror.send("BYE sip:b", 70, (MOBILE, DESK), tags=("near", "far"), cseq="2 BYE", branch="z9hG4bK-d")
+    assert [seconds(call) for call in mirror.ended(100)] == [(10, 15, 75)]
+
+
+@pytest.mark.parametrize(("mirrors_both_ways", "answered"), [(False, [(0, 5, 65)]), (True, [])])
+def test_via_suffices_only_if_the_proxy_mirrors_nothing_that_it_sends(mirrors_both_ways: bool, answered: list) -> None:
+    mirror = Mirror()
+    if mirrors_both_ways:
+        Mirror(mirror.calls, "ping").send("SIP/2.0 200 OK", 0, (PROXY, PHONE), cseq="1 OPTIONS")
+    mirror.send(f"INVITE {CALLED}", 0, (PHONE, PROXY))
+    via = f"SIP/2.0/UDP proxy;branch=z9hG4bK-x, SIP/2.0/UDP phone;branch=z9hG4bK-a-{mirror.call_id}"
+    mirror.send("SIP/2.0 200 OK", 5, (DESK, PROXY), tags=("near", "far"), Via=via)
+    mirror.send("BYE sip:b", 65, (PHONE, PROXY), tags=("near", "far"), cseq="2 BYE")
+    assert [seconds(call) for call in mirror.ended(1000) if call.answer_ms] == answered
+
+
+def test_refresh_of_a_forgotten_dialog_ends_the_call() -> None:
+    mirror = Mirror()
+    begin(mirror)
+    mirror.answer(5)
+    exchange(mirror, "2 INVITE", 900, 481)
+    assert [(seconds(call)[2], doubts(call)) for call in mirror.ended(930)] == [(900, "no_bye")]
+
+
+def test_answer_that_the_proxy_hangs_up_after_refusing_the_caller_is_no_call() -> None:
+    mirror = Mirror()
+    begin(mirror)
+    mirror.send("SIP/2.0 408 Timeout", 30, (PROXY, PHONE), tags=("near", "p"))
+    mirror.send("SIP/2.0 200 OK", 30.1, (DESK, PROXY), tags=("near", "far"), branch="z9hG4bK-b")
+    mirror.send("BYE sip:b", 30.2, (PROXY, DESK), tags=("near", "far"), cseq="2 BYE", branch="z9hG4bK-d")
+    assert [(call.sip_code, doubts(call)) for call in mirror.ended(100)] == [(408, "")]
 
 
 @pytest.mark.parametrize(("end_s", "records"), [(64.2, 1), (70, 2)])
