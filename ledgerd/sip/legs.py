@@ -26,6 +26,7 @@ from ledgerd.sip.messages import (
     read_audio,
 )
 from ledgerd.sip.reports import Reports
+from ledgerd.sip.traces import Trace
 from ledgerd.sip.transactions import Parties, Transaction, find_or_add, session_interval_s
 
 INVITES_MAX: Final = 32
@@ -105,6 +106,8 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
     reports: Reports | None = None
     recorded_until_ms: int = 0
     """The end of a record that already covers the beginning of this leg."""
+    earlier: Trace | None = None
+    """The trace of a recent leg with the same Call-ID and tag."""
 
     def add_message(self, message: Message, envelope: Envelope, link_headers: Sequence[bytes]) -> Transaction | None:
         """Add a message of this leg; return its transaction if it is an initial INVITE or a response to one.

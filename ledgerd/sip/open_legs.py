@@ -10,7 +10,7 @@ import msgspec
 
 from ledgerd.sip.calls import BRIEF_MS, Call
 from ledgerd.sip.joining import Link, are_simultaneous, distance_ms, find_link, is_one_host
-from ledgerd.sip.legs import Leg
+from ledgerd.sip.legs import DIALOGS_MAX, INVITES_MAX, Leg
 from ledgerd.sip.messages import Message, digest
 from ledgerd.sip.outcomes import Outcome, decide
 
@@ -18,7 +18,6 @@ CANDIDATES_MAX: Final = 16
 """How many of the latest legs with the same identifier or number are considered for a join."""
 NEIGHBOURS_MAX: Final = 64
 NEAREST_MAX: Final = 2
-TAGS_MAX: Final = 8
 CHAIN_MAX: Final = 8
 """The maximum number of legs in a row that are joined."""
 
@@ -34,6 +33,8 @@ class OpenLeg(msgspec.Struct, eq=False, gc=False):
     messages: int = 0
     check_ms: int = 0
     """When the tracker next checks whether it is over."""
+    ending_since_ms: int = 0
+    """Since when it only waits for late messages; 0 if it does not."""
     callee_tags: tuple[str, ...] = ()
     links: tuple[int, ...] = ()
     neighbours: tuple[int, ...] = ()
@@ -47,6 +48,14 @@ class OpenLeg(msgspec.Struct, eq=False, gc=False):
         if self.cached is None:
             self.cached = decide(self.leg)
         return self.cached
+
+    @property
+    def is_full(self) -> bool:
+        """Return whether another INVITE could displace the evidence of an answered call."""
+        invites = self.leg.invites
+        return len(self.callee_tags) >= DIALOGS_MAX or (
+            len(invites) >= INVITES_MAX and all(hop.answers for hop in invites)
+        )
 
     @property
     def joinable_call(self) -> Call | None:
@@ -102,7 +111,7 @@ class OpenLegs:
     def mark_answered(self, entry: OpenLeg, tag: str) -> bool:
         """Note an answer with this callee's tag; return whether it is new."""
         self._stop_ringing(entry)
-        if tag in entry.callee_tags or len(entry.callee_tags) >= TAGS_MAX:
+        if tag in entry.callee_tags or len(entry.callee_tags) >= DIALOGS_MAX:
             return False
         entry.callee_tags += (tag,)
         self._by_callee.setdefault((entry.leg.call_id, tag), entry)

@@ -65,7 +65,9 @@ def decide(leg: Leg) -> Outcome:
 def _decide_answered(leg: Leg, routes: Routes, ended: list[tuple[_Answer, Hangup]]) -> Outcome:
     answers = [answer for answer, _ in ended]
     if len(ended) > 1:
-        ended = _without_surplus_forks(leg, ended)
+        ended = [
+            (answer, _before_reuse(answer, hangup, answers)) for answer, hangup in _without_surplus_forks(leg, ended)
+        ]
     due_ms = 0
     for _, hangup in ended:
         # Reports only postpone an end that they could disprove.
@@ -226,6 +228,13 @@ def _find_end(leg: Leg, answer: _Answer, known_tags: set[str]) -> Hangup:
             if bye.is_accepted and is_confirmed and bye.time_ms > earliest_ms:
                 return bye._replace(wait_ms=timers.FAILOVER_MS, doubt=Doubt.UNCONFIRMED_BYE)
     return hangup
+
+
+def _before_reuse(answer: _Answer, hangup: Hangup, answers: list[_Answer]) -> Hangup:
+    """Return the end of a call, which is no later than the next call with the same Call-ID and tags."""
+    setups = [other.path[0].time_ms for other in answers if other.response.tag in answer.tags]
+    next_ms = min((time_ms for time_ms in setups if answer.response.time_ms < time_ms < hangup.time_ms), default=0)
+    return Hangup(next_ms, Side.UNKNOWN, timers.LINGER_MS, Doubt.NO_BYE) if next_ms else hangup
 
 
 def _is_absorbed(answer: _Answer, hangup: Hangup) -> bool:

@@ -21,10 +21,11 @@ from ledgerd.sip.calls import BRIEF_MS, GUESSED_ENDS, Call, Doubt
 from ledgerd.sip.framing import Framer, is_keep_alive
 from ledgerd.sip.joining import join
 from ledgerd.sip.legs import Leg
-from ledgerd.sip.messages import BRANCH_BYTES, NAME_MAX, Endpoint, Envelope, Message, MessageParser
+from ledgerd.sip.messages import BRANCH_BYTES, NAME_MAX, Endpoint, Envelope, Message, MessageParser, digest
 from ledgerd.sip.open_legs import CHAIN_MAX, OpenLeg, OpenLegs
-from ledgerd.sip.recent import RECENT_MAX, Generations, RecentRecords, Trace
+from ledgerd.sip.recent import RECENT_MAX, Generations, RecentRecords
 from ledgerd.sip.reports import Reports
+from ledgerd.sip.traces import Trace
 from ledgerd.sip.transactions import Transaction
 
 LEGS_MAX: Final = 200_000
@@ -188,6 +189,10 @@ class CallTracker:
             return
         counts.messages += 1
         entry = self._open.find(message)
+        if entry is not None and message.method == "INVITE" and entry.is_full:
+            # Many calls share one Call-ID and tag. They get records now, marked as uncertain, rather than none.
+            self._end_call(entry, _FOREVER_MS)
+            entry = None
         if entry is not None:
             self._add_to_leg(entry, message, envelope, now_ms)
         elif message.method not in _CALL_METHODS:
@@ -239,7 +244,7 @@ class CallTracker:
                 # The responses to this re-INVITE must not be mistaken for the beginning of a call.
                 self._reinvites.put(transaction, value=True)
             elif not (message.code and self._reinvites.get(transaction)):
-                self._begin_leg(message, envelope, now_ms)
+                self._begin_leg(message, envelope, own_trace, now_ms)
                 return
         if len(self._early_order) >= EARLY_MAX or len(self._early.get(call_id, ())) >= EARLY_PER_CALL_MAX:
             self.counts.unmatched += 1
@@ -250,7 +255,7 @@ class CallTracker:
         self._early.setdefault(call_id, []).append((message, replace(envelope, correlation=b"")))
         self._early_order.append((now_ms + timers.LINGER_MS, call_id, message))
 
-    def _begin_leg(self, message: Message, envelope: Envelope, now_ms: int) -> None:
+    def _begin_leg(self, message: Message, envelope: Envelope, earlier: Trace | None, now_ms: int) -> None:
         # The quota is the caller's, unless a stranger sends responses that nobody asked for.
         caller = envelope.destination if message.code and envelope.from_server else envelope.source
         if self._open.ringing[caller.address] >= RINGING_MAX:
@@ -258,7 +263,7 @@ class CallTracker:
             return
         if len(self) >= LEGS_MAX:
             self._end_call(next(iter(self._open.by_number.values())), _FOREVER_MS)
-        entry = self._open.add(Leg(message.call_id, message.from_tag), caller.address)
+        entry = self._open.add(Leg(message.call_id, message.from_tag, earlier=earlier), caller.address)
         self._check_at(entry, now_ms + timers.CHECK_MS)
         self._add_to_leg(entry, message, envelope, now_ms)
         for early in self._early.pop(message.call_id, ()):
@@ -335,7 +340,12 @@ class CallTracker:
     def _check(self, entry: OpenLeg, now_ms: int) -> None:
         """End the call of a leg if it is over, and otherwise schedule the next check."""
         due_ms = entry.outcome.due_ms
-        if due_ms <= now_ms:
+        is_ending = due_ms <= max(entry.leg.touched_ms, entry.leg.heard_ms) + timers.RETRY_MS and due_ms > now_ms
+        entry.ending_since_ms = (entry.ending_since_ms or now_ms) if is_ending else 0
+        if is_ending and now_ms - entry.ending_since_ms > timers.RINGING_MS:
+            # A party cannot put off its record by sending messages for ever.
+            self._end_call(entry, now_ms)
+        elif due_ms <= now_ms:
             first = self._open.first_leg(entry)
             first_due_ms = first.outcome.due_ms
             # The other legs get some time to end as well.
@@ -400,8 +410,10 @@ class CallTracker:
             stray = entry.messages
         counts.unmatched += stray
         calls = _remainders(outcome.calls, leg.recorded_until_ms)
-        earlier = self._recent.find(leg.call_id, leg.tag)
+        earlier = leg.earlier
         used = set(earlier.cseqs if earlier else ())
+        if leg.recorded_until_ms:
+            used.update(call.cseq for call in calls)
         # The trace also tells the journal that the leg has ended.
         self._note_change(entry, self._recent.add_leg(leg, [*outcome.calls, *outcome.attempts]))
         calls = _unrecorded(calls, earlier, used)
@@ -415,7 +427,8 @@ def _unrecorded(calls: Iterable[Call], earlier: Trace | None, used_cseqs: set[in
     for call in calls:
         if earlier is None or not earlier.covers(call):
             # Call-ID, tag and CSeq identify a record, so a second call with the same three needs another tag.
-            result.append(replace(call, from_tag=f"{call.from_tag};{call.end_ms}") if call.cseq in used_cseqs else call)
+            suffix = digest(f"{call.to_tag} {call.setup_ms} {call.answer_ms}".encode())
+            result.append(replace(call, from_tag=f"{call.from_tag};{suffix:x}") if call.cseq in used_cseqs else call)
             used_cseqs.add(call.cseq)
     return result
 

@@ -23,7 +23,7 @@ from ledgerd.agent.intake.journal_1_0 import ReleasedCall, to_leg
 from ledgerd.cdr.platforms.hep_cdrs import make_cdr
 from ledgerd.sip.legs import Leg
 from ledgerd.sip.outcomes import provisional_calls
-from ledgerd.sip.recent import Trace, leg_key
+from ledgerd.sip.traces import Trace, leg_key
 
 LINES_MIN: Final = 10_000
 """The file is not rewritten before this many lines were appended."""

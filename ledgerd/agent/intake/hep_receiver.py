@@ -32,7 +32,7 @@ from ledgerd.runtime.clock import now_ms, steady_ms
 from ledgerd.sip.calls import Call
 from ledgerd.sip.legs import Leg
 from ledgerd.sip.messages import Endpoint
-from ledgerd.sip.recent import Trace
+from ledgerd.sip.traces import Trace
 from ledgerd.sip.tracker import CallTracker
 
 DATAGRAMS_AT_ONCE: Final = 100

@@ -89,6 +89,25 @@ def test_with_lost_copies_each_record_is_true_or_uncertain(scenario: Scenario, l
             assert len(billed) == len(answered), (seed, calls)
 
 
+@pytest.mark.parametrize("is_capture", [False, True], ids=["mirror", "capture"])
+def test_nonsense_is_accounted_for(is_capture: bool) -> None:
+    """Messages with shuffled addresses, times and identifiers; ``track`` checks the counts and the CDRs."""
+    records = 0
+    for seed in SEEDS:
+        rng = random.Random(seed)
+        flows = [Flow(random.Random(seed)) for _ in range(3)]
+        for flow in flows:
+            rng.choice(SCENARIOS)(flow)
+        packets = [packet for flow in flows for packet in flow.packets]
+        mixed = [
+            packet._replace(**{name: getattr(rng.choice(packets), name)})
+            for packet in packets
+            for name in rng.sample(Packet._fields, 2)
+        ]
+        records += len(track(mirror(mixed, rng, lost=len(mixed) // 2), is_capture=is_capture))
+    assert records >= len(SEEDS) // 2
+
+
 def test_interleaved_calls_do_not_affect_each_other() -> None:
     rng = random.Random(1)
     flows = [generate(each, seed, START_MS + rng.randrange(5000)) for each in SCENARIOS for seed in range(100, 110)]

@@ -164,9 +164,10 @@ def test_answer_after_the_record_of_a_failure_gets_its_own_key() -> None:
     (failed,) = mirror.ended(10)
     mirror.send(f"INVITE {CALLED}", 20, (PHONE, PROXY))
     mirror.send("SIP/2.0 200 OK", 21, (PROXY, PHONE), tags=("near", "far"))
-    exchange(mirror, "2 BYE", 81)
-    (paid,) = mirror.ended(90)
-    assert (seconds(paid), paid.released_by) == ((20, 21, 81), ReleasedBy.CALLER)
+    assert mirror.ended(400) + mirror.ended(800) == []
+    exchange(mirror, "2 BYE", 981)
+    (paid,) = mirror.ended(990)
+    assert (seconds(paid), paid.released_by) == ((20, 21, 981), ReleasedBy.CALLER)
     assert (paid.call_id, paid.invite_cseq) == (failed.call_id, failed.invite_cseq)
     assert paid.from_tag != failed.from_tag
 
@@ -253,6 +254,35 @@ def test_calls_that_reuse_all_identifiers_stay_apart(is_backlog: bool) -> None:
     calls += mirror.ended(1000)
     assert sorted(map(seconds, calls)) == [(0, 0, 1), (100, 101, 161), (200, 201, 261)]
     assert len({call.from_tag for call in calls}) == 3
+
+
+def test_call_without_bye_ends_before_its_identifiers_are_reused() -> None:
+    mirror = Mirror()
+    for at_s in (0, 100):
+        mirror.send(f"INVITE {CALLED}", at_s, (PHONE, PROXY), branch=f"b{at_s}")
+        mirror.send("SIP/2.0 200 OK", at_s + 1, (PROXY, PHONE), tags=("near", "far"), branch=f"b{at_s}")
+    exchange(mirror, "2 BYE", 161)
+    assert {seconds(call): doubts(call) for call in mirror.ended(200)} == {(0, 1, 100): "no_bye", (100, 101, 161): ""}
+
+
+def test_many_simultaneous_calls_with_one_call_id_all_get_records() -> None:
+    mirror = Mirror()
+    for number in range(50):
+        mirror.send(f"INVITE {CALLED}", 3 * number, (PHONE, PROXY), branch=f"b{number}")
+        mirror.send("SIP/2.0 200 OK", 3 * number + 1, (PROXY, PHONE), tags=("near", f"t{number}"), branch=f"b{number}")
+        mirror.send("ACK sip:b", 3 * number + 1, (PHONE, PROXY), tags=("near", f"t{number}"), cseq="1 ACK", branch="a")
+    assert len({call.from_tag for call in mirror.ended(100_000)}) == 50
+
+
+def test_record_cannot_be_put_off_for_ever() -> None:
+    mirror, calls = Mirror(), []
+    begin(mirror)
+    mirror.answer(5)
+    exchange(mirror, "2 BYE", 65)
+    for at_s in range(66, 400):
+        exchange(mirror, "3 INFO", at_s, 481)
+        calls += mirror.ended(at_s)
+    assert [seconds(call) for call in calls] == [(0, 5.001, 65)]
 
 
 def test_duration_is_measured_by_one_clock() -> None:
