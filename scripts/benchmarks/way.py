@@ -24,6 +24,7 @@ from benchmarks.ingest import metric
 from benchmarks.processes import end, tree_cpu_s
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
+from benchmarks.way_capture import measure_captures
 from benchmarks.way_documents import (
     MESSAGES_PER_CALL,
     PLATFORMS,
@@ -121,7 +122,7 @@ def run() -> list[Figure]:
                 note=f"{way.records_per_s:,.0f} records/s",
             )
         )
-    return [*figures, _measure_mirror()]
+    return [*figures, _measure_mirror(), *measure_captures()]
 
 
 def _measure_mirror() -> Figure:
