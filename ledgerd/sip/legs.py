@@ -130,6 +130,13 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
             self._add_to_dialog(message, envelope)
         return None
 
+    def has_bye(self, message: Message) -> bool:
+        """Return whether a message is another copy of a BYE request."""
+        byes = (bye for dialog in self.dialogs for bye in (*dialog.caller_byes, *dialog.callee_byes))
+        return not message.code and any(
+            bye.has_request and (bye.cseq, bye.via) == (message.cseq, message.via) for bye in byes
+        )
+
     def dialog(self, tag: str) -> Dialog | None:
         """Return the dialog with this callee's tag, if a request was seen in it."""
         for dialog in self.dialogs:

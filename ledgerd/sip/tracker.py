@@ -203,8 +203,11 @@ class CallTracker:
     def _add_to_leg(self, entry: OpenLeg, message: Message, envelope: Envelope, now_ms: int) -> None:
         leg = entry.leg
         links = leg.ids, leg.numbers
+        if message.method != "BYE" or not leg.has_bye(message):
+            # A BYE to a telephone that is gone is retransmitted for half a minute, which need not delay the record.
+            leg.touched_ms = now_ms
         invite = leg.add_message(message, envelope, self._link_headers)
-        leg.touched_ms, entry.cached = now_ms, None
+        entry.cached = None
         entry.messages += 1
         if links != (leg.ids, leg.numbers):
             self._open.update_links(entry)

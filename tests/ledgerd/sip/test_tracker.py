@@ -274,6 +274,15 @@ def test_many_simultaneous_calls_with_one_call_id_all_get_records() -> None:
     assert len({call.from_tag for call in mirror.ended(100_000)}) == 50
 
 
+def test_retransmitted_bye_does_not_delay_the_record() -> None:
+    mirror = Mirror()
+    begin(mirror)
+    mirror.answer(5)
+    for at_s in (65, 65.5, 66.5):
+        mirror.send("BYE sip:b", at_s, (PHONE, PROXY), tags=("near", "far"), cseq="2 BYE")
+    assert [seconds(call) for call in mirror.ended(67.1)] == [(0, 5.001, 65)]
+
+
 def test_record_cannot_be_put_off_for_ever() -> None:
     mirror, calls = Mirror(), []
     begin(mirror)
