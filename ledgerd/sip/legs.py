@@ -26,6 +26,7 @@ from ledgerd.sip.messages import (
     read_audio,
 )
 from ledgerd.sip.reports import Reports
+from ledgerd.sip.traces import Trace
 from ledgerd.sip.transactions import Parties, Transaction, find_or_add, session_interval_s
 
 INVITES_MAX: Final = 32
@@ -40,6 +41,9 @@ HEADER_TEXT_MAX: Final = 6_000
 COMPARED_DIGITS: Final = 7
 """Numbers are compared by their last digits, because a server between two legs may change the prefix."""
 
+NO_DIALOG: Final = 481
+USER_MAX: Final = 32
+_WITHHELD: Final = frozenset({"anonymous", "restricted", "unavailable", "unknown"})
 _KEPT_HEADERS: Final = {
     b"privacy": "Privacy",
     b"diversion": "Diversion",
@@ -74,6 +78,8 @@ class Dialog(msgspec.Struct, array_like=True, gc=False):
     caller_audio: tuple[Audio, ...] = ()
     callee_audio: tuple[Audio, ...] = ()
     refer_to: str = ""
+    gone_ms: int = 0
+    """When a party responded to a re-INVITE or UPDATE that it does not know the dialog (RFC 3261, 12.2.1.2)."""
 
 
 class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
@@ -92,14 +98,16 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
     cancels: list[Transaction] = []
     dialogs: list[Dialog] = []
     contacted: tuple[bytes, ...] = ()
-    """The addresses to which one of the carrier's servers sent an ACK or BYE, or confirmed a BYE."""
+    """The addresses that one of the carrier's servers treats as a party, for example by sending them an ACK."""
     ids: tuple[int, ...] = ()
     """Hashes of the identifiers that other legs of the same call may share."""
     numbers: tuple[tuple[str, str], ...] = ()
-    """The last digits of caller and callee, in each combination that the INVITEs show; no caller is ``""``."""
+    """The ``party_key`` of caller and callee, in each combination that the INVITEs show."""
     reports: Reports | None = None
     recorded_until_ms: int = 0
     """The end of a record that already covers the beginning of this leg."""
+    earlier: Trace | None = None
+    """The trace of a recent leg with the same Call-ID and tag."""
 
     def add_message(self, message: Message, envelope: Envelope, link_headers: Sequence[bytes]) -> Transaction | None:
         """Add a message of this leg; return its transaction if it is an initial INVITE or a response to one.
@@ -122,6 +130,13 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
             self._add_to_dialog(message, envelope)
         return None
 
+    def has_bye(self, message: Message) -> bool:
+        """Return whether a message is another copy of a BYE request."""
+        byes = (bye for dialog in self.dialogs for bye in (*dialog.caller_byes, *dialog.callee_byes))
+        return not message.code and any(
+            bye.has_request and (bye.cseq, bye.via) == (message.cseq, message.via) for bye in byes
+        )
+
     def dialog(self, tag: str) -> Dialog | None:
         """Return the dialog with this callee's tag, if a request was seen in it."""
         for dialog in self.dialogs:
@@ -134,6 +149,11 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
         parties = {invite.parties for invite in self.invites if invite.parties}
         uris = {uri for party in parties for uri in (party.shown, party.callee, party.asserted)}
         return (uris | {invite.uri for invite in self.invites}) - {""}
+
+    def add_contact(self, endpoint: Endpoint) -> None:
+        """Note that one of the carrier's servers treats an address as a party to this leg."""
+        if endpoint.address not in self.contacted and len(self.contacted) < INVITES_MAX:
+            self.contacted += (endpoint.address,)
 
     def has_party(self, endpoint: Endpoint) -> bool:
         """Return whether an INVITE of this leg came from an address or went to it."""
@@ -195,9 +215,9 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
         ids += [charging[1] if charging else None, envelope.correlation]
         self.ids = tuple(dict.fromkeys([*self.ids, *(digest(value) for value in ids if value)]))[:LINKS_MAX]
         uris = [message.address(b"from"), message.asserted_identity()]
-        callers = [digits for uri in uris if (digits := last_digits(uri))] or [""]
+        callers = [key for uri in uris if (key := party_key(uri))] or [""]
         uris = [decode_text(message.uri), message.address(b"to")]
-        pairs = [(caller, digits) for uri in uris if (digits := last_digits(uri)) for caller in callers]
+        pairs = [(caller, key) for uri in uris if (key := party_key(uri)) for caller in callers]
         self.numbers = tuple(dict.fromkeys([*self.numbers, *pairs]))[:LINKS_MAX]
 
     def _add_to_dialog(self, message: Message, envelope: Envelope) -> None:
@@ -209,7 +229,7 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
         dialog = self._find_or_add_dialog(message.to_tag if is_from_caller else message.from_tag)
         is_success = 200 <= message.code <= 299
         if method in {"ACK", "BYE"} and envelope.from_server and (is_success or not message.code):
-            self.contacted = tuple(dict.fromkeys([*self.contacted, envelope.destination.address]))[:INVITES_MAX]
+            self.add_contact(envelope.destination)
         if method == "BYE":
             _add_to(dialog.caller_byes if is_from_caller else dialog.callee_byes, message, envelope)
             return
@@ -222,6 +242,8 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
                 dialog.callee_audio = tuple(dict.fromkeys([*dialog.callee_audio, audio]))[-AUDIO_MAX:]
         if is_success:
             _note_success(dialog, message, time_ms)
+        elif message.code == NO_DIALOG and method in _REFRESHES:
+            dialog.gone_ms = time_ms
         elif method == "ACK":
             if not dialog.ack_ms or time_ms < dialog.ack_ms:
                 dialog.ack_ms, dialog.ack_branch = time_ms, message.via[:BRANCH_BYTES]
@@ -242,9 +264,16 @@ class Leg(msgspec.Struct, array_like=True, gc=False, tag="leg"):
         return dialog
 
 
-def last_digits(uri: str) -> str:
-    """Return the digits of a URI's telephone number by which it is compared; empty if it has none."""
-    return number_in(uri)[-COMPARED_DIGITS:]
+def party_key(uri: str) -> str:
+    """Return the text by which a party is compared: the last digits of its number, or else the end of its user name.
+
+    It is empty if the party is unknown or withheld.
+    """
+    number = number_in(uri)
+    if number:
+        return number[-COMPARED_DIGITS:]
+    user, at, _ = uri.partition(":")[2].lower().partition("@")
+    return user[-USER_MAX:] if at and user not in _WITHHELD else ""
 
 
 def _add_to(transactions: list[Transaction], message: Message, envelope: Envelope) -> None:
