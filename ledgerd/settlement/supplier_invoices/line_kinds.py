@@ -63,10 +63,8 @@ _KINDS: Final = (
             r"rentals?|rent|subscriptions?|monthly(?! (?:calls?|usage|traffic))|recurring|"
             r"mrc|nrc|licen[cs]es?|dids?|ddis?|channels?(?! island)|"
             r"phone numbers?|number (?:fee|charge)s?|porting|recordings?|transcriptions?|lookups?|cnam|e911|support|"
-            r"installation|maintenance|storage|seats?|late fee|interest|shortfall|commitment|pcs|(?<=\| )months?|per month|"
-            r""
-            r"\w*miete|grund(?:gebühr|preis)|monatlich\w*|abonnement|mensuel\w*|"
-            r"cuota|alquiler|mensual|"
+            r"installation|maintenance|storage|seats?|late fee|interest|shortfall|commitment|pcs|per month|hosted|"
+            r"platform|\w*miete|grund(?:gebühr|preis)|monatlich\w*|abonnement|mensuel\w*|cuota|alquiler|mensual|"
             r"canone|huur|abonament"
         ),
     ),
