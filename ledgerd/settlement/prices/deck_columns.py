@@ -28,7 +28,7 @@ USUAL_SECONDS: Final = frozenset({0, 1, 2, 3, 5, 6, 10, 12, 15, 18, 20, 24, 30, 
 
 _CONDITION_FIELDS: Final = tuple(name for kind in CONDITION_KINDS for name in kind)
 _MONEY: Final = re.compile(r"(?:[A-Za-z]{1,4} ?)?[^0-9A-Za-z]{0,3}\s*[0-9.,]*[0-9](?:[eE]-?[0-9]+)?\s*[^0-9]{0,10}")
-_DECIMAL: Final = re.compile(r"[.,][0-9]*[1-9]|[.,]0{3}")
+_DECIMAL: Final = re.compile(r"[.,](?:[0-9]{2}|[1-9])")
 _PREFIXES: Final = re.compile(r"[+'(]?[0-9][0-9 ,;/|()+-]*(?:\.0)?|[0-9]+ to [0-9]+")
 _DATE: Final = re.compile(r"[0-9]{1,4}([./-])(?:[0-9]{1,2}|[A-Za-z]{3})\1[0-9]{2,4}(?:[ T].*)?")
 _NOT_CHARGED: Final = re.compile(
@@ -230,6 +230,7 @@ class DeckColumns:
             column
             for column in self._unclaimed(_is_usual_seconds)
             if self._has_seconds(column)
+            and not self._share(column, _DECIMAL.search)
             and self._share(column, _is_not_zero) > 1 / 2
             and not _NOT_SECONDS.search(split_column_name(self._names[column]))
         ]
@@ -275,4 +276,6 @@ def _is_not_zero(cell: str) -> bool:
 
 def _is_usual_seconds(cell: str) -> bool:
     seconds = parse_durations(cell)
-    return bool(seconds) and USUAL_SECONDS.issuperset(seconds or ()) and not _DATE.fullmatch(cell)
+    if not seconds or _DATE.fullmatch(cell):
+        return False
+    return USUAL_SECONDS.issuperset(seconds) and seconds[-2:] == sorted(seconds[-2:], reverse=True)

@@ -100,6 +100,9 @@ def parse_durations(text: str) -> list[int] | None:
     text = text.strip().lower()
     if _NO_VALUE.fullmatch(text):
         return []
+    if re.search(r"^0,|,0", text):
+        # An amount with a decimal comma.
+        return None
     if undone := _undo_date(text):
         return undone
     text = _FILLER.sub(" ", text).strip()

@@ -43,6 +43,8 @@ _PREFIXES: Final = re.compile(r"\+?[0-9][0-9 ,;/|+-]*")
 _ACTUAL: Final = re.compile(r"\b(?:actual|real|raw|talk|used|conversation|effective|reel\w*|tats\w*)\b")
 _BILLED: Final = re.compile(r"\b(?:bill|charg|rated|round|factur|fattur|abgerech|berech|verrech|tarif|getakt)")
 _QUANTITY: Final = re.compile(r"\b(?:quantit\w*|qty|menge|anzahl|cantidad|aantal|units|count)\b")
+_COST: Final = re.compile(r"^(?!.*\b(?:per|unit|min)).*\b(?:cost|charge)")
+_TIME_BAND: Final = re.compile(r"peak|\bday|evening|night|weekend")
 _NOT_NET: Final = re.compile(r"\b(?:in[ck]l\w*|gross|brutto\w*|ttc)\b")
 
 
@@ -208,11 +210,16 @@ class InvoiceColumns:
         named_talks = [column for column in self._named.get("talk", ()) if column not in self.chosen.values()]
         talks = named_talks if "talk" in self._given else [*named_talks, *clocks, *unnamed]
         readings = [reading for column in talks for reading in self._read_minutes(column)]
+        readings = self._add_time_bands(readings)
         amounts = self._amount_candidates(numeric, unnamed)
         rates = [self.chosen["rate"]] if "rate" in self.chosen else [*self._candidates("rate", numeric), *unnamed]
         confirmed = self._find_product(amounts, [] if self._named.get("rate") == [] else rates, readings)
         self._choose("amount", amounts)
-        self._choose("rate", [c for c in self._candidates("rate", numeric) if c != self.chosen.get("amount")])
+        # "Peak cost" is a rate only if it gives the amount.
+        unconfirmed = [
+            c for c in self._candidates("rate", numeric) if not _COST.search(split_column_name(self.names[c]))
+        ]
+        self._choose("rate", [column for column in unconfirmed if column != self.chosen.get("amount")])
         if confirmed is None and "rate" in self.chosen:
             self.rate_factor = self._rate_factors(self.chosen["rate"])[0]
         whole = [
@@ -226,7 +233,9 @@ class InvoiceColumns:
             for column in whole
             if column in unnamed and any(r.column != column for r in readings if r.column not in self.chosen.values())
         ]
-        self._choose("calls", self._candidates("calls", whole) or others)
+        self._choose(
+            "calls", self._candidates("calls", whole) or [c for c in others if _decimals(self._values(c)) <= 0]
+        )
         readings = [reading for reading in readings if reading.column not in self.chosen.values()]
         if confirmed is None and "amount" not in self._given:
             self.rival_amounts = [column for column in amounts[1:3] if self._is_rival_amount(column)]
@@ -303,7 +312,8 @@ class InvoiceColumns:
                 columns = [reading.seconds, self.numbers(rate), self.numbers(amount)]
                 total = sum((s * r * scale for s, r in zip(*columns[:2], strict=True) if s and r), Decimal(0))
                 if total > Decimal("0.05") and self._agree(
-                    columns, lambda s, r, a, scale=scale: abs(s * r * scale - a) <= abs(a) / 100 + Decimal("0.006")
+                    columns,
+                    lambda s, r, a, scale=scale: abs(abs(s * r * scale) - abs(a)) <= abs(a) / 100 + Decimal("0.006"),
                 ):
                     self.chosen |= {"amount": amount, "rate": rate}
                     self.rate_factor = factor
@@ -350,6 +360,24 @@ class InvoiceColumns:
             for unit in stated or UNITS_S:
                 seconds = [value and value * UNITS_S[unit] for value in self.numbers(column)]
                 yield MinutesReading(column, unit, seconds, max(step * UNITS_S[unit], Decimal(1)), bool(stated))
+
+    def _add_time_bands(self, readings: list[MinutesReading]) -> list[MinutesReading]:
+        """Return the readings, with the sums in place of separate columns for peak and off-peak hours."""
+        bands = [
+            one
+            for one in readings
+            if _TIME_BAND.search(self.names[one.column].lower()) and self.is_named("talk", one.column)
+        ]
+        if len({band.column for band in bands}) < 2:
+            return readings
+        sums = []
+        for first in (band for band in bands if band.column == bands[0].column):
+            rows = zip(*(band.seconds for band in bands if band.unit == first.unit), strict=True)
+            seconds = [sum(filter(None, row), Decimal(0)) or None for row in rows]
+            sums.append(
+                first._replace(seconds=seconds, step_s=2 * first.step_s, unit=f"{first.unit}, with the other hours")
+            )
+        return [*(reading for reading in readings if reading not in bands), *sums]
 
     def _sort_minutes(self, readings: Sequence[MinutesReading]) -> list[MinutesReading]:
         """Return the readings with the billed durations first, and without the actual ones if both are named."""

@@ -37,6 +37,8 @@ class Fit(NamedTuple):
     """Of the minutes, or else the numbers of calls, of all lines and calls; None if the invoice has neither."""
     paired_gap: float | None
     """The same, for the lines that have calls."""
+    matching: int
+    """The number of lines that have exactly our minutes."""
     agreeing: float
     """The share of the lines whose amount is what their minutes cost by the deck."""
     price_ratio: float
@@ -48,6 +50,8 @@ class Fit(NamedTuple):
             factor = 5 if self.lines >= FEW_LINES else 50
             if self.usage_gap <= USAGE_GAP_MAX and other.usage_gap >= factor * self.usage_gap + NOISE:
                 return "your calls then agree with the invoice's minutes"
+            if self.matching >= max(self.lines / 2, other.matching + 2, FEW_LINES):
+                return "most lines of the invoice then have exactly your minutes"
             if (
                 self.paired_gap is not None
                 and other.paired_gap is not None
@@ -77,6 +81,11 @@ def measure_fit(pairs: Pairs, style: InvoiceStyle) -> Fit:
         lines=sum(bool(billed.lines) for billed, _ in pairs),
         usage_gap=_usage_gap(pairs),
         paired_gap=_usage_gap([(billed, ours) for billed, ours in pairs if billed.lines and ours.calls]),
+        matching=sum(
+            abs(billed.seconds - ours.billed) <= style.step_s * billed.lines
+            for billed, ours in priced
+            if billed.seconds
+        ),
         agreeing=agreeing / max(sum(bool(billed.lines) for billed, _ in pairs), 1),
         price_ratio=median(ratios) if ratios else 0.0,
     )

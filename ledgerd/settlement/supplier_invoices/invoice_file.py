@@ -174,6 +174,10 @@ class InvoiceFile:
             yield Guess(
                 AMOUNT_COLUMN, f"{self.name}: the amounts are read from {amount}", tuple(others), confirm=confirm
             )
+        if self.table.is_negated:
+            yield Guess(
+                AMOUNT_COLUMN, f"{self.name}: negative amounts are read as charges", evidence="most are negative"
+            )
         if columns.includes_tax:
             yield Guess(
                 AMOUNT_COLUMN, f"{self.name}: the amounts in {amount} include tax, which rate decks usually exclude"

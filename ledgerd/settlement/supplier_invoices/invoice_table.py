@@ -22,6 +22,8 @@ from ledgerd.tables.amounts import find_currency
 
 HEADING_WORDS_MAX: Final = 8
 """A longer line without figures is a sentence, and no heading."""
+_TIME_UNIT: Final = re.compile(r"min(?:s|ut\w*)?\.?|se[ck](?:s|onds?|unden)?\.?", re.IGNORECASE)
+_INBOUND_CELLS: Final = frozenset({"in", "i"})
 _LABELS: Final = {"valid_from": "from", "valid_to": "to", "number": "telephone number"}
 
 
@@ -63,6 +65,7 @@ class InvoiceTable:
         columns: which column has what.
         minutes: the reading of the durations that is used; None if there are none.
         places: the number of decimals of the amounts.
+        is_negated: charges are written as negative amounts.
         money_rows: the numbers of the rows whose amount is written with cents.
     """
 
@@ -78,17 +81,26 @@ class InvoiceTable:
         self.columns = InvoiceColumns(self.names, self._cells, choices.invoice_columns, where)
         self.minutes: MinutesReading | None = next(iter(self.columns.minutes), None)
         amounts = [amount.normalize() for amount in self._numbers("amount") if amount]
+        # An account statement writes charges as negative amounts; a credit note says what it is.
+        is_credit_note = any(line_kinds.mentions_credit(row.text) for row in self._rows[:1]) or any(
+            map(line_kinds.mentions_credit, self._titles.values())
+        )
+        self.is_negated = (
+            len(amounts) > 2 and sum(amount < 0 for amount in amounts) > 0.8 * len(amounts) and not is_credit_note
+        )
+        self._divisor = self.columns.amount_divisor(self.columns.chosen["amount"]) * (-1 if self.is_negated else 1)
         decimals = max((-int(amount.as_tuple().exponent) for amount in amounts), default=0)
-        self.places = min(max(decimals + 2 * (self._divisor > 1), 2), CALL_PLACES)
+        self.places = min(max(decimals + 2 * (abs(self._divisor) > 1), 2), CALL_PLACES)
         self.money_rows = {
             row.number for at, row in enumerate(self._rows) if re.search(r"[.,][0-9]", self._cell(at, "amount"))
         }
         # A column that is the same in all rows, such as the customer's name, says nothing about any of them.
         self._labels = [at for at in self.columns.labels if len({row[at] for row in self._cells if row[at]}) > 1]
-
-    @property
-    def _divisor(self) -> int:
-        return self.columns.amount_divisor(self.columns.chosen["amount"])
+        self._units = [at for at in self._labels if any(_TIME_UNIT.fullmatch(row[at]) for row in self._cells)]
+        self._directions = [
+            at for at in self._labels if any(row[at].lower() in {"out", "o", "outbound"} for row in self._cells)
+        ]
+        self._counts_outbound_only = choices.direction not in {"inbound", "all"}
 
     def _numbers(self, field: str) -> Sequence[Decimal | None]:
         column = self.columns.chosen.get(field)
@@ -146,6 +158,12 @@ class InvoiceTable:
                 continue
             lines.append(line if line.kind else self._classify(line, self._cells[index], country, section))
             section = "" if lines[-1].kind == TOTAL and not country else section
+        if self.minutes is None and any(line.kind == CALLS and not line.is_doubtful for line in lines):
+            # Beside lines that are clearly for calls, those that say nothing of calls probably are not.
+            return [
+                line._replace(kind=OTHER) if line.is_doubtful and not line_kinds.may_be_inbound(line.name) else line
+                for line in lines
+            ]
         return lines
 
     def _heading_kind(self, text: str) -> str:
@@ -192,6 +210,7 @@ class InvoiceTable:
     def _line_name(self, index: int, country_above: str) -> tuple[str, str]:
         """Return the name of a line with its country and network, which may be in other columns, and this country."""
         name, cells = self._cell(index, "destination"), self._cells[index]
+        name = (re.fullmatch("[A-Z]{2}", name) and country_of_code(name)) or name
         labels = [(self.names[column], cells[column]) for column in self.columns.labels]
         if not name:
             # The label of a total or a tax may stand in any column.
@@ -224,55 +243,62 @@ class InvoiceTable:
 
     def _classify(self, line: InvoiceLine, cells: Sequence[str], country: str, section: str) -> InvoiceLine:
         """Return a line with its kind. country, section: what the headings above it say."""
-        text = " | ".join([line.name, *(cells[column] for column in self._labels)])
         if line_kinds.is_total(line.name):
             return line._replace(kind=TOTAL)
-        kind = line_kinds.kind_by_words(line.name) or line_kinds.kind_by_words(text) or section
-        has_minutes = bool(line.seconds and self.minutes and not self.columns.is_quantity(self.minutes.column))
-        has_calls = bool(
-            line.calls
-            and (
-                line.seconds
-                or not self.columns.is_quantity(self.columns.chosen["calls"])
-                or self.columns.is_named("calls", self.columns.chosen["calls"])
-            )
-        )
-        if (kind == INBOUND and self._choices.direction in {"inbound", "all"}) or (
-            kind in {OTHER, line_kinds.BALANCE, line_kinds.TAX} and has_minutes and line.seconds != 60
-        ):
-            kind = ""
-        if (
-            country
-            and not kind
-            and not parse_destination_name(line.name).countries
-            and (line.seconds or line.calls or line_kinds.mentions_calls(line.name))
-        ):
+        text = " | ".join([line.name, *(cells[column] for column in self._labels)])
+        kind = self._kind_by_cells(cells) or self._kind_by_words(line, text, section)
+        is_usage = line.seconds or line.calls or line_kinds.mentions_calls(line.name)
+        if country and is_usage and not kind and not parse_destination_name(line.name).countries:
             line = line._replace(name=f"{country} {line.name}".strip())
         for texts, chosen in ((self._choices.exclude_lines, OTHER), (self._choices.include_lines, CALLS)):
             if any(part.lower() in line.label.lower() for part in texts):
                 return line._replace(kind=chosen)
-        if kind:
-            return line._replace(kind=kind)
+        kind, is_doubtful = (kind, False) if kind else self._kind_by_figures(line, text)
+        is_doubtful |= kind == CALLS and bool(line.amount) and line_kinds.may_be_inbound(text)
+        return line._replace(kind=kind, is_doubtful=is_doubtful)
+
+    def _kind_by_cells(self, cells: Sequence[str]) -> str:
+        """Return the kind that a column of units or directions states, if it is not outbound calls."""
+        if any(cells[at].lower() in _INBOUND_CELLS for at in self._directions) and self._counts_outbound_only:
+            return INBOUND
+        is_other = any(cells[at] and not _TIME_UNIT.fullmatch(cells[at]) for at in self._units)
+        return (line_kinds.kind_by_words(" ".join(cells)) or OTHER) if is_other else ""
+
+    def _kind_by_words(self, line: InvoiceLine, text: str, section: str) -> str:
+        """Return the kind that the words of a line state, if it is not outbound calls."""
+        kind = line_kinds.kind_by_words(line.name) or line_kinds.kind_by_words(text) or section
+        if kind in {INBOUND, line_kinds.MESSAGES}:
+            return kind if kind != INBOUND or self._counts_outbound_only else ""
+        # A department may be called Support: its minutes show that the line is for calls.
+        if self._has_minutes(line) and line.seconds != 60 and not line_kinds.mentions_calls(line.name):
+            return ""
+        is_whole = not self._has_minutes(line) and (line.seconds or 0) % 60 == 0
+        return kind or (OTHER if is_whole and line_kinds.names_numbers(text) else "")
+
+    def _has_minutes(self, line: InvoiceLine) -> bool:
+        return bool(line.seconds and self.minutes and not self.columns.is_quantity(self.minutes.column))
+
+    def _kind_by_figures(self, line: InvoiceLine, text: str) -> tuple[str, bool]:
+        """Return whether a line is for calls or another charge, and whether that is doubtful."""
         is_placed = bool(line.prefixes or parse_destination_name(line.name).countries)
-        if has_minutes or has_calls or (is_placed and line.amount <= 0):
-            return line._replace(kind=CALLS)
+        has_calls = (
+            line.calls and (line.seconds or self.minutes is None) and (line.calls > 1 or line.seconds or is_placed)
+        )
+        if self._has_minutes(line) or has_calls or (is_placed and line.amount <= 0):
+            return CALLS, False
         if line_kinds.mentions_credit(line.name):
-            return line._replace(kind=OTHER)
+            return OTHER, False
         looks_like_calls = (
             is_placed or line_kinds.mentions_calls(text) or (not line.name and bool(line.days or line.party))
         )
-        if self.minutes is None and "calls" not in self.columns.chosen:
-            return line._replace(
-                kind=CALLS if line.label != f"line {line.number}" else OTHER, is_doubtful=not looks_like_calls
-            )
+        if self.minutes is None and (line.calls or "calls" not in self.columns.chosen):
+            return CALLS if line.name or looks_like_calls else OTHER, not looks_like_calls
         if not line.seconds:
-            return line._replace(kind=OTHER, is_doubtful=looks_like_calls and bool(line.amount))
+            return OTHER, looks_like_calls and bool(line.amount)
         # A quantity with decimals is one of minutes.
         is_whole = line.seconds % 60 == 0
-        return line._replace(
-            kind=CALLS if looks_like_calls or not is_whole else OTHER,
-            is_doubtful=is_whole and not looks_like_calls and line.seconds > 60,
-        )
+        is_calls = looks_like_calls or not is_whole
+        return CALLS if is_calls else OTHER, not is_calls and line.seconds > 60
 
     # -- days ----------------------------------------------------------------------------------------------------------
 

@@ -138,7 +138,7 @@ class LineCheck:
             raise ConfigError("no calls from the time of the invoice", our_file, period, span_of(hours), hint)
         calls, self._listed = sum_calls(files, lines, self.zone, document.name), self._read_listed_prices()
         self._groups = group_lines(lines, calls, filter(None, self._listed))
-        if self._choose_minutes(calls):
+        if self._choose_minutes(calls) | self._drop_unlikely_counts():
             self._groups = group_lines(self._read_lines(document.name), calls, filter(None, self._listed))
         self.pairs = [(LineSums.from_lines(usage_lines(group.lines)), group.sums(self._base)) for group in self._groups]
         table = self.invoice.table
@@ -193,6 +193,19 @@ class LineCheck:
         # Figures that are nowhere near our minutes are probably something else.
         table.minutes = chosen if is_trusted or gaps[readings.index(chosen)] < 0.7 or not calls else None
         return table.minutes is not first
+
+    def _drop_unlikely_counts(self) -> bool:
+        """Drop an unnamed column of calls if its figures are nowhere near our calls; return whether that happened."""
+        columns = self.invoice.table.columns
+        if "calls" not in columns.chosen or columns.is_named("calls", columns.chosen["calls"]):
+            return False
+        paired = [group for group in self._groups if group.lines and group.calls]
+        invoiced = sum(line.calls or 0 for group in paired for line in group.lines)
+        ours = sum(group.sums(self._base).calls for group in paired)
+        if ours / 1.5 <= invoiced <= ours * 1.5:
+            return False
+        del columns.chosen["calls"]
+        return True
 
     def _read_listed_prices(self) -> dict[str, list[ListedPrice]]:
         """Return the prices that the deck has for each destination, or some of them if there are many."""

@@ -52,7 +52,7 @@ _KINDS: Final = (
     (
         INBOUND,
         _words(
-            r"inbound|incoming|(?<!eea )(?<!eu )origination|received calls|calls received|"
+            r"inbound|incoming|(?<!eea )(?<!eu )origination|received|"
             r"(?:ein|an)(?:gehend|kommend)\w*|"
             r"entrant\w*|in entrata|inkomend\w*|inkommande|przychodz\w+|входящ\w+"
         ),
@@ -79,6 +79,11 @@ _CREDIT: Final = _words(
 )
 
 
+_NUMBERS: Final = _words(r"numbers?|rufnummern?|numéros?|números?")
+_OUTBOUND: Final = _words(r"calls?|minutes?|outbound|outgoing|termination")
+_FREEPHONE: Final = _words(r"toll[ -]?free|free ?(?:phone|call)|0?80[08]|uifn|itfs")
+
+
 def is_total(name: str) -> bool:
     """Return whether a line's name says that it adds up other lines."""
     return bool(_TOTAL.search(name))
@@ -92,6 +97,16 @@ def kind_by_words(text: str) -> str:
 def mentions_calls(text: str) -> bool:
     """Return whether a text has a word for calls or their destinations."""
     return bool(_CALL_WORDS.search(text))
+
+
+def names_numbers(text: str) -> bool:
+    """Return whether a line is for telephone numbers, as ``Local numbers`` is, and not for calls to them."""
+    return bool(_NUMBERS.search(text)) and not _OUTBOUND.search(text)
+
+
+def may_be_inbound(text: str) -> bool:
+    """Return whether a line is for freephone calls, for which the called party usually pays."""
+    return bool(_FREEPHONE.search(text)) and not re.search("outbound|outgoing|termination", text, re.IGNORECASE)
 
 
 def mentions_credit(text: str) -> bool:

@@ -88,7 +88,9 @@ def _find_wrong_totals(lines: Sequence[InvoiceLine]) -> list[tuple[InvoiceLine, 
         ]
         sums = [((running[index] - running[end]) * (1 if end < index else -1), abs(index - end)) for end in ends]
         sums += [(total, len(lines)) for total in whole]
-        if running[index] - amount not in exact and not any(is_equal(amount, *pair) for pair in sums):
+        if exact.isdisjoint({running[index] - amount, running[index] + amount}) and not any(
+            is_equal(amount, *pair) for pair in sums
+        ):
             wrong.append((lines[index], min((total for total, _ in sums), key=lambda total: abs(total - amount))))
     return wrong
 

@@ -67,6 +67,12 @@ def test_terms_are_read_without_a_doubt(deck, charge, tmp_path):
 @pytest.mark.parametrize(
     ("deck", "option", "choices", "charges"),
     [
+        (
+            "Code;Rate;Avaus;Jakso\n44;0,06;0,02;30+1\n",
+            "--price-columns fee=Avaus",
+            {"price_columns": {"fee": "Avaus"}},
+            (610, 810),
+        ),
         ("Code,Rate\n44,0.06\n", "--increment 60/60", {"increment": "60/60"}, (610, 1200)),
         ("Code,Rate,Step\n44,6.0,1\n", "--rate-unit cents", {"rate_unit": "cents"}, (61_000, 610)),
         ("Code,Rate,Step\n44,0.0001,1\n", "--rate-unit second", {"rate_unit": "second"}, (1, 61)),

@@ -110,9 +110,24 @@ def test_an_invoice_without_amounts_is_refused(tmp_path: Path) -> None:
         "Item,Minutes,Amount\nGermany,15,4.50\nFrance,20.5,8.20\n\nIncoming calls\nItem,Minutes,Amount\nItaly,9,1.00\n",
         "Item,Minutes,Amount\nGermany,15,4.50\nFrance,20.5,8.20\n\nDate,Minutes,Amount\n2026-11-01,30,12.00\n2026-11-02,5.5,0.70\n",
         "Item,Amount\nCalls,12.70\nRental,9.00\n\nDestination,Calls,Amount\nGermany,4,4.50\nFrance,7,8.20\n",
-        "Item,Quantity,Unit,Amount\nGermany,15,min,4.50\nFrance,20.5,min,8.20\nItaly,3,pcs,9.00\n",
+        "Item,Qty,Amount\nGermany,15,4.50\nFrance,20.5,8.20\nItaly local number,10,9.00\nSIP trunk,1,50.00\n",
+        "Direction,Item,Minutes,Amount\nOut,Germany,15,4.50\nOut,France,20.5,8.20\nIn,Italy,3,9.00\n",
+        "Country,Minutes,Price\nDE,15,-4.50\nFR,20.5,-8.20\nSMS,3,-9.00\n",
+        "Item,Quantity,Unit,Amount\nGermany,15,min,4.50\nFrance,20.5,min,8.20\nItaly,3.5,MB,9.00\n",
     ],
-    ids=["product", "net and tax", "no header", "type", "title", "by day too", "summary", "units"],
+    ids=[
+        "product",
+        "net and tax",
+        "no header",
+        "type",
+        "title",
+        "by day too",
+        "summary",
+        "numbers",
+        "direction",
+        "negative",
+        "units",
+    ],
 )
 def test_layouts_with_the_same_two_lines_for_calls(text, tmp_path):
     (tmp_path / "invoice.csv").write_text(text)
