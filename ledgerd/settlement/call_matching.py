@@ -10,6 +10,7 @@ calls may differ. ``ours_twice`` and ``theirs_twice`` have the rows that repeat 
 
 from __future__ import annotations
 
+from itertools import product
 from typing import TYPE_CHECKING, Final
 
 from ledgerd.settlement.clock_offset import ClockOffset, measure_offset_of_unmatched_calls
@@ -22,9 +23,11 @@ RINGING_MS_MAX: Final = 120_000
 """No call rings for longer than this."""
 PAIRING_ROUNDS_MAX: Final = 12
 """Rounds in which calls choose their best match; nearly all pairs are found in the first."""
+BUSY_CALLS: Final = 10
+"""If a number has more calls than this at the same time, those that agree in everything are paired in their order."""
 CALLS_AT_ONCE_MAX: Final = 100
-"""If a number has more calls than this at the same time, they are first paired by caller. To compare each of them with
-each would take time and memory that grow with the square of the calls.
+"""More calls than this to one number at the same time are never compared each with each, which would take time and
+memory that grow with their square.
 """
 CLOCK_OFFSETS_MAX: Final = 3
 """Number of different clock offsets that are tried for one file."""
@@ -98,6 +101,7 @@ def remove_remaining_duplicates(db: DuckDBPyConnection, side: str) -> None:
         INSERT INTO {side}_twice
         WITH alone AS (
                 SELECT {side}.*, coalesce(start_ms, answer_ms) AS begun FROM {side} SEMI JOIN alone_{side} USING (row)
+                QUALIFY count(*) OVER (PARTITION BY number, begun // {DUPLICATE_MS}) <= {CALLS_AT_ONCE_MAX}
             ),
             near AS (SELECT *, unnest([begun // {DUPLICATE_MS} + place for place in [-1, 0, 1]]) AS slot FROM alone)
         SELECT DISTINCT ON (a.row) a.* EXCLUDE (begun, slot)
@@ -158,11 +162,8 @@ def match_calls(
             DROP VIEW {view}""")
     digits = f"a.number % {LAST_DIGITS} = b.number % {LAST_DIGITS}" if are_phone_numbers else "a.number = b.number"
     is_alike = f"{digits} AND (abs(a.moment - b.moment) <= {clocks.near_ms} OR {_IS_EQUAL_EXCEPT_TIME})"
-    db.execute(f"""CREATE OR REPLACE TEMP TABLE busy AS SELECT DISTINCT number FROM alone_ours
-        GROUP BY number, moment // {clocks.near_ms} HAVING count(*) > {CALLS_AT_ONCE_MAX}""")
-    if db.execute("SELECT count(*) FROM busy").fetchone() != (0,):
-        same = "a.number = b.number AND a.caller = b.caller AND a.number IN (FROM busy)"
-        _pair_by_time(db, same, clocks.near_ms, clocks.spread_ms, reason_sql)
+    key = f"number % {LAST_DIGITS}" if are_phone_numbers else "number"
+    has_crowds = _pair_bursts(db, key, clocks.near_ms, reason_sql)
     for _ in range(CLOCK_OFFSETS_MAX):
         _pair_by_time(db, "a.number = b.number", clocks.near_ms, clocks.spread_ms, reason_sql)
         for shift in (1, -1, 0) if clocks.has_jumps else ():
@@ -182,6 +183,42 @@ def match_calls(
         RINGING_MS_MAX,
         reason_sql,
     )
+    for side in ("ours", "theirs") if has_crowds else ():
+        db.execute(f"INSERT INTO alone_{side} FROM crowd_{side}; DROP TABLE crowd_{side}")
+
+
+def _pair_bursts(db: DuckDBPyConnection, key: str, near_ms: int, reason_sql: str) -> bool:
+    """Pair the calls to numbers that have many at once, as a dialler or a television vote makes them.
+
+    Such calls are sorted and paired in order: first those that agree in everything, then those that agree in less. If
+    a crowd is left on one side, it is moved to the table ``crowd_ours`` or ``crowd_theirs``, and the result is True.
+
+    key: SQL of the part of the number that both carriers write alike.
+    """
+    db.execute(f"""CREATE OR REPLACE TEMP TABLE busy AS SELECT DISTINCT {key} AS digits FROM alone_ours
+        GROUP BY digits, moment // {near_ms} HAVING count(*) > {BUSY_CALLS}""")
+    if db.execute("SELECT count(*) FROM busy").fetchone() == (0,):
+        return False
+    is_busy, talk = f"{key} IN (FROM busy)", "(talk_ms + 500) // 1000"
+    is_odd = f"({reason_sql}) IS NOT NULL OR a.number IS DISTINCT FROM b.number"
+    steps = [(f"caller, {talk}, rang_ms // 1000", 0), (f"caller, {talk}", 0)]
+    steps += [(same, CALLS_AT_ONCE_MAX) for same in ("caller", talk, "NULL")]
+    # Two calls that a border between slots separates are in the same slot once the borders are moved.
+    for (same, calls_min), shift_ms in product(steps, (0, near_ms // 2)):
+        ranked = f"""(SELECT *, hash({key}, (moment + {shift_ms}) // {near_ms}, {same}) AS lot,
+            count(*) OVER (PARTITION BY {key}, (moment + {shift_ms}) // {near_ms}) AS calls,
+            row_number() OVER (PARTITION BY lot ORDER BY talk_ms, moment, row) AS place
+            FROM alone_{{}} WHERE {is_busy})"""
+        db.execute(f"""INSERT INTO pair SELECT a.row, b.row, {is_odd}
+                FROM {ranked.format("ours")} a JOIN {ranked.format("theirs")} b USING (lot, place)
+                WHERE greatest(a.calls, b.calls) > {max(calls_min, BUSY_CALLS)};
+            DELETE FROM alone_ours WHERE row IN (SELECT ours FROM pair);
+            DELETE FROM alone_theirs WHERE row IN (SELECT theirs FROM pair)""")
+    for side in ("ours", "theirs"):
+        db.execute(f"""CREATE OR REPLACE TEMP TABLE crowd_{side} AS FROM alone_{side} WHERE {is_busy}
+                QUALIFY count(*) OVER (PARTITION BY {key}, moment // {near_ms}) > {CALLS_AT_ONCE_MAX};
+            DELETE FROM alone_{side} WHERE row IN (SELECT row FROM crowd_{side})""")
+    return True
 
 
 def _is_answered_on_one_side_sql(near_ms: int) -> str:

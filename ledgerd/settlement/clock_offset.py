@@ -249,6 +249,8 @@ DRIFT_SAMPLE: Final = 64
 """Number of pairs from which the drift is estimated."""
 DRIFT_TOLERANCE_MS: Final = 2_000
 """Pairs that are at most this far from a line are on it."""
+STEADY_SHARE: Final = 0.9
+"""If this share of the pairs has the same offset, there is no drift to look for."""
 BILLION: Final = 10**9
 
 Pair = tuple[int, int]
@@ -315,6 +317,9 @@ def _errors_by_stretch(fit: OffsetCurve, pairs: Sequence[Pair]) -> list[list[int
 def _estimate_drift(pairs: Sequence[Pair]) -> int:
     """Return how many billionths faster the other carrier's clock runs; 0 if too few pairs show the same drift."""
     sample = pairs[:: -(-len(pairs) // DRIFT_SAMPLE)]
+    usual_ms = median(ahead_ms for _, ahead_ms in sample)
+    if sum(abs(ahead_ms - usual_ms) <= DRIFT_TOLERANCE_MS / 2 for _, ahead_ms in sample) >= STEADY_SHARE * len(sample):
+        return 0
     long_ms = (sample[-1][0] - sample[0][0]) // 3
     best = 0
     most = max(Counter(ahead_ms // (2 * DRIFT_TOLERANCE_MS) for _, ahead_ms in sample).values())

@@ -19,7 +19,14 @@ from zoneinfo import ZoneInfo
 from ledger.errors import ConfigError, FieldError
 from ledgerd.cdr.platforms.base import TIME_MS_MAX, decimal_seconds_to_ms
 from ledgerd.tables.cell_values import mask_text
-from ledgerd.tables.dates import DateOrder, ParsedTime, date_order_of_format, normalize_date, parse_date
+from ledgerd.tables.dates import (
+    DateOrder,
+    ParsedTime,
+    date_order_of_format,
+    normalize_date,
+    parse_date,
+    split_zone_name,
+)
 
 _SECONDS: Final = re.compile(r"[0-9]{9,10}(?:\.[0-9]{1,9})?", re.ASCII)
 _USUAL_FORMS: Final = {"%Y-%m-%d %H:%M:%S": "-", "%Y/%m/%d %H:%M:%S": "/"}
@@ -33,8 +40,6 @@ DAY_CHARACTERS_MAX: Final = 10
 _DAY_ALONE: Final = re.compile(r"[0-9]{1,4}([-/.])[0-9]{1,2}\1[0-9]{1,4}|20[0-9]{6}|[0-9]{4}-W[0-9]{2}-[1-7]", re.ASCII)
 _ZONE_NAME: Final = re.compile(r"(?<!%)%Z")
 _ZONE: Final = re.compile(r"\b[A-Z]{3,5}\b", re.ASCII)
-_NAMED: Final = re.compile(r"(.*[0-9](?: ?[AP]M)?) ([A-Z]{3,5})", re.ASCII)
-"""Matches a time that is followed by the name of its time zone, such as CEST."""
 EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
 _DAY: Final = timedelta(days=1)
@@ -100,8 +105,8 @@ def parse_time_in_format(text: str, form: str, field: str, zone: tzinfo = UTC, o
             return ParsedTime(_parse_in_exact_format(spelled, form, zone, field), 1)
     own, mark = date_order_of_format(form)
     written = parse_date(text, field, own or order, mark, order)
-    if written is None and (named := _NAMED.fullmatch(normalize_date(text))):
-        return _apply_zone_name(parse_time_in_format(named[1], form, field, zone, order), named[2], zone, field)
+    if written is None and (named := split_zone_name(normalize_date(text)))[1]:
+        return _apply_zone_name(parse_time_in_format(named[0], form, field, zone, order), named[1], zone, field)
     if written is None and _DAY_ALONE.fullmatch(text):
         # Otherwise, all calls of a day would begin at midnight.
         raise FieldError("a day without its time", where=field, expected="2026-11-24 10:00:00", actual=mask_text(text))

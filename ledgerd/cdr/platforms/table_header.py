@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from difflib import get_close_matches
 from itertools import islice
@@ -13,24 +12,23 @@ from ledgerd.cdr.platforms.row_documents import ONE_LINE
 from ledgerd.cdr.platforms.table_format import TableFormat
 from ledgerd.cdr.platforms.table_rows import MOMENT, TableRowReader
 from ledgerd.tables.column_names import normalize_name, remove_name_separators
-from ledgerd.tables.csv_rows import DELIMITERS, ParsedRow, RowFormat, read_row_at, split_row, unwrap_single_cell
+from ledgerd.tables.csv_rows import DELIMITERS, split_row, unwrap_single_cell
 from ledgerd.tables.encodings import decode_file, decode_lenient
+from ledgerd.tables.headers import (
+    HEAD_LINES_MAX,
+    HeadRow,
+    filled_rows,
+    find_layout,
+    find_stated_delimiter,
+    rows_by_delimiter,
+)
 
-HEAD_LINES_MAX: Final = 100
-"""The number of lines at the beginning of a file in which the column names are searched."""
 CELLS_MIN: Final = 3
 """The fewest cells of a row of calls: an identifier, a start and an end. Shorter rows do not show the delimiter."""
 ROWS_TRIED: Final = 10
 """The number of first rows by which the delimiter is detected."""
 NEAR_MAX: Final = 3
 """The most similar names that an error suggests for a missing one."""
-
-_SEPARATOR: Final = re.compile(r'"?sep=(.)"?[,;\t]*', re.IGNORECASE)
-"""Matches the line that tells Excel the delimiter, ``sep=;``, also as Excel saves it."""
-
-
-_VALUE: Final = re.compile(r"[0-9]{3}|@", re.ASCII)
-"""Matches what occurs in values, but in no column name."""
 
 
 class OpenTable(NamedTuple):
@@ -48,14 +46,6 @@ class OpenTable(NamedTuple):
     last of them."""
 
 
-class _Row(NamedTuple):
-    """A row above the calls, with the numbers of its first and last line."""
-
-    begin: int
-    end: int
-    cells: list[str]
-
-
 def open_table(table: TableFormat, begin: bytes) -> OpenTable:
     """Find the column names, the delimiter and the first row of a table, and return its reader.
 
@@ -63,11 +53,8 @@ def open_table(table: TableFormat, begin: bytes) -> OpenTable:
     """
     raw_lines = begin.split(b"\n", HEAD_LINES_MAX)[:HEAD_LINES_MAX]
     lines = [unwrap_single_cell(decode_lenient(line, table.encoding).rstrip("\r")) for line in raw_lines]
-    first = next((at for at, line in enumerate(lines) if line.strip()), 0)
-    separator = _SEPARATOR.fullmatch(lines[first].strip())
-    own_delimiter = (separator[1],) if separator else ()
-    delimiters = tuple(dict.fromkeys((*own_delimiter, table.delimiter, *DELIMITERS)))
-    first += bool(own_delimiter)
+    stated, first = find_stated_delimiter(lines)
+    delimiters = tuple(dict.fromkeys((*stated, table.delimiter, *DELIMITERS)))
     if table.has_names:
         delimiter, names = _find_names(table, lines, first, delimiters)
     else:
@@ -95,41 +82,32 @@ def open_table(table: TableFormat, begin: bytes) -> OpenTable:
 
 def find_column_names(begin: bytes) -> list[str]:
     """Return the column names in the first lines of any table; none if there are none."""
-    table = TableFormat()
     lines = [decode_lenient(line) for line in decode_file(begin).split(b"\n", HEAD_LINES_MAX)[:HEAD_LINES_MAX]]
-    tables = [list(islice(_filled_rows(table, lines, 0, delimiter), ROWS_TRIED)) for delimiter in DELIMITERS]
-    rows = max(tables, key=lambda rows: max((len(row.cells) for row in rows), default=0))
-    filled = [[cell.strip() for cell in row.cells if cell.strip()] for row in rows]
-    width = max(map(len, filled), default=0)
-    names = next((cells for cells in filled if 2 * len(cells) > width >= CELLS_MIN), [])
-    return [] if any(_VALUE.search(name) for name in names) else names
+    layout = find_layout(lines)
+    # A table may have no rows yet.
+    rows = (row for _, row in rows_by_delimiter(lines))
+    header = layout.header if layout else max(rows, key=HeadRow.count_filled, default=None)
+    names = [cell.strip() for cell in header.cells if cell.strip()] if header else []
+    return names if len(names) >= CELLS_MIN and not any("@" in name for name in names) else []
 
 
-def _filled_rows(table: TableFormat, lines: Sequence[str], at: int, delimiter: str) -> Iterator[_Row]:
-    """Yield the rows that are not empty, beginning with line ``at``."""
-    width = RowFormat(delimiter, lambda _: True, is_known=False)
-    while at < len(lines):
-        taken = read_row_at(lines, at, width, is_end=True) if table.has_quotes else ParsedRow(1, None)
-        cells = taken.cells or lines[at].split(delimiter)
-        if any(cell.strip() for cell in cells):
-            yield _Row(at, at + taken.size, cells)
-        at += taken.size
+def _filled_rows(table: TableFormat, lines: Sequence[str], at: int, delimiter: str) -> Iterator[HeadRow]:
+    return filled_rows(lines, at, delimiter, has_quotes=table.has_quotes)
 
 
-def _find_names(table: TableFormat, lines: Sequence[str], first: int, delimiters: Sequence[str]) -> tuple[str, _Row]:
+def _find_names(table: TableFormat, lines: Sequence[str], first: int, delimiters: Sequence[str]) -> tuple[str, HeadRow]:
     """Return the delimiter, and the row with all required column names. Raises EncodingError."""
-    best: tuple[int, _Row, list[str]] = (0, _Row(first, first, []), [])
-    for delimiter in delimiters:
-        for row in _filled_rows(table, lines, first, delimiter):
-            row = row._replace(cells=_match_spelling(row.cells, table))  # noqa: PLW2901 - the same names
-            keys = frozenset(map(normalize_name, row.cells))
-            missing = [need.missing_in(keys) for need in table.needs]
-            if not any(missing):
-                _check_header(table, row)
-                return delimiter, row
-            found = missing.count(())
-            if found > best[0]:
-                best = found, row, list(dict.fromkeys(name for names in missing for name in names))
+    best: tuple[int, HeadRow, list[str]] = (0, HeadRow(first, first, []), [])
+    for delimiter, candidate in rows_by_delimiter(lines, delimiters, has_quotes=table.has_quotes):
+        row = candidate._replace(cells=_match_spelling(candidate.cells, table))
+        keys = frozenset(map(normalize_name, row.cells))
+        missing = [need.missing_in(keys) for need in table.needs]
+        if not any(missing):
+            _check_header(table, row)
+            return delimiter, row
+        found = missing.count(())
+        if found > best[0]:
+            best = found, row, list(dict.fromkeys(name for names in missing for name in names))
     if lines and lines[first].lstrip()[:1] in ("{", "["):
         hint = 'A mapping says so of it: format = "json"'
         raise EncodingError("this is JSON", where=f"line {first + 1}", expected="a table", hint=hint)
@@ -146,7 +124,7 @@ def _match_spelling(cells: list[str], table: TableFormat) -> list[str]:
     ]
 
 
-def _check_header(table: TableFormat, row: _Row) -> None:
+def _check_header(table: TableFormat, row: HeadRow) -> None:
     """Raise EncodingError if a required column name occurs twice, or the header line contains calls."""
     where = f"line {row.begin + 1}"
     seen: set[str] = set()
@@ -160,7 +138,7 @@ def _check_header(table: TableFormat, row: _Row) -> None:
 
 
 def _header_error(
-    table: TableFormat, found: int, row: _Row, missing: Sequence[str], *, is_one_line: bool
+    table: TableFormat, found: int, row: HeadRow, missing: Sequence[str], *, is_one_line: bool
 ) -> EncodingError:
     """Return the error for a table without a header, or without all required columns.
 
@@ -206,7 +184,7 @@ def _find_delimiter(table: TableFormat, lines: Sequence[str], first: int, delimi
     return widest if widths[delimiters[0]] < least <= widths[widest] else delimiters[0]
 
 
-def _find_optional_header(table: TableFormat, lines: Sequence[str], first: int, delimiter: str) -> _Row:
+def _find_optional_header(table: TableFormat, lines: Sequence[str], first: int, delimiter: str) -> HeadRow:
     """Return the header row of a file whose format usually has none; a row without cells if the file has none.
 
     Titles are skipped. They are short rows above the first row with the usual number of cells.
@@ -217,11 +195,11 @@ def _find_optional_header(table: TableFormat, lines: Sequence[str], first: int, 
         if len(row.cells) >= least:
             if _are_column_names(row.cells, table):
                 return row
-            return _Row(titles or first, titles or first, [])
+            return HeadRow(titles or first, titles or first, [])
         if table.rows_left_out or not _is_title(row.cells):
             break
         titles = row.end
-    return _Row(first, first, [])
+    return HeadRow(first, first, [])
 
 
 def _is_title(cells: Sequence[str]) -> bool:

@@ -166,7 +166,12 @@ class CallFile:
         for field in (field for field in CALL_TIMES if field in self.columns and not self.sample.is_whole):
             column = self.columns[field]
             unread = self.sample.distinct(f"CASE WHEN ({self.time_sql(field)}) IS NULL THEN {column.sql} END", 100)
-            if readable := [cell.strip() for cell in unread if column.read_time(cell)]:
+            orders = find_date_orders(unread, self._choices.dates)
+            if len(orders) == 1 and not self.date_orders:
+                (column.date_order,) = orders
+            # Dates whose order is in doubt stay unreadable.
+            is_clear = len(orders) < 2 or bool(self.date_orders)
+            if readable := [cell.strip() for cell in unread if is_clear and column.read_time(cell)]:
                 column.time_cells = [*column.time_cells, *readable]
                 del self._time_sql[field]
                 has_any = True

@@ -102,7 +102,8 @@ def has_possible_length(beginning: int, length: int) -> bool:
         int(country), region_code_for_country_code(int(country))
     )
     freephone = metadata.toll_free.possible_length if metadata and metadata.toll_free else ()
-    return length - len(country) in (*national_lengths(country), *freephone)
+    usual = national_lengths(country)
+    return length - len(country) in (*usual, *(size for size in freephone if size > usual[0]))
 
 
 @lru_cache(maxsize=16_384)
@@ -231,8 +232,9 @@ class NumberEvidence:
             plans[country] = self._with_bare_lengths(DialPlan(country), numbers)
             return self._fit(plans[country], numbers)
 
-        known = (self._reference.get(int(digits[-7:])) for digits in numbers)
-        other_country = _most_common_country(number for number in known if number)
+        pairs = ((digits.lstrip("0"), self._reference.get(int(digits[-7:]), 0)) for digits in numbers)
+        known = [number for digits, number in pairs if str(number).endswith(digits)]
+        other_country = _most_common_country(known) if 2 * len(known) >= len(numbers) else ""
         as_written = fit("")
         for country, least, evidence in (
             (other_country, VALID, "the other file has the same numbers with that code"),

@@ -58,8 +58,8 @@ NAMES = {
     "end": ("End Time", "Ende", "Lopetusaika"), "caller": ("From", "Anrufer", "Soittaja"),
     "called": ("Called Number", "Zielrufnummer", "Kohde"), "talk": ("Duration", "Dauer", "Kesto"),
     "total": ("Total Duration", "Gesamtdauer", "Kokonaisaika"), "status": ("Status", "Ergebnis", "Tila"),
-    "direction": ("Direction", "Richtung", "Suunta"), "row": ("id", "Nr", "Rivi"), "id": ("Call-ID", "Kennung", "Tunnus"),
-    "charge": ("Cost", "Betrag", "Hinta"), "trunk": ("Trunk",) * 3, "lrn": ("LRN",) * 3,
+    "direction": ("Direction", "Richtung", "Suunta"), "row": ("id", "Nr", "Rivi"),
+    "id": ("Call-ID", "Kennung", "Tunnus"), "charge": ("Cost", "Betrag", "Hinta"), "trunk": ("Trunk",) * 3, "lrn": ("LRN",) * 3,
 }  # fmt: skip
 LOCAL_TIMES = (
     "%Y-%m-%d %H:%M:%S", "%d/%m/%Y %H:%M:%S", "%m/%d/%Y %I:%M:%S %p", "%y-%m-%d %H:%M:%S", "%d.%m.%y %H:%M:%S",
@@ -111,7 +111,10 @@ class Month:
 
     def new_call(self, kind="outbound"):
         random = self.random
-        own, other = f"{self.home.own_numbers}{random.randrange(90, 94)}", f"{random.choice(self.ranges)}{random.randrange(10, 90)}"
+        own, other = (
+            f"{self.home.own_numbers}{random.randrange(90, 94)}",
+            f"{random.choice(self.ranges)}{random.randrange(10, 90)}",
+        )
         talk_s = min(1 + int(random.expovariate(1 / self.mean_s)), 3000) if random.random() < 0.8 else 0
         extensions = (str(random.randrange(1100, 6200)), str(random.randrange(1100, 6200)))
         caller, called = {"inbound": (other, own), "internal": extensions}.get(kind, (own, other))
@@ -147,10 +150,14 @@ class Export:
         self.zone = random.choice(("UTC", month.home.zone))
         self.duration = random.choice(("seconds", "seconds", *DURATIONS))
         self.numbers = random.choice(("plus", "bare", "00", "dialled", "dialled", "spaced", "uri"))
-        self.prefix = random.choice(("4401", "77001", "9910#")) if self.numbers == "bare" and random.random() < 0.4 else ""
+        self.prefix = (
+            random.choice(("4401", "77001", "9910#")) if self.numbers == "bare" and random.random() < 0.4 else ""
+        )
         self.no_duration = random.choice(("0", "0", "", "NULL", "N/A", "\\N"))
         self.delimiter = random.choice(",,;\t|")
-        times = random.choice(("start talk", "start talk", "start answer end", "start answer end talk", "start end talk"))
+        times = random.choice(
+            ("start talk", "start talk", "start answer end", "start answer end talk", "start end talk")
+        )
         self.fields = [*times.split(), "caller", "called"]
         self.fields += [field for field in ("status", "row", "id") if random.random() < 0.3]
         self.fields += ["total"] if "talk" in self.fields and self.language != 0 and random.random() < 0.2 else []
@@ -176,7 +183,9 @@ class Export:
         }
 
     def date_order(self):
-        return {"%d/": "day-first", "%d.": "day-first", "%m/": "month-first", "%y-": "year-first"}.get(self.time_format[:3])
+        return {"%d/": "day-first", "%d.": "day-first", "%m/": "month-first", "%y-": "year-first"}.get(
+            self.time_format[:3]
+        )
 
     def name(self, field):
         return f"column {self.fields.index(field) + 1}" if self.language is None else NAMES[field][self.language]
@@ -229,7 +238,9 @@ class Export:
         calls = [*calls, *(self.month.new_call(kind) for kind in kinds for _ in range(8))]
         calls.sort(key=lambda call: call.start)
         rows = [[cells[field] for field in self.fields] for cells in map(self.cells, calls, range(len(calls)))]
-        counts = Counter(call.kind if call.kind != "outbound" else "rated" if call.talk_s else "not answered" for call in calls)
+        counts = Counter(
+            call.kind if call.kind != "outbound" else "rated" if call.talk_s else "not answered" for call in calls
+        )
         if self.language is not None:
             header = [self.name(field) for field in self.fields]
             if random.random() < 0.2:
@@ -263,7 +274,9 @@ def judge(seed, folder):
 
     def is_right(totals):
         amounts = list(totals.amounts.values())
-        return len(amounts) == len(expected) and all(abs(a - b) <= b / 200 for a, b in zip(amounts, expected, strict=True))
+        return len(amounts) == len(expected) and all(
+            abs(a - b) <= b / 200 for a, b in zip(amounts, expected, strict=True)
+        )
 
     with read(Choices()) as files:
         totals, guesses, reconciliations = files.totals(), files.guesses(), files.reconciliations()

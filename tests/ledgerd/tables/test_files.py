@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import gzip
 import zipfile
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
+import xlsxwriter
 
 from ledger.errors import ConfigError
 from ledgerd.tables import files, sparse_sheets
@@ -108,3 +110,18 @@ def test_quotes_are_in_pairs_on_every_line(tmp_path: Path, rows: str, repaired: 
     has_quotes, table = find_and_repair_quotes(file, tmp_path, ",", 3)
     assert has_quotes
     assert (None if table == file else table.read_text()) == repaired
+
+
+def test_a_binary_asn1_file_is_named_as_such(tmp_path):
+    record = bytes.fromhex("a01e800100810891440297641010f1820926121010000f2b0000830141840100")
+    (tmp_path / "cdr.dat").write_bytes(b"\x30\x82\x0c\x80" + record * 100)
+    with pytest.raises(ConfigError, match=r"this is a binary ASN\.1 file"):
+        extract_tables(tmp_path / "cdr.dat", tmp_path)
+
+
+@pytest.mark.parametrize(("rows", "is_refused"), [(10, False), (3_000, True)])
+def test_a_workbook_that_repeats_a_long_text_too_often_is_refused(tmp_path, rows, is_refused):
+    with xlsxwriter.Workbook(str(tmp_path / "calls.xlsx")) as book:
+        book.add_worksheet().write_column(0, 0, ["note", *["x" * 32_000] * rows])
+    with pytest.raises(ConfigError, match="too much long text") if is_refused else nullcontext():
+        assert len(extract_tables(tmp_path / "calls.xlsx", tmp_path)[0][1].read_text().split()) == rows + 1
