@@ -82,7 +82,8 @@ def _rules(plan: DialPlan) -> tuple[tuple[str, str], ...]:
         if metadata and (trunk := metadata.national_prefix) not in {None, "0", plan.country}:
             lengths = "|".join(f"[0-9]{{{length}}}" for length in national_lengths(plan.country))
             national.append((f"{trunk}({lengths})", plan.country))
-        national.append(("(0[1-9][0-9]{5,10})" if plan.country == _ITALY else "0([1-9][0-9]{5,10})", plan.country))
+        if plan.country != "1":
+            national.append(("(0[1-9][0-9]{5,10})" if plan.country == _ITALY else "0([1-9][0-9]{5,10})", plan.country))
         first = "[2-9]" if plan.country == "1" else "[1-9]"
         national += [(f"({first}[0-9]{{{length - 1}}})", plan.country) for length in plan.bare_lengths]
     # 011 and at most eight more digits is a national number, as in Leeds or Delhi.

@@ -66,7 +66,7 @@ class CallFile:
 
     def __init__(self, db: DuckDBPyConnection, name: str, files: Files, folder: Path, choices: Choices) -> None:
         """Open the file and find its columns. Raises ConfigError if it has no calls or lacks a necessary column."""
-        self._db, self.name, self._choices, self.own = db, name, choices, choices.for_side(name)
+        self._db, self.name, self.choices, self.own = db, name, choices, choices.for_side(name)
         self.sheet = open_table(files, CALL_COLUMNS, folder, list(self.own.columns.values()))
         self.file = Path(self.sheet.name).name
         named = find_columns(self.sheet.names, CALL_COLUMNS._replace(needed=()), self.own.columns, self.sheet.name)
@@ -132,11 +132,11 @@ class CallFile:
 
     def _find_date_orders(self) -> dict[str, list[date]]:
         column = self._main_time
-        orders = find_date_orders(column.time_cells[:FIRST_CELLS], self._choices.dates)
+        orders = find_date_orders(column.time_cells[:FIRST_CELLS], self.choices.dates)
         if orders:
             # The first twelve days of a month do not show whether the month comes first: look at all days.
             dates = self.sample.distinct(f"regexp_extract({column.sql}, '{NUMERIC_DATE}')")
-            orders = find_date_orders((text.strip(" T,") for text in dates), self._choices.dates) or orders
+            orders = find_date_orders((text.strip(" T,") for text in dates), self.choices.dates) or orders
         return dict(sorted(orders.items(), key=lambda order: max(order[1]) - min(order[1])))
 
     def use_date_order(self, order: str) -> None:
@@ -166,7 +166,7 @@ class CallFile:
         for field in (field for field in CALL_TIMES if field in self.columns and not self.sample.is_whole):
             column = self.columns[field]
             unread = self.sample.distinct(f"CASE WHEN ({self.time_sql(field)}) IS NULL THEN {column.sql} END", 100)
-            orders = find_date_orders(unread, self._choices.dates)
+            orders = find_date_orders(unread, self.choices.dates)
             if len(orders) == 1 and not self.date_orders:
                 (column.date_order,) = orders
             # Dates whose order is in doubt stay unreadable.
@@ -228,7 +228,7 @@ class CallFile:
             self.dialled_numbers(self.columns.get("caller")),
             lambda: other.dialled_numbers(other.columns["called"]) if other else [],
         )
-        self.numbering = evidence.choose(self._choices)
+        self.numbering = evidence.choose(self.choices)
         self.callers_plan = evidence.plan_for_callers(self.numbering.plan)
         self.callers_country = evidence.callers_country
 
@@ -265,7 +265,7 @@ class CallFile:
             column
             for column in self.roles.candidates["called"]
             if column is not called
-            and (is_unnamed or (self.roles.is_suggested(column) and column is not self.columns.get("caller")))
+            and (is_unnamed or column in self.roles.named_columns("called"))
             and column.long_number_share >= called.long_number_share / 2
             and not (column.cells == called.cells or (have_same_numbers(column, called) and not is_unnamed))
         ]

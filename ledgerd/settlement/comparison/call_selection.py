@@ -143,7 +143,7 @@ def select_own_calls(db: DuckDBPyConnection, side: CallTable, direction: str, wh
 
 def _inbound_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[str]) -> Iterator[Guess]:
     """Yield doubts about calls that look inbound in a file that has no column for the direction."""
-    file, confirm = side.file, {"direction": "all"}
+    file, confirm = side.file, {"direction": OUTBOUND}
     for column, name in _open_groups(side, where).items():
         groups = _count_groups(db, file.name, column, is_matched=False)
         inbound = [group for group in groups if INBOUND_CONTEXT.fullmatch(group.value)]

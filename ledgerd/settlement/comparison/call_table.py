@@ -194,7 +194,8 @@ def _create_call_table(db: DuckDBPyConnection, file: CallFile, optional: list[st
         SELECT row, coalesce(start_ms, CASE WHEN answer_ms IS NULL THEN answered END) AS start_ms, answer_ms,
             {_talk_sql(is_by_column=source.column is not None)} AS talk_ms,
             {rang if has_answer else f"nullif({rang}, 0)"} AS rang_ms,
-            abs(number) AS number, number < 0 AS is_national, call_key, caller, is_timed_out
+            abs(number) AS number, number < {10**EXTENSION_DIGITS_MAX} AS is_national,
+            call_key, caller, is_timed_out
             {"".join(f", {more.get(column, column)}" for column in optional)}
         FROM timed
     """)
@@ -228,9 +229,10 @@ def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool
     why = f"""CASE WHEN is_time_invalid AND ({has_no_number}) THEN '{NOT_A_CALL}'
         WHEN is_time_invalid THEN 'without a valid time' WHEN number IS NULL THEN 'without a called number'
         WHEN is_talk_invalid THEN 'with an invalid duration' END"""
+    is_internal = "number = 0" if file.choices.direction == "all" else f"{has_no_number} OR direction = '{INTERNAL}'"
     kind = f"""CASE WHEN why IS NOT NULL THEN '{UNREADABLE}'
         {f"WHEN NOT is_selected THEN '{OTHER_TRUNK}'" if has_selection else ""}
-        WHEN {has_no_number} OR direction = '{INTERNAL}'
+        WHEN {is_internal}
             THEN CASE WHEN direction = '{INBOUND}' THEN '{INBOUND}' ELSE '{INTERNAL}' END END"""
     db.execute(f"""
         CREATE TABLE {name}_excluded AS
@@ -250,5 +252,5 @@ def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool
             where=file.sheet.name,
             expected="a called number and a time",
             actual=", ".join(f"{count} {reason}" for count, reason in counts),
-            hint="Name the columns: --columns called=NAME --columns start=NAME",
+            hint="Name the columns with --columns called=NAME, or count internal calls with --direction all",
         )

@@ -30,58 +30,10 @@ PREFIX_DIGITS_MAX: Final = 10
 PREFIXES_MAX: Final = 3
 NATIONAL_DIGITS_MAX: Final = 10
 """Longer numbers without a leading zero begin with a country code."""
-COUNTRIES: Final = [
-    "1",
-    "44",
-    "49",
-    "33",
-    "61",
-    "91",
-    "34",
-    "39",
-    "31",
-    "43",
-    "41",
-    "32",
-    "48",
-    "46",
-    "55",
-    "52",
-    "27",
-    "353",
-    "64",
-    "7",
-    "90",
-    "351",
-    "45",
-    "47",
-    "358",
-    "420",
-    "36",
-    "40",
-    "30",
-    "380",
-    "81",
-    "82",
-    "86",
-    "62",
-    "63",
-    "60",
-    "65",
-    "66",
-    "84",
-    "92",
-    "880",
-    "971",
-    "966",
-    "972",
-    "20",
-    "234",
-    "254",
-    "54",
-    "56",
-    "57",
-]
+COUNTRIES: Final = tuple(map(str, (
+    1, 44, 34, 33, 61, 91, 49, 39, 31, 43, 41, 32, 48, 46, 55, 52, 27, 353, 64, 7, 90, 351, 45, 47, 358, 420, 36, 40,
+    30, 380, 81, 82, 86, 62, 63, 60, 65, 66, 84, 92, 880, 971, 966, 972, 20, 234, 254, 54, 56, 57,
+)))  # fmt: skip
 """The countries that are tried if nothing suggests one. Of several that fit equally well, the first is taken."""
 
 
@@ -246,6 +198,9 @@ class NumberEvidence:
         # Local numbers also lack their area code; matching completes them from the other file.
         if other_country or (as_written >= VALID - RIVAL_MARGIN > fit("1")):
             return plan
+        # The callers are of the same country, and may rule out some that the called numbers fit.
+        callers = (digits for digits in self._callers[:SCORED_NUMBERS] if len(digits.lstrip("0")) > EXTENSION_DIGITS_MAX + 1)
+        numbers += [digits for digits in callers if not complete_numbers([digits])][: len(numbers) // 4]
         fits = {country: fit(country) for country in dict.fromkeys(("", self.callers_country, *COUNTRIES))}
         rivals = [country for country, score in fits.items() if score >= max(fits.values()) - RIVAL_MARGIN]
         # If most numbers have a country code without a plus, the shorter ones are unlikely to lack it.

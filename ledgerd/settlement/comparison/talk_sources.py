@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -22,6 +23,7 @@ USUAL_MEAN_MS: Final = (2_000, 1_200_000)
 UNITS_IN_USE: Final = ("seconds", "minutes", "milliseconds", "minutes:seconds", "minutes:seconds:00", "hours:minutes")
 """The units that are considered without any evidence for them."""
 DISTINCT_DURATIONS_MIN: Final = 5
+_HUNDREDTHS: Final = re.compile(r"[0-9]+[.,][0-9]{1,2}")
 
 
 @dataclass(frozen=True)
@@ -134,6 +136,8 @@ def _may_have_durations(column: Column, roles: ColumnRoles) -> bool:
         cell.isdecimal() and cell[0] != "0" for cell in column.values
     )
     is_other = roles.is_suggested(column) and column not in roles.named("billed")
+    # Only in a very small unit is a duration as long as a telephone number, and then it ends in zeros.
+    is_other = is_other or (column.long_number_share > FITTING_SHARE and not column.mostly(lambda cell: cell.endswith("000")))
     if not is_varied or (is_code and not is_few) or is_other or column.is_counter or column.is_evident_time:
         return False
     return bool(column.duration_formats)
@@ -191,8 +195,15 @@ def other_units(sources: Sequence[TalkSource]) -> Iterator[TalkSource]:
     is_open = not first.is_plausible or first.unit_option == "milliseconds"
     for source in sources[1:]:
         is_in_use = source.format is not None and source.format.unit in UNITS_IN_USE
-        if source.column is first.column and (is_in_use or is_open) and source.is_plausible:
+        is_likely = (is_in_use or is_open) and source.is_plausible
+        if source.column is first.column and (is_likely or (source.unit_option == "minutes" and _has_hundredths(source))):
             yield source
+
+
+def _has_hundredths(source: TalkSource) -> bool:
+    """Return whether a column has numbers with two decimals, as minutes usually do and seconds hardly ever."""
+    is_believable = source.mean_ms <= 4 * USUAL_MEAN_MS[1]
+    return is_believable and bool(source.column and source.column.mostly(_HUNDREDTHS.fullmatch))
 
 
 def other_columns(sources: Sequence[TalkSource]) -> Iterator[tuple[TalkSource, bool]]:
