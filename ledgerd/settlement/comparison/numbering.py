@@ -199,7 +199,9 @@ class NumberEvidence:
         if other_country or (as_written >= VALID - RIVAL_MARGIN > fit("1")):
             return plan
         # The callers are of the same country, and may rule out some that the called numbers fit.
-        callers = (digits for digits in self._callers[:SCORED_NUMBERS] if len(digits.lstrip("0")) > EXTENSION_DIGITS_MAX + 1)
+        callers = (
+            digits for digits in self._callers[:SCORED_NUMBERS] if len(digits.lstrip("0")) > EXTENSION_DIGITS_MAX + 1
+        )
         numbers += [digits for digits in callers if not complete_numbers([digits])][: len(numbers) // 4]
         fits = {country: fit(country) for country in dict.fromkeys(("", self.callers_country, *COUNTRIES))}
         rivals = [country for country, score in fits.items() if score >= max(fits.values()) - RIVAL_MARGIN]

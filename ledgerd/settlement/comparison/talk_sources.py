@@ -137,7 +137,9 @@ def _may_have_durations(column: Column, roles: ColumnRoles) -> bool:
     )
     is_other = roles.is_suggested(column) and column not in roles.named("billed")
     # Only in a very small unit is a duration as long as a telephone number, and then it ends in zeros.
-    is_other = is_other or (column.long_number_share > FITTING_SHARE and not column.mostly(lambda cell: cell.endswith("000")))
+    is_other = is_other or (
+        column.long_number_share > FITTING_SHARE and not column.mostly(lambda cell: cell.endswith("000"))
+    )
     if not is_varied or (is_code and not is_few) or is_other or column.is_counter or column.is_evident_time:
         return False
     return bool(column.duration_formats)
@@ -196,7 +198,9 @@ def other_units(sources: Sequence[TalkSource]) -> Iterator[TalkSource]:
     for source in sources[1:]:
         is_in_use = source.format is not None and source.format.unit in UNITS_IN_USE
         is_likely = (is_in_use or is_open) and source.is_plausible
-        if source.column is first.column and (is_likely or (source.unit_option == "minutes" and _has_hundredths(source))):
+        if source.column is first.column and (
+            is_likely or (source.unit_option == "minutes" and _has_hundredths(source))
+        ):
             yield source
 
 
