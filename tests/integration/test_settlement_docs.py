@@ -118,7 +118,6 @@ def test_the_page_leads_from_two_files_to_a_signed_balance(reader: Reader) -> No
         reader.follow(words)
     assert {words[0] for words in followed} >= {
         "files",
-        "invoice",
         "agreement",
         "run",
         "statement",

@@ -59,7 +59,8 @@ NAMES = {
     "called": ("Called Number", "Zielrufnummer", "Kohde"), "talk": ("Duration", "Dauer", "Kesto"),
     "total": ("Total Duration", "Gesamtdauer", "Kokonaisaika"), "status": ("Status", "Ergebnis", "Tila"),
     "direction": ("Direction", "Richtung", "Suunta"), "row": ("id", "Nr", "Rivi"),
-    "id": ("Call-ID", "Kennung", "Tunnus"), "charge": ("Cost", "Betrag", "Hinta"), "trunk": ("Trunk",) * 3, "lrn": ("LRN",) * 3,
+    "id": ("Call-ID", "Kennung", "Tunnus"), "charge": ("Cost", "Betrag", "Hinta"),
+    "trunk": ("Trunk",) * 3, "lrn": ("LRN",) * 3,
 }  # fmt: skip
 LOCAL_TIMES = (
     "%Y-%m-%d %H:%M:%S", "%d/%m/%Y %H:%M:%S", "%m/%d/%Y %I:%M:%S %p", "%y-%m-%d %H:%M:%S", "%d.%m.%y %H:%M:%S",
