@@ -279,9 +279,11 @@ def party_key(uri: str) -> str:
 def _add_to(transactions: list[Transaction], message: Message, envelope: Envelope) -> None:
     transaction = find_or_add(transactions, message, envelope, REQUESTS_MAX)
     if message.code:
-        transaction.add_response(message, envelope.time_ms)
-    else:
-        transaction.add_request(message, envelope)
+        # Only the status matters, so the texts take no memory.
+        transaction.add_response(replace(message, uri=b"", to_tag="", headers={}, body=b""), envelope.time_ms)
+    elif transaction.add_request(message, envelope):
+        # A leg may hold many BYE and CANCEL requests, and only the cause in their Reason header is evaluated.
+        transaction.reason = transaction.reason.encode("ascii", "replace").decode()
 
 
 def _note_success(dialog: Dialog, message: Message, time_ms: int) -> None:
