@@ -245,6 +245,8 @@ class CallFile:
         if self.talk_sources[0].column is not None:
             yield from self._talk_column_guesses()
             yield from self._unit_guesses()
+        elif "end" not in self.own.columns:
+            yield from self._answer_time_guesses()
         yield from self.numbering.guesses
 
     def _date_guesses(self) -> Iterator[Guess]:
@@ -291,6 +293,19 @@ class CallFile:
         )
         reading = f"durations in {self.file} are taken from {column.name}"
         yield Guess(COLUMN, reading, alternatives, evidence, self.column_option("talk", column))
+
+    def _answer_time_guesses(self) -> Iterator[Guess]:
+        """Doubt the time from answer to end if a column has shorter durations, as when failed calls have an answer."""
+        spans = spans_ms(self.roles)
+        for source in self.talk_sources[1:2]:
+            pairs = [(span, talk or 0) for span, talk in zip(spans, source.durations_ms, strict=True) if span]
+            shorter = sum(talk < span - 2000 for span, talk in pairs)
+            is_duration = source.evidence or sum(abs(talk - span) <= 1000 for span, talk in pairs) > len(pairs) / 4
+            if source.column is not None and is_duration and shorter > len(pairs) // 50:
+                other = Alternative(f"they are in {source.column.name}", self.column_option("talk", source.column))
+                reading = f"durations in {self.file} are taken from the times of answer and end"
+                end = self.columns["end"]
+                yield Guess(COLUMN, reading, (other,), confirm={} if end.is_joined else self.column_option("end", end))
 
     def _unit_guesses(self) -> Iterator[Guess]:
         source = self.talk_sources[0]

@@ -218,17 +218,16 @@ class PricedFiles:
         """Return the choices between plausible readings that were made, and the doubts that cannot be priced."""
         files = {name: side.file for name, side in self.sides.items()}
         guesses = [*(guess for file in files.values() for guess in file.guesses()), *self._guesses]
-        if self._depends_on_time():
-            guesses += zone_guesses(files, self.choices, self._zone_offset_ms)
+        has_rate_change = self._has_rate_change()
+        if has_rate_change or self._has_period or not set(self.price_list.conditions).isdisjoint(HOURS):
+            guesses += zone_guesses(files, self.choices, self._zone_offset_ms, has_rate_change=has_rate_change)
         if self.has_callers and not any("caller" in file.columns for file in files.values()):
             reading = "the rates depend on the caller, but no call file has the callers' numbers"
             guesses.append(Guess("callers", f"{reading}: name the column with --columns caller=NAME"))
         return [*guesses, *self.price_list.guesses, *find_doubts(self)]
 
-    def _depends_on_time(self) -> bool:
-        """Return whether another time zone could change a call's rate, or move it out of the period."""
-        if self._has_period or not set(self.price_list.conditions).isdisjoint(HOURS):
-            return True
+    def _has_rate_change(self) -> bool:
+        """Return whether a rate begins or ends during the calls, in any time zone."""
         first, last = self.first_row("SELECT min(answer_ms), max(answer_ms) FROM ours")
         if first is None or not self.price_list.lengths:
             return False

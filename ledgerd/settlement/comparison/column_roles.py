@@ -151,21 +151,25 @@ class ColumnRoles:
         gaps = {column: gap for column in times if (gap := typical_gap_ms(start, column) or 0) > 0}
         later = sorted((column for column in gaps if _is_same_zone(start, column)), key=lambda column: gaps[column])
         has_talk = any(column.duration_formats for column in self.named("talk"))
-        if "answer" not in self.chosen and later and gaps[later[0]] <= RINGING_MS_MAX:
-            end = self.chosen.get("end") or (later[-1] if len(later) > 1 else None)
+        end = self.chosen.get("end") or (later[-1] if len(later) > 1 else None)
+
+        def is_sparse(column: Column) -> bool:
+            return len(column.time_cells) < len(start.time_cells) - 1
+
+        def may_be_answer(column: Column) -> bool:
             # The last time of a row is its end, unless it is missing in some rows, as an answer is.
-            is_before_end = end is not None and (typical_gap_ms(later[0], end) or 0) > 1000
-            is_sparse = len(later[0].time_cells) < len(start.time_cells) - 1
-            if (is_before_end and not self._is_end(start, later[0])) or (is_sparse and end is None):
-                self._assign("answer", [later.pop(0)], is_by_content=True)
+            if end is None:
+                return is_sparse(column)
+            return (typical_gap_ms(column, end) or 0) > 1000 and _are_ringing_times(start, column)
+
+        answers = [column for column in later if gaps[column] <= RINGING_MS_MAX and may_be_answer(column)]
+        if "answer" not in self.chosen and answers:
+            # An earlier one is when the phone began to ring.
+            self._assign("answer", sorted(reversed(answers), key=lambda c: not is_sparse(c)), is_by_content=True)
+            later = later[later.index(self.chosen["answer"]) + 1 :]
         # Beside a duration, a further time may as well be when the row was written.
         if "end" not in self.chosen and not has_talk:
             self._assign("end", later[:1], is_by_content=True)
-
-    def _is_end(self, start: Column, time: Column) -> bool:
-        """Return whether the gaps between two times vary too much to be ringing times."""
-        gaps = [b - a for a, b in zip(start.times_ms(), time.times_ms(), strict=True) if a and b]
-        return sum(gap > RINGING_MS_MAX for gap in gaps) > len(gaps) / 20
 
     # -- numbers -----------------------------------------------------------------------------------------------------
 
@@ -249,6 +253,12 @@ def have_same_numbers(first: Column, second: Column) -> bool:
     """Return whether most rows have the same number in two columns, however it is written."""
     pairs = [[re.sub(r"@.*|\D", "", cell)[-7:] for cell in row] for row in zip(first.cells, second.cells, strict=True)]
     return 2 * sum(a == b for a, b in pairs) > len(pairs)
+
+
+def _are_ringing_times(start: Column, time: Column) -> bool:
+    """Return whether nearly all times of a column are as soon after the start as an answer is."""
+    gaps = [b - a for a, b in zip(start.times_ms(), time.times_ms(), strict=True) if a and b]
+    return sum(gap > RINGING_MS_MAX for gap in gaps) <= len(gaps) / 20
 
 
 def _is_mostly_below_an_hour(column: Column) -> bool:

@@ -7,6 +7,8 @@ and ``deck_s``, and ``is_wrong`` if either differs by more than rounding.
 from __future__ import annotations
 
 import re
+from bisect import bisect_left
+from functools import partial
 from statistics import StatisticsError, correlation, median
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -194,7 +196,7 @@ def _grows_with(column: Column, talks: list[int | None]) -> bool:
     pairs = [(talk, amount) for talk, amount in zip(talks, _amounts(column), strict=True) if talk and amount]
     if len(pairs) < CALLS_MIN:
         return False
-    ranks = [[sorted(values).index(value) for value in values] for values in zip(*pairs, strict=True)]
+    ranks = [list(map(partial(bisect_left, sorted(values)), values)) for values in zip(*pairs, strict=True)]
     try:
         return correlation(ranks[0], ranks[1]) >= CORRELATION_MIN
     except StatisticsError:

@@ -22,7 +22,7 @@ ZONE_MS_MAX: Final = 14 * HOUR_MS
 CLOCK_ERROR_MS_MAX: Final = 300_000
 """An offset this close to whole or half hours is a time zone."""
 FAR_ZONES: Final = ("America/New_York", "Europe/Berlin")
-"""The alternatives to UTC if nothing shows where the calls were made."""
+"""Alternatives to UTC besides the callers' own time zone."""
 _OPTIONS: Final = {"ours": "timezone", "theirs": "theirs_timezone"}
 
 
@@ -61,7 +61,9 @@ def move_to_other_zone(db: DuckDBPyConnection, file: CallFile, clocks: ClockOffs
     return Guess(TIME_ZONE, reading, evidence="the other file has the same calls with a known time zone")
 
 
-def zone_guesses(files: Mapping[str, CallFile], choices: Choices, offset_ms: int) -> Iterator[Guess]:
+def zone_guesses(
+    files: Mapping[str, CallFile], choices: Choices, offset_ms: int, *, has_rate_change: bool
+) -> Iterator[Guess]:
     """Yield the doubt about files that are read as UTC. offset_ms: how far their time zone is ahead of ours."""
     names = " and ".join(file.file for file in files.values())
     if any(has_known_zone(file, choices) for file in files.values()):
@@ -72,13 +74,18 @@ def zone_guesses(files: Mapping[str, CallFile], choices: Choices, offset_ms: int
     reading = f"times in {names} are read as UTC"
     if offset_ms:
         reading += f", although the same calls are {abs(offset_ms) / HOUR_MS:g} h apart"
+        hours = offset_ms / HOUR_MS
+        ours = {"timezone": f"Etc/GMT{hours:+.0f}"} if hours in range(-14, 13) else {}
         alternatives = [
-            Alternative(f"only {files[name].file} is in UTC", {option: "UTC"}) for name, option in _OPTIONS.items()
+            Alternative(f"only {files['ours'].file} is in UTC", {"timezone": "UTC"}),
+            Alternative(f"only {files['theirs'].file} is in UTC", ours | {"theirs_timezone": "UTC"}),
         ]
-        yield Guess(TIME_ZONE, reading, tuple(alternatives), confirm={"timezone": "ZONE"})
+        yield Guess(TIME_ZONE, reading, tuple(alternatives))
         return
     zones = _zones_of(files["ours"].numbering.plan.country or files["ours"].callers_country)
-    alternatives = [Alternative(f"they are in {zone}", {"timezone": zone}) for zone in zones]
+    # A switch may run on the clock of a distant data centre, and a rate changes at one moment everywhere.
+    zones = (*zones, *FAR_ZONES) if has_rate_change else zones
+    alternatives = [Alternative(f"they are in {zone}", {"timezone": zone}) for zone in dict.fromkeys(zones)]
     yield Guess(TIME_ZONE, reading, tuple(alternatives), confirm={"timezone": "UTC"})
 
 
