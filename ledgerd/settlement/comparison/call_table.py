@@ -229,7 +229,13 @@ def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool
     why = f"""CASE WHEN is_time_invalid AND ({has_no_number}) THEN '{NOT_A_CALL}'
         WHEN is_time_invalid THEN 'without a valid time' WHEN number IS NULL THEN 'without a called number'
         WHEN is_talk_invalid THEN 'with an invalid duration' END"""
-    is_internal = "number = 0" if file.choices.direction == "all" else f"{has_no_number} OR direction = '{INTERNAL}'"
+    # Two files that have nothing but extensions can still be compared.
+    has_external = db.execute(f"SELECT max(number) >= {10**EXTENSION_DIGITS_MAX} FROM {name}").fetchone() == (True,)
+    is_internal = (
+        "number = 0"
+        if file.choices.direction == "all" or not has_external
+        else f"{has_no_number} OR direction = '{INTERNAL}'"
+    )
     kind = f"""CASE WHEN why IS NOT NULL THEN '{UNREADABLE}'
         {f"WHEN NOT is_selected THEN '{OTHER_TRUNK}'" if has_selection else ""}
         WHEN {is_internal}
@@ -248,9 +254,9 @@ def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool
     if db.execute(f"SELECT count(*) FROM {name}").fetchone() == (0,):
         counts = db.execute(f"SELECT count(*), coalesce(why, kind) FROM {name}_excluded GROUP BY ALL").fetchall()
         raise ConfigError(
-            "none of the rows is an external call",
+            "none of the rows can be read as a call",
             where=file.sheet.name,
             expected="a called number and a time",
             actual=", ".join(f"{count} {reason}" for count, reason in counts),
-            hint="Name the columns with --columns called=NAME, or count internal calls with --direction all",
+            hint="Name the columns: --columns called=NAME --columns start=NAME",
         )
