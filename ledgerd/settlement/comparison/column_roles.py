@@ -165,7 +165,7 @@ class ColumnRoles:
         answers = [column for column in later if gaps[column] <= RINGING_MS_MAX and may_be_answer(column)]
         if "answer" not in self.chosen and answers:
             # An earlier one is when the phone began to ring.
-            self._assign("answer", sorted(reversed(answers), key=lambda c: not is_sparse(c)), is_by_content=True)
+            self._assign("answer", sorted(answers, key=is_sparse)[::-1], is_by_content=True)
             later = later[later.index(self.chosen["answer"]) + 1 :]
         # Beside a duration, a further time may as well be when the row was written.
         if "end" not in self.chosen and not has_talk:

@@ -127,7 +127,7 @@ def test_times_in_another_format_far_down_the_file_are_read(tmp_path):
 
 def test_an_answer_time_that_the_duration_contradicts_is_doubted(tmp_path):
     """This platform writes a connect time for failed calls too."""
-    rows = [f"2026-11-10 10:0{at}:00,2026-11-10 10:0{at}:30,{LONDON[at]},{30 * (at % 2)}" for at in range(6)]
+    rows = [f"2026-11-10 10:0{at}:05,2026-11-10 10:0{at}:35,{LONDON[at]},{30 * (at % 2)}" for at in range(6)]
     with rate_calls(*write(tmp_path, ours=["connect,end,called,seconds", *rows], deck=DECK), Choices()) as files:
         (guess,) = files.guesses()
     assert guess.alternatives[0].options == {"ours_columns": {"talk": "seconds"}}
