@@ -47,6 +47,11 @@ from ledgerd.client.receipt import check_receipt
 from ledgerd.settlement.comparison.call_columns import CALL_COLUMNS
 from ledgerd.settlement.documents.claims import Award, SignedAward
 from ledgerd.settlement.ledger.arbitration import decode_award, encode_award
+from ledgerd.settlement.reading.choices import Choices
+from ledgerd.settlement.supplier_invoices.billing_period import Period, find_periods
+from ledgerd.settlement.supplier_invoices.document import read_document
+from ledgerd.settlement.supplier_invoices.invoice_file import InvoiceFile
+from ledgerd.settlement.supplier_invoices.totals import reconcile
 from ledgerd.tables.table_file import open_table
 from ledgerd.vault.compression import compress, decompress
 from ledgerd.vault.key_lines import WRAPPED_BYTES, chunks_in, encode_line
@@ -282,6 +287,24 @@ def check_sheet(data: bytes) -> None:
         open_table(folder / "calls.csv", CALL_COLUMNS, folder)
 
 
+INVOICE: Final = b"""Period: 1-30 Nov 2026 (GMT-5)
+Destination,Calls,Minutes,Rate,Amount (EUR)
+Germany,,,,
+Mobile,12,0:44:31,0.1100,4.90
+SMS France,,310,0.09,"1,027.90"
+Total,,,,1032.80
+"""
+
+
+def check_invoice_lines(data: bytes) -> None:
+    """Read the lines and the period of a supplier's invoice, and account for each line."""
+    with folder_with("invoice.csv", data) as folder:
+        invoice = InvoiceFile(read_document(folder / "invoice.csv"), Choices(), Period.from_option("2026-11"))
+    lines = invoice.read_lines()
+    assert sum(part.lines for part in reconcile(lines).parts) == len(lines)
+    assert all(stated.period.start < stated.period.end for stated in find_periods(invoice.text_lines()))
+
+
 GENESIS_OF_RECEIPTS: Final = genesis_from_json(RECEIPTS["genesis"]["audit-test"].encode())
 
 TARGETS: Final = (
@@ -310,6 +333,7 @@ TARGETS: Final = (
     Target("export", exports, check_export, DAMAGED),
     Target("receipt", lambda: [one["file"].encode() for one in RECEIPTS["receipts"][:3]], check_receipts),
     Target("genesis", lambda: [text.encode() for text in RECEIPTS["genesis"].values()], check_genesis),
+    Target("invoice", lambda: [INVOICE], check_invoice_lines, (ConfigError,)),
     Target("award", lambda: [encode_award(AWARD)], check_award, (ConfigError,)),
     Target("signed-note", lambda: [EXAMPLE.encode(), CHECKPOINT.encode()], check_note, (EncodingError,)),
     Target(

@@ -46,6 +46,7 @@ PRINTED_TOTAL: Final = "invoice total"
 NAMED_MAX: Final = 5
 """Number of lines that a note names."""
 TABLES_MAX: Final = 50
+SUMMARY_LINES_MAX: Final = 20
 
 
 class InvoiceFile:
@@ -100,40 +101,21 @@ class InvoiceFile:
             # A letterhead has numbers too: of the account, the invoice, the bank.
             lines = [line for line in lines if line.number in table.money_rows and line.kind != UNREADABLE]
         sums = sums_by_kind(main) | {line.amount for line in main if line.kind == TOTAL}
-        charged = {(line.kind, line.amount) for line in main if line.kind != CALLS}
-        lines = [
-            line._replace(kind=RESTATED)
-            if line.kind != TOTAL
-            and (
-                (line.kind, line.amount) in charged
-                or (len(lines) < 20 and any(is_equal(line.amount, total, len(main)) for total in sums))
-            )
-            else line
-            for line in lines
-        ]
+        lines = _mark_repeated(lines, main, sums)
         usage = [line for line in lines if line.kind == CALLS or (line.kind == OTHER and line.is_doubtful)]
+        if _is_itemised(usage):
+            # The totals of an itemised list are its own, and it may leave out cheap calls.
+            return [line._replace(kind=RESTATED) if line.kind in {CALLS, TOTAL} else line for line in lines]
         amount = sum(line.amount for line in usage)
-        is_same = any(is_equal(amount, total, len(usage) + len(main)) for total in sums)
-        is_further = (
-            not is_same and not _is_itemised(usage) and any(line.seconds and line.seconds != 60 for line in usage)
-        )
-        if is_further or not usage:
-            return lines
-        if not is_same and not _is_itemised(usage):
-            usage = [line for line in usage if mentions_calls(line.name) or parse_destination_name(line.name).countries]
-            calls = sum(line.amount for line in main if line.kind == CALLS)
-            amount = sum(line.amount for line in usage)
+        if not any(is_equal(amount, total, len(usage) + len(main)) for total in sums):
+            if any(line.seconds and line.seconds != 60 for line in usage):
+                # These are further calls, such as the international ones.
+                return lines
+            usage = [line for line in usage if _names_calls(line)]
+            amount, calls = (sum(line.amount for line in some) for some in (usage, _calls(main)))
             self._summaries += [(amount, calls)] if usage and not is_equal(amount, calls, len(main)) else []
-        restated = set(map(id, usage))
-        has_only_usage = all(id(line) in restated or line.kind == TOTAL for line in lines)
-        return [
-            line._replace(kind=RESTATED)
-            if id(line) in restated or (has_only_usage and _is_itemised(usage))
-            else line._replace(kind=OTHER, is_doubtful=False)
-            if line.kind == CALLS
-            else line
-            for line in lines
-        ]
+        kinds = {id(line): OTHER for line in _calls(lines)} | {id(line): RESTATED for line in usage}
+        return [line._replace(kind=kinds[id(line)], is_doubtful=False) if id(line) in kinds else line for line in lines]
 
     def text_lines(self) -> list[str]:
         """Return the text of the invoice that may state its period and time zone."""
@@ -213,9 +195,28 @@ class InvoiceFile:
         return self._document.is_pdf
 
 
+def _calls(lines: Sequence[InvoiceLine]) -> list[InvoiceLine]:
+    return [line for line in lines if line.kind == CALLS]
+
+
+def _names_calls(line: InvoiceLine) -> bool:
+    return mentions_calls(line.name) or bool(parse_destination_name(line.name).countries)
+
+
+def _mark_repeated(lines: Sequence[InvoiceLine], main: Sequence[InvoiceLine], sums: set[int]) -> list[InvoiceLine]:
+    """Mark the lines that repeat a charge of the main table, or, in a short summary, one of its sums."""
+    charged = {(line.kind, line.amount) for line in main if line.kind != CALLS}
+
+    def is_repeated(line: InvoiceLine) -> bool:
+        is_sum = len(lines) <= SUMMARY_LINES_MAX and any(is_equal(line.amount, total, len(main)) for total in sums)
+        return line.kind != TOTAL and (is_sum or (line.kind, line.amount) in charged)
+
+    return [line._replace(kind=RESTATED) if is_repeated(line) else line for line in lines]
+
+
 def _rank(table: InvoiceTable) -> tuple[int, ...]:
     """Return a key by which the table with the most useful lines for calls is the greatest."""
-    lines = [line for line in table.read_lines() if line.kind == CALLS]
+    lines = _calls(table.read_lines())
     placed = sum(bool(line.prefixes or parse_destination_name(line.name).countries) for line in lines)
     has_usage = any(line.calls or (line.seconds and line.seconds != 60) for line in lines)
     return (
@@ -238,13 +239,7 @@ def _with_calls(lines: list[InvoiceLine]) -> list[InvoiceLine]:
     """Return the lines; if none is for calls, one such as ``Total outbound minutes`` or ``Call charges`` becomes so."""
     if any(line.kind == CALLS for line in lines):
         return lines
-    usage = [
-        line
-        for line in lines
-        if line.kind == OTHER
-        and line.is_doubtful
-        and (mentions_calls(line.name) or parse_destination_name(line.name).countries)
-    ]
+    usage = [line for line in lines if line.kind == OTHER and line.is_doubtful and _names_calls(line)]
     usage = usage or [line for line in lines if line.kind == TOTAL and (line.seconds or mentions_calls(line.name))][:1]
     chosen = set(map(id, usage))
     return [line._replace(kind=CALLS, is_doubtful=False) if id(line) in chosen else line for line in lines]

@@ -91,15 +91,9 @@ def _choose_stated(
             and one.period.end - one.period.start < days.end - days.start + timedelta(days=31)
         ]
         stated = around or [StatedPeriod(days, CLEAR_RANK)]
+    # Of two readings of the same dates, 11 to 12 January and 1 November to 1 December, the one of a month wins.
     stated.sort(
-        key=lambda one: (
-            covered(one.period) <= 1 / 2,
-            not covered(one.period),
-            -one.rank,
-            -round(one.period.overlap(calls) / (calls.end - calls.start), 1)
-            if one.period.end - one.period.start < timedelta(days=27)
-            else -1,
-        )
+        key=lambda one: (covered(one.period) <= 1 / 2, not covered(one.period), -one.rank, not _is_monthly(one.period))
     )
     chosen = stated[0].period if stated else None
     others = [one.period for one in stated[1:] if covered(one.period) and one.rank >= stated[0].rank - 1]
@@ -118,6 +112,10 @@ def _choose_stated(
     )
     guess = Guess(PERIOD, reading, alternatives[:ALTERNATIVES_MAX], confirm={"period": (chosen or calls).option})
     return chosen, [guess] if alternatives else []
+
+
+def _is_monthly(period: Period) -> bool:
+    return 28 <= (period.end - period.start).days <= 32
 
 
 def _busiest_months(hours: Sequence[HourSums]) -> list[Period]:
