@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from ledgerd.settlement.money import RATE_PLACES
 from ledgerd.settlement.prices.deck_columns import NO_COLUMN, ColumnDoubt
-from ledgerd.settlement.prices.increments import PER_MINUTE, PER_SECOND, RateUnit
+from ledgerd.settlement.prices.increments import PER_MINUTE, PER_SECOND, RateUnit, find_stated_increments
 from ledgerd.settlement.reading.assumptions import Alternative, Guess
 from ledgerd.tables.amounts import find_currency
 
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from ledgerd.settlement.prices.price_list_reader import DeckTerms, PriceListReader
 
 INCREMENT: Final = "increment"
+STATED_INCREMENT: Final = "increment in the title"
 RATE_UNIT: Final = "rate unit"
 DECK_COLUMN: Final = "rate deck column"
 """The subjects of the guesses."""
@@ -66,7 +67,16 @@ def term_guesses(db: DuckDBPyConnection, reader: PriceListReader, terms: DeckTer
     file = Path(reader.sheet.name).name
     rows, without, median = db.execute("""SELECT count(*), count(*) FILTER (NOT has_increment),
         median(rate) FILTER (rate > 0) FROM price_list_row WHERE NOT is_blocked""").fetchone() or (0, 0, None)
-    if without:
+    stated = sorted({increment for line in reader.sheet.above for increment in find_stated_increments(line)})
+    if without and stated and stated != [PER_SECOND]:
+        # A title may apply to only some destinations.
+        yield Guess(
+            STATED_INCREMENT,
+            f"{file} mentions an increment only above its table, so calls are rated per second",
+            tuple(Alternative(f"{one} applies to all calls", {"increment": str(one)}) for one in stated[:2]),
+            confirm={"increment": str(PER_SECOND)},
+        )
+    elif without and not stated:
         which = "" if without == rows else f" for {without:,} of its {rows:,} prefixes"
         yield Guess(
             INCREMENT,

@@ -114,13 +114,10 @@ def country_codes_of(text: str) -> tuple[str, ...]:
 
 
 def country_of_code(code: str) -> str:
-    """Return a name of the country with an ISO code such as ``DE``; empty if there is none."""
-    return _names_by_country().get(code.upper(), "")
-
-
-@cache
-def _names_by_country() -> dict[str, str]:
-    return {code: names["en"] for code, names in _country_names().items() if not names["en"].startswith("*")}
+    """Return the English name of the country with an ISO code such as ``DE``; empty if there is none."""
+    names = _country_names().get(code.upper(), {"en": ""})
+    # A name that is the same as in another language refers to it: "*de".
+    return names[names["en"][1:]] if names["en"].startswith("*") else names["en"]
 
 
 def _split_words(text: str) -> list[str]:
@@ -153,9 +150,11 @@ def _countries_by_words() -> dict[tuple[str, ...], str]:
     found: dict[tuple[str, ...], str] = {}
     for is_english in (False, True):
         for code, names in countries.items():
-            english = names["en"]
-            english = names[english[1:]] if english.startswith("*") else english
-            for name in [english] if is_english else [names[language] for language in _LANGUAGES if language in names]:
+            for name in (
+                [country_of_code(code)]
+                if is_english
+                else [names[language] for language in _LANGUAGES if language in names]
+            ):
                 if not name.startswith("*"):
                     found[tuple(_split_words(name))] = code
     found |= {tuple(name.split()): code for code, names in _ALIASES.items() for name in names}

@@ -146,16 +146,16 @@ def _caller_region_condition_sql(codes: tuple[str, ...]) -> str:
 def _caller_prefix_condition_sql(db: DuckDBPyConnection, names: tuple[str, ...]) -> str:
     """Return an SQL expression for the conditions that a caller's number meets, such as ``from 30,31``.
 
-    If it meets several, they are joined by CONDITION_SEPARATOR, the one with the longest prefix first. This creates the
-    table ``listed`` with the prefixes.
+    If it meets several, they are joined by CONDITION_SEPARATOR, the one with the longest prefix first, and otherwise
+    in the order of ``names``. This creates the table ``listed`` with the prefixes.
     """
     rows = [(name, code) for name in names for code in name.removeprefix(CALLERS_FROM).split(",")]
     db.execute("CREATE OR REPLACE TEMP TABLE listed (name VARCHAR, code VARCHAR)")
     db.executemany("INSERT INTO listed VALUES (?, ?)", rows)
     lengths = sorted({len(code) for _, code in rows})
     beginnings = ", ".join(f"left(CAST(caller_number AS VARCHAR), {length})" for length in lengths)
-    return f"""coalesce((SELECT string_agg(name, '{CONDITION_SEPARATOR}' ORDER BY length(code) DESC) FROM listed
-        WHERE code IN ({beginnings})), '')"""
+    return f"""coalesce((SELECT string_agg(name, '{CONDITION_SEPARATOR}' ORDER BY length(code) DESC, listed.rowid)
+        FROM listed WHERE code IN ({beginnings})), '')"""
 
 
 def _jurisdiction_condition_sql(db: DuckDBPyConnection, called: str) -> str:

@@ -18,7 +18,6 @@ from ledgerd.settlement.prices.increments import (
     CallRounding,
     Increment,
     RateUnit,
-    find_stated_increments,
     find_stated_unit,
     parse_durations,
     parse_increment_option,
@@ -120,7 +119,7 @@ class PriceListReader:
 
     Attributes:
         unit: the unit of the rates.
-        increment: the increment of rows that have none; None if neither the user nor the deck states one.
+        increment: the increment of rows that have none; None if the user states none.
         uses_default_increment: some rows have no increment of their own.
         currency_texts: the texts that may name the currency of the rates, the most reliable first.
         conditions: all conditions that prices have, such as ``weekend``.
@@ -151,8 +150,7 @@ class PriceListReader:
         self._constants = self._find_constant_columns()
         self._country = candidates.get("country", [None])[0]
         self._given_unit = terms.unit
-        stated = {increment for line in sheet.above for increment in find_stated_increments(line)}
-        self.increment = terms.increment or (stated.pop() if len(stated) == 1 else None)
+        self.increment = terms.increment
         self._prices = self._find_prices()
         self.unit = self._unit_of(self._prices[0].rate)
         rate = self._prices[0].rate
@@ -501,7 +499,8 @@ class PriceListReader:
         """Return all conditions that are named in rows, and not by columns."""
         if "origin_prefix" in self._found:
             found = self._db.execute(f"SELECT DISTINCT {self._origin_codes_sql()} FROM price_list_text").fetchall()
-            return sorted(name for (name,) in found if name)
+            # A rate for callers from one country takes precedence over one for a list that includes it.
+            return sorted((name for (name,) in found if name), key=lambda name: (name.count(","), name))
         matches = [f"count(*) FILTER (regexp_matches({self._origin_text_sql()}, '{pattern}'))" for _, pattern in _FROM]
         counts = self._db.execute(f"SELECT {', '.join(matches)} FROM price_list_text").fetchone() or ()
         return [name for (name, _), count in zip(_FROM, counts, strict=True) if count]

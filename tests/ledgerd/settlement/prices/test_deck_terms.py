@@ -50,7 +50,7 @@ def test_spellings_of_increments():
         ("Prefix,Interval 1,Interval N,Price 1,Price N,Forbidden\n44,60,1,0.12,0.06,0\n", 1210),
         ("Prefix,Price per unit,Billing unit\n44,0.03,30\n", 900),
         ("Prefix,Rate,RateUnit,RateIncrement\n33,0.06,60s,1s\n44,0.006,6s,6s\n", 660),
-        ("All prices in pence per minute\nBilling increments: 60/30\nCode,Rate\n44,6.0\n", 900),
+        ("All prices in pence per minute\nCode,Rate,Step\n44,6.0,60/30\n", 900),
         ("Calls are rounded up to 2 decimals\nCode,Rate,Increment\n44,0.06,1\n", 700),
         ("Code,Rate,Increment,Grace time\n44,0.06,1,90\n", 0),
         ("Country code,Prefix,Rate,Increment\n44,44,0.01,1\n44,447,0.06,1\n", 610),
@@ -73,6 +73,7 @@ def test_terms_are_read_without_a_doubt(deck, charge, tmp_path):
             {"price_columns": {"fee": "Avaus"}},
             (610, 810),
         ),
+        ("Billing 60/30\nCode,Rate\n44,0.06\n", "--increment 60/30", {"increment": "60/30"}, (610, 900)),
         ("Code,Rate\n44,0.06\n", "--increment 60/60", {"increment": "60/60"}, (610, 1200)),
         ("Code,Rate,Step\n44,6.0,1\n", "--rate-unit cents", {"rate_unit": "cents"}, (61_000, 610)),
         ("Code,Rate,Step\n44,0.0001,1\n", "--rate-unit second", {"rate_unit": "second"}, (1, 61)),
@@ -142,3 +143,15 @@ def test_a_range_covers_each_of_its_numbers_once(ends):
     covered = [number for p in prefixes for number in range(int(p.ljust(4, "0")), int(p.ljust(4, "9")) + 1)]
     assert covered == list(range(ends[0], ends[1] + 1))
     assert len(prefixes) <= 100
+
+
+def test_the_narrowest_list_of_callers_wins(tmp_path):
+    deck = 'Prefix,Origination Prefixes,Rate,Step\n44,,0.09,60\n44,"33, 44",0.02,60\n44,local,0.01,60\n'
+    (tmp_path / "deck.csv").write_text(deck)
+    calls = [
+        f"2026-12-10T1{at}:00:00Z,60,+447700900123,{caller}"
+        for at, caller in enumerate(("+442079460991", "+33199001001"))
+    ]
+    (tmp_path / "ours.csv").write_text("\n".join(["answer,billsec,called,caller", *calls]))
+    with rate_calls(tmp_path / "ours.csv", tmp_path / "deck.csv", Choices()) as rated:
+        assert rated.db.execute("SELECT price FROM ours_price ORDER BY row").fetchall() == [(100,), (200,)]
