@@ -31,14 +31,30 @@ const componentView = (name, file, mount) => async (place) => {
   return name;
 };
 
+/** Show what needs action; with a period, a partner or a filter in the address, the calls. */
+function showSettlement(place, found, signal) {
+  const view = Object.keys(found.query).length ? lazyView("./settlement.js", "showSettlement") : lazyView("./settlement/todo.js", "showToDo");
+  return view(place, found, signal);
+}
+
 const ROUTES = [
   [/^calls$/, lazyView("./call_list.js", "showCalls"), "calls"],
   [/^own$/, lazyView("./own_calls.js", "showOwn"), "calls"],
   [/^quality$/, lazyView("./quality.js", "showQuality"), "quality"],
   [/^compare\/(?<tx>[0-9a-f]{64})\/(?<index>\d+)(?:\/(?<otherTx>[0-9a-f]{64})\/(?<otherIndex>\d+))?$/, lazyView("./compare.js", "showComparison"), "calls"],
-  [/^settlement$/, lazyView("./settlement.js", "showSettlement"), "settlement"],
+  [/^settlement$/, showSettlement, "settlement"],
+  [/^settlement\/statements$/, lazyView("./settlement/statements.js", "showStatements"), "settlement"],
+  [/^settlement\/statement\/(?<partner>[a-z0-9-]+)\/(?<period>\d[\dHW.-]+)$/, lazyView("./settlement/review.js", "showReview"), "settlement"],
+  [/^settlement\/unpriced$/, lazyView("./settlement/statements.js", "showUnpriced"), "settlement"],
+  [/^settlement\/disputes$/, lazyView("./settlement/disputes.js", "showDisputes"), "settlement"],
+  [/^settlement\/corrections$/, lazyView("./settlement/corrections.js", "showCorrections"), "settlement"],
+  [/^settlement\/correction\/(?<id>[0-9a-f]{64})$/, lazyView("./settlement/corrections.js", "showCorrection"), "settlement"],
+  [/^settlement\/note\/(?<id>[0-9a-f]{64})$/, lazyView("./settlement/corrections.js", "showNote"), "settlement"],
+  [/^settlement\/rates$/, lazyView("./settlement/rates.js", "showRates"), "settlement"],
+  [/^settlement\/rates\/(?<id>[0-9a-f]{64})$/, lazyView("./settlement/rates.js", "showRateNotice"), "settlement"],
+  [/^settlement\/transit$/, lazyView("./settlement/transit.js", "showTransit"), "settlement"],
   [/^settlement\/open$/, lazyView("./dispute_form.js", "showDisputeForm"), "settlement"],
-  [/^settlement\/dispute\/(?<id>[0-9a-f]{64})$/, lazyView("./disputes.js", "showDispute"), "settlement"],
+  [/^settlement\/dispute\/(?<id>[0-9a-f]{64})$/, lazyView("./settlement/disputes.js", "showDispute"), "settlement"],
   [/^settlement\/call\/(?<tx>[0-9a-f]{64})\/(?<index>\d+)$/, lazyView("./settlement_call.js", "showSettledCall"), "settlement"],
   [/^blocks(?:\/(?<before>\d+))?$/, showBlocks, "blocks"],
   [/^block\/(?<block>\w+)(?:\/(?<from>\d+))?$/, showBlock, "blocks"],

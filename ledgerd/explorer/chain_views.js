@@ -9,7 +9,6 @@ import { factList, h, link, setContent, table } from "./dom.js";
 import * as f from "./format.js";
 import { blocksTable } from "./overview.js";
 import { isPersonalData, REFUSAL_TEXT, SEARCH_HINT } from "./search_privacy.js";
-import { requestSettlement } from "./settlement_api.js";
 
 const PAGE_RECORDS = 100;
 /** Minimum length of a text that is also searched for in settlement. */
@@ -209,21 +208,20 @@ export async function showKey(main, { key }, signal) {
 
 const VIEW_PATHS = {
   block: (r) => `block/${r.id}`, transaction: (r) => `tx/${r.id}`, record: (r) => `record/${r.id}`,
-  member: (r) => `member/${r.id}`, key: (r) => `key/${r.id}`, partner: (r) => `settlement?partner=${r.id}`, dispute: (r) => `settlement/dispute/${r.id}`,
+  member: (r) => `member/${r.id}`, key: (r) => `key/${r.id}`,
 };
 const about = {
   block: (r) => `height ${f.count(r.height)}`, transaction: (r) => `${r.holds} of ${r.member_id}`,
-  record: (r) => `of ${r.member_id}`, member: () => "", key: (r) => `of ${r.member_id}`, partner: () => "settlement", dispute: (r) => `with ${r.partner}, ${r.reason}, ${r.stage}`,
+  record: (r) => `of ${r.member_id}`, member: () => "", key: (r) => `of ${r.member_id}`,
 };
 
-/** Return partners and disputes whose name or id begins with a text, for readers with a token for settlement. */
+/** Search the settlement pages as well, if the user is signed in there. */
 async function searchSettlement(text, signal) {
   if (!savedToken() || text.length < SEARCH_LETTERS) return [];
-  const ask = (path, none) => requestSettlement(path, { signal }).catch(() => none);
-  const [{ owed }, { disputes }] = await Promise.all([ask("?period=latest&limit=1", { owed: [] }), ask("/disputes", { disputes: [] })]);
-  const partners = [...new Set([...owed, ...disputes].map((one) => one.partner))].filter((name) => name.startsWith(text));
-  return [...partners.map((id) => ({ kind: "partner", id })), ...disputes.filter((one) => one.id.startsWith(text) || partners.includes(one.partner)).map((one) => ({ ...one, kind: "dispute" }))];
+  return (await import("./settlement/search.js")).searchSettlement(text, signal);
 }
+
+const pathOf = (result) => result.path ?? VIEW_PATHS[result.kind](result);
 
 /** Show the objects with an id; a single result is opened at once. */
 export async function showSearch(main, { text }, signal) {
@@ -247,14 +245,15 @@ export async function showSearch(main, { text }, signal) {
     fetchJson(`v1/search?q=${encodeURIComponent(text)}`, { signal }), searchSettlement(text.trim().toLowerCase(), signal)]);
   const results = [...settled, ...onChain];
   if (results.length === 1) {
-    location.replace(`#/${VIEW_PATHS[results[0].kind](results[0])}`);
+    location.replace(`#/${pathOf(results[0])}`);
     return "Search";
   }
   setContent(main, pageHeading("Search"), h("p", { class: "lead" }, results.length ? `${results.length} results for ` : "Nothing found for ",
     h("code", { class: "id" }, q)),
     results.length ? panel(null, table("Results", [["What"], ["Id"], ["Which"]], results.map((r) => [
-      r.kind, h("a", { href: `#/${VIEW_PATHS[r.kind](r)}` }, fullId(r.id)), about[r.kind](r)]), { hidden: true }))
+      r.kind, h("a", { href: `#/${pathOf(r)}` }, fullId(r.id)), r.about ?? about[r.kind](r)]), { hidden: true }))
       : h("p", { class: "note" }, "Heights, ids of blocks, transactions, members and keys are known, of ids the first four digits "
-        + "or more; records as transaction/place, or by record key for some time. Numbers and Call-IDs are not on the chain."));
+        + "or more; records as transaction/place, or by record key for some time. Numbers and Call-IDs are not on the chain. "
+        + "To find a statement by its digest, sign in under Settlement first."));
   return "Search";
 }

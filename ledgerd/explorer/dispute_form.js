@@ -2,10 +2,11 @@
 
 import { queryString } from "./api.js";
 import { emptyCell, field, pageHeading } from "./components.js";
-import { submitForm, text, wordsField } from "./disputes.js";
 import { h, setContent, table } from "./dom.js";
 import * as f from "./format.js";
-import { errorText, isOver, money, monthName, requestSettlement, signedMoney, sumAmounts, withToken } from "./settlement_api.js";
+import { commentField, options, readOnlyNote, select, showProblem, statusArea, submitForm, textInput } from "./settlement/forms.js";
+import { settlementPage } from "./settlement/frame.js";
+import { errorText, money, periodName, requestSettlement, signedMoney, sumAmounts } from "./settlement_api.js";
 
 const DAY_MS = 86_400_000;
 /** Number of past days that can be chosen individually. */
@@ -15,16 +16,12 @@ const SELECTION_FIELDS = ["partner", "period", "reason", "outcome", "destination
 const OUTCOMES = [["", "selected by the reason"], ["differs", "that differ"], ["only-ours", "only you have"], ["only-theirs", "only they have"]];
 const DIRECTIONS = [["", "both"], ["outgoing", "outgoing"], ["incoming", "incoming"]];
 
-const options = (pairs, value) => pairs.map(([key, words]) => h("option", { value: key, selected: key === value }, words));
-const select = (name, pairs, value) => h("select", { name }, options(pairs, value));
-
 /** Show the form, filled with the values in the address. With a `record`, only its call is chosen. */
-export const showDisputeForm = withToken("Open a dispute", async (main, { query }, signal) => {
-  const [{ reasons }, { owed }] = await Promise.all([
-    requestSettlement("/disputes", { signal }), requestSettlement(queryString({ period: "latest", limit: 1 }), { signal })]);
-  const partners = [...new Set([...owed.map((row) => row.partner), ...(query.partner ? [query.partner] : [])])].sort();
-  if (!partners.length) {
-    setContent(main, pageHeading("Open a dispute"), h("p", { class: "panel empty-note" }, "There are no calls with partners yet."));
+export const showDisputeForm = settlementPage("Disputes", async (main, { query, session }, signal) => {
+  const [{ reasons }, { accounts }] = await Promise.all([requestSettlement("/disputes", { signal }), requestSettlement("/accounts", { signal })]);
+  const partners = [...new Set([...accounts.map((account) => account.partner), ...(query.partner ? [query.partner] : [])])].sort();
+  if (!partners.length || !session.maySign) {
+    setContent(main, pageHeading("Open a dispute"), session.maySign ? h("p", { class: "panel empty-note" }, "You have no agreement with a partner yet.") : readOnlyNote());
     return "Open a dispute";
   }
   const list = h("div", { role: "group", "aria-label": "Calls in this claim" });
@@ -35,7 +32,7 @@ export const showDisputeForm = withToken("Open a dispute", async (main, { query 
     const records = ticks.filter((tick) => tick.checked).map((tick) => tick.value);
     // An empty list means all calls. Only a wrong price can be claimed without calls, by its amount.
     if (ticks.length && !records.length && !(given.reason === "rate" && given.amount)) {
-      setContent(form.querySelector("[data-told]"), h("p", { class: "banner warn", role: "alert" }, "Choose at least one call."));
+      showProblem(form, "Choose at least one call.");
       return;
     }
     submitForm(form, "/disputes", { ...given, records: records.length === ticks.length && list.querySelector("[data-more]") ? [] : records }, (dispute) => { location.hash = `#/settlement/dispute/${dispute.id}`; });
@@ -43,18 +40,21 @@ export const showDisputeForm = withToken("Open a dispute", async (main, { query 
   h("p", null, "You claim that these calls are billed by your records. Only the partner sees the list of calls, and the arbiter if one is asked."),
   h("div", { class: "fields-grid" },
     field("Partner", select("partner", partners.map((name) => [name, name]), query.partner)),
-    field("Day or month, UTC", periodField(owed, query.period)),
+    field("Period", periodField(accounts, query.period)),
     field("Reason", select("reason", Object.entries(reasons), query.reason ?? "duration"))),
   h("details", { open: Boolean(query.destination || query.direction) }, h("summary", null, "Limit the calls, or claim another amount"),
     h("div", { class: "fields-grid" },
-      field("Destination", text("destination", { value: query.destination ?? "" })), field("Direction", select("direction", DIRECTIONS, query.direction)),
-      field("Which calls", select("outcome", OUTCOMES, "")), field("Amount you claim", text("amount", { inputmode: "decimal", placeholder: "difference in money" })))),
+      field("Destination", textInput("destination", { value: query.destination ?? "" })), field("Direction", select("direction", DIRECTIONS, query.direction)),
+      field("Which calls", select("outcome", OUTCOMES, "")), field("Amount you claim", textInput("amount", { inputmode: "decimal", placeholder: "difference in money" })))),
   list,
-  h("div", { class: "answer-fields" }, wordsField()),
+  h("div", { class: "answer-fields" }, commentField()),
   h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Open the dispute")),
-  h("div", { "data-told": true, role: "status" }));
+  statusArea());
   setContent(main, pageHeading("Open a dispute"), form);
-  const currencyOf = (name) => owed.find((row) => row.partner === name && row.currency)?.currency;
+  const currencyOf = (name) => {
+    const currencies = new Set(accounts.find((account) => account.partner === name)?.periods.flatMap((row) => row.payments.map((payment) => payment.currency)));
+    return currencies.size === 1 ? [...currencies][0] : "";
+  };
   let last = null;
   const look = async (only = "") => {
     const asked = last = queryString(Object.fromEntries(SELECTION_FIELDS.map((name) => [name, form.elements[name].value.trim()])));
@@ -67,14 +67,13 @@ export const showDisputeForm = withToken("Open a dispute", async (main, { query 
   return "Open a dispute";
 });
 
-/** Return the options of the period: past months with calls, and past days. */
-function periodField(owed, chosen) {
-  const months = [...new Set(owed.map((row) => row.month))].filter(isOver).sort().reverse();
+/** Return the options of the period: billing periods that are over, and past days. */
+function periodField(accounts, chosen) {
   const days = Array.from({ length: RECENT_DAYS }, (_, back) => f.utcDay(Date.now() - (back + 1) * DAY_MS));
-  const others = chosen && isOver(chosen) && ![...months, ...days].includes(chosen) ? [chosen] : [];
-  return h("select", { name: "period" },
-    h("optgroup", { label: "Months" }, options(months.map((month) => [month, monthName(month)]), chosen)),
-    h("optgroup", { label: "Days" }, options([...days, ...others].map((day) => [day, f.dayName(day)]), chosen)));
+  const ended = accounts.flatMap((account) => account.periods).filter((row) => row.state !== "running").map((row) => row.period);
+  const periods = [...new Set([...ended, ...(chosen ? [chosen] : [])])].filter((period) => !days.includes(period)).sort().reverse();
+  const group = (label, names) => h("optgroup", { label }, options(names.map((name) => [name, periodName(name)]), chosen));
+  return h("select", { name: "period" }, group("Billing periods", periods), group("Days", days));
 }
 
 /** Return the calls of a claim with a tick for each, and their sum. `only`: the record of the only call that is ticked. */

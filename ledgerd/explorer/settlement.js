@@ -1,15 +1,15 @@
-// The settlement page for billing analysts: what partners and we owe each other, where the records differ, and why.
+// The calls with partners: what they cost by each side's records, where the records differ, and why.
 
 import { queryString, viewUrl } from "./api.js";
-import { balancesPanel } from "./balances.js";
 import { shareBar } from "./charts.js";
 import { choiceLinks, downloadButton, downloadButtons, muted, pageHeading, tile } from "./components.js";
-import { disputesTable, refusals } from "./disputes.js";
 import { h, setContent, table, update } from "./dom.js";
 import * as f from "./format.js";
 import {
-  errorText, isZero, monthName, money, periodName, reasonText, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts, withToken,
+  errorText, isZero, monthName, money, periodName, reasonText, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts,
 } from "./settlement_api.js";
+import { settlementPage } from "./settlement/frame.js";
+import { statementPath } from "./settlement/parts.js";
 import { differencesPanel, downloadRows } from "./settlement_calls.js";
 import { qualityPanel } from "./settlement_quality.js";
 
@@ -20,52 +20,42 @@ const FILTERS = ["order", "trunk", "destination", "reason", "direction"];
 const today = () => f.utcDay(Date.now());
 
 /** Show settlement with all partners or one, for a day or a month; the latest month with calls if the address has no date. */
-export const showSettlement = withToken("Settlement", async (main, { query }, signal) => {
+export const showSettlement = settlementPage("Calls", async (main, { query }, signal) => {
   const { partner = "", after = "" } = query;
   const filters = Object.fromEntries(FILTERS.map((name) => [name, query[name] ?? ""]));
   const request = (period) => requestSettlement(queryString({ period, partner, ...filters, after }), { signal });
   let found = await request(query.period || "latest");
   const { period } = found;
   const chosen = { period, partner, ...filters };
-  let disputes = null;
-  const [sums, agreed, details] = ["div", "div", "div"].map((name) => h(name));
+  const [sums, details] = [h("div"), h("div")];
   const trouble = h("div", { role: "status" });
-  setContent(main, pageHeading("Settlement", partner ? ` with ${partner}` : ""),
+  setContent(main, pageHeading(`Calls with ${partner || "partners"}`),
     periodChoice(found, chosen, downloadButtons(`differences-${period}`, () => downloadRows(chosen, signal),
-      downloadButton("Excel", `settlement-${period}.xlsx`, () => requestFile(`/workbook${queryString({ period, partner })}`)))), trouble, sums, agreed, details);
+      downloadButton("Excel", `settlement-${period}.xlsx`, () => requestFile(`/workbook${queryString({ period, partner })}`)))), trouble, sums, details);
   const draw = () => {
     update(sums, totals(found, chosen));
-    update(details, detailPanels({ ...found, disputes }, chosen));
+    update(details, detailPanels(found, chosen));
   };
   draw();
-  // Disputes are read from letters on the chain, which takes longer, so the calls are shown first.
-  const askDisputes = async () => {
-    const isFirst = disputes === null;
-    ({ disputes } = await requestSettlement("/disputes", { signal }).catch(() => ({ disputes })));
-    // Once it has read the disputes, the node can tell which calls are in one.
-    if (isFirst && disputes?.length) found = await request(period).catch(() => found);
-    if (!signal.aborted) draw();
-  };
-  const askBalances = async () => {
-    const balances = await requestSettlement(`/balances${queryString({ partner })}`, { signal }).catch(() => null);
-    const partners = [...new Set(found.balances.map((one) => one.partner))];
-    if (balances && partners.length && !signal.aborted) setContent(agreed, balancesPanel(balances, partners, period, askBalances));
-  };
-  askBalances();
-  askDisputes();
+  // Disputes take longer to read, so the calls are shown first. Once it has read them, the service marks disputed calls.
+  requestSettlement("/disputes", { signal }).then(async ({ disputes }) => {
+    if (!disputes.length) return;
+    found = await request(period);
+    draw();
+  }).catch(() => {});
   // Only a current day or month is updated: past ones hardly change.
   if (today().startsWith(period)) {
     refreshRegularly(signal, async () => {
       try {
         found = await request(period);
         setContent(trouble);
-        await askDisputes();
+        draw();
       } catch (error) {
         if (!signal.aborted) setContent(trouble, h("p", { class: "banner warn" }, `${errorText(error)} This page shows the state at ${f.utcTime(found.time_ms)} UTC.`));
       }
     });
   }
-  return "Settlement";
+  return "Calls with partners";
 });
 
 function periodChoice({ owed }, { period, partner }, files) {
@@ -73,22 +63,21 @@ function periodChoice({ owed }, { period, partner }, files) {
   const months = [...new Set([day.slice(0, 7), ...owed.map((row) => row.month)])].sort().reverse().slice(0, 3);
   const named = [[day, "Today"], [f.utcDay(Date.now() - DAY_MS), "Yesterday"], ...months.map((month) => [month, monthName(month)])];
   const all = named.some(([known]) => known === period) ? named : [...named, [period, periodName(period)]];
-  const field = h("input", { type: "date", value: period.length > 7 ? period : "", max: day, onchange: ({ target }) => {
+  const field = h("input", { type: "date", value: /^[\d-]{10}$/.test(period) ? period : "", max: day, onchange: ({ target }) => {
     if (target.value) location.hash = viewUrl("settlement", { period: target.value, partner });
   } });
   return h("div", { class: "tools" },
     choiceLinks("Period, UTC", all.map(([value, text]) => [text, viewUrl("settlement", { period: value, partner }), value === period])),
     h("label", { class: "day" }, h("span", null, "Another day"), field),
-    partner ? h("a", { href: viewUrl("settlement", { period }) }, "All partners") : null, files);
+    partner ? [h("a", { href: `#/${statementPath(partner, period)}` }, "Statement"), h("a", { href: viewUrl("settlement", { period }) }, "All partners")] : null, files);
 }
 
 const totals = (found, query) => [tiles(found, query.period), leftOutNote(found), reasonsView(found, query), found.owed.length ? amountsDue(found, query.partner) : null];
 
 function detailPanels(found, query) {
-  const { period, partner } = query;
+  const { period } = query;
   return [
     found.lines.length ? statementPanel(found, period) : null,
-    disputesPanel(found.disputes?.filter((one) => !partner || one.partner === partner), period, partner),
     differencesPanel(found, query),
     qualityPanel(found.quality, query),
     found.trunks.length + found.destinations.length ? h("div", { class: "grid two" },
@@ -110,7 +99,7 @@ function leftOutNote({ left_out: counts = {} }) {
 /** Return rows grouped by currency, as a list of [currency, rows]. */
 const byCurrency = (rows) => [...Map.groupBy(rows.filter((row) => row.currency), (row) => row.currency)];
 
-const advantageText = (amount) => (isZero(amount) ? "by either side's records you are owed the same" : `${amount.startsWith("-") ? "worse" : "better"} for you by your records`);
+const advantageText = (amount) => (isZero(amount) ? "both sides' records give the same amount" : `${amount.startsWith("-") ? "their" : "your"} records are more in your favour`);
 
 function tiles({ outcomes, balances }, period) {
   const calls = Object.values(outcomes).reduce((sum, count) => sum + count, 0);
@@ -138,7 +127,7 @@ function reasonsView({ balances }, query) {
         ...reasons.map(([reason, ones]) => [
           listed(reason) ? h("a", { href: viewUrl("settlement", { ...query, reason }) }, name(reason)) : name(reason),
           f.count(count(ones, "calls")), signedMoney(sumAmounts(ones.map((one) => one.amount)))]),
-        [h("strong", null, "In all"), "", h("strong", null, signedMoney(sumAmounts(rows.map((row) => row.difference))))],
+        [h("strong", null, "Total"), "", h("strong", null, signedMoney(sumAmounts(rows.map((row) => row.difference))))],
       ], { hidden: true }),
       h("p", { class: "note" }, "Plus: by your records you are owed more, or pay less, than by the partner's.",
         unpriced ? ` Without a price, and counted as zero: ${f.plural(unpriced, "call")}.` : ""));
@@ -152,8 +141,8 @@ function whoPaysText(partner, { owed_to_us: amount, currency }) {
 }
 
 function amountsDue({ owed: rows }, partner) {
-  return h("section", { class: "panel owed", "aria-label": "Amounts due" }, h("h2", null, "Amounts due"),
-    table("Amounts due, by month and partner",
+  return h("section", { class: "panel owed", "aria-label": "Charges by month" }, h("h2", null, "Charges by month"),
+    table("Charges by month and partner",
       [["Month"], ["Partner"], ["By your records", "long"], ["By the partner's", "long"], ["You charge", "n"], ["They charge", "n"], ["Calls", "n"], ["Differ", "n"]],
       rows.map((row) => [
         h("a", { href: viewUrl("settlement", { period: row.month, partner: row.partner }) }, monthName(row.month)),
@@ -162,7 +151,7 @@ function amountsDue({ owed: rows }, partner) {
         !row.currency ? "–" : row.ours.owed_to_us === row.theirs.owed_to_us ? muted("the same") : whoPaysText(row.partner, row.theirs),
         money(row.ours.we_charge, ""), money(row.ours.they_charge, ""), f.count(row.calls), f.count(row.differing),
       ]), { hidden: true }),
-    h("p", { class: "note" }, "Answered calls that began in the month, UTC. Calls that only a partner has get a price once it has told you theirs."));
+    h("p", { class: "note" }, "Answered calls that began in the month, UTC, before disputes and adjustments. The amounts to pay are under ", h("a", { href: viewUrl("settlement/statements", { partner }) }, "Statements"), "."));
 }
 
 /** Return what a partner and we charge each other for the period, by destination, with the sums. */
@@ -176,20 +165,13 @@ function statementPanel({ lines, balances }, period) {
     both(line, (side) => f.count(side.seconds)), amounts(line)];
   const sum = (balance, name, key) => [h("strong", null, name), "", "", "", h("strong", null, amounts({
     currency: balance.currency, ours: { amount: balance.ours[key] }, theirs: { amount: balance.theirs[key] } }))];
-  return h("section", { class: "panel owed", "aria-label": "Statement" },
-    h("div", { class: "panel-head" }, h("h2", null, "Statement"), muted(periodName(period))),
+  return h("section", { class: "panel owed", "aria-label": "Charges by destination" },
+    h("div", { class: "panel-head" }, h("h2", null, "Charges by destination"), muted(periodName(period))),
     table("By direction and destination", [["Direction"], ["Destination", "long"], ["Calls", "n"], ["Seconds", "n"], ["Amount", "n"]], [
       ...lines.map(row),
       ...balances.filter((one) => one.currency).flatMap((one) => [sum(one, "You charge", "we_charge"), sum(one, "They charge", "they_charge"), sum(one, "Owed to you", "owed_to_us")]),
     ], { hidden: true }),
-    h("p", { class: "note" }, "By your records; behind a slash by theirs, where they differ."));
-}
-
-function disputesPanel(disputes, period, partner) {
-  return h("section", { class: "panel", "aria-label": "Disputes" },
-    h("div", { class: "panel-head" }, h("h2", null, "Disputes"), h("a", { href: viewUrl("settlement/open", { partner, period }) }, "Open a dispute")),
-    disputes ? refusals(disputes) : null,
-    disputes?.length ? disputesTable(disputes) : h("p", { class: "empty-note" }, disputes ? "No disputes." : "Loading disputes…"));
+    h("p", { class: "note" }, "By your records. Where the partner's records differ, their figure follows the slash."));
 }
 
 function largestDifferences(heading, column, rows, { period, partner }, none) {
@@ -200,5 +182,5 @@ function largestDifferences(heading, column, rows, { period, partner }, none) {
     !rows.length ? h("p", { class: "empty-note" }, none) : table(`${heading} whose calls differ most`,
       [[column, "long"], ["Differ", "n"], ["Difference", "n"], ["", "wide"]],
       rows.map((row) => [[h("a", { href: calls(row) }, row.name), partner ? null : muted(` ${row.partner}`)], `${f.count(row.differing)} of ${f.count(row.calls)}`, money(row.apart, row.currency), shareBar(part(row))]), { hidden: true }),
-    rows.length ? h("p", { class: "note" }, "What is too much and what is too little, added up without signs.") : null);
+    rows.length ? h("p", { class: "note" }, "Overcharges and undercharges are added without their signs.") : null);
 }

@@ -1,8 +1,6 @@
-// Requests settlement data from the node. If it refuses the token, the view asks for another one.
+// Requests settlement data from the node, and formats periods and amounts.
 
-import { ApiError, fetchFile, fetchJson, savedToken, saveToken } from "./api.js";
-import { pageHeading } from "./components.js";
-import { h, setContent } from "./dom.js";
+import { fetchFile, fetchJson, savedToken } from "./api.js";
 import * as f from "./format.js";
 
 /** Return the JSON at `path` below v1/settlement; `options` as for fetchJson. */
@@ -20,24 +18,6 @@ export function errorText(error) {
   return text[0].toUpperCase() + text.slice(1);
 }
 
-const isAboutToken = (error) => error instanceof ApiError && [401, 403].includes(error.status);
-
-/** Return a view that calls `show(main, found, signal)`, after asking for a token if the node requires another one. */
-export function withToken(name, show) {
-  return async function view(main, found, signal) {
-    try {
-      return await show(main, found, signal);
-    } catch (error) {
-      if (!isAboutToken(error)) throw error;
-      signal.throwIfAborted();
-      setContent(main, pageHeading(name), tokenForm(savedToken() ? errorText(error) : "", () => view(main, found, signal).catch((fault) => {
-        if (!signal.aborted) setContent(main, pageHeading(name), h("div", { class: "banner warn", role: "alert" }, h("p", null, errorText(fault))));
-      })));
-      return name;
-    }
-  };
-}
-
 const REFRESH_MS = 3_000;
 
 /** Call `look` regularly while the view and the page are visible. */
@@ -48,24 +28,15 @@ export async function refreshRegularly(signal, refresh) {
   }
 }
 
-function tokenForm(wrong, onToken) {
-  const field = h("input", {
-    name: "token", type: "password", placeholder: "lt_…", autocomplete: "off", required: true, "aria-invalid": wrong ? "true" : null,
-    "aria-describedby": "token-note",
-  });
-  return h("form", { class: "panel own token", "aria-label": "Token", onsubmit: (event) => {
-    event.preventDefault();
-    saveToken(field.value.trim());
-    onToken();
-  } },
-  wrong ? h("p", { class: "warn", role: "alert" }, wrong) : h("p", null, "Settlement data is confidential. Enter a token of your company to see it."),
-  h("div", { class: "other" }, h("label", null, h("span", null, "Token with the role settle-read or settle"), field), h("button", { class: "primary" }, "Show")),
-  h("p", { class: "note", id: "token-note" }, "From the operator of this node. It is kept until this tab is closed."));
-}
-
-/** Return a month, or a month or day, in words. */
+/** Return a month, or any period, in words. */
 export const monthName = (month) => new Date(`${month}-01`).toLocaleDateString("en-GB", { month: "long", year: "numeric", timeZone: "UTC" });
-export const periodName = (period) => (period.length > 7 ? f.dayName(period) : monthName(period));
+export function periodName(period) {
+  const [, year, week] = period.match(/^(\d{4})-W(\d\d)$/) ?? [];
+  const [, month, half] = period.match(/^(.{7})-H([12])$/) ?? [];
+  if (week) return `Week ${Number(week)} of ${year}`;
+  if (half) return `${half === "1" ? "First" : "Second"} half of ${monthName(month)}`;
+  return period.length > 7 ? period.split("..").map(f.dayName).join(" to ") : monthName(period);
+}
 
 const amountFormat = new Intl.NumberFormat("en", { minimumFractionDigits: 2, maximumFractionDigits: 4 });
 

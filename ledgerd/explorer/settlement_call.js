@@ -8,14 +8,16 @@ import { factList, h, link, setContent } from "./dom.js";
 import { loadChoices } from "./filters.js";
 import * as f from "./format.js";
 import { disputeTag } from "./settlement_calls.js";
-import { describeDifference, isOver, money, requestSettlement, withToken } from "./settlement_api.js";
+import { describeDifference, errorText, isOver, money, requestSettlement } from "./settlement_api.js";
+import { callCorrectionForm } from "./settlement/corrections.js";
+import { settlementPage } from "./settlement/frame.js";
 
 /** The dispute reason for each kind of difference. */
 const REASONS = { talk: "duration", "time-out": "duration", answered: "volume", "called number": "destination", origin: "rate", "only-ours": "volume", "only-theirs": "volume", duplicate: "double-count" };
 const SIDES = ["ours", "theirs"];
 
 /** Show the call to which the record at `tx` and `index` belongs. */
-export const showSettledCall = withToken("A call with a partner", async (main, { tx, index }, signal) => {
+export const showSettledCall = settlementPage("Calls", async (main, { tx, index, session }, signal) => {
   const call = await requestSettlement(`/calls/${tx}/${index}`, { signal });
   const places = SIDES.map((side) => call[`record_${side}`]);
   const [choices, ...records] = await Promise.all([loadChoices(signal), ...places.map((place) => place && fetchJson(`v1/records/${place}`, { signal }))]);
@@ -25,6 +27,7 @@ export const showSettledCall = withToken("A call with a partner", async (main, {
     h("p", { class: "lead" }, h("span", { class: call.outcome === "matched" ? "tag good" : "tag bad" }, describeDifference(call)), disputeTag(call), " ",
       `${f.utcSecond(Date.parse(call.start))} UTC`, call.direction ? `, ${call.direction}` : "", where ? ` to ${where}` : "", call.trunk ? muted(` over ${call.trunk}`) : null),
     billedAmountsPanel(call, places),
+    panel("Numbers and Call-ID", await partiesView(places[0], session, signal)),
     known.length > 1 ? recordedBeside(known, choices.rows, null, calledNumber(call)) : onlyRecordView(known[0], call),
     panel("Details", factList(
       ["Records", places.map((place, side) => place && [side && places[0] ? " · " : null, link(`record/${place}`, side ? `${call.partner}'s` : "yours")])],
@@ -33,9 +36,20 @@ export const showSettledCall = withToken("A call with a partner", async (main, {
       muted(" Each proves its record to anybody.")]],
       ["Dispute", disputeLink(call)],
       ["That day", h("a", { href: viewUrl("settlement", { period: call.start.slice(0, 10), partner: call.partner }) }, `Calls with ${call.partner} on ${f.dayName(call.start.slice(0, 10))}`)],
-    )));
+    )), places[0] && session.maySign ? callCorrectionForm(call) : null);
   return `A call with ${call.partner}`;
 });
+
+/** Return the numbers and the Call-ID from our own record at `place`. They are never on the ledger. */
+async function partiesView(place, session, signal) {
+  const note = (text) => h("p", { class: "empty-note" }, text);
+  if (!place) return note("Only the partner has a record of this call, so its numbers are unknown.");
+  if (!session.roles.includes("private")) return note("Hidden. To see them, your token also needs the role private.");
+  const text = (value) => (value === null ? muted("erased") : value ? h("code", { class: "id" }, value) : muted("not recorded"));
+  return requestSettlement(`/calls/${place}/parties`, { signal }).then(
+    ({ caller, callee, call_id: callId }) => factList(["Calling number", text(caller)], ["Called number", text(callee)], ["Call-ID", text(callId)]),
+    (error) => note(errorText(error)));
+}
 
 /** Return the link to the form that claims this call alone; null if the records match. */
 function disputeLink(call) {

@@ -25,6 +25,7 @@ export function differencesPanel(found, query) {
   return h("section", { class: "panel differences", "aria-label": "Calls that differ" },
     h("div", { class: "panel-head" }, h("h2", null, "Calls that differ", filters.length ? `: ${filters.join(", ")}` : ""),
       filters.length ? h("a", { href: viewUrl("settlement", { period, partner, order }) }, "All calls") : null,
+      found.differences.length ? h("a", { href: viewUrl("settlement/open", { partner, period }) }, "Open a dispute") : null,
       muted(periodName(period), f.utcDay(Date.now()).startsWith(period) ? `, as of ${f.utcTime(found.time_ms)} UTC` : "")),
     found.differences.length ? choiceLinks("Shown first", ORDERS.map(([name, text]) => [text, viewUrl("settlement", { ...query, order: name }), name === order])) : null,
     differencesTable(found, query));
@@ -39,7 +40,7 @@ export const disputeTag = ({ dispute }) => (dispute
 
 function differencesTable({ differences: rows, differences_before: before, differences_total: total, outcomes }, query) {
   if (!rows.length) return h("p", { class: "empty-note" }, Object.keys(outcomes).length ? "No calls differ." : "No calls in this period.");
-  const at = query.period.length > 7 ? f.utcTime : f.utcSecond;
+  const at = /^[\d-]{10}$/.test(query.period) ? f.utcTime : f.utcSecond;
   const only = (name, value, text = value) => h("a", { class: "quiet", href: viewUrl("settlement", { ...query, [name]: value }) }, text);
   return [
     table("Calls that differ", COLUMNS.map(([title, kind, name]) => [title, kind, sortLink(name, query)]),

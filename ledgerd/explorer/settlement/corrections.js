@@ -1,0 +1,128 @@
+// Corrections of records, and credit and debit notes: the lists, the forms that make them, and a page for each.
+
+import { viewUrl } from "../api.js";
+import { emptyCell, field, muted, pageHeading } from "../components.js";
+import { ask, factList, h, link, setContent } from "../dom.js";
+import * as f from "../format.js";
+import { money, periodName, requestSettlement } from "../settlement_api.js";
+import { periodOf } from "./disputes.js";
+import { commentField, partnerAndPeriodFields, readOnlyNote, readUpload, select, signingForm, submitForm, textInput } from "./forms.js";
+import { settlementPage } from "./frame.js";
+import { capitalised, listing, paymentText, problemBanners, section, signatureList, signer, statementPath, tag, utcMinute } from "./parts.js";
+
+const KINDS = { correct: "Duration corrected", withdraw: "Withdrawn", reassign: "Assigned to this account" };
+const NOTE_TAGS = { proposed: "warn-tag", accepted: "good" };
+const RECORDS_SHOWN = 500;
+/** Number of past months that a note can be made for, even if the ledger has no calls in them. */
+const NOTE_MONTHS = 24;
+
+const noteTag = (note) => tag(note.turn.includes("accept") ? "answer required" : note.state, NOTE_TAGS[note.state]);
+
+export const showCorrections = settlementPage("Corrections", async (page, { query, session }, signal) => {
+  const { accounts, problems } = await requestSettlement("/accounts", { signal });
+  const notes = accounts.flatMap((account) => account.notes);
+  const corrections = accounts.flatMap((account) => account.corrections).toSorted((a, b) => b.height - a.height);
+  setContent(page, pageHeading("Corrections and notes"), problemBanners(problems),
+    section("Corrections", null, listing("Corrections", [["Change"], ["Partner"], ["Made by"], ["Calls of"], ["Records", "n"], ["Reason", "long"]],
+      corrections.map((row) => [link(`settlement/correction/${row.id}`, KINDS[row.kind]), row.partner, signer(row.made_by, row.actor), periodName(periodOf(row)), f.count(row.records.length), row.reason]),
+      "No records have been corrected.")),
+    section("Credit and debit notes", null, listing("Credit and debit notes", [["Amount"], ["Period"], ["Proposed by"], ["Reason", "long"], ["State"]],
+      notes.map((note) => [link(`settlement/note/${note.id}`, capitalised(paymentText(note.payment, session.member_id))), periodName(note.period), note.proposed_by, note.words || emptyCell(), noteTag(note)]),
+      "No notes.")),
+    !session.maySign ? readOnlyNote() : accounts.length ? h("div", { class: "grid two" }, correctionsForm(accounts, query), noteForm(accounts, query)) : null);
+  return "Corrections and notes";
+});
+
+const openCorrection = ([correction]) => { location.hash = `#/settlement/correction/${correction.id}`; };
+const kindField = () => field("Change", select("kind", [["correct", "Correct the duration"], ["withdraw", "Withdraw"]]));
+
+function correctionsForm(accounts, query) {
+  const send = ({ file, words, ...values }, form) => submitForm(form, "/corrections", readUpload(file).then((upload) => ({ ...values, reason: words, file: upload })), openCorrection);
+  return signingForm("Correct your records", send,
+    h("div", { class: "fields-grid" }, partnerAndPeriodFields(accounts, query), kindField()),
+    h("div", { class: "answer-fields" }, field("File of calls (CSV or Excel)", h("input", { type: "file", name: "file", required: true }))),
+    h("p", { class: "note" }, "One row for each call, with a column record or call_id. To correct durations, add a column seconds. You can also correct a single call on its page."),
+    h("div", { class: "answer-fields" }, commentField("Reason for the correction", { required: true })),
+    h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Send the corrections")));
+}
+
+/** Return the form that corrects or withdraws our record of one call. */
+export function callCorrectionForm(call) {
+  const seconds = textInput("seconds", { type: "number", min: 0, step: 1, required: true, value: call.seconds_ours });
+  const kind = kindField();
+  kind.addEventListener("change", ({ target }) => { seconds.disabled = target.value === "withdraw"; });
+  // The account's time zone or the partner's clock may put the call on a neighbouring day.
+  const [first, last] = [-1, 1].map((days) => f.utcDay(Date.parse(call.start) + days * 86_400_000));
+  const send = (values, form) => submitForm(form, "/corrections", {
+    partner: call.partner, period: `${first}..${last}`, kind: values.kind, reason: values.words,
+    changes: [{ record: call.record_ours, seconds: seconds.disabled ? null : Number(values.seconds) }],
+  }, openCorrection);
+  return signingForm("Correct your record", send, h("div", { class: "fields-grid" }, kind, field("Duration, seconds", seconds)),
+    h("div", { class: "answer-fields" }, commentField("Reason for the correction", { required: true })),
+    h("p", { class: "filter-end" }, h("button", null, "Send the correction"), muted(`The record stays on the ledger. ${call.partner} sees the correction and can dispute it.`)));
+}
+
+function noteForm(accounts, query) {
+  const now = new Date();
+  const periods = Array.from({ length: NOTE_MONTHS }, (_, back) => f.utcDay(Date.UTC(now.getUTCFullYear(), now.getUTCMonth() - back)).slice(0, 7));
+  const send = (values, form) => submitForm(form, "/notes", { ...values, currency: values.currency.trim().toUpperCase() }, (note) => { location.hash = `#/settlement/note/${note.id}`; });
+  return signingForm("Propose a note", send,
+    h("div", { class: "fields-grid" }, partnerAndPeriodFields(accounts, { ...query, periods }),
+      field("Kind", select("kind", [["credit", "Credit note: you owe"], ["debit", "Debit note: they owe"]])),
+      field("Amount", textInput("amount", { inputmode: "decimal", required: true })), field("Currency", textInput("currency", { maxlength: 3, placeholder: "as agreed" }))),
+    h("div", { class: "answer-fields" }, commentField("Reason for the note", { required: true })),
+    h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Propose the note"), muted("Once the partner accepts it, it appears on the next statement.")));
+}
+
+async function findInAccounts(list, id, signal) {
+  const { accounts } = await requestSettlement("/accounts", { signal });
+  return accounts.flatMap((account) => account[list]).find((item) => item.id === id);
+}
+
+function notFound(page, title) {
+  setContent(page, pageHeading(title), h("p", { class: "panel empty-note" }, `There is no such ${title.toLowerCase()}.`));
+  return title;
+}
+
+export const showCorrection = settlementPage("Corrections", async (page, { id, session }, signal) => {
+  const correction = await findInAccounts("corrections", id, signal);
+  if (!correction) return notFound(page, "Correction");
+  const { partner, records, made_by: maker } = correction;
+  const { calls } = await requestSettlement(`/corrections/${partner}/${id}/calls`, { signal });
+  const seconds = (value) => (value === null ? muted("no record") : `${f.count(value)}\u00a0s`);
+  const price = (value, call) => (value === null ? emptyCell() : money(value, call.currency));
+  const dispute = maker === partner && session.maySign ? h("a", { href: viewUrl("settlement/open", { partner, period: periodOf(correction), reason: correction.kind === "correct" ? "duration" : "volume" }) }, "Open a dispute") : null;
+  setContent(page, pageHeading(`Correction by ${maker}`),
+    section("Details", dispute, factList(["Change", `${KINDS[correction.kind]}: ${f.plural(records.length, "record")}`], ["Account", partner], ["Reason", correction.reason],
+      ["Signed by", [signer(maker, correction.actor), correction.time_ms ? muted(` · ${utcMinute(correction.time_ms)}`) : null]], ["Block", link(`block/${correction.height}`, f.count(correction.height))])),
+    section("Calls after the correction", records.length > RECORDS_SHOWN ? muted(`The first ${f.count(RECORDS_SHOWN)} records`) : null,
+      listing("Corrected calls", [["Start, UTC"], ["Destination", "long"], ["Yours", "n"], ["Theirs", "n"], ["Your price", "n"], ["Their price", "n"]],
+        calls.map((call) => [link(`settlement/call/${call.record_ours ?? call.record_theirs}`, f.utcSecond(Date.parse(call.start))), call.destination || emptyCell(),
+          seconds(call.seconds_ours), seconds(call.seconds_theirs), price(call.price_ours, call), price(call.price_theirs, call)]), "These calls are no longer in the account."),
+      h("details", null, h("summary", null, "The original records"), h("ul", { class: "names" }, records.slice(0, RECORDS_SHOWN).map((record) =>
+        h("li", null, link(`record/${record}`, h("code", null, `${record.slice(0, 8)}…${record.slice(64)}`))))))));
+  return `Correction by ${maker}`;
+});
+
+export const showNote = settlementPage("Corrections", async (page, { id, session }, signal) => {
+  const draw = (note) => {
+    const { payment, partner, period } = note;
+    const amount = money(payment.amount, payment.currency);
+    const labels = { accept: `Accept ${amount}`, reject: "Reject", withdraw: "Withdraw" };
+    const take = async (step) => {
+      if (step !== "accept" || await ask(`On the next statement, ${paymentText(payment, session.member_id)}. This cannot be undone.`, labels.accept)) {
+        submitForm(form, `/notes/${partner}/${id}`, { step, amount: payment.amount }, draw);
+      }
+    };
+    const form = signingForm(note.turn.includes("accept") ? "Your answer" : `Waiting for ${partner}`, () => {},
+      h("p", { class: "filter-end" }, note.turn.map((step) => h("button", { type: "button", class: step === "accept" ? "primary" : null, onclick: () => take(step) }, labels[step]))));
+    setContent(page, pageHeading(`${payment.pays === note.proposed_by ? "Credit" : "Debit"} note from ${note.proposed_by}`),
+      h("p", { class: "lead" }, noteTag(note), ` ${capitalised(paymentText(payment, session.member_id))}. Period: `, link(statementPath(partner, period), periodName(period))),
+      section("History", null, h("p", { class: "quote" }, note.words), signatureList(note.signatures, amount)),
+      !note.turn.length ? null : session.maySign ? form : readOnlyNote());
+  };
+  const note = await findInAccounts("notes", id, signal);
+  if (!note) return notFound(page, "Note");
+  draw(note);
+  return "Note";
+});

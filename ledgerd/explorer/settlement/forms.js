@@ -1,0 +1,74 @@
+// Forms that make the settlement service sign something.
+
+import { field } from "../components.js";
+import { h, setContent } from "../dom.js";
+import { errorText, periodName, requestSettlement } from "../settlement_api.js";
+
+/** Duration of a request that waits for a result: proxies may close longer ones after a minute. */
+const WAIT_S = 30;
+const UPLOAD_BYTES_MAX = 16 * 1024 * 1024;
+
+export const textInput = (name, attributes) => h("input", { name, autocomplete: "off", ...attributes });
+export const commentField = (label = "Comment for the partner", attributes = {}) => field(label, h("textarea", { name: "words", rows: 2, maxlength: 500, ...attributes }));
+export const options = (pairs, value) => pairs.map(([key, words]) => h("option", { value: key, selected: key === value }, words));
+export const select = (name, pairs, value) => h("select", { name }, options(pairs, value));
+export const statusArea = () => h("div", { "data-status": true, role: "status" });
+export const showProblem = (form, text) => setContent(form.querySelector("[data-status]"), h("p", { class: "banner warn", role: "alert" }, text));
+export const readOnlyNote = () => h("p", { class: "panel empty-note" }, "Your token is read-only. Signing requires a token with the role settle.");
+
+/** Return a form that calls `onSubmit(values, form)`. */
+export function signingForm(label, onSubmit, ...content) {
+  const onsubmit = (event) => {
+    event.preventDefault();
+    onSubmit(Object.fromEntries(new FormData(form)), form);
+  };
+  const form = h("form", { class: "panel own", "aria-label": label, onsubmit }, h("h2", null, label), ...content, statusArea());
+  return form;
+}
+
+/** Return fields for a partner and one of the periods of its account. */
+export function partnerAndPeriodFields(accounts, chosen) {
+  const partner = select("partner", accounts.map((account) => [account.partner, account.partner]), chosen.partner);
+  const period = h("select", { name: "period", required: true });
+  const fill = () => {
+    const known = accounts.find((account) => account.partner === partner.value).periods.map((row) => row.period);
+    const periods = new Set([...known, ...(chosen.periods ?? []), ...(chosen.period ? [chosen.period] : [])]);
+    setContent(period, options([...periods].map((name) => [name, periodName(name)]), chosen.period));
+  };
+  partner.addEventListener("change", fill);
+  fill();
+  return [field("Partner", partner), field("Period", period)];
+}
+
+/** Return a chosen file as the API takes it. */
+export async function readUpload(file) {
+  if (file.size > UPLOAD_BYTES_MAX) throw new Error(`The file is larger than ${UPLOAD_BYTES_MAX >> 20} MiB. Compress it, or split it.`);
+  const address = await new Promise((resolve, reject) => {
+    const reader = Object.assign(new FileReader(), { onload: () => resolve(reader.result), onerror: () => reject(reader.error) });
+    reader.readAsDataURL(file);
+  });
+  return { name: file.name, data: address.slice(address.indexOf(",") + 1) };
+}
+
+/** Have the service sign a step, and return its result once it is final. */
+export async function submitStep(path, body) {
+  let answer = await requestSettlement(`${path}?wait=${WAIT_S}`, { body });
+  while (answer.task_id) answer = await requestSettlement(`/tasks/${answer.task_id}?wait=${WAIT_S}`);
+  return answer;
+}
+
+/** Submit `body` (or a promise of it) for a form, and call `done` with the result. Errors appear in the form. */
+export async function submitForm(form, path, body, done) {
+  const status = form.querySelector("[data-status]");
+  const buttons = [...form.querySelectorAll("button:enabled")];
+  for (const button of buttons) button.disabled = true;
+  setContent(status, h("p", { class: "soft" }, "Submitting… This takes a few seconds."));
+  try {
+    await done(await submitStep(path, await body));
+    setContent(status);
+  } catch (error) {
+    showProblem(form, errorText(error));
+  } finally {
+    for (const button of buttons) button.disabled = false;
+  }
+}

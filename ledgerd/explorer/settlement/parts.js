@@ -1,0 +1,52 @@
+// Elements and wording that several settlement pages use.
+
+import { muted } from "../components.js";
+import { h, table } from "../dom.js";
+import * as f from "../format.js";
+import { isZero, money } from "../settlement_api.js";
+
+/** Return a panel with a heading, and optionally a link or note beside it. */
+export const section = (title, beside, ...content) => h("section", { class: "panel", "aria-label": title },
+  h("div", { class: "panel-head" }, h("h2", null, title), beside), ...content);
+
+/** Return a table whose caption is only for screen readers, or a sentence if there are no rows. */
+export const listing = (caption, columns, rows, empty) => (rows.length ? table(caption, columns, rows, { hidden: true }) : h("p", { class: "empty-note" }, empty));
+
+export const tag = (text, kind = "") => h("span", { class: `tag ${kind}` }, text);
+export const capitalised = (text) => text.replace(/^./, (first) => first.toUpperCase());
+export const minutes = (seconds) => new Intl.NumberFormat("en", { minimumFractionDigits: 1, maximumFractionDigits: 1 }).format(seconds / 60);
+export const utcMinute = (ms) => `${f.utcHour(ms)} UTC`;
+
+/** Return an amount with a proper minus sign. */
+export const amountText = (amount, currency = "") => money(amount, currency).replace("-", "\u2212");
+
+/** Return who pays whom, as seen by the member `own`. */
+export function paymentText({ pays, to, amount, currency }, own) {
+  if (isZero(amount)) return `nothing to pay in ${currency}`;
+  return pays === own ? `you pay ${to} ${money(amount, currency)}` : `${pays} pays you ${money(amount, currency)}`;
+}
+
+export const paymentsText = (payments, own) => payments.map((payment) => paymentText(payment, own)).join(" and ") || "nothing to pay";
+
+export const statementPath = (partner, period) => `settlement/statement/${partner}/${period}`;
+
+const PERIOD_STATES = {
+  running: ["running", ""], due: ["ready to send", "warn-tag"], draft: ["draft", ""], sent: ["awaiting approval", ""], received: ["to review", "warn-tag"],
+  agreed: ["agreed", "good"], superseded: ["superseded", ""],
+};
+
+export const periodTag = (state) => tag(...PERIOD_STATES[state]);
+
+/** Return the name of the person who signed, and of the carrier. */
+export const signer = (member, actor) => (actor ? [h("strong", null, actor), ` for ${member}`] : h("strong", null, member));
+
+const STEPS = { send: "sent the statement", agree: "approved the statement", propose: "proposed the note", accept: "accepted", reject: "rejected", withdraw: "withdrew" };
+
+/** Return signed steps as a timeline. `amount`: what was signed. */
+export const signatureList = (signatures, amount) => h("ol", { class: "course" }, signatures.map((signature) => h("li", null,
+  h("p", null, signer(signature.member, signature.actor), ` ${STEPS[signature.step] ?? signature.step}: ${amount}`,
+    muted(signature.time_ms ? ` · ${f.utcSecond(signature.time_ms)} UTC` : " · time not recorded")),
+  signature.overrides.map((override) => h("p", { class: "warn" }, capitalised(override))))));
+
+/** Return a warning for each partner whose account could not be read, so that a short list never looks complete. */
+export const problemBanners = (problems) => problems.map(({ partner, text }) => h("p", { class: "banner warn", role: "alert" }, `The account with ${partner} could not be read: ${text}`));

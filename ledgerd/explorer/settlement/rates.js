@@ -1,0 +1,82 @@
+// Rate notices: those sent and received, what each changes and would have cost last month, and the form to send one.
+
+import { emptyCell, field, muted, pageHeading, tile } from "../components.js";
+import { h, link, setContent } from "../dom.js";
+import * as f from "../format.js";
+import { isZero, money, periodName, requestSettlement, signedMoney } from "../settlement_api.js";
+import { readOnlyNote, readUpload, select, signingForm, submitForm } from "./forms.js";
+import { settlementPage } from "./frame.js";
+import { capitalised, listing, minutes, section, signer, tag, utcMinute } from "./parts.js";
+
+const DAY_MS = 86_400_000;
+const CHANGE_TAGS = { increase: "bad", removed: "bad", decrease: "good" };
+
+const stateTag = (notice) => (notice.problem ? tag("void", "bad") : notice.effective_ms > Date.now() ? tag("announced", "warn-tag") : tag("in effect", "good"));
+
+export const showRates = settlementPage("Rates", async (page, { session }, signal) => {
+  const { notices, notice_days: noticeDays } = await requestSettlement("/rates", { signal });
+  const preview = h("div");
+  const form = Object.keys(noticeDays).length ? noticeForm(noticeDays, preview)
+    : h("p", { class: "panel empty-note" }, "None of your agreements allows you to send rate notices. This requires an agreement with a notice period.");
+  setContent(page, pageHeading("Rates"),
+    section("Rate notices", null, listing("Rate notices", [["Sent, UTC"], ["From"], ["To"], ["Effective, UTC"], ["Increases", "n"], ["Decreases", "n"], ["New", "n"], ["Removed", "n"], ["State"]],
+      notices.map((notice) => [link(`settlement/rates/${notice.id}`, f.utcHour(notice.sent_ms)), notice.sender, notice.sender === notice.partner ? session.member_id : notice.partner, f.utcHour(notice.effective_ms),
+        ...[notice.increases, notice.decreases, notice.added, notice.removed].map(f.count), stateTag(notice)]), "No rate notices.")),
+    session.maySign ? form : readOnlyNote(), preview);
+  return "Rates";
+});
+
+/** Return the form that previews a notice in `preview`. The notice is sent from there. */
+function noticeForm(noticeDays, preview) {
+  const partner = select("partner", Object.entries(noticeDays).map(([name, days]) => [name, `${name} (${f.plural(days, "day")} of notice)`]));
+  const effective = h("input", { type: "date", name: "effective", required: true, min: f.utcDay(Date.now()) });
+  const suggest = () => { effective.value = f.utcDay(Date.now() + (noticeDays[partner.value] + 1) * DAY_MS); };
+  partner.addEventListener("change", suggest);
+  suggest();
+  const showPreview = (values, form) => {
+    const body = readUpload(values.file).then((file) => ({ partner: values.partner, effective: values.effective, is_complete: values.scope === "complete", file }));
+    submitForm(form, "/rates", body.then((request) => ({ ...request, is_preview: true })), async (detail) => setContent(preview, detailView(detail), sendForm(detail, await body)));
+  };
+  const form = signingForm("Send a rate notice", showPreview,
+    h("div", { class: "fields-grid" }, field("Partner", partner), field("Effective from, 00:00 UTC", effective),
+      field("Prefixes not in the file", select("scope", [["changes", "keep their rates"], ["complete", "are removed"]])),
+      field("Your rates (CSV or Excel)", h("input", { type: "file", name: "file", required: true }))),
+    h("p", { class: "filter-end" }, h("button", null, "Preview"), muted("Decreases and new prefixes may take effect at once. Nothing is sent until you confirm.")));
+  form.addEventListener("change", () => setContent(preview));
+  return form;
+}
+
+function sendForm({ notice }, body) {
+  if (notice.problem) return null;
+  const send = (_, form) => submitForm(form, "/rates", body, (sent) => { location.hash = `#/settlement/rates/${sent.notice.id}`; });
+  return signingForm("Confirm", send, h("p", { class: "filter-end" }, h("button", { class: "primary" }, `Send the notice to ${notice.partner}`),
+    muted("The rates take effect without the partner's approval. A later notice can replace them.")));
+}
+
+export const showRateNotice = settlementPage("Rates", async (page, { id }, signal) => {
+  const detail = await requestSettlement(`/rates/${id}`, { signal });
+  const { notice } = detail;
+  setContent(page, pageHeading(notice.sender === notice.partner ? `Rate notice from ${notice.sender}` : `Rate notice to ${notice.partner}`),
+    h("p", { class: "lead" }, stateTag(notice), " Sent by ", h("span", { class: "signer" }, signer(notice.sender, notice.actor)), ` on ${utcMinute(notice.sent_ms)}.`), detailView(detail));
+  return "Rate notice";
+});
+
+function detailView({ notice, changes, impact, notes }) {
+  const total = notice.increases + notice.decreases + notice.added + notice.removed;
+  const rate = (price) => (!price ? emptyCell() : [price.rate, h("span", { class: "second" }, price.terms)]);
+  const month = periodName(impact.month);
+  return [
+    notice.problem ? h("p", { class: "banner warn", role: "alert" }, `${capitalised(notice.problem)}. This notice changes no rates.`) : null,
+    notes.map((note) => h("p", { class: "banner" }, `${capitalised(note)}.`)),
+    h("section", { class: "tiles three", "aria-label": "Summary" },
+      tile("Effective", f.dayName(f.utcDay(notice.effective_ms)), `from ${f.utcMinute(notice.effective_ms)} UTC${notice.last_change_ms > notice.effective_ms ? `; the last change on ${f.dayName(f.utcDay(notice.last_change_ms))}` : ""}`),
+      tile("Changes", f.count(total), `${f.count(notice.increases)} up, ${f.count(notice.decreases)} down, ${f.count(notice.added)} new, ${f.count(notice.removed)} removed`),
+      tile(`Effect on ${month}`, impact.calls ? signedMoney(impact.difference, notice.currency) : "–",
+        impact.calls ? `${f.plural(impact.calls, "call")}: ${money(impact.after, "")} instead of ${money(impact.before, notice.currency)}` : "no calls in that month")),
+    section("What changes", changes.length < total ? muted(`${f.count(changes.length)} of ${f.count(total)}, the largest effects first`) : null,
+      listing("Rate changes", [["Prefix"], ["Destination", "long"], ["Change"], ["From, UTC"], [`Old, ${notice.currency}/min`, "n"], [`New, ${notice.currency}/min`, "n"], [`Minutes in ${month}`, "n"], ["Effect", "n"]],
+        changes.map((change) => [`+${change.prefix}`, [change.destination || emptyCell(), change.condition ? h("span", { class: "second" }, change.condition) : null], tag(change.kind, CHANGE_TAGS[change.kind]),
+          f.utcHour(change.from_ms), rate(change.old), rate(change.new), change.seconds ? minutes(change.seconds) : emptyCell(), isZero(change.effect) ? emptyCell() : signedMoney(change.effect)]), "No rate changes."),
+      impact.unpriced ? h("p", { class: "note" }, `${f.plural(impact.unpriced, "call")} of that month would have no price, and ${impact.unpriced === 1 ? "counts" : "count"} as zero.`) : null),
+  ];
+}

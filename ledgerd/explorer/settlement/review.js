@@ -1,0 +1,174 @@
+// The page on which a statement is reviewed and signed: its lines beside ours, disputes, gaps, and the amount to pay.
+
+import { queryString, readStored, store, viewUrl } from "../api.js";
+import { downloadButton, emptyCell, field, fullId, muted, pageHeading } from "../components.js";
+import { h, link, setContent, table } from "../dom.js";
+import * as f from "../format.js";
+import { isZero, money, periodName, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts } from "../settlement_api.js";
+import { disputesTable } from "./disputes.js";
+import { readOnlyNote, signingForm, submitForm } from "./forms.js";
+import { settlementPage } from "./frame.js";
+import { amountText, capitalised, minutes, paymentsText, periodTag, section, signatureList, statementPath } from "./parts.js";
+import { gapList } from "./statements.js";
+
+const NAME_STORAGE_KEY = "ledgerd-name-";
+
+export const showReview = settlementPage("Statements", async (page, { partner, period, query, session }, signal) => {
+  let isDraft = query.draft === "true";
+  let shown = null;
+  const request = () => requestSettlement(`/statements/${partner}/${period}${queryString({ draft: isDraft ? "true" : "" })}`, { signal });
+  const draw = async (review) => {
+    const { disputes } = await requestSettlement("/disputes", { signal });
+    shown = review;
+    setContent(page, reviewView(review, disputes, session, async () => {
+      isDraft = false;
+      history.replaceState(history.state, "", `#/${statementPath(partner, period)}`);
+      await draw(await request());
+      page.querySelector("h1").focus();
+    }));
+  };
+  await draw(await request());
+  // Figures never change under a user who can sign them: the page only updates itself while it is waiting.
+  refreshRegularly(signal, async () => {
+    if (shown.state !== "sent" && !isBlocked(shown)) return;
+    const review = await request().catch(() => shown);
+    if (JSON.stringify(review) !== JSON.stringify(shown)) await draw(review).catch(() => {});
+  });
+  return `Statement with ${partner}, ${periodName(period)}`;
+});
+
+const isBlocked = (review) => review.obstacles.some((obstacle) => !obstacle.accept);
+const negated = (amount) => (amount.startsWith("-") ? amount.slice(1) : `-${amount}`);
+
+function reviewView(review, disputes, session, onSigned) {
+  const { partner, period, state } = review;
+  const own = session.member_id;
+  const references = new Set(review.lines.map((line) => line.reference));
+  const related = disputes.filter((dispute) => dispute.partner === partner && (references.has(dispute.id) || (dispute.first_day <= review.last_day && review.first_day <= dispute.last_day)));
+  const origin = state === "draft" ? "Not sent yet" : review.made_by === own ? "Sent by you" : `Sent by ${partner}`;
+  return [
+    pageHeading(`Statement with ${partner}, ${periodName(period)}`),
+    h("p", { class: "lead" }, periodTag(state), ` ${origin}. Calls from ${f.dayName(review.first_day)} to ${f.dayName(review.last_day)}, ${review.time_zone}.`),
+    amountsPanel(review, own), linesPanel(review, own), doubtsPanel(review),
+    related.length ? section("Disputes", null, disputesTable(related)) : null,
+    state === "draft" || state === "received" ? (session.maySign ? approvalForm(review, own, onSigned) : readOnlyNote()) : null,
+    review.signatures.length ? section("Signatures", null, signatureList(review.signatures, review.payments.map(neutralText).join(" and ") || "nothing to pay"),
+      h("p", { class: "note" }, "Digest ", fullId(review.digest)),
+      state === "sent" && session.maySign ? h("p", { class: "note" }, `Waiting for ${partner}. `, h("a", { href: viewUrl(statementPath(partner, period), { draft: "true" }) }, "Prepare a new statement")) : null) : null,
+    filesPanel(review),
+  ];
+}
+
+const neutralText = ({ pays, to, amount, currency }) => (isZero(amount) ? `nothing to pay in ${currency}` : `${pays} pays ${to} ${money(amount, currency)}`);
+
+/** Return what is owed to `own` in a currency; negative if it pays. */
+function owedTo(own, payments, currency) {
+  const payment = payments.find((candidate) => candidate.currency === currency);
+  return !payment ? "0.00" : payment.pays === own ? negated(payment.amount) : payment.amount;
+}
+
+function amountsPanel({ partner, state, payments, our_payments: ours }, own) {
+  const currencies = [...new Set([...payments, ...ours].map((payment) => payment.currency))];
+  const figure = (title, amount, currency, note, kind) => h("div", { class: kind }, h("h2", null, title),
+    h("p", { class: "value" }, money(amount.replace("-", ""), ""), h("span", { class: "unit" }, ` ${currency}`)), h("p", { class: "note" }, note));
+  const payer = (amount) => (isZero(amount) ? "Nothing to pay" : amount.startsWith("-") ? `You pay ${partner}` : `${partner} pays you`);
+  return currencies.map((currency) => {
+    const [stated, expected] = [payments, ours].map((side) => owedTo(own, side, currency));
+    const gain = sumAmounts([stated, negated(expected)]);
+    return h("section", { class: `panel bill ${state === "received" ? "" : "single"}`, "aria-label": `Amount to pay in ${currency}` },
+      figure(state === "received" ? `${partner}'s statement` : "Amount to pay", stated, currency, payer(stated)),
+      state === "received" ? [figure("By your records", expected, currency, payer(expected)),
+        figure("Difference", gain, currency, isZero(gain) ? "The amounts agree" : gain.startsWith("-") ? `In ${partner}'s favour` : "In your favour", isZero(gain) ? "alike" : "apart")] : null);
+  });
+}
+
+function lineText({ text, causes, reference, period }, review) {
+  if (causes.includes("dispute") && reference) return link(`settlement/dispute/${reference}`, text);
+  if (causes.includes("note") && reference) return link(`settlement/note/${reference}`, text);
+  return period === review.period ? text : link(statementPath(review.partner, period), text);
+}
+
+/** Return the statement's lines and ours in pairs; a line that only one side has is paired with undefined. */
+function pairLines({ lines, our_lines: ourLines }) {
+  const keyOf = (line) => [line.period, line.reference, line.causes.includes("calls"), line.charged_by, line.currency].join();
+  const unpaired = [...ourLines];
+  const pairs = lines.map((line) => {
+    const place = unpaired.findIndex((candidate) => keyOf(candidate) === keyOf(line));
+    return [line, place < 0 ? undefined : unpaired.splice(place, 1)[0]];
+  });
+  return [...pairs, ...unpaired.map((line) => [undefined, line])];
+}
+
+function linesPanel(review, own) {
+  const isCompared = review.state === "received";
+  // Signed from our side, so that each column adds up to its total.
+  const owed = (line) => (!line ? "0.00" : line.charged_by === own ? line.amount : negated(line.amount));
+  const both = (stated, ours, show) => {
+    const [theirText, ourText] = [stated, ours].map((line) => (line && (line.calls || line.seconds) ? show(line) : "–"));
+    return !isCompared || theirText === ourText ? theirText : [theirText, h("span", { class: "second warn" }, `yours: ${ourText}`)];
+  };
+  const amounts = (stated, ours, currency) => {
+    const gain = sumAmounts([stated, negated(ours)]);
+    return [signedMoney(stated, currency), ...(isCompared ? [signedMoney(ours, currency), isZero(gain) ? emptyCell() : h("span", { class: "warn" }, signedMoney(gain, currency))] : [])];
+  };
+  const rows = pairLines(review).map(([stated, ours]) => {
+    const line = stated ?? ours;
+    return [[lineText(line, review), stated ? null : h("span", { class: "second warn" }, "not on the statement")], line.charged_by === own ? "you" : line.charged_by,
+      both(stated, ours, (side) => f.count(side.calls)), both(stated, ours, (side) => minutes(side.seconds)), ...amounts(owed(stated), owed(ours), line.currency)];
+  });
+  const totals = review.payments.map(({ currency }) => [h("strong", null, "Total"), "", "", "",
+    ...amounts(owedTo(own, review.payments, currency), owedTo(own, review.our_payments, currency), currency).map((cell) => h("strong", null, cell))]);
+  const columns = [["Line", "long"], ["Charged by"], ["Calls", "n"], ["Minutes", "n"], ...(isCompared ? [["Their statement", "n"], ["Your records", "n"], ["Difference", "n"]] : [["Amount", "n"]])];
+  return section("Lines", h("a", { href: viewUrl("settlement", { period: review.period, partner: review.partner }) }, "Calls by destination"),
+    table("Lines of the statement", columns, [...rows, ...totals], { hidden: true }), h("p", { class: "note" }, "Positive amounts are owed to you; negative amounts are owed by you."));
+}
+
+function doubtsPanel({ partner, period, differences, gaps, state }) {
+  const differing = differences.filter((difference) => difference.calls);
+  const items = differing.map(({ calls, amount, currency, threshold }) => h("li", null,
+    `${f.plural(calls, "call")} recorded differently, worth ${money(amount, currency)}`, isZero(threshold) ? ". " : ` (the agreed threshold is ${amountText(threshold, currency)}). `,
+    h("a", { href: viewUrl("settlement", { period, partner, order: "largest" }) }, "Show them"),
+    state === "agreed" ? null : [" · ", h("a", { href: viewUrl("settlement/open", { partner, period }) }, "Open a dispute")]));
+  return section("Differences and gaps", null, items.length ? h("ul", { class: "gaps" }, items) : null, gaps.length ? gapList(gaps, partner) : null,
+    items.length + gaps.length ? null : h("p", { class: "empty-note" }, state === "agreed" ? "No calls were left out of this statement." : "None: both carriers' records agree, and every call has a price."));
+}
+
+const ACCEPTANCES = {
+  difference: (value, currency) => `Accept differences of up to ${money(value, currency)}`,
+  unpriced: (value) => `Continue without ${f.plural(Number(value), "unpriced call")}`,
+  unexplained: (value, currency) => `Accept an unexplained deviation of up to ${money(value, currency)}`,
+};
+
+/** Return the form that signs exactly the figures shown. Each obstacle that can be accepted has its own box. */
+function approvalForm(review, own, onSigned) {
+  const { partner, period, digest, obstacles } = review;
+  const isOurs = review.state === "draft";
+  const currency = review.payments.length === 1 ? review.payments[0].currency : "";
+  const sign = (_, form) => {
+    const accepted = {};
+    for (const { accept, value } of obstacles.toSorted((a, b) => Number(a.value) - Number(b.value))) accepted[accept] = accept === "unpriced" ? Number(value) : value;
+    submitForm(form, "/balances", { partner, period, step: isOurs ? "send" : "agree", digest, ...accepted }, onSigned);
+  };
+  const explanation = ({ text, hint }) => [capitalised(text), hint].filter(Boolean).map((sentence) => sentence.replace(/\.?$/, ".")).join(" ");
+  return signingForm(isOurs ? "Send this statement" : "Approve this statement", sign,
+    obstacles.map((obstacle) => (obstacle.accept
+      ? h("label", { class: "accept" }, h("input", { type: "checkbox", required: true }),
+        h("span", null, h("strong", null, ACCEPTANCES[obstacle.accept](obstacle.value, currency)), h("span", { class: "second" }, explanation(obstacle))))
+      : h("p", { class: "banner warn" }, explanation(obstacle)))),
+    h("p", null, isOurs ? `Once ${partner} approves it, the period is closed.` : "Approval closes the period and cannot be undone.", " Later changes appear as adjustments on the next statement."),
+    h("p", { class: "filter-end" }, h("button", { class: "primary", disabled: isBlocked(review) }, `${isOurs ? "Send" : "Approve"}: ${paymentsText(review.payments, own)}`),
+      isOurs ? null : h("a", { href: viewUrl(statementPath(partner, period), { draft: "true" }) }, "Send your own statement instead")));
+}
+
+function filesPanel({ partner, period, state }) {
+  const stored = (member) => readStored("localStorage", NAME_STORAGE_KEY + member);
+  const nameField = (label, member) => field(label, h("textarea", { rows: 3, maxlength: 1000, oninput: ({ target }) => store("localStorage", NAME_STORAGE_KEY + member, target.value.trim()) }, stored(member)));
+  const draft = state === "draft" ? "true" : "";
+  const button = (label, ending, path) => downloadButton(label, `statement-${partner}-${period}.${ending}`, () => requestFile(path()));
+  return section("Documents", null,
+    h("p", { class: "downloads" }, button("PDF", "pdf", () => `/statements/${partner}/${period}/pdf${queryString({ draft, ours: stored(""), theirs: stored(partner) })}`), " · ",
+      button("Excel workbook", "xlsx", () => `/workbook${queryString({ period, partner, draft })}`), " · ",
+      button("Every call (CSV)", "csv", () => `/statements/${partner}/${period}/calls${queryString({ draft })}`),
+      muted(" The amount column of the CSV file adds up to the total.")),
+    h("details", { class: "own" }, h("summary", null, "Names, addresses and accounts on the PDF"), h("div", { class: "fields-grid" }, nameField("Yours", ""), nameField(partner, partner))));
+}

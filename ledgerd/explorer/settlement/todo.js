@@ -1,0 +1,128 @@
+// The first settlement page: what needs action, the most urgent first, and the state of each account.
+
+import { viewUrl } from "../api.js";
+import { emptyCell, muted, pageHeading } from "../components.js";
+import { h, link, setContent, update } from "../dom.js";
+import * as f from "../format.js";
+import { errorText, money, periodName, refreshRegularly, requestSettlement } from "../settlement_api.js";
+import { isRefused, mustAnswer, rejectionText } from "./disputes.js";
+import { settlementPage } from "./frame.js";
+import { capitalised, listing, minutes, paymentsText, paymentText, problemBanners, section, statementPath, tag, utcMinute } from "./parts.js";
+
+const DAY_MS = 86_400_000;
+/** A deadline is highlighted this long before it ends. */
+const URGENT_MS = 3 * DAY_MS;
+/** A rate notice is listed until this long after it took effect. */
+const RECENT_MS = 7 * DAY_MS;
+
+export const showToDo = settlementPage("To do", async (page, { session }, signal) => {
+  const [content, trouble] = [h("div"), h("div", { role: "status" })];
+  const load = async () => {
+    const answers = await Promise.all(["/accounts", "/disputes", "/rates"].map((path) => requestSettlement(path, { signal })));
+    update(content, overview(Object.assign({}, ...answers), session.member_id));
+  };
+  setContent(page, pageHeading("Settlement"), trouble, content);
+  await load();
+  refreshRegularly(signal, () => load().then(() => setContent(trouble),
+    (error) => setContent(trouble, h("p", { class: "banner warn" }, `${errorText(error)} This page may be out of date.`))));
+  return "Settlement";
+});
+
+function overview({ accounts, problems, disputes, notices }, own) {
+  const each = (items) => accounts.flatMap((account) => items(account, own));
+  const tasks = [...disputeItems(disputes), ...each(receivedItems), ...each(noteItems), ...each(dueItems), ...each(unpricedItems), ...each(lateItems)];
+  const news = [...noticeItems(notices, own), ...each(correctionItems), ...gapItems(accounts)];
+  return [
+    problemBanners(problems),
+    section("Needs action", tasks.length ? muted(f.plural(tasks.length, "item")) : null, tasks.length ? itemList(tasks) : h("p", { class: "empty-note" }, "Nothing needs action.")),
+    news.length ? section("For your information", null, itemList(news)) : null,
+    accountsPanel(accounts, own),
+  ];
+}
+
+const itemList = (items) => h("ul", { class: "tasks" }, items.map(({ kind, title, detail, href, action, isUrgent }) => h("li", null,
+  h("span", null, tag(kind, isUrgent ? "bad" : "")), h("div", null, h("p", null, title), h("p", { class: "note" }, detail)),
+  href ? h("a", { class: "button", href }, action) : null)));
+
+function disputeItems(disputes) {
+  const open = disputes.filter((dispute) => mustAnswer(dispute) || isRefused(dispute));
+  return open.toSorted((a, b) => (a.due_ms ?? Infinity) - (b.due_ms ?? Infinity)).map((dispute) => ({
+    kind: "Claim",
+    title: isRefused(dispute) ? rejectionText(dispute)
+      : `${dispute.partner} ${dispute.opened_by === dispute.partner ? "claims" : "offers"} ${dispute.standing === null ? "an unreadable amount" : money(dispute.standing, dispute.currency)}`,
+    detail: dispute.due_ms ? `Answer by ${utcMinute(dispute.due_ms)} (${timeLeft(dispute.due_ms)}), or the claim is ${dispute.unanswered}.` : "No deadline.",
+    isUrgent: dispute.due_ms !== null && dispute.due_ms - Date.now() < URGENT_MS,
+    href: `#/settlement/dispute/${dispute.id}`, action: "Answer",
+  }));
+}
+
+function timeLeft(dueMs) {
+  const days = Math.floor((dueMs - Date.now()) / DAY_MS);
+  return days < 1 ? "less than a day left" : `${f.plural(days, "day")} left`;
+}
+
+const inState = ({ periods }, state) => periods.filter((row) => row.state === state).reverse();
+
+const receivedItems = (account, own) => inState(account, "received").map(({ period, payments }) => ({
+  kind: "Statement", title: `${account.partner} sent its statement for ${periodName(period)}`, detail: `${capitalised(paymentsText(payments, own))}.`,
+  href: `#/${statementPath(account.partner, period)}`, action: "Review",
+}));
+
+/** One item for each partner, because daily cycles may have many periods without a statement. */
+function dueItems(account, own) {
+  const [oldest, ...later] = inState(account, "due");
+  return oldest ? [{
+    kind: "Statement", title: `${periodName(oldest.period)} with ${account.partner} has no statement yet`,
+    detail: `By your records, before adjustments, ${paymentsText(oldest.payments, own)}.${later.length ? ` Also without one: ${f.plural(later.length, "later period")}.` : ""}`,
+    href: `#/${statementPath(account.partner, oldest.period)}`, action: "Prepare",
+  }] : [];
+}
+
+const noteItems = ({ partner, notes }, own) => notes.filter((note) => note.turn.includes("accept")).map((note) => ({
+  kind: "Note", title: `${partner} proposes a note for ${periodName(note.period)}: ${paymentText(note.payment, own)}`, detail: note.words,
+  href: `#/settlement/note/${note.id}`, action: "Answer",
+}));
+
+const unpricedItems = ({ partner, gaps }) => gaps.filter((gap) => gap.kind === "unpriced").map((gap) => ({
+  kind: "Unpriced", title: `${f.plural(gap.calls, "call")} with ${partner} ${gap.calls === 1 ? "has" : "have"} no price`,
+  detail: `${minutes(gap.seconds)} minutes are not in any amount.`, isUrgent: true, href: viewUrl("settlement/unpriced", { partner }), action: "Show",
+}));
+
+const lateItems = ({ partner, adjustments }) => adjustments.filter((line) => line.causes.includes("late")).map((line) => ({
+  kind: "Late calls", title: `${line.text}, with ${partner}`,
+  detail: `${f.plural(line.calls, "call")}, ${minutes(line.seconds)} minutes. The next statement adds ${money(line.amount, line.currency)}, charged by ${line.charged_by}.`,
+  href: viewUrl("settlement/statements", { partner }), action: "Show",
+}));
+
+const noticeItems = (notices, own) => notices.filter((notice) => (notice.sender !== own || notice.problem) && Math.max(notice.sent_ms, notice.last_change_ms) > Date.now() - RECENT_MS).map((notice) => ({
+  kind: "Rates", title: notice.sender === own ? `Your rate notice to ${notice.partner} is void` : `${notice.partner} ${notice.problem ? "sent a void rate notice" : "changes its rates"}`,
+  detail: notice.problem ? `${capitalised(notice.problem)}.` : `${f.plural(notice.increases, "increase")} and ${f.plural(notice.decreases, "decrease")}, from ${utcMinute(notice.effective_ms)}.`,
+  href: `#/settlement/rates/${notice.id}`, action: "Show",
+}));
+
+/** The partner's corrections, until an agreed statement has billed them. */
+function correctionItems({ partner, corrections, periods, adjustments }) {
+  const isOpen = (row) => row.state !== "agreed" && row.state !== "superseded" || adjustments.some((line) => line.period === row.period && line.causes.includes("correction"));
+  const isUnbilled = (correction) => periods.some((row) => isOpen(row) && row.first_day <= correction.last_day && correction.first_day <= row.last_day);
+  return corrections.filter((correction) => correction.made_by === partner && isUnbilled(correction)).map((correction) => ({
+    kind: "Correction", title: `${partner} changed ${f.plural(correction.records.length, "record")}`, detail: correction.reason,
+    href: `#/settlement/correction/${correction.id}`, action: "Show",
+  }));
+}
+
+/** Records that name no partner are the same for all accounts, and are listed once. */
+function gapItems(accounts) {
+  const texts = accounts.flatMap(({ partner, gaps }) => gaps.filter((gap) => gap.kind !== "unpriced")
+    .map((gap) => (["no-partner", "streaming"].includes(gap.kind) ? capitalised(gap.text) : `With ${partner}: ${gap.text}`)));
+  return [...new Set(texts)].map((title) => ({ kind: "Not billed", title, detail: "" }));
+}
+
+function accountsPanel(accounts, own) {
+  const cell = (account, state) => {
+    const row = account.periods.find((period) => period.state === state);
+    return row ? [link(statementPath(account.partner, row.period), periodName(row.period)), h("span", { class: "second" }, paymentsText(row.payments, own))] : emptyCell();
+  };
+  return section("Accounts", null, listing("Accounts by partner", [["Partner"], ["Billing cycle"], ["Current period", "long"], ["Last agreed", "long"], ["Open adjustments", "n"]],
+    accounts.map((account) => [h("a", { href: viewUrl("settlement/statements", { partner: account.partner }) }, account.partner), `${account.cycle}, ${account.time_zone}`,
+      cell(account, "running"), cell(account, "agreed"), f.count(account.adjustments.length)]), "You have no agreement with a partner yet."));
+}

@@ -1,0 +1,38 @@
+// The margin on transit calls: what the partner that sent a call pays, less what the partner that took it charges.
+
+import { queryString, viewUrl } from "../api.js";
+import { choiceLinks, downloadButtons, Amount, emptyCell, muted, pageHeading, tile } from "../components.js";
+import { h, setContent } from "../dom.js";
+import * as f from "../format.js";
+import { money, periodName, requestSettlement, signedMoney, sumAmounts } from "../settlement_api.js";
+import { settlementPage } from "./frame.js";
+import { listing, minutes, section } from "./parts.js";
+
+export const showTransit = settlementPage("Transit", async (page, { query }, signal) => {
+  const { period, months, routes } = await requestSettlement(`/transit${queryString({ period: query.period })}`, { signal });
+  const periods = [...new Set([...months, period])];
+  const total = (name) => routes.reduce((sum, route) => sum + route[name], 0);
+  const margin = (route) => (route.margin === null ? muted("two currencies") : h("span", { class: route.margin.startsWith("-") ? "failed" : null }, signedMoney(route.margin, route.revenue_currency)));
+  setContent(page, pageHeading("Transit"),
+    h("div", { class: "tools" }, choiceLinks("Period, UTC", periods.map((name) => [periodName(name), viewUrl("settlement/transit", { period: name }), name === period])),
+      routes.length ? downloadButtons(`transit-${period}`, () => routes.map(downloadRow)) : null),
+    total("unpriced") ? h("p", { class: "banner warn" }, `The margin leaves out ${f.plural(total("unpriced"), "call")} (${minutes(total("unpriced_seconds"))} minutes) without a price on one side.`) : null,
+    routes.length ? h("section", { class: "tiles three", "aria-label": "Totals" },
+      tile("Revenue", sums(routes, "revenue", "revenue_currency", money), `${f.plural(total("calls"), "call")}, ${minutes(total("seconds"))} minutes`),
+      tile("Cost", sums(routes, "cost", "cost_currency", money), "charged by the partners that took the calls"),
+      tile("Margin", sums(routes, "margin", "revenue_currency", signedMoney), `${f.plural(total("loss_calls"), "call")} at a loss`)) : null,
+    section("Margin by route", muted(periodName(period)),
+      listing("Margin by route", [["From"], ["To"], ["Destination", "long"], ["Calls", "n"], ["Minutes", "n"], ["Revenue", "n"], ["Cost", "n"], ["Margin", "n"]],
+        routes.map((route) => [route.source, route.target, route.destination || emptyCell(), [f.count(route.calls), route.unpriced ? h("span", { class: "second warn" }, `${f.count(route.unpriced)} unpriced`) : null],
+          minutes(route.seconds), money(route.revenue, route.revenue_currency), money(route.cost, route.cost_currency), margin(route)]), "No calls went from one partner to another in this period."),
+      h("p", { class: "note" }, "Answered calls, by your own records and the agreed rates, before disputes and notes. The lowest margins come first.")));
+  return "Transit";
+});
+
+/** Return the sum of a field in each currency. */
+function sums(routes, name, currencyName, show) {
+  const groups = [...Map.groupBy(routes.filter((route) => route[name] !== null && route[currencyName]), (route) => route[currencyName])];
+  return groups.length ? groups.map(([currency, rows]) => h("span", { class: "sum" }, show(sumAmounts(rows.map((row) => row[name])), currency))) : "–";
+}
+
+const downloadRow = (route) => ({ ...route, revenue: new Amount(route.revenue), cost: new Amount(route.cost), margin: route.margin === null ? null : new Amount(route.margin) });
