@@ -1,20 +1,39 @@
 """Formats amounts of money. They are integers: prices per minute in 10^-8 of the currency, prices of calls in 10^-4.
 
-Each price of a call is rounded half up, and so is each total.
+Each total is rounded half up, and so is each price of a call unless an agreement says otherwise.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from decimal import ROUND_HALF_UP, Decimal
+from decimal import Decimal
 from itertools import cycle, islice
-from typing import Final
+from typing import Final, Literal, NamedTuple
 
 RATE_PLACES: Final = 8
 """Decimals of a price per minute in a price list."""
 CALL_PLACES: Final = 4
 """Decimals of the price of a call."""
 TOTAL_PLACES: Final = 2
+RoundingMode = Literal["half-up", "up", "down"]
+
+
+class CallRounding(NamedTuple):
+    """How the price of a call is rounded."""
+
+    places: int = CALL_PLACES
+    """Number of decimals, at most CALL_PLACES."""
+    mode: RoundingMode = "half-up"
+
+    def sql(self, exact: str, per_unit: int) -> str:
+        """Return the SQL of a rounded price in 10^-4 of the currency. exact: SQL of ``per_unit`` times this price."""
+        scale = 10 ** (CALL_PLACES - self.places)
+        step = per_unit * scale
+        added = {"half-up": step // 2, "up": step - 1, "down": 0}[self.mode]
+        return f"({exact} + {added}) // {step} * {scale}"
+
+
+DEFAULT_ROUNDING: Final = CallRounding()
 
 
 def to_call_units(amount: Decimal | int) -> int:
@@ -24,7 +43,14 @@ def to_call_units(amount: Decimal | int) -> int:
 
 def format_total(call_units: int) -> str:
     """Return a sum of call prices (in 10^-4 of the currency) with two decimals, as billed: ``1234.57``."""
-    return str(Decimal(call_units).scaleb(-CALL_PLACES).quantize(Decimal(1).scaleb(-TOTAL_PLACES), ROUND_HALF_UP))
+    return str(Decimal(round_total(call_units)).scaleb(-CALL_PLACES).quantize(Decimal(1).scaleb(-TOTAL_PLACES)))
+
+
+def round_total(call_units: int) -> int:
+    """Return a sum of call prices rounded to two decimals, still in 10^-4 of the currency."""
+    cent = 10 ** (CALL_PLACES - TOTAL_PLACES)
+    rounded: int = (abs(call_units) + cent // 2) // cent * cent
+    return rounded if call_units >= 0 else -rounded
 
 
 def format_price(call_units: int) -> str:

@@ -1,31 +1,52 @@
-"""Parses and formats billing periods, which are days or months in UTC."""
+"""Billing periods: their names, the billing cycles, and the time zone in which their days begin."""
 
 from __future__ import annotations
 
 import re
 from calendar import monthrange
-from datetime import date, timedelta
-from typing import Final
+from collections.abc import Iterator
+from datetime import date, datetime, time, timedelta
+from typing import Final, Literal, NamedTuple
+from zoneinfo import ZoneInfo
 
 from ledger.errors import ConfigError
+from ledger.partner_references import DAY_MS
 
 EPOCH: Final = date(1970, 1, 1)
 """The day from which other days are counted."""
+DAYS_MAX: Final = 31
+"""Length of the longest period."""
+FIRST_HALF_DAYS: Final = 15
 Days = tuple[int, int]
 """The first and the last day of a period, as days since 1970."""
+Cycle = Literal["day", "week", "half-month", "month"]
+
+_DAY: Final = "[0-9]{4}-[0-9]{2}-[0-9]{2}"
+_EXAMPLES: Final = "2027-01, 2027-01-04, 2027-W02, 2027-01-H1 or 2027-01-05..2027-01-31"
 
 
 def parse_period(period: str, where: str = "PERIOD") -> tuple[date, date]:
-    """Return the first and the last day of a month (``2027-01``) or a day. Raises ConfigError."""
-    # Without the pattern, Python would also accept other formats, such as 2027-W01.
-    found = re.fullmatch(r"([0-9]{4}-[0-9]{2})(-[0-9]{2})?", period)
+    """Return the first and the last day of a month, day, ISO week, half month or range of days. Raises ConfigError."""
     try:
-        first = date.fromisoformat(period if found and found[2] else f"{period}-01") if found else None
-    except ValueError:
-        first = None
-    if found is None or first is None:
-        raise ConfigError("no such period", where=where, expected="2027-01 or 2027-01-04", actual=period)
-    return first, first if found[2] else first.replace(day=monthrange(first.year, first.month)[1])
+        first, last = _parse_dates(period)
+    except (ValueError, OverflowError):
+        raise ConfigError("no such period", where=where, expected=_EXAMPLES, actual=period) from None
+    if not 0 <= (last - first).days < DAYS_MAX:
+        raise ConfigError("no such period", where=where, expected=f"1 to {DAYS_MAX} days", actual=period)
+    return first, last
+
+
+def _parse_dates(period: str) -> tuple[date, date]:
+    if match := re.fullmatch(rf"({_DAY})(?:\.\.({_DAY}))?", period):
+        return date.fromisoformat(match[1]), date.fromisoformat(match[2] or match[1])
+    if match := re.fullmatch(r"([0-9]{4})-W([0-9]{2})", period):
+        monday = date.fromisocalendar(int(match[1]), int(match[2]), 1)
+        return monday, monday + timedelta(days=6)
+    if match := re.fullmatch(r"([0-9]{4}-[0-9]{2})(?:-H([12]))?", period):
+        first = date.fromisoformat(f"{match[1]}-01")
+        last = first.replace(day=FIRST_HALF_DAYS if match[2] == "1" else monthrange(first.year, first.month)[1])
+        return first.replace(day=FIRST_HALF_DAYS + 1) if match[2] == "2" else first, last
+    raise ValueError(period)
 
 
 def parse_period_days(period: str) -> Days:
@@ -40,6 +61,66 @@ def format_day(day: int) -> str:
 
 
 def format_period(days: Days) -> str:
-    """Return the text for a month or day: the opposite of ``parse_period_days``."""
-    first = format_day(days[0])
-    return first if days[0] == days[1] else first[:7]
+    """Return the name of a period: the opposite of ``parse_period_days``."""
+    first = EPOCH + timedelta(days=days[0])
+    if days[0] == days[1]:
+        return first.isoformat()
+    if days == period_of(days[0], "month"):
+        return f"{first:%Y-%m}"
+    if days == period_of(days[0], "half-month"):
+        return f"{first:%Y-%m}-H{1 if first.day == 1 else 2}"
+    if days == period_of(days[0], "week"):
+        return f"{first:%G-W%V}"
+    return f"{first}..{format_day(days[1])}"
+
+
+def period_of(day: int, cycle: Cycle) -> Days:
+    """Return the period of a billing cycle that contains a day. Weeks begin on Monday."""
+    moment = EPOCH + timedelta(days=day)
+    if cycle == "day":
+        return day, day
+    if cycle == "week":
+        return day - moment.weekday(), day - moment.weekday() + 6
+    first = day - moment.day + 1
+    last = first + monthrange(moment.year, moment.month)[1] - 1
+    if cycle == "month":
+        return first, last
+    return (first, first + FIRST_HALF_DAYS - 1) if moment.day <= FIRST_HALF_DAYS else (first + FIRST_HALF_DAYS, last)
+
+
+def overlaps(one: Days, other: Days) -> bool:
+    """Return whether two periods have a day in common."""
+    return one[0] <= other[1] and other[0] <= one[1]
+
+
+class Calendar(NamedTuple):
+    """Decides when each billing day begins. Every moment belongs to exactly one day, also if the time zone changes."""
+
+    zones: tuple[tuple[int, str], ...] = ()
+    """The first day and the time zone of each agreement, in the order in which they were made. Before them: UTC."""
+
+    def zone_on(self, day: int) -> str:
+        """Return the time zone of a day."""
+        return next((zone for first_day, zone in reversed(self.zones) if first_day <= day), "UTC")
+
+    def start_ms(self, day: int) -> int:
+        """Return the time at which a day begins."""
+        zone = self.zone_on(day)
+        if zone == "UTC":
+            return day * DAY_MS
+        return 1000 * int(datetime.combine(EPOCH + timedelta(days=day), time(), ZoneInfo(zone)).timestamp())
+
+    def day_of(self, time_ms: int) -> int:
+        """Return the day to which a time belongs."""
+        utc_day = time_ms // DAY_MS
+        return next(day for day in range(utc_day + 1, utc_day - 3, -1) if self.start_ms(day) <= time_ms)
+
+    def offset_changes(self, days: Days) -> Iterator[tuple[int, int]]:
+        """Yield each day of a period after which days begin at another hour, and its last day, with their offsets.
+
+        The offset is the time in milliseconds by which the day begins before midnight UTC.
+        """
+        offsets = [day * DAY_MS - self.start_ms(day) for day in range(days[0], days[1] + 1)]
+        for index, offset in enumerate(offsets):
+            if offsets[index + 1 : index + 2] != [offset]:
+                yield days[0] + index, offset

@@ -27,6 +27,7 @@ from ledger.errors import FieldError, LedgerError
 from ledger.state.agreements import LETTER_BYTES_MAX, EncryptedMessage, Offer
 from ledger.state.decision import KeySignature
 from ledger.state_entries import Day
+from ledgerd.settlement.documents.account_messages import AccountMessage
 from ledgerd.settlement.documents.claims import CallList, Claim, SignedAward, StepComment, split_for_messages
 from ledgerd.settlement.documents.statement import Statement
 from ledgerd.settlement.documents.terms import ConditionalPriceRow, PriceConditions, PriceRow, Terms
@@ -105,7 +106,8 @@ class MessageContents(Wire, frozen=True):
     forgotten: ReferenceKeyDeletionNotice | None = None
     """Left out of the encoding if this field and ``conditional`` are null: earlier releases know only seven fields."""
     conditional: ConditionalPrices | None = None
-    """Left out of the encoding if it is null."""
+    """Left out of the encoding if it and all later fields are null, and so are these."""
+    account: AccountMessage | None = None
 
 
 _FIELD_COUNT: Final = len(MessageContents.__struct_fields__)

@@ -24,9 +24,8 @@ from ledger.state.agreements import pair_of
 from ledger.state_entries import AgreementNumber, Day
 from ledgerd.settlement.documents.sum_tree import Path, SumNode, make_leaves, path_of, root_from_path, root_of
 from ledgerd.settlement.documents.terms import Destination
-from ledgerd.settlement.periods import Days
+from ledgerd.settlement.periods import DAYS_MAX, Days
 
-DAYS_MAX: Final = 31
 CREDITS_MAX: Final = 64
 _STATEMENT, _LINES = b"ledgerd/settlement/statement/1\0", b"ledgerd/settlement/lines/1\0"
 _SHARE_BYTES: Final = 8

@@ -108,8 +108,10 @@ class PriceListDigest(Wire, frozen=True):
 class Terms(Wire, frozen=True):
     """The terms of an agreement. The chain has only their digest."""
 
-    version: Literal[1]
+    version: Literal[1, 2]
+    """2: the agreement also has ``BillingTerms``. Release 1.0.0 cannot read such an offer, and so cannot accept it."""
     salt: Bytes32
+    """Random; in version 2 the digest of the billing terms."""
     currency: Annotated[str, Meta(pattern=r"^[A-Z]{3}\Z", max_length=3, description="a currency as EUR")]
     decks: Annotated[list[PriceListDigest | None], Meta(min_length=2, max_length=2)]
     """Price lists of both carriers, in the order of their names; null for a carrier that accepts no calls."""

@@ -7,7 +7,7 @@ Source: docs/partners.md, "Follow the calls".
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
 
@@ -23,6 +23,8 @@ from ledger.partner_references import (
     read_references,
     secret_on_day,
 )
+from ledger.state.agreements import Agreement
+from ledger.state.statements import StatementDigest
 from ledger.state.transition import block_time_ms
 from ledger.state.validation import record_keys
 from ledger.transaction import Kind, Transaction, tx_id_of
@@ -32,6 +34,15 @@ from ledgerd.cdr.platforms.hangup_causes import TIMER_EXPIRED
 TOKEN_BYTES: Final = 8
 """Number of bytes that are stored of each hash in a partner reference: enough to tell two carriers' calls apart."""
 _TERMS_KINDS: Final = frozenset({Kind.AGREEMENT, Kind.LETTER})
+_EVENT_TYPES: Final[dict[Kind, type[Agreement | StatementDigest]]] = {
+    Kind.AGREEMENT: Agreement,
+    Kind.STATEMENT: StatementDigest,
+}
+Reassigned = Mapping[str, Mapping[int, Sequence[tuple[str, str, int]]]]
+"""Records that were reassigned by a correction, by transaction id and index.
+
+Each has the carrier that sent the correction, the partner, and the hash of the called number (0 if unknown).
+"""
 
 
 class RecordToMatch(NamedTuple):
@@ -64,6 +75,22 @@ class RecordToMatch(NamedTuple):
     """A timer ended the answered call, because its BYE was lost."""
     is_stream: bool = False
     """A streaming session, which never names a partner."""
+    height: int = 0
+    """The block that has the record; 0: the last block of the step in which it is added."""
+    key_number: int = 0
+    """The agreement with whose key the partner reference was made, if a later agreement has replaced it; else 0."""
+
+
+class ChainEvent(NamedTuple):
+    """A transaction with an agreement or the digest of a statement. The chain's state keeps only the latest ones."""
+
+    partner: str
+    height: int
+    position: int
+    """Index of the transaction in its block."""
+    sender: str
+    kind: int
+    payload: bytes
 
 
 class BlockRecords(NamedTuple):
@@ -74,39 +101,50 @@ class BlockRecords(NamedTuple):
     records: list[RecordToMatch]
     has_news: bool
     """Whether the block has an agreement or a message, so that terms may have changed."""
+    events: Sequence[ChainEvent] = ()
 
 
 class RecordsToMatchReader:
     """Finds the records of calls between one member and its partners in blocks."""
 
-    def __init__(self, member_id: str, links: Sequence[ReferenceSecret], genesis: Genesis) -> None:
+    def __init__(
+        self, member_id: str, links: Sequence[ReferenceSecret], genesis: Genesis, reassigned: Reassigned | None = None
+    ) -> None:
+        self._reassigned = reassigned or {}
         self._own, self._links, self._genesis = member_id, tuple(links), genesis
         self._partners = sorted({link.member_id for link in links})
 
     def read(self, block: RawBlock) -> BlockRecords:
         """Return the block's records of calls with partners, and our own that name no partner. Raises EncodingError."""
         header = decode(block.sealed, SealedHeader).header
-        found, has_news = list[RecordToMatch](), False
-        for item, raw in zip(decode(block.body, list[BodyItem]), block.transactions, strict=True):
+        found, events, has_news = list[RecordToMatch](), list[ChainEvent](), False
+        for position, (item, raw) in enumerate(
+            zip(decode(block.body, list[BodyItem]), block.transactions, strict=True)
+        ):
             if raw is None:
                 continue
             transaction = decode(raw, Transaction)
             kind, sender = transaction.envelope.kind, transaction.envelope.member_id
             has_news |= kind in _TERMS_KINDS
             if kind is Kind.RECORDS and (sender == self._own or sender in self._partners):
-                found += self._read_transaction(transaction, item.void_bitmap)
-        return BlockRecords(block.height, block_time_ms(self._genesis, header.slot), found, has_news)
+                found += self._read_transaction(transaction, item.void_bitmap, block.height)
+            elif kind in _EVENT_TYPES:
+                addressee = decode(transaction.items[0], _EVENT_TYPES[kind]).member_id
+                if self._own in (sender, addressee):
+                    partner = addressee if sender == self._own else sender
+                    events.append(ChainEvent(partner, block.height, position, sender, kind, transaction.items[0]))
+        return BlockRecords(block.height, block_time_ms(self._genesis, header.slot), found, has_news, events)
 
-    def _read_transaction(self, transaction: Transaction, void: bytes) -> Iterator[RecordToMatch]:
+    def _read_transaction(self, transaction: Transaction, void: bytes, height: int) -> Iterator[RecordToMatch]:
         sender = transaction.envelope.member_id
         records = read_records(transaction.items)
         keys = record_keys(sender, records)
         days: dict[int, list[int]] = {}
-        named = set[int]()
+        named = dict[int, list[str]]()
         for index, record in enumerate(records):
             if isinstance(record, LinkedRecord) and not is_void(void, index):
                 days.setdefault(record.setup_ms // DAY_MS, []).append(index)
-        tx_id = tx_id_of(transaction.envelope).hex() if days else ""
+        tx_id = tx_id_of(transaction.envelope).hex()
         for day, places in days.items():
             for partner in self._partners if sender == self._own else [sender]:
                 terms = secret_on_day(self._links, partner, day)
@@ -119,15 +157,27 @@ class RecordsToMatchReader:
                     for (index, record), call_tokens in zip(list(linked.items()), tokens, strict=True):
                         if call_tokens is not None:
                             del linked[index]
-                            named.add(index)
+                            named.setdefault(index, []).append(partner)
                             place = f"{tx_id}/{index}"
                             yield _make_record(
                                 partner, terms, sender == self._own, place, keys[index], record, call_tokens
-                            )
+                            )._replace(height=height, key_number=0 if link.number == terms.number else link.number)
+        for index, assignments in self._reassigned.get(tx_id, {}).items():
+            for maker, partner, number_key in assignments:
+                # A carrier can reassign only its own calls, and each of them counts once for a partner.
+                if maker != sender or index >= len(records) or is_void(void, index) or partner in named.get(index, ()):
+                    continue
+                call = records[index]
+                terms = secret_on_day(self._links, partner, call.setup_ms // DAY_MS)
+                if terms is not None and not isinstance(call, StreamRecord):
+                    named.setdefault(index, []).append(partner)
+                    yield _make_record(
+                        partner, terms, sender == self._own, f"{tx_id}/{index}", keys[index], call, _NO_TOKENS
+                    )._replace(height=height, number_key=number_key or None)
         if sender == self._own:
             for index, record in enumerate(records):
                 if index not in named and not is_void(void, index):
-                    yield _make_record_without_partner(record)
+                    yield _make_record_without_partner(f"{tx_id}/{index}", keys[index], record)
 
     def _reference_secrets_of(self, partner: str, day: int) -> list[ReferenceSecret]:
         """Return the secrets that agents may have used for a day's partner references, the latest first."""
@@ -135,6 +185,7 @@ class RecordsToMatchReader:
         return sorted(begun, key=lambda link: link.number, reverse=True)
 
 
+_NO_TOKENS: Final = ReferenceTokens(b"", b"", b"")
 key_of_day = lru_cache(maxsize=256)(ReferenceSecret.key_of)
 
 
@@ -144,7 +195,7 @@ def _make_record(
     is_ours: bool,
     place: str,
     key: bytes,
-    record: LinkedRecord,
+    record: CallRecord,
     tokens: ReferenceTokens,
 ) -> RecordToMatch:
     return RecordToMatch(
@@ -173,10 +224,12 @@ def _mos_of(quality: Quality | None) -> tuple[int, str]:
     return quality.mean.mos_milli, ",".join(one.name.lower() for one in (quality.method, quality.kind, quality.band))
 
 
-def _make_record_without_partner(record: CallRecord) -> RecordToMatch:
+def _make_record_without_partner(place: str, key: bytes, record: CallRecord) -> RecordToMatch:
     """Convert one of our records that names no partner. Such records are only counted, by day and kind."""
     is_stream = isinstance(record, StreamRecord)
-    return RecordToMatch("", 0, True, "", b"", record.leg, record.setup_ms, None, 0, None, None, is_stream=is_stream)
+    return RecordToMatch(
+        "", 0, True, place, key, record.leg, record.setup_ms, None, talk_ms(record), None, None, is_stream=is_stream
+    )
 
 
 def short_token(token: bytes) -> int | None:

@@ -1,0 +1,213 @@
+"""An account as the commands and the page show it, and the approval that a user gives.
+
+Amounts are text with two decimals. Carriers are named as on the chain.
+
+Source: docs/balances.md.
+"""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+import msgspec
+
+
+class Approval(msgspec.Struct, frozen=True):
+    """Who signs a statement, and what they accept. Each field lifts one obstacle, and no other."""
+
+    actor: str = ""
+    digest: str = ""
+    """``StatementReview.digest`` as the user saw it; signing is refused if it has changed. Empty: no such check."""
+    difference: str = ""
+    """The largest known difference between the two carriers' records that is accepted, in each currency."""
+    unpriced: int = 0
+    """How many calls may be without a price. They are billed as an adjustment once they have one."""
+    unexplained: str = ""
+    """The largest amount by which the statement may deviate from the sender's own records. It stays an open item."""
+    force: bool = False
+    """Accept the known difference, whatever its amount."""
+
+
+class Payment(msgspec.Struct, frozen=True):
+    """Who pays how much to whom, in one currency."""
+
+    pays: str
+    to: str
+    amount: str
+    currency: str
+
+
+class Line(msgspec.Struct, frozen=True):
+    """A line of a statement, or an open item. The lines of a statement add up to its payments."""
+
+    period: str
+    """The period that the line belongs to; for an adjustment, an earlier one than the statement's."""
+    causes: list[str]
+    """``calls``, ``dispute`` or ``note``; or some of ``late``, ``correction``, ``rate`` and ``recount``."""
+    reference: str
+    """Id of the dispute or note; otherwise empty."""
+    text: str
+    """The line in words, such as ``Late calls of 2027-01``."""
+    charged_by: str
+    """The carrier that receives the amount, or pays it if it is negative."""
+    currency: str
+    calls: int
+    seconds: int
+    amount: str
+
+
+class Gap(msgspec.Struct, frozen=True):
+    """Calls that are not in an amount."""
+
+    kind: Literal["unpriced", "waiting", "unread", "no-partner", "streaming"]
+    """``waiting``: for the other carrier's record. ``no-partner``, ``streaming``: records that were left out."""
+    calls: int
+    """0 for ``unread``: the number is unknown."""
+    seconds: int
+    text: str
+    """The gap in words, with count and minutes."""
+
+
+class KnownDifference(msgspec.Struct, frozen=True):
+    """The calls of a statement that the two carriers recorded differently, and that no dispute has decided."""
+
+    currency: str
+    calls: int
+    amount: str
+    """Sum of the absolute differences in price."""
+    threshold: str
+    """The agreement's dispute threshold for this statement: a difference up to it needs no approval."""
+
+
+class Obstacle(msgspec.Struct, frozen=True):
+    """A reason why a statement cannot be signed as it is."""
+
+    code: Literal[
+        "not-over", "overlap", "empty", "terms", "unread", "waiting", "stale", "unpriced", "difference", "unexplained"
+    ]
+    text: str
+    hint: str = ""
+    accept: Literal["", "difference", "unpriced", "unexplained"] = ""
+    """The field of ``Approval`` that lifts the obstacle; empty if none does."""
+    value: str = ""
+    """The smallest value of that field that lifts it."""
+
+
+class Signature(msgspec.Struct, frozen=True):
+    """A signed step: who took it and when."""
+
+    member: str
+    step: str
+    actor: str
+    """Name of the token or user; empty if the carrier's release does not record it."""
+    time_ms: int | None
+    """By the signer's clock; null if it is not recorded."""
+    overrides: list[str] = []
+
+
+class StatementReview(msgspec.Struct, frozen=True):
+    """A statement, with everything that a user needs to decide whether to sign it."""
+
+    partner: str
+    period: str
+    first_day: str
+    last_day: str
+    time_zone: str
+    state: Literal["draft", "received", "agreed"]
+    """``draft``: what we would send. ``received``: the partner's statement, which we have not agreed to."""
+    made_by: str
+    digest: str
+    """Digest of the statement; for a draft, a fingerprint of its lines."""
+    lines: list[Line]
+    payments: list[Payment]
+    """One for each currency."""
+    our_lines: list[Line]
+    """For a received statement, the lines by our own records; otherwise empty."""
+    our_payments: list[Payment]
+    differences: list[KnownDifference]
+    gaps: list[Gap]
+    obstacles: list[Obstacle]
+    signatures: list[Signature]
+
+
+class AccountPeriod(msgspec.Struct, frozen=True):
+    """A period that has calls or a statement."""
+
+    period: str
+    first_day: str
+    last_day: str
+    state: Literal["running", "due", "sent", "received", "agreed", "superseded"]
+    """``due``: it is over, and nobody has sent a statement. ``superseded``: another agreed statement replaces it."""
+    digest: str
+    """Of the agreed, received or sent statement; empty if there is none."""
+    payments: list[Payment]
+    """By this statement; without one, by our records and without adjustments."""
+
+
+class NoteView(msgspec.Struct, frozen=True):
+    """A credit or debit note."""
+
+    id: str
+    partner: str
+    period: str
+    proposed_by: str
+    payment: Payment
+    words: str
+    state: Literal["proposed", "accepted", "rejected", "withdrawn"]
+    turn: list[str]
+    """The steps that this member may take now."""
+    signatures: list[Signature]
+
+
+class CorrectionView(msgspec.Struct, frozen=True):
+    """A correction of records, by either carrier."""
+
+    id: str
+    partner: str
+    made_by: str
+    kind: Literal["withdraw", "correct", "reassign"]
+    first_day: str
+    last_day: str
+    reason: str
+    actor: str
+    height: int
+    records: list[str]
+
+
+class Account(msgspec.Struct, frozen=True):
+    """The running account with one partner."""
+
+    partner: str
+    cycle: str
+    time_zone: str
+    periods: list[AccountPeriod]
+    """The latest first."""
+    adjustments: list[Line]
+    """What the next statement will add for closed periods and notes, by our records."""
+    gaps: list[Gap]
+    """Of all periods, also closed ones."""
+    notes: list[NoteView]
+    corrections: list[CorrectionView]
+
+
+class PostedCall(NamedTuple):
+    """A call of a period, with the price at which it is billed. Prices have four decimals; None: unknown."""
+
+    start_ms: int
+    """By the clock that decides its period."""
+    charged_by: str
+    destination: str
+    outcome: str
+    record_ours: str | None
+    record_theirs: str | None
+    seconds_ours: int | None
+    seconds_theirs: int | None
+    price_ours: str | None
+    price_theirs: str | None
+    currency: str
+    seconds: int
+    """By the record that counts; 0 if the carrier whose record counts has none."""
+    price: str | None
+    """By the record that counts. A dispute's line on the statement comes on top of it."""
+    is_late: bool
+    """It was recorded or corrected after the period's statement was made, and is billed by an adjustment."""

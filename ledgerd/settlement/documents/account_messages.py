@@ -1,0 +1,215 @@
+"""The encrypted messages of a running account: the lines of a statement, corrections, notes, and who signed what.
+
+Release 1.0.0 cannot read these messages and ignores them.
+
+Source: docs/protocol.md, "Accounts".
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum, IntFlag
+from hashlib import sha256
+from typing import Annotated, Final, Literal
+
+from msgspec import Meta
+
+from ledger.codec import INT_MAX, U32, Bytes32, Count, TimeMs, Wire, encode
+from ledger.crypto import hmac_sha256
+from ledger.state_entries import Day
+from ledgerd.settlement.documents.claims import Comment
+from ledgerd.settlement.money import RoundingMode
+from ledgerd.settlement.periods import Cycle, Days
+
+ENTRIES_MAX: Final = 500
+"""Largest number of lines in a statement, so that they fit into one message. Further ones wait for the next one."""
+CORRECTED_RECORDS_MAX: Final = 1_000
+"""Largest number of records in one message."""
+ACTOR_CHARACTERS_MAX: Final = 64
+_BILLING: Final = b"ledgerd/settlement/billing/1\0"
+
+Side = Literal[0, 1]
+"""One of the two carriers, in the order of their names."""
+Currency = Annotated[str, Meta(pattern=r"^[A-Z]{3}\Z", max_length=3, description="a currency such as EUR")]
+Zone = Annotated[
+    str, Meta(pattern=r"^(?!([^0-9]*[0-9]){3})[A-Za-z0-9_+/-]{1,40}\Z", max_length=40, description="a time zone")
+]
+Actor = Annotated[str, Meta(pattern=r"^[^\x00-\x1f\x7f]{0,64}\Z", max_length=ACTOR_CHARACTERS_MAX)]
+Change = Annotated[int, Meta(ge=-INT_MAX, le=INT_MAX)]
+"""A quantity that may be negative."""
+
+
+class Cause(IntFlag):
+    """Why a line is on a statement. An adjustment has several causes if their effects cannot be separated."""
+
+    CALLS = 1
+    """The calls of the statement's own period."""
+    LATE = 2
+    """Records that became final after their period was billed."""
+    CORRECTION = 4
+    RATE = 8
+    """A rate that was agreed or notified after the period was billed."""
+    RECOUNT = 16
+    """The period was billed with other calls or prices than it has, e.g. by the other carrier's clock."""
+    DISPUTE = 32
+    NOTE = 64
+
+
+class Entry(Wire, frozen=True):
+    """A line of a statement."""
+
+    first_day: Day
+    """With ``last_day``, the period that the line belongs to."""
+    last_day: Day
+    causes: Annotated[int, Meta(ge=1, le=127)]
+    """Bits of ``Cause``."""
+    reference: Bytes32 | None
+    """Id of the dispute or note."""
+    charged_by: Side
+    """The carrier that receives the amount, or pays it if it is negative."""
+    currency: Currency
+    calls: Change
+    seconds: Change
+    amount: Change
+    """In 10^-4 of the currency."""
+    unpriced: Change
+    """How many of the calls have no price, and count as zero."""
+
+    @property
+    def days(self) -> Days:
+        """Return the first and the last day."""
+        return self.first_day, self.last_day
+
+
+class StatedGap(Wire, frozen=True):
+    """Calls that are not in the amount of a statement, as its sender counted them."""
+
+    kind: Literal["unpriced", "no-partner", "streaming"]
+    calls: Count
+    seconds: Count
+
+
+class StatementDetails(Wire, frozen=True, tag=1):
+    """The lines of a statement. The statement's salt commits to them, so that its digest covers them too."""
+
+    height: Count
+    """The last block whose records the sender had read."""
+    time_ms: TimeMs
+    zone: Zone
+    currencies: Annotated[list[Currency], Meta(min_length=2, max_length=2)]
+    """The currency in which each carrier charges for the calls of the period."""
+    entries: Annotated[list[Entry], Meta(max_length=ENTRIES_MAX)]
+    gaps: Annotated[list[StatedGap], Meta(max_length=3)]
+
+
+class BillingTerms(Wire, frozen=True, tag=2):
+    """The part of an agreement's terms that is about billing. Terms of version 2 have its digest as their salt."""
+
+    salt: Bytes32
+    cycle: Cycle
+    zone: Zone
+    currencies: Annotated[list[Currency], Meta(min_length=2, max_length=2)]
+    """The currency in which each carrier charges."""
+    rounding: RoundingMode
+    """How the price of a call is rounded to ``Terms.call_places`` decimals."""
+    threshold_ppm: Annotated[int, Meta(ge=0, le=1_000_000)]
+    """A difference can be disputed if it exceeds this share of a period's charges, and also ``threshold``."""
+    threshold: Count
+    """In 10^-4 of the currency."""
+    notice_days: Annotated[int, Meta(ge=0, le=366)]
+    """Notice period for rate increases."""
+
+
+class CorrectionKind(IntEnum):
+    """What a correction does with the sender's records."""
+
+    WITHDRAW = 1
+    """They count as unanswered."""
+    CORRECT = 2
+    """They have another duration."""
+    REASSIGN = 3
+    """They are calls with the addressee, although they do not name it."""
+
+
+class CorrectedRecord(Wire, frozen=True):
+    """One of the sender's records in a correction."""
+
+    tx_id: Bytes32
+    index: U32
+    value: Count
+    """``correct``: the duration in milliseconds. ``reassign``: the hash of the called number and minute, 0 if unknown."""
+
+    @property
+    def record_place(self) -> str:
+        """Return the place of the record on the chain: ``TX_ID/INDEX``."""
+        return f"{self.tx_id.hex()}/{self.index}"
+
+
+class Correction(Wire, frozen=True, tag=3):
+    """Changes how some of the sender's own records are settled. The records on the chain stay as they are."""
+
+    kind: CorrectionKind
+    first_day: Day
+    """With ``last_day``, the days in UTC on which these calls began."""
+    last_day: Day
+    records: Annotated[list[CorrectedRecord], Meta(min_length=1, max_length=CORRECTED_RECORDS_MAX)]
+    reason: Comment
+    actor: Actor
+
+
+class Note(Wire, frozen=True, tag=4):
+    """Proposes a credit or debit note. Its id is that of the message."""
+
+    first_day: Day
+    """With ``last_day``, the period that the note is about."""
+    last_day: Day
+    to: Side
+    """The carrier that receives the amount."""
+    currency: Currency
+    amount: Count
+    words: Comment
+    actor: Actor
+    time_ms: TimeMs
+
+
+class NoteAnswer(Wire, frozen=True, tag=5):
+    """Ends the proposal of a note. Only the first valid answer counts."""
+
+    note_id: Bytes32
+    step: Literal["accept", "reject", "withdraw"]
+    actor: Actor
+    time_ms: TimeMs
+
+
+class SignedStep(Wire, frozen=True, tag=6):
+    """Records who takes a step on a statement or in a dispute. It is sent just before the step's transaction."""
+
+    subject: Bytes32
+    """The digest of the statement, the id of the dispute, or for ``open`` the id of the message with the claim."""
+    step: Literal["send", "agree", "open", "accept", "reject", "counter", "withdraw", "refer", "decide"]
+    actor: Actor
+    time_ms: TimeMs
+    overrides: Annotated[list[Annotated[str, Meta(pattern=r"^[ -~]{1,200}\Z", max_length=200)]], Meta(max_length=8)]
+    """What the actor accepted in order to sign, such as a difference of 0.10 EUR."""
+
+
+AccountMessage = StatementDetails | BillingTerms | Correction | Note | NoteAnswer | SignedStep
+
+
+def statement_salt(secret: bytes, details: StatementDetails | None) -> bytes:
+    """Return the salt of a statement with these details; None: of a statement by release 1.0.0."""
+    return hmac_sha256(secret, b"statement" + (b"" if details is None else encode(details)))
+
+
+def billing_digest(billing: BillingTerms) -> bytes:
+    """Return the digest by which terms of version 2 name their billing terms."""
+    return sha256(_BILLING + encode(billing)).digest()
+
+
+def default_billing(currency: str) -> BillingTerms:
+    """Return the billing terms of an agreement that states none."""
+    return BillingTerms(bytes(32), "month", "UTC", [currency, currency], "half-up", 0, 0, 7)
+
+
+def clean_actor(name: str) -> str:
+    """Return the name of a user or token as a message can contain it."""
+    return "".join(character for character in name if character.isprintable())[:ACTOR_CHARACTERS_MAX]
