@@ -136,7 +136,7 @@ class CorrectedRecord(Wire, frozen=True):
     tx_id: Bytes32
     index: U32
     value: Count
-    """``correct``: the duration in milliseconds. ``reassign``: the hash of the called number and minute, 0 if unknown."""
+    """``correct``: the duration in milliseconds. ``reassign``: the hash of called number and minute, or 0."""
 
     @property
     def record_place(self) -> str:
