@@ -7,77 +7,29 @@ Source: docs/protocol.md, "Accounts".
 
 from __future__ import annotations
 
-from enum import IntEnum, IntFlag
+from enum import IntEnum
 from hashlib import sha256
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
-from ledger.codec import INT_MAX, U32, Bytes32, Count, TimeMs, Wire, encode
+from ledger.codec import U32, Bytes32, Count, TimeMs, Wire, encode
 from ledger.crypto import hmac_sha256
 from ledger.state_entries import Day
+from ledgerd.settlement.accounts.entries import ENTRIES_MAX, Currency, Entry, Side
 from ledgerd.settlement.documents.claims import Comment
 from ledgerd.settlement.money import RoundingMode
-from ledgerd.settlement.periods import Cycle, Days
+from ledgerd.settlement.periods import Cycle
 
-ENTRIES_MAX: Final = 500
-"""Largest number of lines in a statement, so that they fit into one message. Further ones wait for the next one."""
 CORRECTED_RECORDS_MAX: Final = 1_000
 """Largest number of records in one message."""
 ACTOR_CHARACTERS_MAX: Final = 64
 _BILLING: Final = b"ledgerd/settlement/billing/1\0"
 
-Side = Literal[0, 1]
-"""One of the two carriers, in the order of their names."""
-Currency = Annotated[str, Meta(pattern=r"^[A-Z]{3}\Z", max_length=3, description="a currency such as EUR")]
 Zone = Annotated[
     str, Meta(pattern=r"^(?!([^0-9]*[0-9]){3})[A-Za-z0-9_+/-]{1,40}\Z", max_length=40, description="a time zone")
 ]
 Actor = Annotated[str, Meta(pattern=r"^[^\x00-\x1f\x7f]{0,64}\Z", max_length=ACTOR_CHARACTERS_MAX)]
-Change = Annotated[int, Meta(ge=-INT_MAX, le=INT_MAX)]
-"""A quantity that may be negative."""
-
-
-class Cause(IntFlag):
-    """Why a line is on a statement. An adjustment has several causes if their effects cannot be separated."""
-
-    CALLS = 1
-    """The calls of the statement's own period."""
-    LATE = 2
-    """Records that became final after their period was billed."""
-    CORRECTION = 4
-    RATE = 8
-    """A rate that was agreed or notified after the period was billed."""
-    RECOUNT = 16
-    """The period was billed with other calls or prices than it has, e.g. by the other carrier's clock."""
-    DISPUTE = 32
-    NOTE = 64
-
-
-class Entry(Wire, frozen=True):
-    """A line of a statement."""
-
-    first_day: Day
-    """With ``last_day``, the period that the line belongs to."""
-    last_day: Day
-    causes: Annotated[int, Meta(ge=1, le=127)]
-    """Bits of ``Cause``."""
-    reference: Bytes32 | None
-    """Id of the dispute or note."""
-    charged_by: Side
-    """The carrier that receives the amount, or pays it if it is negative."""
-    currency: Currency
-    calls: Change
-    seconds: Change
-    amount: Change
-    """In 10^-4 of the currency."""
-    unpriced: Change
-    """How many of the calls have no price, and count as zero."""
-
-    @property
-    def days(self) -> Days:
-        """Return the first and the last day."""
-        return self.first_day, self.last_day
 
 
 class StatedGap(Wire, frozen=True):
