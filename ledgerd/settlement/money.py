@@ -6,9 +6,11 @@ Each total is rounded half up, and so is each price of a call unless an agreemen
 from __future__ import annotations
 
 from collections.abc import Sequence
-from decimal import Decimal
+from decimal import Decimal, InvalidOperation
 from itertools import cycle, islice
 from typing import Final, Literal, NamedTuple
+
+from ledger.errors import ConfigError
 
 RATE_PLACES: Final = 8
 """Decimals of a price per minute in a price list."""
@@ -56,6 +58,31 @@ def round_total(call_units: int) -> int:
 def format_price(call_units: int) -> str:
     """Return the price of one call (in 10^-4 of the currency) with all its decimals: ``0.0423``."""
     return str(Decimal(call_units).scaleb(-CALL_PLACES))
+
+
+def parse_amount(amount: str, where: str = "--amount") -> int:
+    """Return an amount that a user typed, in 10^-4 of the currency. Raises ConfigError.
+
+    The decimal separator may be a point or a comma. where: name of the option or field, for errors.
+    """
+    text = "".join(amount.split())
+    comma, point = text.rfind(","), text.rfind(".")
+    # 1.234,50 and 12,50 have a decimal comma; 1,234 and 1,234.50 have none.
+    is_decimal = comma > point >= 0 or (point < 0 and text.count(",") == 1 and len(text) - comma != 4)
+    text = text.replace(".", "").replace(",", ".") if is_decimal else text.replace(",", "")
+    try:
+        units = Decimal(text).scaleb(CALL_PLACES)
+    except InvalidOperation:
+        units = Decimal("NaN")
+    if not units.is_finite() or units < 0 or units != units.to_integral_value() or units >= 2**63:
+        expected = "a number as 12.50, with at most four decimals"
+        raise ConfigError("not an amount", where=where, expected=expected, actual=amount)
+    return int(units)
+
+
+def format_amount(units: int) -> str:
+    """Return an amount, given in 10^-4 of the currency, with two or four decimals."""
+    return format_price(units).removesuffix("00")
 
 
 def round_to_total(call_units: Sequence[int], total: str) -> list[str]:

@@ -1,0 +1,102 @@
+"""Rounds the lines of a statement, and says who pays whom.
+
+What each carrier charges is rounded half up to two decimals, once for all its lines together. So the amount to pay does
+not depend on how it is divided into calls, disputes and adjustments.
+
+Source: docs/balances.md, "How calls are billed".
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from typing import Final
+
+from ledgerd.settlement.accounts.entries import Cause, Entry, Side
+from ledgerd.settlement.accounts.views import Gap, Line, Payment
+from ledgerd.settlement.money import format_total, round_to_total, round_total
+from ledgerd.settlement.periods import format_period
+
+ID_DIGITS_SHOWN: Final = 8
+_CAUSE_WORDS: Final = {
+    Cause.CALLS: "calls",
+    Cause.LATE: "late calls",
+    Cause.CORRECTION: "corrections",
+    Cause.RATE: "rate changes",
+    Cause.RECOUNT: "recounted calls",
+    Cause.DISPUTE: "dispute",
+    Cause.NOTE: "note",
+}
+_GAP_WORDS: Final = {
+    "unpriced": "Without a price, and counted as zero",
+    "waiting": "Waiting for the other carrier's record",
+    "no-partner": "Left out, because they name no partner",
+    "streaming": "Left out, because they are streaming sessions",
+}
+UNREAD_GAP: Final = Gap("unread", 0, 0, "The settlement service has not read all final records yet")
+
+
+def balances(entries: Sequence[Entry]) -> dict[str, int]:
+    """Return the rounded amount that the second carrier pays the first, by currency. It may be negative."""
+    charged = Counter[tuple[str, Side]]()
+    for entry in entries:
+        charged[entry.currency, entry.charged_by] += entry.amount
+    currencies = sorted({entry.currency for entry in entries})
+    return {name: round_total(charged[name, 0]) - round_total(charged[name, 1]) for name in currencies}
+
+
+def make_payment(members: Sequence[str], currency: str, balance: int) -> Payment:
+    """Return who pays whom. balance: what the second of ``members`` pays the first."""
+    pays, to = (members[1], members[0]) if balance > 0 else (members[0], members[1])
+    return Payment(pays, to, format_total(abs(balance)), currency)
+
+
+def make_payments(entries: Sequence[Entry], members: Sequence[str]) -> list[Payment]:
+    """Return who pays whom in each currency."""
+    return [make_payment(members, currency, balance) for currency, balance in balances(entries).items()]
+
+
+def describe_payments(payments: Sequence[Payment]) -> str:
+    """Return a sentence for each payment."""
+    sentences = [f"{each.pays} pays {each.to} {each.amount} {each.currency}." for each in payments]
+    return " ".join(sentences) or "Nothing is owed."
+
+
+def make_lines(entries: Sequence[Entry], members: Sequence[str]) -> list[Line]:
+    """Return the lines of a statement, rounded so that they add up to its payments."""
+    amounts = [format_total(entry.amount) for entry in entries]
+    directions = defaultdict[tuple[str, Side], list[int]](list)
+    for index, entry in enumerate(entries):
+        directions[entry.currency, entry.charged_by].append(index)
+    for indexes in directions.values():
+        # The line for calls is rounded by itself, so that it equals the total of the calls.
+        others = [index for index in indexes if entries[index].causes != Cause.CALLS]
+        rest = round_total(sum(entries[index].amount for index in indexes))
+        rest -= sum(round_total(entries[index].amount) for index in indexes if index not in others)
+        rounded = round_to_total([entries[index].amount for index in others], format_total(rest))
+        for index, amount in zip(others, rounded, strict=True):
+            amounts[index] = amount
+    return [_make_line(entry, members, amount) for entry, amount in zip(entries, amounts, strict=True)]
+
+
+def _make_line(entry: Entry, members: Sequence[str], amount: str) -> Line:
+    causes = [cause for cause in Cause if entry.causes & cause]
+    period, reference = format_period(entry.days), "" if entry.reference is None else entry.reference.hex()
+    words = " and ".join(_CAUSE_WORDS[cause] for cause in causes).capitalize()
+    return Line(
+        period=period,
+        causes=[str(cause.name).lower() for cause in causes],
+        reference=reference,
+        text=f"{words} {reference[:ID_DIGITS_SHOWN]} about {period}" if reference else f"{words} of {period}",
+        charged_by=members[entry.charged_by],
+        currency=entry.currency,
+        calls=entry.calls,
+        seconds=entry.seconds,
+        amount=amount,
+    )
+
+
+def describe_gap(kind: str, calls: int, seconds: int) -> str:
+    """Return a gap in words, with its count and minutes."""
+    minutes, tenths = divmod((seconds + 3) // 6, 10)
+    return f"{_GAP_WORDS[kind]}: {calls:,} {'call' if calls == 1 else 'calls'}, {minutes:,}.{tenths} minutes"

@@ -1,0 +1,103 @@
+"""Decides whether a statement may be signed. Each obstacle is checked by itself, and lifted by itself or not at all.
+
+Source: docs/balances.md, "What stops a signature".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from decimal import Decimal
+from typing import NamedTuple
+
+from ledgerd.settlement.accounts.books import Books
+from ledgerd.settlement.accounts.entries import Cause, Entry
+from ledgerd.settlement.accounts.lines import describe_gap
+from ledgerd.settlement.accounts.posting import Draft, deviation
+from ledgerd.settlement.accounts.views import Approval, KnownDifference, Obstacle
+from ledgerd.settlement.money import format_amount, format_total, parse_amount, round_total
+from ledgerd.settlement.periods import Days, format_period, overlaps
+
+
+class Threshold(NamedTuple):
+    """A difference can be disputed only if it exceeds both limits."""
+
+    ppm: int = 0
+    """Millionths of the period's charges."""
+    amount: int = 0
+
+    def limit(self, entries: Sequence[Entry], currency: str) -> int:
+        """Return the largest difference that cannot be disputed on a statement, in 10^-4 of the currency."""
+        charges = sum(entry.amount for entry in entries if (entry.causes, entry.currency) == (Cause.CALLS, currency))
+        return max(self.amount, charges * self.ppm // 1_000_000)
+
+
+def find_overlap(books: Books, days: Days) -> Obstacle | None:
+    """Return the obstacle for a period that is closed, or partly closed."""
+    closed = [format_period(each.days) for each in books.in_force if overlaps(each.days, days)]
+    if not closed:
+        return None
+    rest = " and ".join(map(format_period, books.open_parts(days)))
+    hint = f"Settle the remaining days: {rest}" if rest else "Later changes are adjustments on the next statement"
+    names = closed[0] if len(closed) == 1 else f"{closed[0]} and {len(closed) - 1} more"
+    return Obstacle("overlap", f"a statement of {names} is already agreed", hint)
+
+
+def find_gaps(draft: Draft) -> Iterator[Obstacle]:
+    """Yield the obstacles that apply both to sending a statement and to agreeing to one."""
+    if draft.lacks_terms:
+        text = "calls of this period have no prices: the terms could not be read"
+        yield Obstacle("terms", text, "The log of the settlement service gives the reason")
+    if draft.waiting.calls:
+        text = describe_gap("waiting", draft.waiting.calls, draft.waiting.seconds)
+        yield Obstacle("waiting", text[0].lower() + text[1:], "Retry in a few minutes")
+    if draft.unpriced.calls and not draft.lacks_terms:
+        text = describe_gap("unpriced", draft.unpriced.calls, draft.unpriced.seconds)
+        hint = "Add the missing rates, or accept this: the calls are billed once they have a price"
+        yield Obstacle("unpriced", text[0].lower() + text[1:], hint, "unpriced", str(draft.unpriced.calls))
+
+
+def known_differences(draft: Draft, threshold: Threshold) -> list[KnownDifference]:
+    """Return the differences between the two carriers' records, in each currency."""
+    return [
+        KnownDifference(currency, calls, format_total(amount), format_total(threshold.limit(draft.entries, currency)))
+        for currency, (calls, amount) in sorted(draft.differences.items())
+    ]
+
+
+def find_disagreements(
+    draft: Draft, stated: Sequence[Entry], threshold: Threshold, *, is_outdated: bool
+) -> Iterator[Obstacle]:
+    """Yield the obstacles to agreeing to a partner's statement.
+
+    draft: what the statement must be by our books. is_outdated: the books have changed since it was made.
+    """
+    for currency, amount in deviation(draft.entries, stated).items():
+        money = f"{format_amount(amount)} {currency}"
+        if is_outdated:
+            text = f"the statement is out of date: calls, rates or disputes worth {money} have changed since"
+            yield Obstacle("stale", text, "Ask the partner for a new statement, or send yours")
+        else:
+            text = f"the statement deviates by {money} from the records of its sender"
+            hint = "Send your own statement, or accept the deviation: it stays in your account as an open item"
+            yield Obstacle("unexplained", text, hint, "unexplained", format_amount(amount))
+    for currency, (calls, amount) in sorted(draft.differences.items()):
+        if round_total(amount) > round_total(threshold.limit(draft.entries, currency)):
+            what = "a call of this period differs" if calls == 1 else f"{calls:,} calls of this period differ"
+            text = f"{what} by {format_total(amount)} {currency} in total"
+            yield Obstacle("difference", text, "Dispute the calls, or accept this", "difference", format_total(amount))
+
+
+def is_lifted(obstacle: Obstacle, approval: Approval) -> bool:
+    """Return whether a user has accepted what an obstacle is about. Raises ConfigError for an invalid amount."""
+    match obstacle.accept:
+        case "unpriced":
+            return int(obstacle.value) <= approval.unpriced
+        case "difference":
+            return approval.force or _covers(approval.difference, obstacle.value, "--accept-difference")
+        case "unexplained":
+            return _covers(approval.unexplained, obstacle.value, "--accept-unexplained")
+    return False
+
+
+def _covers(accepted: str, needed: str, where: str) -> bool:
+    return bool(accepted) and Decimal(format_amount(parse_amount(accepted, where))) >= Decimal(needed)

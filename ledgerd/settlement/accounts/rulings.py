@@ -1,0 +1,100 @@
+"""Decides what disputed calls cost.
+
+A settled dispute fixes the cost of each of its calls: the price by the respondent's record, and the call's share of
+the result. Records, corrections and rates that come later do not change it. After a claim has lapsed, the respondent's
+records count, for as long as the calls are as the claim stated them.
+
+Source: docs/disputes.md, "What a dispute decides".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from ledgerd.settlement.accounts.books import Basis, Books, CallGroup, ClaimedCall, Ruling
+from ledgerd.settlement.accounts.entries import Side, other_side
+
+
+class DecidedCall(NamedTuple):
+    """A call whose cost a dispute has decided."""
+
+    ruling: Ruling
+    claimed: ClaimedCall
+    group: CallGroup | None
+    """The call in our books; None if they do not have it as an answered call."""
+    cost: int
+
+    @property
+    def charged_by(self) -> Side:
+        """Return the carrier that charges for the call."""
+        return (self.claimed if self.group is None else self.group).charged_by
+
+
+def decide_calls(books: Books) -> Iterator[DecidedCall]:
+    """Yield the calls that disputes have decided. Each record is decided by at most one dispute."""
+    groups = {record: group for group in books.groups for record in group.records if record is not None}
+    taken = set[str]()
+    # The first settlement of a call is final. A lapsed claim gives way to any later dispute about the same call.
+    rulings = [ruling for outcome in ("settled", "open") for ruling in books.rulings if ruling.outcome == outcome]
+    rulings += [ruling for ruling in reversed(books.rulings) if ruling.outcome == "lapsed"]
+    for ruling in rulings:
+        for claimed, share in zip(ruling.calls, _shares(ruling), strict=True):
+            records = [record for record in claimed.records if record is not None]
+            if not taken.isdisjoint(records):
+                continue
+            taken.update(records)
+            group = next((groups[record] for record in records if record in groups), None)
+            if ruling.outcome == "settled":
+                charged_by = (claimed if group is None else group).charged_by
+                price = _respondent_price(books, ruling, claimed, group)
+                yield DecidedCall(ruling, claimed, group, price + (share if charged_by == ruling.opener else -share))
+            elif ruling.outcome == "lapsed" and group is not None and _is_as_claimed(group, claimed):
+                yield DecidedCall(ruling, claimed, group, group.counted(Basis(other_side(ruling.opener))).amount)
+
+
+def lump_sum(ruling: Ruling, sender: Side) -> int:
+    """Return what a settled dispute gives the opener besides the cost of the calls that it names.
+
+    That is the result of a claim about no calls. A claim by release 1.0.0 may also have more calls than it names:
+    these are on the statement of ``sender`` by its own records.
+    """
+    if ruling.outcome != "settled":
+        return 0
+    unnamed = ruling.whole - sum(_gain(call, ruling.opener) for call in ruling.calls)
+    return ruling.result - sum(_shares(ruling)) - (unnamed if sender == ruling.opener else 0)
+
+
+def _gain(call: ClaimedCall, opener: Side) -> int:
+    more = call.amounts[opener] - call.amounts[other_side(opener)]
+    return more if call.charged_by == opener else -more
+
+
+def _shares(ruling: Ruling) -> Iterator[int]:
+    """Yield each call's share of the result, in proportion to what was claimed for it. No unit is lost by rounding."""
+    gained = given = 0
+    for call in ruling.calls:
+        gained += _gain(call, ruling.opener)
+        share = (ruling.result * gained // ruling.whole if ruling.whole else 0) - given
+        given += share
+        yield share
+
+
+def _respondent_price(books: Books, ruling: Ruling, claimed: ClaimedCall, group: CallGroup | None) -> int:
+    """Return the price of a call by the respondent's record when the claim was made.
+
+    The claim is taken at its word only if the price may have changed since. Otherwise a false price in a claim for a
+    trifle would decide what the call costs.
+    """
+    respondent = other_side(ruling.opener)
+    if group is None:
+        return claimed.amounts[respondent]
+    recorded = group.recorded[respondent]
+    may_differ = recorded.unpriced or group.heights[respondent] > ruling.height
+    if may_differ or books.has_new_rates(group.day, ruling.height):
+        return claimed.amounts[respondent]
+    return recorded.amount
+
+
+def _is_as_claimed(group: CallGroup, claimed: ClaimedCall) -> bool:
+    return (group.records, tuple(sums.seconds for sums in group.recorded)) == (claimed.records, claimed.seconds)
