@@ -5,10 +5,12 @@ Source: docs/settlement-service.md, "In the browser"; docs/api.md, "The chain ou
 
 from __future__ import annotations
 
+import asyncio
 import re
 from datetime import UTC, datetime
 from http import HTTPStatus
-from typing import Final, Literal, TypeVar
+from pathlib import Path
+from typing import BinaryIO, Final, Literal, TypeVar
 
 import msgspec
 from aiohttp import web
@@ -22,6 +24,8 @@ from ledgerd.settlement.live.overview import ORDERS, CallQuery
 from ledgerd.settlement.periods import parse_period_days
 from ledgerd.settlement.service.page_requests import (
     NO_DAYS,
+    REQUEST_BYTES_MAX,
+    CorrectionRequest, NoteRequest, NoteStepRequest, RateNoticeRequest, WebPageResponse,
     SIGNING_WAIT_S,
     BalanceRequest,
     ClaimRequest,
@@ -34,6 +38,8 @@ T = TypeVar("T")
 READING_ROLE: Final = "settle-read"
 DISPUTING_ROLE: Final = "settle"
 """The role that a token needs for disputes and for agreeing on balances, because both may cost money."""
+PRIVATE_ROLE: Final = "private"
+PDF: Final = "application/pdf"
 WORKBOOK: Final = "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"
 BODY_BYTES_MAX: Final = 128 * 1024
 """Maximum size of a request: a claim may name a thousand records."""
@@ -43,8 +49,130 @@ LATEST: Final = "latest"
 """As a sort order (the default): the latest calls first. As a period: the latest month that has calls."""
 DIRECTIONS: Final = ("", "incoming", "outgoing")
 _MEMBER: Final = re.compile(r"[a-z0-9-]{1,32}", re.ASCII)
-_DISPUTE: Final = re.compile(r"[0-9a-f]{64}", re.ASCII)
+_DIGEST: Final = re.compile(r"[0-9a-f]{4,64}", re.ASCII)
+_ID: Final = re.compile(r"[0-9a-f]{64}", re.ASCII)
 _PLACE: Final = re.compile(r"[0-9a-f]{64}/[0-9]{1,4}", re.ASCII)
+
+
+async def get_session(request: web.Request) -> web.Response:
+    """Return the name and roles of the request's token, and the member that it acts for."""
+    reply = await _ask_service(_authorized_query(request), WebPageRequest("session"))
+    bearer = request.app[CONTEXT].tokens.require(request, READING_ROLE)
+    return json_response({"name": bearer.name, "roles": sorted(bearer.roles), **msgspec.json.decode(reply.document)})
+
+
+async def get_accounts(request: web.Request) -> web.Response:
+    """Return the running account with each partner."""
+    return await _service_response(_authorized_query(request), WebPageRequest("accounts", _read_partner(request)))
+
+
+async def get_statements(request: web.Request) -> web.Response:
+    """Return the statements whose digest begins with ``?digest=``."""
+    request_page, digest = _authorized_query(request), request.query.get("digest", "").lower()
+    if not _DIGEST.fullmatch(digest):
+        raise FieldError("invalid digest", where="digest", expected="4 to 64 hexadecimal digits", actual=digest)
+    return await _service_response(request_page, WebPageRequest("statements", subject=digest))
+
+
+async def get_statement(request: web.Request) -> web.Response:
+    """Return the statement of a period with everything that is needed to review it."""
+    return await _service_response(_authorized_query(request), _read_statement_request(request, "review"))
+
+
+async def get_statement_pdf(request: web.Request) -> web.Response:
+    """Return the statement of a period as a PDF, whether it is agreed or not."""
+    request_page = _authorized_query(request)
+    return await _service_response(request_page, _read_statement_request(request, "file", "statement"), PDF)
+
+
+async def get_statement_calls(request: web.Request) -> web.StreamResponse:
+    """Return every call of a statement as CSV."""
+    reply = await _ask_service(_authorized_query(request), _read_statement_request(request, "file", "calls"))
+    file = await asyncio.to_thread(_open_and_delete, Path(reply.export))
+    # aiohttp reads the file in a thread, and closes it.
+    return web.Response(body=file, content_type="text/csv", charset="utf-8", headers={"Content-Disposition": "attachment"})
+
+
+def _open_and_delete(path: Path) -> BinaryIO:
+    file = path.open("rb")
+    path.unlink()
+    return file
+
+
+def _read_statement_request(
+    request: web.Request, view: Literal["review", "file"], file: Literal["", "balance", "statement", "calls"] = ""
+) -> WebPageRequest:
+    partner, days = _path_partner(request), _read_period(request.match_info["period"])
+    names = request.query.get("ours", ""), request.query.get("theirs", "")
+    return WebPageRequest(view, partner, days, file=file, names=names, is_draft=_read_draft(request))
+
+
+def _read_draft(request: web.Request) -> bool:
+    text = request.query.get("draft", "false")
+    if text not in {"true", "false"}:
+        raise FieldError("must be true or false", where="draft", actual=text)
+    return text == "true"
+
+
+async def get_unpriced(request: web.Request) -> web.Response:
+    """Return the calls without a price, by month and prefix."""
+    return await _service_response(_authorized_query(request), WebPageRequest("unpriced", _read_partner(request)))
+
+
+async def get_transit(request: web.Request) -> web.Response:
+    """Return revenue, cost and margin of the calls that went from one partner to another."""
+    request_page, period = _authorized_query(request), request.query.get("period", "")
+    return await _service_response(request_page, WebPageRequest("transit", days=_read_period(period) if period else NO_DAYS))
+
+
+async def get_rate_notices(request: web.Request) -> web.Response:
+    """Return the rate notices that this member has sent and received."""
+    return await _service_response(_authorized_query(request), WebPageRequest("rates"))
+
+
+async def get_rate_notice(request: web.Request) -> web.Response:
+    """Return what a rate notice changes, and what that would have cost in the month before it."""
+    request_page = _authorized_query(request)
+    return await _service_response(request_page, WebPageRequest("rate-notice", subject=_read_id(request, "notice_id")))
+
+
+async def post_rate_notice(request: web.Request) -> web.Response:
+    """Send a rate notice, or preview it."""
+    request_page = _authorized_signing(request)
+    rates = await _read_body(request, RateNoticeRequest, REQUEST_BYTES_MAX - BODY_BYTES_MAX)
+    _check_partner(rates.partner)
+    return await _service_response(request_page, WebPageRequest("send-rates", rates=rates))
+
+
+async def post_corrections(request: web.Request) -> web.Response:
+    """Withdraw or correct our own records; return the corrections once they are final."""
+    request_page = _authorized_signing(request)
+    correction = await _read_body(request, CorrectionRequest, REQUEST_BYTES_MAX - BODY_BYTES_MAX)
+    _check_partner(correction.partner)
+    days = _read_period(correction.period)
+    if bool(correction.changes) == (correction.file is not None):
+        raise FieldError("exactly one of changes and file is required", where="body")
+    return await _service_response(request_page, WebPageRequest("correct", days=days, correction=correction))
+
+
+async def get_correction_calls(request: web.Request) -> web.Response:
+    """Return the first calls of a correction, as they are now."""
+    request_page, partner, subject = _authorized_query(request), _path_partner(request), _read_id(request, "correction_id")
+    return await _service_response(request_page, WebPageRequest("correction-calls", partner, subject=subject))
+
+
+async def post_note(request: web.Request) -> web.Response:
+    """Propose a credit or debit note; return it once it is final."""
+    request_page, note = _authorized_signing(request), await _read_body(request, NoteRequest)
+    _check_partner(note.partner)
+    return await _service_response(request_page, WebPageRequest("note", days=_read_period(note.period), note=note))
+
+
+async def post_note_step(request: web.Request) -> web.Response:
+    """Accept, reject or withdraw a note; return it once the step is final."""
+    request_page, partner, subject = _authorized_signing(request), _path_partner(request), _read_id(request, "note_id")
+    step = await _read_body(request, NoteStepRequest)
+    return await _service_response(request_page, WebPageRequest("note-step", partner, subject=subject, note_step=step))
 
 
 async def get_overview(request: web.Request) -> web.Response:
@@ -88,11 +216,27 @@ def _read_number(request: web.Request, name: str, default: int, span: tuple[int,
 
 async def get_call(request: web.Request) -> web.Response:
     """Return a call as both partners have recorded it, given the position of either record."""
+    return await _service_response(_authorized_query(request), WebPageRequest("call", place=_read_place(request)))
+
+
+async def get_call_parties(request: web.Request) -> web.Response:
+    """Return the numbers and the Call-ID of our record of a call with a partner. The token needs both roles."""
     request_page = _authorized_query(request)
+    request.app[CONTEXT].tokens.require(request, PRIVATE_ROLE)
+    return await _service_response(request_page, WebPageRequest("parties", place=_read_place(request)))
+
+
+def _read_place(request: web.Request) -> str:
     position = f"{request.match_info['tx_id']}/{request.match_info['index']}"
     if not _PLACE.fullmatch(position):
         raise FieldError("not the place of a record", where="path", expected="TXID/INDEX", actual=position)
-    return await _service_response(request_page, WebPageRequest("call", place=position))
+    return position
+
+
+async def get_dispute_calls(request: web.Request) -> web.Response:
+    """Return the calls of a dispute, compared with our own data."""
+    request_page, dispute_id = _authorized_query(request), _read_id(request, "dispute_id")
+    return await _service_response(request_page, WebPageRequest("dispute-calls", dispute_id=dispute_id))
 
 
 async def get_disputes(request: web.Request) -> web.Response:
@@ -107,13 +251,10 @@ async def get_balances(request: web.Request) -> web.Response:
 
 async def post_balance_step(request: web.Request) -> web.Response:
     """Send a statement of what is owed, or agree to the partner's; return the balance once this is final."""
-    request_page, balance = (
-        _authorized_query(request, DISPUTING_ROLE),
-        await _read_body(request, BalanceRequest),
-    )
+    request_page, balance = _authorized_signing(request), await _read_body(request, BalanceRequest)
     _check_partner(balance.partner)
     _read_period(balance.period)
-    return await _service_response(request_page, WebPageRequest("state", balance=balance, wait_s=_read_wait(request)))
+    return await _service_response(request_page, WebPageRequest("state", balance=balance))
 
 
 async def get_dispute_preview(request: web.Request) -> web.Response:
@@ -128,20 +269,14 @@ async def get_dispute_preview(request: web.Request) -> web.Response:
 
 async def get_balance_pdf(request: web.Request) -> web.Response:
     """Return an agreed balance as a PDF."""
-    request_page, partner = _authorized_query(request), request.match_info["partner"]
-    _check_partner(partner)
-    days = _read_period(request.match_info["period"])
-    names = request.query.get("ours", ""), request.query.get("theirs", "")
-    return await _service_response(
-        request_page, WebPageRequest("file", partner, days, file="balance", names=names), "application/pdf"
-    )
+    return await _service_response(_authorized_query(request), _read_statement_request(request, "file", "balance"), PDF)
 
 
 async def get_workbook(request: web.Request) -> web.Response:
     """Return the statement and the differences of a period as an Excel workbook."""
     request_page, days = _authorized_query(request), _read_period(request.query.get("period", ""))
     return await _service_response(
-        request_page, WebPageRequest("file", _read_partner(request), days, file="workbook"), WORKBOOK
+        request_page, WebPageRequest("file", _read_partner(request), days, file="workbook", is_draft=_read_draft(request)), WORKBOOK
     )
 
 
@@ -150,7 +285,7 @@ async def get_dispute_evidence(request: web.Request) -> web.Response:
 
     It contains keys to private data, so the token needs the role for disputes.
     """
-    request_page, dispute_id = _authorized_query(request, DISPUTING_ROLE), _read_dispute_id(request)
+    request_page, dispute_id = _authorized_query(request, DISPUTING_ROLE), _read_id(request, "dispute_id")
     return await _service_response(
         request_page, WebPageRequest("file", dispute_id=dispute_id, file="evidence"), "application/json"
     )
@@ -158,18 +293,18 @@ async def get_dispute_evidence(request: web.Request) -> web.Response:
 
 async def post_dispute(request: web.Request) -> web.Response:
     """Open a dispute; return it once it is final."""
-    request_page, claim = _authorized_query(request, DISPUTING_ROLE), await _read_body(request, ClaimRequest)
+    request_page, claim = _authorized_signing(request), await _read_body(request, ClaimRequest)
     _check_partner(claim.partner)
     _read_period(claim.period)
-    return await _service_response(request_page, WebPageRequest("open", claim=claim, wait_s=_read_wait(request)))
+    return await _service_response(request_page, WebPageRequest("open", claim=claim))
 
 
 async def post_dispute_step(request: web.Request) -> web.Response:
     """Answer or withdraw a dispute; return it once the step is final."""
-    request_page, dispute_id = _authorized_query(request, DISPUTING_ROLE), _read_dispute_id(request)
+    request_page, dispute_id = _authorized_signing(request), _read_id(request, "dispute_id")
     step = await _read_body(request, DisputeStepRequest)
     return await _service_response(
-        request_page, WebPageRequest("answer", dispute_id=dispute_id, step=step, wait_s=_read_wait(request))
+        request_page, WebPageRequest("answer", dispute_id=dispute_id, step=step)
     )
 
 
@@ -181,11 +316,18 @@ async def get_task(request: web.Request) -> web.Response:
     )
 
 
-def _read_dispute_id(request: web.Request) -> str:
-    dispute_id = request.match_info["dispute_id"]
-    if not _DISPUTE.fullmatch(dispute_id):
-        raise FieldError("not the id of a dispute", where="path", expected="64 hexadecimal digits", actual=dispute_id)
-    return dispute_id
+def _read_id(request: web.Request, name: str) -> str:
+    """Return the id in the path. name: its parameter, such as ``dispute_id``."""
+    text = request.match_info[name]
+    if not _ID.fullmatch(text):
+        what = f"not the id of a {name.removesuffix('_id')}"
+        raise FieldError(what, where="path", expected="64 hexadecimal digits", actual=text)
+    return text
+
+
+def _path_partner(request: web.Request) -> str:
+    _check_partner(request.match_info["partner"])
+    return request.match_info["partner"]
 
 
 def _read_partner(request: web.Request) -> str:
@@ -204,13 +346,13 @@ def _read_wait(request: web.Request) -> float:
     return _read_number(request, "wait", int(SIGNING_WAIT_S), (0, int(SIGNING_WAIT_S)))
 
 
-async def _read_body(request: web.Request, kind: type[T]) -> T:
+async def _read_body(request: web.Request, kind: type[T], bytes_max: int = BODY_BYTES_MAX) -> T:
     """Return the JSON body of a request as a ``kind``. Raises FieldError."""
-    body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
+    body = await read_body(request, content_type="application/json", bytes_max=bytes_max)
     try:
         return msgspec.json.decode(body, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise FieldError(f"not what this takes: {error}", where="body") from None
+        raise FieldError(f"invalid request: {error}", where="body") from None
 
 
 def _read_period(period: str) -> tuple[int, int]:
@@ -222,28 +364,41 @@ def _read_period(period: str) -> tuple[int, int]:
 
 def _check_partner(name: str) -> None:
     if not _MEMBER.fullmatch(name):
-        raise FieldError("not the name of a member", where="partner", actual=name)
+        raise FieldError("no such partner", where="partner", actual=name)
 
 
 def _authorized_query(request: web.Request, role: str = READING_ROLE) -> RequestPage:
     """Check the token; return the function that queries the service. Raises NotConfigured, Unauthorized, Forbidden."""
     context = request.app[CONTEXT]
     if context.parts.settlement is None:
-        hint = "Its operator starts it with --settle-folder FOLDER, beside ledger-settle run"
+        hint = "Ask its operator to connect it to the settlement service"
         raise NotConfigured("this node shows no settlement", hint=hint)
     context.tokens.require(request, role)
     return context.parts.settlement
+
+
+def _authorized_signing(request: web.Request) -> RequestPage:
+    """Like ``_authorized_query``, for requests that sign: the service is told who signs, and how long to wait."""
+    request_page = _authorized_query(request, DISPUTING_ROLE)
+    actor = request.app[CONTEXT].tokens.require(request, DISPUTING_ROLE).name
+    return lambda change: request_page(msgspec.structs.replace(change, actor=actor, wait_s=_read_wait(request)))
+
+
+async def _ask_service(request_page: RequestPage, page_request: WebPageRequest) -> WebPageResponse:
+    """Return the response of the settlement service. Raises its error as NotFound or ChangeNotAllowed."""
+    reply = await request_page(page_request)
+    if reply.fault is not None:
+        fault = reply.fault
+        kind = NotFound if fault.is_missing else ChangeNotAllowed
+        raise kind(fault.what, where=fault.where, expected=fault.expected, actual=fault.actual, hint=fault.hint)
+    return reply
 
 
 async def _service_response(
     request_page: RequestPage, page_request: WebPageRequest, file_type: str = ""
 ) -> web.Response:
     """Send a request to the settlement service; return its response as JSON, or as a file of ``file_type``."""
-    reply = await request_page(page_request)
-    if reply.fault is not None:
-        fault = reply.fault
-        kind = NotFound if fault.is_missing else ChangeNotAllowed
-        raise kind(fault.what, where=fault.where, expected=fault.expected, actual=fault.actual, hint=fault.hint)
+    reply = await _ask_service(request_page, page_request)
     if reply.task_id:
         return json_response({"task_id": reply.task_id}, status=HTTPStatus.ACCEPTED)
     if file_type:

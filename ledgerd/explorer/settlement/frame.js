@@ -21,7 +21,11 @@ export function settlementPage(section, show) {
     try {
       const session = await requestSettlement("/session", { signal });
       const page = h("div", { class: "settlement" });
-      const title = await show(page, { ...route, session: { ...session, maySign: session.roles.includes("settle") } }, signal);
+      const title = await show(page, { ...route, session: { ...session, maySign: session.roles.includes("settle") } }, signal).catch((error) => {
+        if (!(error instanceof ApiError) || isAboutToken(error) || error.status >= 500) throw error;
+        setContent(page, pageHeading(section), h("p", { class: "banner warn", role: "alert" }, errorText(error)));
+        return section;
+      });
       signal.throwIfAborted();
       setContent(main, sectionBar(section, session), page);
       return title;

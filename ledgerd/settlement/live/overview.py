@@ -8,6 +8,7 @@ Source: docs/settlement-service.md, "In the browser".
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
@@ -251,6 +252,40 @@ def read_differences(
     ordered = ", ".join(f"{part}{down}" for part in parts)
     rows = tables.fetch_dicts(f"SELECT * {chosen} ORDER BY {ordered} LIMIT {most or PAGE_CALLS}", values)
     return DifferingCalls(rows, first, total, count_ignored_records(tables, days))
+
+
+class UnpricedCalls(msgspec.Struct, frozen=True):
+    """Answered calls without a price, of one month and prefix."""
+
+    month: str
+    partner: str
+    direction: str
+    """Empty if only the partner has a record."""
+    prefix: str
+    calls: int
+    seconds: int
+    record: str
+    """A record of one of these calls."""
+
+
+def read_unpriced_calls(tables: DatabaseReader, partner: str = "") -> list[UnpricedCalls]:
+    """Return the groups of unpriced calls with the most minutes. partner: empty for all."""
+    rows = tables.fetch_rows(
+        f"""SELECT strftime(start, '%Y-%m'), partner, coalesce(direction, ''), coalesce(left(prefix, 6), ''), count(*),
+                sum(coalesce(seconds_ours, seconds_theirs)) AS seconds, min(coalesce(record_ours, record_theirs))
+            FROM book.call WHERE (? = '' OR partner = ?) AND outcome <> 'duplicate'
+                AND (seconds_ours > 0 AND price_ours IS NULL OR seconds_theirs > 0 AND price_theirs IS NULL)
+            GROUP BY ALL ORDER BY seconds DESC, 1, 2, 3, 4 LIMIT {PAGE_CALLS}""",
+        [partner, partner],
+    )
+    return [UnpricedCalls(*row) for row in rows]
+
+
+def find_calls(tables: DatabaseReader, partner: str, records: Sequence[str]) -> list[dict[str, Any]]:
+    """Return the calls with a partner that have one of these records, the earliest first."""
+    query = """WITH wanted AS (SELECT unnest(CAST(? AS VARCHAR[]))) SELECT * FROM book.call
+        WHERE partner = ? AND (record_ours IN (FROM wanted) OR record_theirs IN (FROM wanted)) ORDER BY start"""
+    return tables.fetch_dicts(query, [list(records), partner])
 
 
 def read_latest_month(tables: DatabaseReader) -> str | None:

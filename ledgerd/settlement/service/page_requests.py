@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Final, Literal
+from typing import Annotated, Final, Literal
 
 import msgspec
 
@@ -20,7 +20,9 @@ from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.live.overview import CallQuery
 from ledgerd.settlement.periods import Days
 
-REQUEST_BYTES_MAX = 256 * 1024
+UPLOAD_BYTES_MAX: Final = 16 * 1024 * 1024
+"""Largest file that a user can upload: a rate deck, or a list of corrections."""
+REQUEST_BYTES_MAX = UPLOAD_BYTES_MAX * 3 // 2
 RESPONSE_BYTES_MAX = 32 * 1024 * 1024
 """Largest response; workbooks need the most."""
 NO_DAYS: Final = (0, 0)
@@ -52,7 +54,65 @@ class BalanceRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     digest: str = ""
     """Digest of the statement that the user has read, so that no other one is agreed to."""
     force: bool = False
-    """Agree even if our records differ."""
+    """Accept the known difference between the two carriers' records, whatever its amount."""
+    difference: str = ""
+    unpriced: Annotated[int, msgspec.Meta(ge=0)] = 0
+    unexplained: str = ""
+    """With ``difference`` and ``unpriced``: what the user accepts, as in ``Approval``."""
+
+
+class Upload(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A file that a user uploads."""
+
+    name: Annotated[str, msgspec.Meta(max_length=255)]
+    data: Annotated[bytes, msgspec.Meta(max_length=UPLOAD_BYTES_MAX)]
+
+
+class CorrectedCall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """One of our records, and its corrected duration."""
+
+    record: str
+    seconds: Annotated[int, msgspec.Meta(ge=0, le=10_000_000)] | None = None
+
+
+class CorrectionRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Asks to withdraw or correct our own records, which are listed in ``changes`` or in a file."""
+
+    partner: str
+    period: str
+    kind: Literal["withdraw", "correct"]
+    reason: str
+    changes: list[CorrectedCall] = []
+    file: Upload | None = None
+
+
+class NoteRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Asks to propose a note. With a credit note we owe the amount; with a debit note the partner does."""
+
+    partner: str
+    period: str
+    kind: Literal["credit", "debit"]
+    amount: str
+    words: str
+    currency: str = ""
+
+
+class NoteStepRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Asks to answer or withdraw a note."""
+
+    step: Literal["accept", "reject", "withdraw"]
+    amount: str = ""
+
+
+class RateNoticeRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Asks to send a rate notice, or to show what it would change."""
+
+    partner: str
+    file: Upload
+    effective: str = ""
+    """A day; empty: the first day on which increases are allowed."""
+    is_complete: bool = False
+    is_preview: bool = False
 
 
 class DisputeStepRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -60,6 +120,7 @@ class DisputeStepRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True
 
     step: Literal["accept", "reject", "counter", "withdraw", "refer"]
     amount: str = ""
+    """For ``counter``, the offer. For ``accept``, the amount that the user saw: no other one is accepted."""
     words: str = ""
 
 
@@ -67,8 +128,10 @@ class WebPageRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """Asks for the data of a page or for a file, or to sign something. ``view`` decides which other fields are used."""
 
     view: Literal[
-        "overview", "differences", "call", "disputes", "balances", "claim", "open", "answer", "state", "task", "file"
-    ]
+        "overview", "differences", "call", "disputes", "balances", "claim", "open", "answer", "state", "task", "file",
+        "session", "accounts", "review", "statements", "unpriced", "parties", "dispute-calls", "correction-calls",
+        "rates", "rate-notice", "transit", "correct", "note", "note-step", "send-rates",
+    ]  # fmt: skip
     partner: str = ""
     """Empty: all partners."""
     days: Days = NO_DAYS
@@ -81,7 +144,17 @@ class WebPageRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     dispute_id: str = ""
     step: DisputeStepRequest | None = None
     balance: BalanceRequest | None = None
-    file: Literal["", "balance", "workbook", "evidence"] = ""
+    correction: CorrectionRequest | None = None
+    note: NoteRequest | None = None
+    note_step: NoteStepRequest | None = None
+    rates: RateNoticeRequest | None = None
+    subject: str = ""
+    """Id of a note, correction or rate notice, or the first digits of a statement's digest."""
+    actor: str = ""
+    """Name of the token with which something is signed."""
+    is_draft: bool = False
+    """The statement that we would send, even if the period has one."""
+    file: Literal["", "balance", "statement", "calls", "workbook", "evidence"] = ""
     names: tuple[str, str] = ("", "")
     """Name, address and account of both carriers, for the PDF page of a balance."""
     task_id: str = ""
@@ -108,6 +181,8 @@ class WebPageResponse(msgspec.Struct, frozen=True, omit_defaults=True):
     fault: RequestErrorDetails | None = None
     task_id: str = ""
     file: bytes = b""
+    export: str = ""
+    """Path of a file that may be too large for a response. The node sends it to the user and deletes it."""
 
 
 RequestPage = Callable[[WebPageRequest], Awaitable[WebPageResponse]]
@@ -118,7 +193,7 @@ RESPONSE_TIMEOUT_S: Final = 150.0
 """Time to wait for a response: longer than the service waits for a transaction."""
 REQUESTS_MAX: Final = 16
 """Number of requests at the same time; others wait."""
-START_HINT: Final = "Start it beside this node: systemctl start ledger-settle"
+START_HINT: Final = "Ask the operator of this node to start it"
 
 
 def page_requester(folder: Path) -> RequestPage:
@@ -131,16 +206,19 @@ def page_requester(folder: Path) -> RequestPage:
                 async with asyncio.timeout(RESPONSE_TIMEOUT_S):
                     sent = await _send_request(folder, request)
             except TimeoutError:
-                raise ServiceDown("ledger-settle run does not answer in time", hint="Its log says why") from None
+                raise ServiceDown("the settlement service does not answer in time", hint="Retry later") from None
             except (OSError, msgspec.DecodeError) as error:
                 # The folder is only logged: users of the explorer must not see it.
                 get_log("api").warning("settlement service: request failed", folder=str(folder), error=str(error))
                 hint = (
                     "It has to run as the same user as this node" if isinstance(error, PermissionError) else START_HINT
                 )
-                raise ServiceDown("ledger-settle run does not answer", hint=hint) from None
+                raise ServiceDown("the settlement service does not answer", hint=hint) from None
+        if sent.export:
+            # The two programs may know the folder under different paths.
+            return msgspec.structs.replace(sent, export=str(folder / Path(sent.export).name))
         if sent.fault is None and not (sent.task_id or sent.file or bytes(sent.document)):
-            raise ServiceDown("ledger-settle run is of an earlier release", hint="Restart it")
+            raise ServiceDown("the settlement service is of an earlier release", hint="Ask the operator to restart it")
         return sent
 
     return ask
