@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from decimal import Decimal, InvalidOperation
 from itertools import cycle, islice
-from typing import Final, Literal, NamedTuple
+from typing import Final
 
 from ledger.errors import ConfigError
 
@@ -17,25 +17,6 @@ RATE_PLACES: Final = 8
 CALL_PLACES: Final = 4
 """Decimals of the price of a call."""
 TOTAL_PLACES: Final = 2
-RoundingMode = Literal["half-up", "up", "down"]
-
-
-class CallRounding(NamedTuple):
-    """How the price of a call is rounded."""
-
-    places: int = CALL_PLACES
-    """Number of decimals, at most CALL_PLACES."""
-    mode: RoundingMode = "half-up"
-
-    def sql(self, exact: str, per_unit: int) -> str:
-        """Return the SQL of a rounded price in 10^-4 of the currency. exact: SQL of ``per_unit`` times this price."""
-        scale = 10 ** (CALL_PLACES - self.places)
-        step = per_unit * scale
-        added = {"half-up": step // 2, "up": step - 1, "down": 0}[self.mode]
-        return f"({exact} + {added}) // {step} * {scale}"
-
-
-DEFAULT_ROUNDING: Final = CallRounding()
 
 
 def to_call_units(amount: Decimal | int) -> int:

@@ -32,7 +32,7 @@ CLOCK_OFFSET_MS_MAX: Final = 3_900_000
 TOKEN_BYTES: Final = 8
 
 
-class DestinationQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class DestinationQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """A request for the destinations of calls with one partner."""
 
     member_id: str
@@ -43,6 +43,8 @@ class DestinationQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     from_ms: Annotated[int, Meta(ge=-CLOCK_OFFSET_MS_MAX, le=CLOCK_OFFSET_MS_MAX)]
     until_ms: Annotated[int, Meta(ge=-CLOCK_OFFSET_MS_MAX, le=CLOCK_OFFSET_MS_MAX)]
     """With ``from_ms``, the range of possible offsets of the partner's clock from ours."""
+    agreement: Annotated[int, Meta(ge=0)] = 0
+    """The agreement with whose keys the records were made, if a later one has replaced it since; otherwise 0."""
 
 
 class CallDestination(msgspec.Struct, frozen=True):
@@ -111,10 +113,11 @@ def parse_query(body: bytes) -> DestinationQuery:
 def find_destinations(vault: Vault, linking: PartnerReferences, query: DestinationQuery) -> CallDestinations:
     """Return the destinations of the requested calls. Raises StoreError, StoreDamaged."""
     days: dict[int, bytes | None] = {}
+    links = [link for link in linking.links if not query.agreement or link.number <= query.agreement]
 
     def key_of(day: int) -> bytes | None:
         if day not in days:
-            link = secret_on_day(linking.links, query.member_id, day)
+            link = secret_on_day(links, query.member_id, day)
             days[day] = None if link is None else link.key_of(day)
         return days[day]
 

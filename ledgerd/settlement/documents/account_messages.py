@@ -18,7 +18,6 @@ from ledger.crypto import hmac_sha256
 from ledger.state_entries import Day
 from ledgerd.settlement.accounts.entries import ENTRIES_MAX, Currency, Entry, Side
 from ledgerd.settlement.documents.claims import Comment
-from ledgerd.settlement.money import RoundingMode
 from ledgerd.settlement.periods import Cycle
 
 CORRECTED_RECORDS_MAX: Final = 1_000
@@ -61,7 +60,7 @@ class BillingTerms(Wire, frozen=True, tag=2):
     zone: Zone
     currencies: Annotated[list[Currency], Meta(min_length=2, max_length=2)]
     """The currency in which each carrier charges."""
-    rounding: RoundingMode
+    rounding: Literal["half-up", "up"]
     """How the price of a call is rounded to ``Terms.call_places`` decimals."""
     threshold_ppm: Annotated[int, Meta(ge=0, le=1_000_000)]
     """A difference can be disputed if it exceeds this share of a period's charges, and also ``threshold``."""

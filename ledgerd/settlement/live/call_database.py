@@ -5,6 +5,11 @@ tables are internal:
 
     settled    calls with a final outcome
     record     records that wait for the partner's record, and for some time also matched ones
+    seen       every record that was added, as it is on the chain: to find duplicates, and calls by their Call-ID
+    event      the transactions of agreements and statements with partners
+    calendar   the first day and time zone of each agreement
+    applied    the agreements, rate notices and corrections by which the calls are priced and matched
+    reread     the calls that are being read again because of one of these, and ``known_number`` their destinations
     about      member, chain, and the last block that was read
     unmatched  number of our own records that name no partner, by day and reason
     quality    sums of the MOS of our own records, by day, partner, trunk and destination
@@ -16,8 +21,9 @@ added in one transaction, so the service continues where it stopped after a cras
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from threading import Lock
@@ -29,7 +35,7 @@ from ledger.partner_references import DAY_MS, ReferenceSecret
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-FORMAT_VERSION: Final = 2
+FORMAT_VERSION: Final = 3
 MEMORY_MIB: Final = 512
 FILE_NAME: Final = "calls.duckdb"
 COPY_STORAGE_VERSION: Final = "v1.0.0"
@@ -41,7 +47,8 @@ RECORD_COLUMNS: Final = {
     "start_ms": "BIGINT", "answer_ms": "BIGINT", "talk_ms": "BIGINT", "call_key": "BIGINT", "number_key": "BIGINT",
     "final_ms": "BIGINT", "direction": "VARCHAR", "prefix": "VARCHAR", "number": "BIGINT", "first_minute": "BIGINT",
     "minutes": "BIGINT[]", "announced_key": "BIGINT", "trunk": "VARCHAR", "origin": "BIGINT", "mos_milli": "BIGINT",
-    "mos_scale": "VARCHAR", "is_timed_out": "BOOLEAN",
+    "mos_scale": "VARCHAR", "is_timed_out": "BOOLEAN", "height": "BIGINT", "is_corrected": "BOOLEAN",
+    "transit_key": "BIGINT",
 }  # fmt: skip
 """Columns of the table ``record``; ``direction`` to ``trunk`` are only set for our own records."""
 
@@ -55,11 +62,43 @@ CREATE TABLE settled (partner VARCHAR, outcome VARCHAR, why VARCHAR, direction V
     destination VARCHAR, talk_ms_ours BIGINT, talk_ms_theirs BIGINT, price_ours {_PRICE}, price_theirs {_PRICE},
     currency VARCHAR, record_ours VARCHAR, record_theirs VARCHAR, agreement BIGINT, found_ms BIGINT, trunk VARCHAR);
 """
-_VIEWS: Final = """
+_SINCE_FORMAT_1: Final = """
+ALTER TABLE record ADD COLUMN IF NOT EXISTS announced_key BIGINT;
+ALTER TABLE record ADD COLUMN trunk VARCHAR;
+ALTER TABLE settled ADD COLUMN trunk VARCHAR;
+"""
+_SINCE_FORMAT_2: Final = (
+    "".join(f"ALTER TABLE record ADD COLUMN IF NOT EXISTS {name} {kind};" for name, kind in RECORD_COLUMNS.items())
+    + """
 CREATE TABLE IF NOT EXISTS unmatched (day BIGINT, why VARCHAR, records BIGINT, PRIMARY KEY (day, why));
 CREATE TABLE IF NOT EXISTS quality (day BIGINT, partner VARCHAR, trunk VARCHAR, destination VARCHAR, scale VARCHAR,
     calls BIGINT, mos_milli BIGINT, poor BIGINT, PRIMARY KEY (day, partner, trunk, destination, scale));
-CREATE OR REPLACE VIEW left_out AS SELECT CAST(epoch_ms(day * 86400000) AS DATE) AS day, why, records FROM unmatched;
+ALTER TABLE unmatched ADD COLUMN seconds BIGINT;
+ALTER TABLE settled ADD COLUMN shift_ms BIGINT;
+ALTER TABLE settled ADD COLUMN height_ours BIGINT;
+ALTER TABLE settled ADD COLUMN height_theirs BIGINT;
+ALTER TABLE settled ADD COLUMN is_corrected BOOLEAN;
+ALTER TABLE settled ADD COLUMN transit_key BIGINT;
+ALTER TABLE about ADD COLUMN synced_height BIGINT;
+ALTER TABLE about ADD COLUMN reread_height BIGINT;
+CREATE TABLE seen (partner VARCHAR, is_ours BOOLEAN, place VARCHAR, call_key BIGINT, number_key BIGINT,
+    start_ms BIGINT, answer_ms BIGINT, talk_ms BIGINT);
+CREATE TABLE event (partner VARCHAR, height BIGINT, position BIGINT, sender VARCHAR, kind BIGINT, payload BLOB,
+    PRIMARY KEY (height, position));
+CREATE TABLE calendar (partner VARCHAR, agreement BIGINT, first_day BIGINT, zone VARCHAR);
+CREATE TABLE applied (partner VARCHAR, key VARCHAR);
+CREATE TABLE reread (partner VARCHAR, from_ms BIGINT, until_ms BIGINT, first_day BIGINT, last_day BIGINT);
+CREATE TABLE known_number (partner VARCHAR, place VARCHAR, start_ms BIGINT, prefix VARCHAR, direction VARCHAR,
+    trunk VARCHAR);
+"""
+)
+"""The table ``applied`` begins empty, so the service reads all calls again whose keys it still has."""
+_PUBLIC_COLUMNS: Final = """COLUMNS(c -> c NOT IN ('found_ms', 'billed_ms', 'height_ours', 'height_theirs',
+    'is_corrected', 'transit_key'))"""
+"""The columns of ``call_row`` that the view ``call`` has."""
+_VIEWS: Final = f"""
+CREATE OR REPLACE VIEW left_out AS
+    SELECT CAST(epoch_ms(day * 86400000) AS DATE) AS day, why, records, seconds FROM unmatched;
 CREATE OR REPLACE VIEW call_row AS
     WITH every AS (
         SELECT * FROM settled
@@ -69,7 +108,9 @@ CREATE OR REPLACE VIEW call_row AS
             CASE WHEN is_ours THEN talk_ms END, CASE WHEN NOT is_ours THEN talk_ms END,
             CASE WHEN is_ours THEN price END, CASE WHEN NOT is_ours THEN price END, currency,
             CASE WHEN is_ours THEN place END, CASE WHEN NOT is_ours THEN place END, agreement,
-            CASE WHEN final_ms + wait_ms > time_ms THEN final_ms ELSE final_ms + wait_ms END, trunk
+            CASE WHEN final_ms + wait_ms > time_ms THEN final_ms ELSE final_ms + wait_ms END, trunk, 0,
+            CASE WHEN is_ours THEN record.height END, CASE WHEN NOT is_ours THEN record.height END, is_corrected,
+            transit_key
         FROM record, about WHERE is_open
     )
     SELECT partner, outcome, why, direction, epoch_ms(start_ms) AS start, prefix, destination,
@@ -78,20 +119,15 @@ CREATE OR REPLACE VIEW call_row AS
         CASE WHEN outcome NOT IN ('duplicate', 'waiting') AND coalesce(price_ours, price_theirs) IS NOT NULL
             -- Versions of DuckDB derive different types, and refuse a view whose type is another than before.
             THEN CAST(coalesce(price_theirs, 0) - coalesce(price_ours, 0) AS DECIMAL(19, 4)) END AS worth,
-        currency, record_ours, record_theirs, agreement, epoch_ms(found_ms) AS found, trunk, found_ms
+        currency, record_ours, record_theirs, agreement, epoch_ms(found_ms) AS found, trunk, found_ms,
+        -- The start by the clock of the carrier that charges. shift_ms: how much later the partner's record begins.
+        start_ms + CASE WHEN direction = 'outgoing' THEN coalesce(shift_ms, 0) ELSE 0 END AS billed_ms,
+        height_ours, height_theirs, is_corrected, transit_key
     FROM every;
-CREATE OR REPLACE VIEW call AS SELECT * EXCLUDE (found_ms) FROM call_row;
+CREATE OR REPLACE VIEW call AS SELECT {_PUBLIC_COLUMNS} FROM call_row;
 CREATE OR REPLACE VIEW difference AS SELECT * FROM call WHERE outcome NOT IN ('matched', 'waiting');
 """
-_SINCE_FORMAT_2: Final = "".join(
-    f"ALTER TABLE record ADD COLUMN IF NOT EXISTS {name} {RECORD_COLUMNS[name]};"
-    for name in ("origin", "mos_milli", "mos_scale", "is_timed_out")
-)
-_SINCE_FORMAT_1: Final = """
-ALTER TABLE record ADD COLUMN IF NOT EXISTS announced_key BIGINT;
-ALTER TABLE record ADD COLUMN trunk VARCHAR;
-ALTER TABLE settled ADD COLUMN trunk VARCHAR;
-"""
+SYNC_POLL_S: Final = 0.05
 
 
 class ReadPosition(NamedTuple):
@@ -108,19 +144,47 @@ class DatabaseReader:
 
     Attributes:
         db: the DuckDB connection, to which the database's file is attached as ``book``.
+        as_of_height: for a copy, the final block when it was requested; None for the database itself.
     """
 
     def __init__(self, db: DuckDBPyConnection) -> None:
         self.db = db
+        self.as_of_height: int | None = None
         self._copying = Lock()
 
     def read_position(self) -> ReadPosition:
         """Return the last block that was read."""
         return ReadPosition(*self.fetch_rows("SELECT height, time_ms, last_id FROM book.about")[0])
 
-    def fetch_rows(self, query: str, values: Sequence[Any] = ()) -> list[Any]:
-        """Return the result of a query."""
+    @property
+    def is_current_format(self) -> bool:
+        """Return False for the database of an earlier release that this release's service has not opened yet."""
+        return self.fetch_rows("SELECT format FROM book.about") == [(FORMAT_VERSION,)]
+
+    def wait_until_synced(self, height: int, timeout_s: float) -> bool:
+        """Return whether the calls reflect all records and messages up to a block; wait for that if necessary."""
+        deadline_s = time.monotonic() + timeout_s
+        query = "SELECT 1 FROM book.about WHERE synced_height >= ? AND reread_height IS NULL"
+        while not (self.is_current_format and self.fetch_rows(query, [height])):
+            if time.monotonic() >= deadline_s:
+                return False
+            time.sleep(SYNC_POLL_S)
+        return True
+
+    @contextmanager
+    def snapshot(self) -> Iterator[DatabaseReader]:
+        """Yield a reader for one thread, all of whose queries see the database as it is now."""
         with self.db.cursor() as cursor:
+            cursor.execute("BEGIN; FROM book.about")
+            yield _Snapshot(cursor)
+
+    def cursor(self) -> AbstractContextManager[DuckDBPyConnection]:
+        """Return a connection for one query."""
+        return self.db.cursor()
+
+    def fetch_rows(self, query: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> list[Any]:
+        """Return the result of a query."""
+        with self.cursor() as cursor:
             return cursor.execute(query, values).fetchall()
 
     def differences(
@@ -130,7 +194,7 @@ class DatabaseReader:
 
         limit: return at most this many, the latest ones; 0: all.
         """
-        query = f"""SELECT * EXCLUDE (found_ms) FROM book.call_row WHERE found_ms > ? AND found_ms <= ?
+        query = f"""SELECT {_PUBLIC_COLUMNS} FROM book.call_row WHERE found_ms > ? AND found_ms <= ?
                 AND outcome NOT IN ('matched', 'waiting') AND (? = '' OR partner = ?)
             ORDER BY found DESC, start DESC, partner, record_ours, record_theirs
             {f"LIMIT {limit}" if limit else ""}"""
@@ -138,7 +202,7 @@ class DatabaseReader:
 
     def fetch_dicts(self, query: str, values: list[Any]) -> list[dict[str, Any]]:
         """Return the result of a query, a dictionary for each row."""
-        with self.db.cursor() as cursor:
+        with self.cursor() as cursor:
             found = cursor.execute(query, values)
             names = [column[0] for column in found.description]
             rows = found.fetchall()
@@ -162,6 +226,13 @@ class DatabaseReader:
     def close(self) -> None:
         """Close the database."""
         self.db.close()
+
+
+class _Snapshot(DatabaseReader):
+    """Runs all queries in the transaction of one connection."""
+
+    def cursor(self) -> AbstractContextManager[DuckDBPyConnection]:
+        return nullcontext(self.db)
 
 
 @contextmanager
@@ -226,14 +297,14 @@ class CallDatabase(DatabaseReader):
         """Create the tables, or check that they are of this chain and member and update their format."""
         made = self.db.execute("SELECT 1 FROM duckdb_tables() WHERE database_name = 'book'").fetchall()
         if not made:
-            self.db.execute(f"USE book; BEGIN; {_SCHEMA}{_VIEWS}")
-            self.db.execute("INSERT INTO about VALUES (?, ?, ?, 0, 0, 0, 0)", [FORMAT_VERSION, chain_id, member_id])
+            self.db.execute(f"USE book; BEGIN; {_SCHEMA}")
+            self.db.execute("INSERT INTO about VALUES (2, ?, ?, 0, 0, 0, 0)", [chain_id, member_id])
             self.db.execute("COMMIT; USE memory")
-            return
         ((form, chain, member),) = self.db.execute("SELECT format, chain_id, member FROM book.about").fetchall()
-        if form == 1:
-            self.db.execute(f"USE book; BEGIN; {_SINCE_FORMAT_1}{_VIEWS} UPDATE about SET format = {FORMAT_VERSION}")
-            self.db.execute("COMMIT; USE memory")
+        if form < FORMAT_VERSION and (chain, member) == (chain_id, member_id):
+            changes = f"{_SINCE_FORMAT_1 if form == 1 else ''}{_SINCE_FORMAT_2}"
+            self.db.execute(f"USE book; BEGIN; {changes} UPDATE about SET format = {FORMAT_VERSION}")
+            self.db.execute(f"{_VIEWS} COMMIT; USE memory")
             form = FORMAT_VERSION
         if (form, chain, member) != (FORMAT_VERSION, chain_id, member_id):
             raise ConfigError(
@@ -243,8 +314,6 @@ class CallDatabase(DatabaseReader):
                 actual=f"{member} on chain {chain[:16]}, format {form}",
                 hint="Move the file away: it is created again from the chain",
             )
-        # An earlier release may have had fewer columns and other views.
-        self.db.execute(f"USE book; BEGIN; {_SINCE_FORMAT_2}{_VIEWS} COMMIT; USE memory")
 
     def delete_prefixes_without_key(self, links: Sequence[ReferenceSecret]) -> None:
         """Delete the first digits of called numbers for days whose partner-reference keys were deleted.
@@ -260,7 +329,7 @@ class CallDatabase(DatabaseReader):
         query = "SELECT partner FROM book.settled UNION SELECT partner FROM book.record"
         for (partner,) in self.db.execute(query).fetchall():
             before_ms = first_days.get(partner, FOR_EVER_MS // DAY_MS) * DAY_MS
-            for table in ("record", "settled"):
+            for table in ("record", "settled", "known_number"):
                 # Tokens of numbers can stay: without the deleted keys nobody can test which number they are of.
                 update = (
                     f"UPDATE book.{table} SET prefix = NULL WHERE partner = ? AND start_ms < ? AND prefix IS NOT NULL"
@@ -268,6 +337,22 @@ class CallDatabase(DatabaseReader):
                 changed += self.db.execute(update, [partner, before_ms]).fetchall()[0][0]
         if changed and self._deleted is not None:
             self._deleted.touch(mode=0o600)
+
+    def mark_synced(self, height: int) -> None:
+        """Record that the calls reflect all records and messages up to a block."""
+        self.db.execute("UPDATE book.about SET synced_height = $1 WHERE synced_height IS DISTINCT FROM $1", [height])
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        """Write all changes of a ``with`` block, or none."""
+        self.db.execute("BEGIN")
+        try:
+            yield
+            self.db.execute("COMMIT")
+        except BaseException:
+            with suppress(Exception):
+                self.db.execute("ROLLBACK")
+            raise
 
     def partner_record_due_ms(self) -> int | None:
         """Return when the next waiting record becomes a difference, None if none is waiting."""

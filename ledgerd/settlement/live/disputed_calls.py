@@ -5,15 +5,14 @@ Source: docs/disputes.md, "Open a dispute".
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from decimal import Decimal
 from typing import Any, Final, Literal, NamedTuple
 
-from ledger.partner_references import DAY_MS
 from ledger.state_entries import DisputeReason
 from ledgerd.settlement.documents.claims import CallSide, DisputedCall
-from ledgerd.settlement.live.billing_totals import IS_ANSWERED
+from ledgerd.settlement.live.account_calls import billable_sql
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.live_matching import INCOMING
 from ledgerd.settlement.money import to_call_units
@@ -41,6 +40,8 @@ class CallFilter(NamedTuple):
 
 
 ALL_CALLS: Final = CallFilter()
+IsTaken = Callable[[Sequence[str | None], tuple[int, int]], bool]
+"""Returns whether another dispute has a call, given our and the partner's record and seconds."""
 RecordValues = tuple[str | None, int | None, int | None]
 """Position, seconds, and price (in 10^-4 of the currency) of one carrier's record; None: missing or unknown."""
 
@@ -78,21 +79,20 @@ def select_calls(
     own: Literal[0, 1],
     reason: DisputeReason,
     choice: CallFilter = ALL_CALLS,
-    without: Collection[str] = (),
+    is_taken: IsTaken = lambda _records, _seconds: False,
 ) -> SelectedCalls:
     """Return the answered calls of a period that the carriers recorded differently, and that fit a dispute's reason.
 
-    own: 0 if our name sorts before the partner's, else 1. without: records of calls in other disputes.
+    own: 0 if our name sorts before the partner's, else 1. is_taken: excludes the calls of other disputes.
     """
     wanted = "TRUE" if choice.outcome else _BY_REASON.get(reason, "TRUE")
-    values = []
+    values = {}
     for name, value in zip(choice._fields, choice, strict=True):
         if value:
-            wanted += f" AND lower({name}) = ?"
-            values.append(value.lower())
+            wanted += f" AND lower({name}) = ${name}"
+            values[name] = value.lower()
     rows = _read_rows(tables, partner, days, wanted, values)
-    taken = frozenset(without)
-    fresh = [row for row in rows if row[0] not in taken and row[1] not in taken]
+    fresh = [row for row in rows if not is_taken(row[:2], (row[4] or 0, row[5] or 0))]
     calls = [call for row in fresh if (call := _make_disputed_call(row, own)) is not None]
     calls.sort(key=lambda call: (-abs(call.gain_for(own)), _first_record(call)))
     return SelectedCalls(calls, len(fresh) - len(calls))
@@ -105,7 +105,7 @@ def read_calls_unknown_to_partner(
 
     The partner has no record of these calls, or one with another called number.
     """
-    rows = _read_rows(tables, partner, days, "(outcome = 'only-ours' OR why = 'called number')", [])
+    rows = _read_rows(tables, partner, days, "(record_theirs IS NULL OR why = 'called number')", {})
     calls = [_make_disputed_call((row[0], None, *row[2:]), own) for row in rows]
     known = [call for call in calls if call is not None]
     return sorted(known, key=lambda call: (-abs(call.gain_for(own)), _first_record(call)))
@@ -128,7 +128,7 @@ def _make_record_values(record: str | None, seconds: int | None, price: Decimal 
 
 
 def _read_rows(
-    tables: DatabaseReader, partner: str, days: Days, condition_sql: str, values: Sequence[str]
+    tables: DatabaseReader, partner: str, days: Days, condition_sql: str, values: Mapping[str, str]
 ) -> list[tuple[Any, ...]]:
     """Return the answered calls of a period that only one carrier recorded, or the two differently.
 
@@ -137,9 +137,9 @@ def _read_rows(
     return tables.fetch_rows(
         f"""SELECT record_ours, record_theirs, direction, coalesce(nullif(destination, ''), left(prefix, 6), ''),
             seconds_ours, seconds_theirs, price_ours, price_theirs
-        FROM book.difference WHERE partner = ? AND outcome <> 'duplicate' AND {IS_ANSWERED}
-            AND start >= epoch_ms(?) AND start < epoch_ms(?) AND {condition_sql}""",
-        [partner, days[0] * DAY_MS, (days[1] + 1) * DAY_MS, *values],
+        FROM book.call_row WHERE {billable_sql(tables, partner, days)} AND outcome NOT IN ('matched', 'waiting')
+            AND {condition_sql}""",
+        {"partner": partner, **values},
     )
 
 

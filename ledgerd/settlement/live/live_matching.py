@@ -7,14 +7,10 @@ by the time of the blocks, not by this machine's clock.
 
 from __future__ import annotations
 
-import tempfile
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
-
-import msgspec
 
 from ledger.cdr import Leg
 from ledger.errors import StoreError
@@ -22,10 +18,14 @@ from ledger.partner_references import DAY_MS, NO_CALLER_NUMBER, UNKNOWN_ORIGIN
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.call_matching import difference_reason_sql, match_calls
 from ledgerd.settlement.clock_offset import measure_clock_offset
-from ledgerd.settlement.documents.terms import PREFIX_DIGITS_MAX, PriceConditions, PriceRow, conditions_from_terms
+from ledgerd.settlement.documents.terms import PriceRow, conditions_from_terms
+from ledgerd.settlement.live.bulk_insert import create_table
 from ledgerd.settlement.live.call_database import RECORD_COLUMNS, CallDatabase
 from ledgerd.settlement.live.call_quality import ADD_QUALITY_SQL
-from ledgerd.settlement.live.partner_records import RecordToMatch
+from ledgerd.settlement.live.partner_records import ChainEvent, RecordToMatch
+from ledgerd.settlement.live.partner_terms import Amendment, PartnerTerms
+from ledgerd.settlement.live.rereading import find_known_numbers, select_for_rereading
+from ledgerd.settlement.prices.increments import CallRounding
 from ledgerd.settlement.prices.price_conditions import PriceListConditions, condition_name_sql
 from ledgerd.settlement.prices.price_list import PriceList
 from ledgerd.settlement.prices.price_list_reader import FOR_EVER_MS
@@ -51,8 +51,7 @@ NO_PARTNER: Final = "no-partner"
 """Reason to ignore our own records: they name no carrier with an agreement."""
 
 
-AREA_DIGITS: Final = 4
-"""Number of digits of country and area code in North America, which show the state."""
+_FRESH_COLUMNS: Final = RECORD_COLUMNS | {"recorded_answer_ms": "BIGINT", "recorded_talk_ms": "BIGINT"}
 _CALLER_NUMBER: Final = f"""CASE coalesce(origin, {UNKNOWN_ORIGIN}) WHEN {UNKNOWN_ORIGIN} THEN -1
     WHEN {NO_CALLER_NUMBER} THEN NULL ELSE CAST(rpad(CAST(origin AS VARCHAR), 11, '0') AS BIGINT) END"""
 _CALLED_NUMBER: Final = "CAST(rpad(CAST(number AS VARCHAR), 11, '0') AS BIGINT)"
@@ -83,43 +82,6 @@ class HashedCalledNumber(NamedTuple):
 UNKNOWN_NUMBER: Final = HashedCalledNumber("", None, 0, [], is_from_partner=False)
 
 
-class ReportedPrice(NamedTuple):
-    """The destination and price that a partner reported for one of its own records; not a price from its price list."""
-
-    place: str
-    direction: str
-    """Whether the call was incoming or outgoing for us."""
-    destination: str
-    units: int
-    """The price in 10^-4 of the currency."""
-
-
-@dataclass(frozen=True, slots=True)
-class PartnerTerms:
-    """The terms of an agreement with a partner, and the prices that the partner reported."""
-
-    partner: str
-    agreement: int
-    currency: str = ""
-    talk_tolerance_ms: int = 2_000
-    clock_tolerance_ms: int = 300_000
-    ours: Sequence[PriceRow] = ()
-    """Our prices for the partner's calls."""
-    theirs: Sequence[PriceRow] = ()
-    """The partner's prices for our calls."""
-    reported_prices: Sequence[ReportedPrice] = ()
-    conditions_ours: PriceConditions | None = None
-    """Conditions of the prices in ``ours``; None if they have no conditions."""
-    conditions_theirs: PriceConditions | None = None
-
-    @property
-    def digits(self) -> int:
-        """Return how many digits of a called number are needed to price a call."""
-        longest = max((len(row.prefix) for rows in (self.ours, self.theirs) for row in rows), default=PREFIX_DIGITS_MAX)
-        has_conditions = self.conditions_ours is not None or self.conditions_theirs is not None
-        return max(longest, AREA_DIGITS) if has_conditions else longest
-
-
 class _PriceTable(NamedTuple):
     """Describes a table of the database with an agreement's prices for one direction."""
 
@@ -128,6 +90,7 @@ class _PriceTable(NamedTuple):
     """Lengths of the prefixes, the longest first."""
     conditions: PriceListConditions | None
     """Conditions of the prices; None if they have no conditions."""
+    rounding: CallRounding
 
 
 LookUpNumbers = Callable[[PartnerTerms, Sequence[RecordToMatch]], Sequence[HashedCalledNumber]]
@@ -144,21 +107,28 @@ class LiveMatcher:
         """Prices by partner, agreement and direction."""
         self._purged_ms = 0
         self._partner_prices: list[tuple[str, str, str, str, int]] = []
-        self.set_terms([])
+        self._amendments: dict[str, Mapping[tuple[bool, str], Amendment]] = {}
+        self._load_terms([])
 
     def set_terms(self, terms: Sequence[PartnerTerms]) -> None:
         """Set the terms by which calls are compared and priced.
 
         Calls without terms are compared with default tolerances, and have no prices.
         """
-        self._terms = {(each.partner, each.agreement): each for each in terms}
-        self._price_tables = {}
+        self._amendments = {one.partner: one.amendments for one in terms if one.amendments}
+        priced = [replace(one, reported_prices=(), changes=(), amendments={}) for one in terms]
+        if priced != list(self._terms.values()):
+            self._load_terms(priced)
+        self._set_reported_prices([(one.partner, *price) for one in terms for price in one.reported_prices])
+
+    def _load_terms(self, terms: Sequence[PartnerTerms]) -> None:
+        self._terms, self._price_tables = {}, {}
         self._db.execute("""CREATE OR REPLACE TABLE term (partner VARCHAR, agreement BIGINT, currency VARCHAR,
-            talk_tolerance_ms BIGINT)""")
+            their_currency VARCHAR, talk_tolerance_ms BIGINT)""")
         for place, one in enumerate(terms):
             self._db.execute(
-                "INSERT INTO term VALUES (?, ?, ?, ?)",
-                [one.partner, one.agreement, one.currency, one.talk_tolerance_ms],
+                "INSERT INTO term VALUES (?, ?, ?, ?, ?)",
+                [one.partner, one.agreement, one.currency, one.their_currency or one.currency, one.talk_tolerance_ms],
             )
             for direction, rows, given in (
                 (INCOMING, one.ours, one.conditions_ours),
@@ -169,10 +139,10 @@ class LiveMatcher:
                     _load_prices(self._db, table, rows)
                     lengths = sorted({len(row.prefix) for row in rows}, reverse=True)
                     conditions = None if given is None else conditions_from_terms(given, rows)
-                    self._price_tables[one.partner, one.agreement, direction] = _PriceTable(table, lengths, conditions)
-        self._set_reported_prices(
-            [(one.partner, *reported_prices) for one in terms for reported_prices in one.reported_prices]
-        )
+                    prices = _PriceTable(table, lengths, conditions, one.rounding)
+                    self._price_tables[one.partner, one.agreement, direction] = prices
+        self._terms = {(each.partner, each.agreement): each for each in terms}
+        self._digits = dict(sorted((each.partner, each.digits) for each in terms if each.currency))
 
     def _set_reported_prices(self, reported_prices: list[tuple[str, str, str, str, int]]) -> None:
         """Store the prices that partners reported, and add them to the calls that we cannot price."""
@@ -180,7 +150,7 @@ class LiveMatcher:
             return
         kinds = {"partner": "VARCHAR", "place": "VARCHAR", "direction": "VARCHAR", "destination": "VARCHAR"}
         kinds["units"] = "BIGINT"
-        _create_table(self._db, "partner_price", kinds, [dict(zip(kinds, row, strict=True)) for row in reported_prices])
+        create_table(self._db, "partner_price", kinds, [dict(zip(kinds, row, strict=True)) for row in reported_prices])
         self._partner_prices = reported_prices
         self._add_reported_prices_to_unmatched()
         self._add_reported_prices_to_matched("book.settled")
@@ -188,11 +158,13 @@ class LiveMatcher:
     def _add_reported_prices_to_unmatched(self) -> None:
         """Add reported prices to the records of partners that are still unmatched."""
         if self._partner_prices:
-            self._db.execute(f"""UPDATE book.record SET price = {_amount_sql("partner_price.units")},
-                    destination = partner_price.destination,
-                    direction = partner_price.direction
-                FROM partner_price WHERE record.partner = partner_price.partner AND record.place = partner_price.place
-                    AND is_open AND NOT is_ours AND price IS NULL""")
+            price = _amount_sql("reported.units")
+            self._db.execute(f"""UPDATE book.record SET price = {price}, destination = reported.destination,
+                    direction = reported.direction, currency = {_currency_sql("reported.direction")}
+                FROM partner_price reported, term
+                WHERE record.partner = reported.partner AND record.place = reported.place
+                    AND term.partner = record.partner AND term.agreement = record.agreement
+                    AND is_open AND NOT is_ours AND answer_ms IS NOT NULL AND price IS DISTINCT FROM {price}""")
 
     def _add_reported_prices_to_matched(self, table: str) -> None:
         """Add reported prices to the matched calls for which the partner recorded another called number.
@@ -204,7 +176,9 @@ class LiveMatcher:
                 FROM partner_price WHERE call.partner = partner_price.partner AND record_theirs = partner_price.place
                     AND why = 'called number'""")
 
-    def add_records(self, records: Sequence[RecordToMatch], height: int, time_ms: int) -> list[dict[str, Any]]:
+    def add_records(
+        self, records: Sequence[RecordToMatch], height: int, time_ms: int, events: Sequence[ChainEvent] = ()
+    ) -> list[dict[str, Any]]:
         """Add the records of final blocks up to ``height``, match them, and return the new differences.
 
         time_ms: time of the last block, or the present time if there is no new block. It decides which records have
@@ -212,29 +186,45 @@ class LiveMatcher:
 
         Raises StoreError if the database cannot be written. None of the records is stored then.
         """
-        import duckdb
-
         before = self._tables.read_position()
-        ignored = Counter(
-            (record.start_ms // DAY_MS, STREAMING if record.is_stream else NO_PARTNER)
-            for record in records
-            if not record.partner
-        )
-        records = [record for record in records if record.partner]
         # New differences must have a later time than earlier ones, because clients ask for those after a time.
         time_ms = max(time_ms, before.time_ms + 1)
+        self._add(records, events, height, time_ms, f"height = {height}, time_ms = {time_ms}")
+        return self._tables.differences(before.time_ms)
+
+    def add_records_again(
+        self, records: Sequence[RecordToMatch], height: int, time_ms: int, events: Sequence[ChainEvent] = ()
+    ) -> None:
+        """Add those records of earlier blocks, up to ``height``, that ``rereading`` has removed. Raises StoreError."""
+        self._add(select_for_rereading(self._tables, records), events, height, time_ms, f"reread_height = {height + 1}")
+
+    def _add(
+        self, records: Sequence[RecordToMatch], events: Sequence[ChainEvent], height: int, time_ms: int, progress: str
+    ) -> None:
+        """Match records, and write the results in one transaction. progress: SQL that updates the table ``about``."""
+        import duckdb
+
+        last_id = self._tables.read_position().last_id
+        linked = [record for record in records if record.partner]
         try:
-            self._db.execute("CREATE OR REPLACE TABLE done AS FROM book.settled LIMIT 0")
-            self._db.execute("CREATE OR REPLACE TABLE paired (id BIGINT); CREATE OR REPLACE TABLE twice (id BIGINT)")
-            self._load_records(records, before.last_id, time_ms)
-            for partner in sorted({record.partner for record in records}):
-                self._match_partner(partner, time_ms)
-            self._commit(height, time_ms, before.last_id + len(records), ignored)
+            if linked:
+                self._db.execute("""CREATE OR REPLACE TABLE done AS FROM book.settled LIMIT 0;
+                    CREATE OR REPLACE TABLE paired (id BIGINT); CREATE OR REPLACE TABLE twice (id BIGINT)""")
+                self._load_records(linked, last_id, height, time_ms)
+                for partner in sorted({record.partner for record in linked}):
+                    self._match_partner(partner, time_ms)
+                self._add_reported_prices_to_matched("done")
+            with self._tables.transaction():
+                if linked:
+                    self._store_results(time_ms)
+                self._count_left_out([record for record in records if not record.partner])
+                for event in events:
+                    self._db.execute("INSERT OR IGNORE INTO book.event VALUES (?, ?, ?, ?, ?, ?)", list(event))
+                self._db.execute(f"UPDATE book.about SET {progress}, last_id = {last_id + len(linked)}")
         except duckdb.Error as error:
             self._drop_temporary_tables()
             reason = str(error).partition("\n")[0]
             raise StoreError(f"the tables of calls cannot be written: {reason}") from None
-        return self._tables.differences(before.time_ms)
 
     def _drop_temporary_tables(self) -> None:
         """Drop the temporary tables of a failed ``add_records``, so that it can be called again."""
@@ -246,30 +236,46 @@ class LiveMatcher:
 
     # -- new records ---------------------------------------------------------------------------------------------------
 
-    def _load_records(self, records: Sequence[RecordToMatch], last_id: int, time_ms: int) -> None:
-        """Create the table ``fresh`` with the new records; our own ones have called numbers and prices."""
-        groups: dict[tuple[str, int], list[int]] = {}
-        for place, record in enumerate(records):
-            if record.is_ours:
-                groups.setdefault((record.partner, record.agreement), []).append(place)
-        dialled_numbers: dict[int, HashedCalledNumber] = {}
-        for (partner, agreement), places in groups.items():
-            terms = self._terms.get((partner, agreement)) or PartnerTerms(partner, agreement)
-            dialled_numbers |= zip(
-                places, self._look_up_numbers(terms, [records[place] for place in places]), strict=True
-            )
+    def _load_records(self, records: Sequence[RecordToMatch], last_id: int, height: int, time_ms: int) -> None:
+        """Create the table ``fresh`` with the new records as corrected; our own ones have called numbers and prices."""
+        numbers = self._find_numbers(records)
         rows = [
-            _record_row(last_id + place + 1, one, dialled_numbers.get(place), time_ms)
+            _record_row(last_id + place + 1, one, numbers.get(place), height, time_ms)
             for place, one in enumerate(records)
         ]
-        _create_table(self._db, "fresh_read", RECORD_COLUMNS, rows)
-        self._db.execute("""CREATE OR REPLACE TABLE fresh AS
-            SELECT fresh_read.*, CAST(NULL AS BIGINT) AS units, CAST(NULL AS VARCHAR) AS destination, term.currency
+        for row, record in zip(rows, records, strict=True) if self._amendments else ():
+            _amend(row, self._amendments.get(record.partner, {}).get((record.is_ours, record.place)))
+        create_table(self._db, "fresh_read", _FRESH_COLUMNS, rows)
+        self._db.execute(f"""CREATE OR REPLACE TABLE fresh AS
+            SELECT fresh_read.* EXCLUDE (recorded_answer_ms, recorded_talk_ms), CAST(NULL AS BIGINT) AS units,
+                CAST(NULL AS VARCHAR) AS destination, {_currency_sql("direction")} AS currency
             FROM fresh_read LEFT JOIN term USING (partner, agreement)""")
         self._price_calls("""SELECT id AS row, partner, agreement, direction, prefix, answer_ms, talk_ms, origin
             FROM fresh WHERE is_ours""")
         self._db.execute("""UPDATE fresh SET units = price.units, destination = price.destination
             FROM price WHERE price.row = fresh.id""")
+
+    def _find_numbers(self, records: Sequence[RecordToMatch]) -> dict[int, HashedCalledNumber]:
+        """Return the called numbers of our own records, by their index."""
+        groups: dict[tuple[str, int, int], list[int]] = {}
+        for place, record in enumerate(records):
+            if record.is_ours:
+                groups.setdefault((record.partner, record.agreement, record.key_number), []).append(place)
+        numbers: dict[int, HashedCalledNumber] = {}
+        for (partner, agreement, _), places in groups.items():
+            terms = self._terms.get((partner, agreement)) or PartnerTerms(partner, agreement)
+            # Around the first day of an agreement, the partner's record may be priced by the other one.
+            terms = replace(terms, least_digits=self._digits.get(partner, 0))
+            numbers |= zip(places, self._look_up_numbers(terms, [records[place] for place in places]), strict=True)
+        # A call that is read again keeps its destination, even if its number was erased from the vault since.
+        unknown = {place: records[place] for place, number in numbers.items() if number == UNKNOWN_NUMBER}
+        known = find_known_numbers(self._tables, list(unknown.values()))
+        for place, record in unknown.items():
+            if (found := known.get((record.partner, record.place))) is not None:
+                (prefix, direction, trunk), token = found, record.number_key
+                minute, minutes = record.start_ms // MINUTE_MS, [] if token is None else [token]
+                numbers[place] = HashedCalledNumber(prefix, token, minute, minutes, direction == INCOMING, trunk)
+        return numbers
 
     def _price_calls(self, calls: str) -> None:
         """Create the table ``price`` with the prices of some calls. calls: SQL that selects them."""
@@ -302,7 +308,7 @@ class LiveMatcher:
     def _price_by_list(self, prices: _PriceTable) -> None:
         """Add the prices of the calls in the table ``rated`` to the table ``price``."""
         self._db.execute(f"CREATE OR REPLACE VIEW price_list AS FROM {prices.name}")
-        price_list, condition = PriceList("", tuple(prices.lengths), ()), ""
+        price_list, condition = PriceList("", tuple(prices.lengths), (), rounding=prices.rounding), ""
         if prices.conditions is not None:
             condition = condition_name_sql(self._db, prices.conditions, _CALLED_NUMBER)
             price_list = replace(price_list, conditions=prices.conditions.names, has_more_terms=True)
@@ -354,32 +360,36 @@ class LiveMatcher:
 
     def _remove_duplicates(self, partner: str) -> None:
         """Move new records that repeat an earlier one of the same carrier from the table ``fresh`` to ``done``."""
+        span = "SELECT min(start_ms), max(start_ms) FROM fresh WHERE partner = ?"
+        ((first_ms, last_ms),) = self._db.execute(span, [partner]).fetchall()
+        # Records are compared as they were made, so that the duplicate of a withdrawn call does not take its place.
         same = """JOIN earlier e ON e.is_ours = f.is_ours AND e.id < f.id
             AND e.call_key IS NOT DISTINCT FROM f.call_key"""
         self._db.execute(
             f"""CREATE OR REPLACE TABLE twice AS
-            WITH names AS (SELECT id, is_ours, call_key, number_key, start_ms, answer_ms, talk_ms FROM fresh
-                    WHERE partner = $1),
+            WITH names AS (SELECT id, is_ours, call_key, number_key, start_ms, recorded_answer_ms AS answer_ms,
+                    recorded_talk_ms AS talk_ms FROM fresh_read WHERE partner = $1),
                 earlier AS (FROM names UNION ALL
-                    SELECT id, is_ours, call_key, number_key, start_ms, answer_ms, talk_ms FROM book.record
-                    WHERE partner = $1 AND start_ms >= (SELECT min(start_ms) - {DUPLICATE_MS} FROM names))
+                    SELECT 0, is_ours, call_key, number_key, start_ms, answer_ms, talk_ms FROM book.seen
+                    WHERE partner = $1 AND start_ms BETWEEN $2 AND $3)
             SELECT f.id FROM names f {same} AND e.number_key = f.number_key AND e.start_ms = f.start_ms
                 AND e.answer_ms IS NOT DISTINCT FROM f.answer_ms AND e.talk_ms = f.talk_ms
             UNION SELECT f.id FROM names f {same} AND f.call_key IS NOT NULL
                 AND abs(e.start_ms - f.start_ms) <= {DUPLICATE_MS}
                 AND e.answer_ms IS NOT NULL AND f.answer_ms IS NOT NULL""",
-            [partner],
+            [partner, first_ms - DUPLICATE_MS, last_ms + DUPLICATE_MS],
         )
         self._db.execute("""INSERT INTO done SELECT partner, 'duplicate', NULL, direction, start_ms, prefix,
             destination, CASE WHEN is_ours THEN talk_ms END, CASE WHEN NOT is_ours THEN talk_ms END,
             NULL, NULL, currency, CASE WHEN is_ours THEN place END, CASE WHEN NOT is_ours THEN place END,
-            agreement, final_ms, trunk FROM fresh WHERE id IN (FROM twice);
+            agreement, final_ms, trunk, 0, NULL, NULL, FALSE, NULL FROM fresh WHERE id IN (FROM twice);
             DELETE FROM fresh WHERE id IN (FROM twice)""")
 
     def _store_pairs(self, time_ms: int) -> None:
         """Add the outcome and the prices of each pair of records to the results in the table ``done``."""
         joined = "pair JOIN near a ON a.row = pair.ours JOIN near b ON b.row = pair.theirs"
-        theirs = "SELECT b.row, a.partner, a.agreement, a.direction, a.prefix, b.answer_ms, b.talk_ms"
+        # Each record is priced by the agreement of its own day, so that both carriers find the same two prices.
+        theirs = "SELECT b.row, a.partner, b.agreement, a.direction, a.prefix, b.answer_ms, b.talk_ms"
         # If the two records have different origins of the caller, also price the partner's record with our origin: if
         # that gives another price, the origin is the reason for the difference.
         is_elsewhere = f"a.origin <> b.origin AND b.origin <> {UNKNOWN_ORIGIN}" if self._has_conditions else "FALSE"
@@ -392,43 +402,51 @@ class LiveMatcher:
         is_timed_out = "a.is_timed_out OR b.is_timed_out"
         why = f"""coalesce({difference_reason_sql("coalesce(talk_tolerance_ms, 2000)", is_same, is_timed_out)},
             CASE WHEN price_from_ours.units <> price.units THEN 'origin' END)"""
+        agreement = f"CASE a.direction WHEN '{INCOMING}' THEN a.agreement ELSE b.agreement END"
         self._db.execute(f"""INSERT INTO done SELECT a.partner,
             CASE WHEN {why} IS NULL THEN 'matched' ELSE 'differs' END, {why}, a.direction, a.start_ms, a.prefix,
             coalesce(a.destination, price.destination), a.talk_ms, b.talk_ms,
-            {_amount_sql("a.units")}, {_amount_sql("price.units")}, a.currency, a.place, b.place,
-            a.agreement, {time_ms}, a.trunk
+            {_amount_sql("a.units")}, {_amount_sql("price.units")}, {_currency_sql("a.direction")}, a.place, b.place,
+            {agreement}, {time_ms}, a.trunk, b.start_ms - a.start_ms, a.height, b.height,
+            (a.is_corrected AND a.height >= b.height) OR (b.is_corrected AND b.height >= a.height), a.transit_key
             FROM {joined} LEFT JOIN price ON price.row = b.row LEFT JOIN price_from_ours ON price_from_ours.row = b.row
-            LEFT JOIN term ON term.partner = a.partner AND term.agreement = a.agreement""")
+            LEFT JOIN term ON term.partner = a.partner AND term.agreement = {agreement}""")
         self._db.execute(f"INSERT INTO paired SELECT unnest([a.id, b.id]) FROM {joined}")
 
-    def _commit(self, height: int, time_ms: int, last_id: int, ignored: Mapping[tuple[int, str], int]) -> None:
-        """Write all results to the database in one transaction."""
+    def _store_results(self, time_ms: int) -> None:
+        """Write the new records and the outcomes of their calls to the database."""
         columns = ", ".join(RECORD_COLUMNS)
-        self._add_reported_prices_to_matched("done")
-        self._db.execute("BEGIN")
-        try:
-            self._db.execute(f"""INSERT INTO book.record BY NAME SELECT {columns}, id NOT IN (FROM paired) AS is_open,
-                {_amount_sql("units")} AS price, destination, currency FROM fresh""")
-            self._db.execute("UPDATE book.record SET is_open = FALSE WHERE is_open AND id IN (FROM paired)")
-            self._db.execute("INSERT INTO book.settled FROM done")
-            self._db.execute(ADD_QUALITY_SQL)
-            for (day, why), count in ignored.items():
-                query = """INSERT INTO book.unmatched VALUES (?, ?, ?)
-                    ON CONFLICT DO UPDATE SET records = records + excluded.records"""
-                self._db.execute(query, [day, why, count])
-            self._add_reported_prices_to_unmatched()
-            if time_ms - self._purged_ms >= PURGE_MS:
-                self._db.execute(
-                    "DELETE FROM book.record WHERE NOT is_open AND final_ms < ? - (SELECT wait_ms FROM book.about)",
-                    [time_ms],
-                )
-                self._purged_ms = time_ms
-            self._db.execute("UPDATE book.about SET height = ?, time_ms = ?, last_id = ?", [height, time_ms, last_id])
-            self._db.execute("COMMIT")
-        except BaseException:
-            with suppress(Exception):
-                self._db.execute("ROLLBACK")
-            raise
+        self._db.execute(f"""INSERT INTO book.record BY NAME SELECT {columns}, id NOT IN (FROM paired) AS is_open,
+                {_amount_sql("units")} AS price, destination, currency FROM fresh;
+            UPDATE book.record SET is_open = FALSE WHERE is_open AND id IN (FROM paired);
+            INSERT INTO book.settled FROM done;
+            INSERT INTO book.seen SELECT partner, is_ours, place, call_key, number_key, start_ms, recorded_answer_ms,
+                recorded_talk_ms FROM fresh_read;
+            {ADD_QUALITY_SQL}""")
+        self._add_reported_prices_to_unmatched()
+        if abs(time_ms - self._purged_ms) >= PURGE_MS:
+            self._db.execute(
+                "DELETE FROM book.record WHERE NOT is_open AND final_ms < ? - (SELECT wait_ms FROM book.about)",
+                [time_ms],
+            )
+            self._purged_ms = time_ms
+
+    def _count_left_out(self, records: Sequence[RecordToMatch]) -> None:
+        """Add our records that name no partner to the sums of their days."""
+        counts, seconds = Counter[tuple[int, str]](), Counter[tuple[int, str]]()
+        for record in records:
+            key = record.start_ms // DAY_MS, STREAMING if record.is_stream else NO_PARTNER
+            counts[key] += 1
+            seconds[key] += -(-record.talk_ms // 1000)
+        query = """INSERT INTO book.unmatched VALUES (?, ?, ?, ?) ON CONFLICT DO UPDATE
+            SET records = records + excluded.records, seconds = coalesce(seconds, 0) + excluded.seconds"""
+        for key, count in counts.items():
+            self._db.execute(query, [*key, count, seconds[key]])
+
+
+def _currency_sql(direction: str) -> str:
+    """Return the SQL of a call's currency, from the table ``term``. direction: SQL of the call's direction."""
+    return f"CASE {direction} WHEN '{INCOMING}' THEN term.currency ELSE term.their_currency END"
 
 
 def _amount_sql(units: str) -> str:
@@ -437,7 +455,7 @@ def _amount_sql(units: str) -> str:
 
 
 def _record_row(
-    number: int, record: RecordToMatch, dialled_numbers: HashedCalledNumber | None, time_ms: int
+    number: int, record: RecordToMatch, dialled_numbers: HashedCalledNumber | None, height: int, time_ms: int
 ) -> dict[str, Any]:
     direction = None
     if dialled_numbers is not None:
@@ -454,28 +472,27 @@ def _record_row(
         "first_minute": first_minute,
         "minutes": minutes,
         "trunk": trunk or None,
+        "height": record.height or height,
+        "is_corrected": False,
+        "recorded_answer_ms": record.answer_ms,
+        "recorded_talk_ms": record.talk_ms,
     }
+
+
+def _amend(row: dict[str, Any], amendment: Amendment | None) -> None:
+    """Apply a correction to the row of a record."""
+    if amendment is None or row["start_ms"] // DAY_MS not in amendment.days:
+        return
+    row.update(height=max(row["height"], amendment.height), is_corrected=True)
+    if amendment.talk_ms is not None:
+        answer_ms = (row["answer_ms"] or row["start_ms"]) if amendment.talk_ms else None
+        row.update(talk_ms=amendment.talk_ms, answer_ms=answer_ms, is_timed_out=False)
 
 
 def _load_prices(db: DuckDBPyConnection, table: str, rows: Sequence[PriceRow]) -> None:
     names = list(rows[0].__struct_fields__)
     kinds = dict.fromkeys(names, "BIGINT") | dict.fromkeys({"prefix", "destination", "condition"} & {*names}, "VARCHAR")
-    _create_table(db, table, kinds, [{name: getattr(row, name) for name in names} for row in rows])
+    create_table(db, table, kinds, [{name: getattr(row, name) for name in names} for row in rows])
     db.execute(f"""CREATE OR REPLACE TABLE {table} AS
         SELECT * REPLACE (coalesce(until_ms, {FOR_EVER_MS}) AS until_ms), CAST(length(prefix) AS INTEGER) AS length
         FROM {table}""")
-
-
-def _create_table(
-    db: DuckDBPyConnection, table: str, columns: Mapping[str, str], rows: Sequence[Mapping[str, Any]]
-) -> None:
-    """Create a table with some rows. This uses a temporary file, which is ten times faster than inserting values."""
-    kinds = ", ".join(f"{name}: '{kind}'" for name, kind in columns.items())
-    with tempfile.NamedTemporaryFile(prefix="ledger-settle-", suffix=".json") as file:
-        file.write(msgspec.json.Encoder().encode_lines(rows))
-        file.flush()
-        db.execute(
-            f"""CREATE OR REPLACE TABLE {table} AS
-            SELECT * FROM read_json(?, format = 'newline_delimited', columns = {{{kinds}}})""",
-            [file.name],
-        )

@@ -38,10 +38,10 @@ _EVENT_TYPES: Final[dict[Kind, type[Agreement | StatementDigest]]] = {
     Kind.AGREEMENT: Agreement,
     Kind.STATEMENT: StatementDigest,
 }
-Reassigned = Mapping[str, Mapping[int, Sequence[tuple[str, str, int]]]]
+Reassigned = Mapping[str, Mapping[int, Sequence[tuple[str, str, range, int]]]]
 """Records that were reassigned by a correction, by transaction id and index.
 
-Each has the carrier that sent the correction, the partner, and the hash of the called number (0 if unknown).
+Each has the sender of the correction, the partner, the days that it names, and the hash of the called number or 0.
 """
 
 
@@ -165,13 +165,13 @@ class RecordsToMatchReader:
                                 partner, terms, sender == self._own, place, keys[index], record, call_tokens
                             )._replace(height=height, key_number=0 if link.number == terms.number else link.number)
         for index, assignments in self._reassigned.get(tx_id, {}).items():
-            for maker, partner, number_key in assignments:
+            for maker, partner, named_days, number_key in assignments:
                 # A carrier can reassign only its own calls, and each of them counts once for a partner.
                 if maker != sender or index >= len(records) or is_void(void, index) or partner in named.get(index, ()):
                     continue
                 call = records[index]
                 terms = secret_on_day(self._links, partner, call.setup_ms // DAY_MS)
-                if terms is not None and not isinstance(call, StreamRecord):
+                if terms is not None and call.setup_ms // DAY_MS in named_days and not isinstance(call, StreamRecord):
                     named.setdefault(index, []).append(partner)
                     yield _make_record(
                         partner, terms, sender == self._own, f"{tx_id}/{index}", keys[index], call, _NO_TOKENS

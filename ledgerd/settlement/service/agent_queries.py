@@ -6,7 +6,7 @@ Source: docs/agent.md, "Where calls went".
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
@@ -22,6 +22,8 @@ from ledgerd.vault.call_destinations import (
     DestinationQuery,
 )
 
+BAD_REQUEST: Final = 400
+
 
 class AgentQueries:
     """Queries all agents of a member, because each agent knows only the calls that it recorded."""
@@ -32,6 +34,7 @@ class AgentQueries:
     def look_up_numbers(self, terms: PartnerTerms, records: Sequence[RecordToMatch]) -> list[HashedCalledNumber]:
         """Return the called numbers of some records, in their order; UNKNOWN_NUMBER if no agent has the call.
 
+        records: their partner references must have been made with the keys of the same agreement.
         Raises LedgerError if an agent does not answer.
         """
         found: list[HashedCalledNumber] = [UNKNOWN_NUMBER] * len(records)
@@ -42,9 +45,8 @@ class AgentQueries:
             for at in range(0, len(left), CALLS_MAX):
                 places = left[at : at + CALLS_MAX]
                 calls = [(records[place].record_key.hex(), records[place].start_ms) for place in places]
-                asked = DestinationQuery(terms.partner, calls, terms.digits, -apart_ms, apart_ms)
-                body = msgspec.json.encode(asked)
-                sent = _query_agent(agent, body)
+                asked = DestinationQuery(terms.partner, calls, terms.digits, -apart_ms, apart_ms, records[0].key_number)
+                sent = _query_agent(agent, asked)
                 for place, called in zip(places, msgspec.convert(sent, CallDestinations).calls, strict=True):
                     if called is None:
                         unknown.append(place)
@@ -54,15 +56,18 @@ class AgentQueries:
         return found
 
 
-def _query_agent(agent: Client, body: bytes) -> Any:
+def _query_agent(agent: Client, query: DestinationQuery) -> Any:
     """Send a query to an agent, and return its response. Raises LedgerError."""
     try:
-        return agent.post("/v1/records/called", body, content_type="application/json")
+        return agent.post("/v1/records/called", msgspec.json.encode(query), content_type="application/json")
     except ApiFault as error:
         if error.status == 0:
             what, hint = "this agent does not answer", "Start it; calls wait until it says where they went"
         elif error.status in {401, 403}:
             what, hint = f"this agent refuses the token: {error.what}", "Give it one with the role private"
+        elif error.status == BAD_REQUEST and query.agreement:
+            # An agent of release 1.0.0 does not know this field.
+            return _query_agent(agent, msgspec.structs.replace(query, agreement=0))
         else:
             raise
         raise LedgerError(what, where=agent.url, hint=hint) from None

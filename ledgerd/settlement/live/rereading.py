@@ -1,0 +1,165 @@
+"""Reads calls from the chain again when an agreement, a rate notice or a correction changes them.
+
+The calls of the affected days are removed, and added again by the same steps as new ones. So the result is that of a
+new database. The progress is stored, so that the work continues after a restart.
+
+Source: docs/partners.md, "Follow the calls".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+from ledger.partner_references import DAY_MS
+from ledgerd.settlement.live.bulk_insert import create_table
+from ledgerd.settlement.live.call_database import FOR_EVER_MS, CallDatabase, DatabaseReader
+from ledgerd.settlement.live.partner_records import RecordToMatch
+from ledgerd.settlement.live.partner_terms import PartnerTerms, TermsChange
+
+EARLY_MS: Final = 3_600_000
+"""A record may be in a block this long before its call began, if the carrier's clock is ahead."""
+_LAST_DAY: Final = FOR_EVER_MS // DAY_MS
+
+
+def find_unapplied(tables: DatabaseReader, terms: Sequence[PartnerTerms]) -> list[tuple[str, TermsChange]]:
+    """Return the changes that the calls in the database do not reflect, each with its partner."""
+    applied = set(tables.fetch_rows("FROM book.applied"))
+    return [(one.partner, change) for one in terms for change in one.changes if (one.partner, change.key) not in applied]
+
+
+def start_rereading(
+    tables: CallDatabase,
+    terms: Sequence[PartnerTerms],
+    first_key_days: Mapping[str, int],
+    height_since: Callable[[int], int],
+) -> None:
+    """Remove the calls that new changes affect, and note that they have to be read again.
+
+    first_key_days: for each partner, the first day whose records can be read. Earlier calls stay as they are.
+    height_since: returns the first block at or after a time.
+    """
+    changes, position = find_unapplied(tables, terms), tables.read_position()
+    if not changes:
+        return
+    with tables.transaction():
+        _store_calendars(tables, [one for one in terms if any(partner == one.partner for partner, _ in changes)])
+        heights = []
+        for partner, change in changes:
+            tables.db.execute("INSERT INTO book.applied VALUES (?, ?)", [partner, change.key])
+            floor = first_key_days.get(partner, _LAST_DAY)
+            first, last = max(change.first_day, floor), _LAST_DAY if change.last_day is None else change.last_day
+            if position.height and first <= last and first * DAY_MS <= position.time_ms + EARLY_MS:
+                _remove_calls(tables, partner, first, last, floor)
+                heights.append(change.height)
+        if heights:
+            _restart(tables, heights, height_since)
+
+
+def _store_calendars(tables: CallDatabase, terms: Sequence[PartnerTerms]) -> None:
+    """Store the time zones of all agreements with some partners."""
+    for partner in {one.partner for one in terms}:
+        tables.db.execute("DELETE FROM book.calendar WHERE partner = ?", [partner])
+    for one in terms:
+        zone = "UTC" if one.billing is None else one.billing.zone
+        tables.db.execute("INSERT INTO book.calendar VALUES (?, ?, ?, ?)", [one.partner, one.agreement, one.first_day, zone])
+
+
+def _remove_calls(tables: CallDatabase, partner: str, first_day: int, last_day: int, floor_day: int) -> None:
+    """Remove the calls with a partner of which a record began on one of some days."""
+    db, named = tables.db, {"partner": partner}
+    window = f"BETWEEN {first_day * DAY_MS} AND {(last_day + 1) * DAY_MS - 1}"
+    theirs = "start_ms + coalesce(shift_ms, 0)"
+    is_readable = f"least(start_ms, {theirs}) >= {floor_day * DAY_MS}"
+    # Pairs of which only one record is in the window are removed whole, or kept whole if the other cannot be read.
+    db.execute(
+        f"""CREATE OR REPLACE TEMP TABLE edge AS
+        SELECT unnest([record_ours, record_theirs]) AS place, unnest([start_ms, {theirs}]) AS record_ms,
+            {is_readable} AS is_removed
+        FROM book.settled WHERE partner = $partner AND (start_ms {window}) <> ({theirs} {window})""",
+        named,
+    )
+
+    def is_removed(place: str) -> str:
+        return f"""partner = $partner AND ({place} IN (SELECT place FROM edge WHERE is_removed)
+            OR (start_ms {window} AND {place} NOT IN (SELECT place FROM edge)))"""
+
+    paired = is_removed("coalesce(record_ours, record_theirs)")
+    for query in (
+        f"""INSERT INTO book.known_number SELECT partner, record_ours, start_ms, prefix, direction, trunk
+            FROM book.settled WHERE {paired} AND prefix IS NOT NULL""",
+        f"""INSERT INTO book.known_number SELECT partner, place, start_ms, prefix, direction, trunk
+            FROM book.record WHERE {is_removed("place")} AND is_open AND prefix IS NOT NULL""",
+        f"DELETE FROM book.settled WHERE {paired}",
+        f"DELETE FROM book.record WHERE {is_removed('place')}",
+        f"DELETE FROM book.seen WHERE {is_removed('place')}",
+        f"DELETE FROM book.quality WHERE partner = $partner AND day BETWEEN {first_day} AND {last_day}",
+        f"""INSERT INTO book.reread SELECT $partner, least(min(record_ms), {first_day * DAY_MS}),
+            greatest(max(record_ms), {(last_day + 1) * DAY_MS - 1}), {first_day}, {last_day}
+            FROM edge WHERE is_removed""",
+    ):
+        db.execute(query, named)
+
+
+def _restart(tables: CallDatabase, heights: Sequence[int], height_since: Callable[[int], int]) -> None:
+    """Begin with the first block that may have a removed record, or one of ``heights``.
+
+    An agreement's own block is included, because the database of release 1.0.0 has none of the events since then.
+    """
+    tables.db.execute("""DELETE FROM book.unmatched
+        WHERE EXISTS (FROM book.reread WHERE day BETWEEN first_day AND last_day)""")
+    ((from_ms, pending),) = tables.db.execute(
+        "SELECT min(from_ms), min(reread_height) FROM book.reread, book.about"
+    ).fetchall()
+    first_height = min(height_since(from_ms - EARLY_MS), *heights, pending or heights[0])
+    tables.db.execute("UPDATE book.about SET reread_height = ?", [max(first_height, 1)])
+
+
+def reread_height(tables: DatabaseReader) -> int | None:
+    """Return the next block to read again; None if there is nothing to read again."""
+    ((height,),) = tables.fetch_rows("SELECT reread_height FROM book.about")
+    return None if height is None else int(height)
+
+
+def finish_rereading(tables: CallDatabase) -> None:
+    """Note that all removed calls were read again."""
+    with tables.transaction():
+        tables.db.execute("""DELETE FROM book.reread; DELETE FROM book.known_number;
+            UPDATE book.about SET reread_height = NULL""")
+
+
+def select_for_rereading(tables: CallDatabase, records: Sequence[RecordToMatch]) -> list[RecordToMatch]:
+    """Return those records of earlier blocks that the database lacks."""
+    windows = tables.fetch_rows("FROM book.reread")
+    selected = []
+    for record in records:
+        day = record.start_ms // DAY_MS
+        if any(record.partner in {"", partner} and first <= day <= last for partner, _, _, first, last in windows):
+            selected.append(record)
+        elif any(record.partner == partner and low <= record.start_ms <= high for partner, low, high, _, _ in windows):
+            # The quality of other days was not removed, and already has this call.
+            selected.append(record._replace(mos_milli=0))
+    seen = {row[:2] for row in _join(tables, "seen", [record for record in selected if record.partner])}
+    return [record for record in selected if (record.partner, record.place) not in seen]
+
+
+def find_known_numbers(
+    tables: CallDatabase, records: Sequence[RecordToMatch]
+) -> dict[tuple[str, str], tuple[str, str, str]]:
+    """Return the prefix, direction and trunk that records had before they were removed, by partner and place."""
+    rows = _join(tables, "known_number", records, ", prefix, direction, coalesce(trunk, '')")
+    return {(partner, place): (prefix, direction, trunk) for partner, place, prefix, direction, trunk in rows}
+
+
+def _join(tables: CallDatabase, table: str, records: Sequence[RecordToMatch], more: str = "") -> list[tuple[str, ...]]:
+    """Return partner, place and ``more`` columns of the rows that a table has for some records."""
+    if not records:
+        return []
+    wanted = [{"partner": record.partner, "place": record.place} for record in records]
+    create_table(tables.db, "wanted", {"partner": "VARCHAR", "place": "VARCHAR"}, wanted)
+    starts = [record.start_ms for record in records]
+    return tables.db.execute(
+        f"""SELECT partner, place{more} FROM book.{table} SEMI JOIN wanted USING (partner, place)
+        WHERE start_ms BETWEEN ? AND ?""",
+        [min(starts), max(starts)],
+    ).fetchall()
