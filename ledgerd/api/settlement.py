@@ -25,7 +25,11 @@ from ledgerd.settlement.periods import parse_period_days
 from ledgerd.settlement.service.page_requests import (
     NO_DAYS,
     REQUEST_BYTES_MAX,
-    CorrectionRequest, NoteRequest, NoteStepRequest, RateNoticeRequest, WebPageResponse,
+    CorrectionRequest,
+    NoteRequest,
+    NoteStepRequest,
+    RateNoticeRequest,
+    WebPageResponse,
     SIGNING_WAIT_S,
     BalanceRequest,
     ClaimRequest,
@@ -90,7 +94,9 @@ async def get_statement_calls(request: web.Request) -> web.StreamResponse:
     reply = await _ask_service(_authorized_query(request), _read_statement_request(request, "file", "calls"))
     file = await asyncio.to_thread(_open_and_delete, Path(reply.export))
     # aiohttp reads the file in a thread, and closes it.
-    return web.Response(body=file, content_type="text/csv", charset="utf-8", headers={"Content-Disposition": "attachment"})
+    return web.Response(
+        body=file, content_type="text/csv", charset="utf-8", headers={"Content-Disposition": "attachment"}
+    )
 
 
 def _open_and_delete(path: Path) -> BinaryIO:
@@ -122,7 +128,9 @@ async def get_unpriced(request: web.Request) -> web.Response:
 async def get_transit(request: web.Request) -> web.Response:
     """Return revenue, cost and margin of the calls that went from one partner to another."""
     request_page, period = _authorized_query(request), request.query.get("period", "")
-    return await _service_response(request_page, WebPageRequest("transit", days=_read_period(period) if period else NO_DAYS))
+    return await _service_response(
+        request_page, WebPageRequest("transit", days=_read_period(period) if period else NO_DAYS)
+    )
 
 
 async def get_rate_notices(request: web.Request) -> web.Response:
@@ -157,7 +165,11 @@ async def post_corrections(request: web.Request) -> web.Response:
 
 async def get_correction_calls(request: web.Request) -> web.Response:
     """Return the first calls of a correction, as they are now."""
-    request_page, partner, subject = _authorized_query(request), _path_partner(request), _read_id(request, "correction_id")
+    request_page, partner, subject = (
+        _authorized_query(request),
+        _path_partner(request),
+        _read_id(request, "correction_id"),
+    )
     return await _service_response(request_page, WebPageRequest("correction-calls", partner, subject=subject))
 
 
@@ -276,7 +288,9 @@ async def get_workbook(request: web.Request) -> web.Response:
     """Return the statement and the differences of a period as an Excel workbook."""
     request_page, days = _authorized_query(request), _read_period(request.query.get("period", ""))
     return await _service_response(
-        request_page, WebPageRequest("file", _read_partner(request), days, file="workbook", is_draft=_read_draft(request)), WORKBOOK
+        request_page,
+        WebPageRequest("file", _read_partner(request), days, file="workbook", is_draft=_read_draft(request)),
+        WORKBOOK,
     )
 
 
@@ -303,9 +317,7 @@ async def post_dispute_step(request: web.Request) -> web.Response:
     """Answer or withdraw a dispute; return it once the step is final."""
     request_page, dispute_id = _authorized_signing(request), _read_id(request, "dispute_id")
     step = await _read_body(request, DisputeStepRequest)
-    return await _service_response(
-        request_page, WebPageRequest("answer", dispute_id=dispute_id, step=step)
-    )
+    return await _service_response(request_page, WebPageRequest("answer", dispute_id=dispute_id, step=step))
 
 
 async def get_task(request: web.Request) -> web.Response:

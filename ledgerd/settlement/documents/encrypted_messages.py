@@ -29,6 +29,7 @@ from ledger.state.decision import KeySignature
 from ledger.state_entries import Day
 from ledgerd.settlement.documents.account_messages import AccountMessage
 from ledgerd.settlement.documents.claims import CallList, Claim, SignedAward, StepComment, split_for_messages
+from ledgerd.settlement.documents.rate_notices import RateNotice, RatePart
 from ledgerd.settlement.documents.statement import Statement
 from ledgerd.settlement.documents.terms import ConditionalPriceRow, PriceConditions, PriceRow, Terms
 
@@ -108,6 +109,7 @@ class MessageContents(Wire, frozen=True):
     conditional: ConditionalPrices | None = None
     """Left out of the encoding if it and all later fields are null, and so are these."""
     account: AccountMessage | None = None
+    rates: RatePart | RateNotice | None = None
 
 
 _FIELD_COUNT: Final = len(MessageContents.__struct_fields__)

@@ -15,9 +15,10 @@ from typing import Annotated, Final, Literal, NamedTuple
 from msgspec import Meta
 from msgspec.structs import astuple, replace
 
-from ledger.codec import U32, TimeMs, Wire
+from ledger.codec import U32, Bytes32, TimeMs, Wire
 from ledger.partner_references import DAY_MS
-from ledgerd.settlement.documents.terms import PRICE_ROWS_MAX, ConditionalPriceRow, PriceListDigest, PriceRow
+from ledgerd.settlement.documents.account_messages import Actor
+from ledgerd.settlement.documents.terms import PRICE_ROWS_MAX, ConditionalPriceRow, PriceRow
 from ledgerd.settlement.prices.price_conditions import FALLBACK_CONDITIONS
 
 ChangeKind = Literal["increase", "decrease", "new", "removed"]
@@ -32,16 +33,24 @@ _Schedule = Mapping[_Key, Sequence[PriceRow]]
 """The rates of each prefix and condition, the earliest first."""
 
 
-class RateNotice(Wire, frozen=True):
-    """Announces new rates of the sender. They are sent before it, like the price lists of an offer."""
+class RatePart(Wire, frozen=True, tag=1):
+    """Some of the rates of a notice. One of the two lists is empty."""
+
+    rows: Annotated[list[PriceRow], Meta(max_length=20_000)]
+    conditional_rows: Annotated[list[ConditionalPriceRow], Meta(max_length=20_000)]
+
+
+class RateNotice(Wire, frozen=True, tag=2):
+    """Announces new rates of the sender. Its id is that of the message."""
 
     agreement: U32
-    deck: PriceListDigest
+    parts: Annotated[list[Bytes32], Meta(max_length=1_000)]
+    """Ids of the earlier messages with the rates."""
     effective_ms: TimeMs
     """Rates take effect at this time, at their own start date, or when the notice is in a block, whichever is last."""
     is_complete: bool
-    """Whether prefixes that the deck does not list lose their rates; otherwise they keep them."""
-    by: Annotated[str, Meta(pattern=r"^[^\x00-\x1f\x7f]{0,64}\Z", max_length=64, description="who sent it")]
+    """Whether prefixes that the notice does not list lose their rates; otherwise they keep them."""
+    actor: Actor
 
 
 class RateChange(NamedTuple):
@@ -60,10 +69,35 @@ class AppliedNotice(NamedTuple):
 
     rows: Sequence[PriceRow]
     """The deck with its history; unchanged if the notice is void."""
+    proposed: Sequence[PriceRow]
+    """The deck as the notice wants it, even if the notice is void."""
     changes: list[RateChange]
-    """What the notice changes, or would change if it were not void."""
     problem: str
     """Why the notice is void; empty if it is valid."""
+
+
+class SentNotice(NamedTuple):
+    """A rate notice on the chain, with the deck before it and its effect."""
+
+    id: str
+    sender: str
+    height: int
+    sent_ms: int
+    notice: RateNotice
+    before: Sequence[PriceRow]
+    applied: AppliedNotice
+
+    @property
+    def effective_ms(self) -> int:
+        """Return when the first rate changes."""
+        start_ms = max(self.notice.effective_ms, self.sent_ms)
+        return min((change.from_ms for change in self.applied.changes), default=start_ms)
+
+    @property
+    def last_change_ms(self) -> int:
+        """Return when the last rate changes, not counting rates that expire after that."""
+        times = [change.from_ms for change in self.applied.changes if change.kind != "removed"]
+        return max(times, default=self.effective_ms)
 
 
 def apply_notice(
@@ -79,25 +113,25 @@ def apply_notice(
         notice_days: the agreed notice period for increases; None if the agreement does not allow notices.
     """
     if notice_days is None or not deck:
-        return AppliedNotice(deck, [], "the agreement does not allow rate notices from this carrier")
+        return AppliedNotice(deck, deck, [], "the agreement does not allow rate notices from this carrier")
     conditions = {"", *map(condition_of, deck)}
     if any(type(row) is not type(deck[0]) or condition_of(row) not in conditions for row in rates):
-        return AppliedNotice(deck, [], "the rates depend on conditions that the agreement does not have")
+        return AppliedNotice(deck, deck, [], "the rates depend on conditions that the agreement does not have")
     start_ms, before, announced = max(notice.effective_ms, sent_ms), _by_key(deck), _by_key(rates)
     if any(_overlap(rows) for rows in announced.values()):
-        return AppliedNotice(deck, [], "a prefix has two rates at the same time")
+        return AppliedNotice(deck, deck, [], "a prefix has two rates at the same time")
     after = dict(before)
     for key in announced.keys() | (before.keys() if notice.is_complete else set()):
         after[key] = _splice(before.get(key, []), announced.get(key, []), start_ms)
     prefixes = sorted({key[0] for key, rows in after.items() if rows != before.get(key, [])})
     changes = [change for prefix in prefixes for change in _changes_of(prefix, conditions, before, after, start_ms)]
     earliest_ms = sent_ms + notice_days * DAY_MS
-    if any(change.kind in _NEEDS_NOTICE and change.from_ms < earliest_ms for change in changes):
-        return AppliedNotice(deck, changes, f"increases and removals require {notice_days} days' notice")
     rows = [row for key in sorted(after) for row in after[key]]
+    if any(change.kind in _NEEDS_NOTICE and change.from_ms < earliest_ms for change in changes):
+        return AppliedNotice(deck, rows, changes, f"increases and removals require {notice_days} days' notice")
     if len(rows) > SCHEDULE_ROWS_MAX:
-        return AppliedNotice(deck, changes, "too many rate changes for one agreement")
-    return AppliedNotice(rows, changes, "")
+        return AppliedNotice(deck, deck, changes, "too many rate changes for one agreement")
+    return AppliedNotice(rows, rows, changes, "")
 
 
 def condition_of(row: PriceRow) -> str:

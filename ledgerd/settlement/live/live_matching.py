@@ -54,7 +54,7 @@ NO_PARTNER: Final = "no-partner"
 _FRESH_COLUMNS: Final = RECORD_COLUMNS | {"recorded_answer_ms": "BIGINT", "recorded_talk_ms": "BIGINT"}
 _CALLER_NUMBER: Final = f"""CASE coalesce(origin, {UNKNOWN_ORIGIN}) WHEN {UNKNOWN_ORIGIN} THEN -1
     WHEN {NO_CALLER_NUMBER} THEN NULL ELSE CAST(rpad(CAST(origin AS VARCHAR), 11, '0') AS BIGINT) END"""
-_CALLED_NUMBER: Final = "CAST(rpad(CAST(number AS VARCHAR), 11, '0') AS BIGINT)"
+CALLED_NUMBER_SQL: Final = "CAST(rpad(CAST(number AS VARCHAR), 11, '0') AS BIGINT)"
 """SQL of the calling and the called number. Only their first digits are known: zeros replace the others, because the
 functions for price conditions expect complete numbers.
 """
@@ -136,7 +136,7 @@ class LiveMatcher:
             ):
                 if rows:
                     table = f"deck_{place}_{direction}"
-                    _load_prices(self._db, table, rows)
+                    load_prices(self._db, table, rows)
                     lengths = sorted({len(row.prefix) for row in rows}, reverse=True)
                     conditions = None if given is None else conditions_from_terms(given, rows)
                     prices = _PriceTable(table, lengths, conditions, one.rounding)
@@ -310,7 +310,7 @@ class LiveMatcher:
         self._db.execute(f"CREATE OR REPLACE VIEW price_list AS FROM {prices.name}")
         price_list, condition = PriceList("", tuple(prices.lengths), (), rounding=prices.rounding), ""
         if prices.conditions is not None:
-            condition = condition_name_sql(self._db, prices.conditions, _CALLED_NUMBER)
+            condition = condition_name_sql(self._db, prices.conditions, CALLED_NUMBER_SQL)
             price_list = replace(price_list, conditions=prices.conditions.names, has_more_terms=True)
         price_calls(self._db, "rated", price_list, condition)
         self._db.execute("""INSERT INTO price SELECT row, price, destination FROM rated_price
@@ -489,7 +489,8 @@ def _amend(row: dict[str, Any], amendment: Amendment | None) -> None:
         row.update(talk_ms=amendment.talk_ms, answer_ms=answer_ms, is_timed_out=False)
 
 
-def _load_prices(db: DuckDBPyConnection, table: str, rows: Sequence[PriceRow]) -> None:
+def load_prices(db: DuckDBPyConnection, table: str, rows: Sequence[PriceRow]) -> None:
+    """Create a table with a rate deck, in the form that ``price_calls`` reads."""
     names = list(rows[0].__struct_fields__)
     kinds = dict.fromkeys(names, "BIGINT") | dict.fromkeys({"prefix", "destination", "condition"} & {*names}, "VARCHAR")
     create_table(db, table, kinds, [{name: getattr(row, name) for name in names} for row in rows])

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from ledgerd.settlement.documents.account_messages import BillingTerms
+from ledgerd.settlement.documents.rate_notices import SentNotice
 from ledgerd.settlement.documents.terms import PREFIX_DIGITS_MAX, PriceConditions, PriceRow
 from ledgerd.settlement.prices.increments import CallRounding
 
@@ -74,6 +75,8 @@ class PartnerTerms:
     amendments: Mapping[tuple[bool, str], Amendment] = field(default_factory=dict)
     """The corrections by both carriers, by whether the record is ours, and its place."""
     least_digits: int = 0
+    notices: Sequence[SentNotice] = field(default=(), compare=False)
+    """The rate notices of both carriers. The valid ones are applied to ``ours`` and ``theirs``."""
 
     @property
     def digits(self) -> int:

@@ -25,7 +25,9 @@ _LAST_DAY: Final = FOR_EVER_MS // DAY_MS
 def find_unapplied(tables: DatabaseReader, terms: Sequence[PartnerTerms]) -> list[tuple[str, TermsChange]]:
     """Return the changes that the calls in the database do not reflect, each with its partner."""
     applied = set(tables.fetch_rows("FROM book.applied"))
-    return [(one.partner, change) for one in terms for change in one.changes if (one.partner, change.key) not in applied]
+    return [
+        (one.partner, change) for one in terms for change in one.changes if (one.partner, change.key) not in applied
+    ]
 
 
 def start_rereading(
@@ -62,7 +64,9 @@ def _store_calendars(tables: CallDatabase, terms: Sequence[PartnerTerms]) -> Non
         tables.db.execute("DELETE FROM book.calendar WHERE partner = ?", [partner])
     for one in terms:
         zone = "UTC" if one.billing is None else one.billing.zone
-        tables.db.execute("INSERT INTO book.calendar VALUES (?, ?, ?, ?)", [one.partner, one.agreement, one.first_day, zone])
+        tables.db.execute(
+            "INSERT INTO book.calendar VALUES (?, ?, ?, ?)", [one.partner, one.agreement, one.first_day, zone]
+        )
 
 
 def _remove_calls(tables: CallDatabase, partner: str, first_day: int, last_day: int, floor_day: int) -> None:

@@ -17,7 +17,7 @@ from ledgerd.settlement.periods import Days
 
 MONTHS_MAX: Final = 6
 _LEGS: Final = """WITH leg AS (
-        SELECT * FROM book.call WHERE transit_key IS NOT NULL AND outcome <> 'duplicate'
+        SELECT * FROM book.call_row WHERE transit_key IS NOT NULL AND outcome <> 'duplicate'
             AND start >= epoch_ms(?) AND start < epoch_ms(?) AND (seconds_ours > 0 OR price_ours > 0)
     ), transit AS (
         SELECT a.start, a.partner AS source, b.partner AS target, a.seconds_ours AS seconds,

@@ -65,7 +65,15 @@ def _line_rows(review: StatementReview) -> Iterable[Sequence[Any]]:
     for payment in review.payments:
         for line, amount in line_rows(review, payment):
             yield *names, line.text, line.charged_by, line.calls, float(minutes_of(line.seconds)), amount, line.currency
-        yield *names, f"Total: {describe_payments([payment])}", None, None, None, Decimal(payment.amount), payment.currency
+        yield (
+            *names,
+            f"Total: {describe_payments([payment])}",
+            None,
+            None,
+            None,
+            Decimal(payment.amount),
+            payment.currency,
+        )
     for gap in review.gaps:
         yield *names, f"Not included: {gap.text}", None, gap.calls, float(minutes_of(gap.seconds))
 
@@ -74,7 +82,16 @@ def _signature_rows(statements: Sequence[SignedStatement]) -> Iterable[Sequence[
     for review, signatures in statements:
         for row in signatures:
             time = datetime.fromtimestamp(row.time_ms // 1000, UTC) if row.time_ms else None
-            yield review.partner, time, row.member, row.actor, row.step, row.amount, "; ".join(row.overrides), review.digest
+            yield (
+                review.partner,
+                time,
+                row.member,
+                row.actor,
+                row.step,
+                row.amount,
+                "; ".join(row.overrides),
+                review.digest,
+            )
 
 
 def _balance_rows(balance: PeriodBalance) -> Iterable[Sequence[Any]]:

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from ledger.partner_references import DAY_MS
 from ledgerd.settlement.documents.rate_notices import RateNotice, apply_notice
-from ledgerd.settlement.documents.terms import ConditionalPriceRow, PriceListDigest, PriceRow
+from ledgerd.settlement.documents.terms import ConditionalPriceRow, PriceRow
 
 SENT_MS = 10 * DAY_MS
 NUMBERS = ("4", "44", "447", "4479", "49", "5")
@@ -20,7 +20,7 @@ def row(prefix, rate, *, day=0, until=None, fee=0, steps=(1, 1)):
 
 
 def apply(deck, rates, day, *, is_complete=False, notice_days=7):
-    notice = RateNotice(1, PriceListDigest(bytes(32), 1), day * DAY_MS, is_complete, "analyst")
+    notice = RateNotice(1, [], day * DAY_MS, is_complete, "analyst")
     return apply_notice(deck, notice, rates, sent_ms=SENT_MS, notice_days=notice_days)
 
 
@@ -98,7 +98,7 @@ def test_one_notice_has_decreases_now_and_increases_later():
 
 def test_unchanged_rates_add_no_rows():
     deck = [row("44", 10), row("49", 10)]
-    assert apply(deck, deck, 12, is_complete=True) == (deck, [], "")
+    assert apply(deck, deck, 12, is_complete=True) == (deck, deck, [], "")
 
 
 def test_a_rate_for_some_hours_is_compared_with_the_rate_that_these_calls_had():

@@ -1,0 +1,132 @@
+"""``ledger-settle rates``: sends rate notices, and shows what those of partners change.
+
+Source: docs/rates.md.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from ledgerd.cli.command_groups import CommandGroup
+from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
+from ledgerd.cli.settle.balance import open_database_copy
+
+if TYPE_CHECKING:
+    from ledgerd.settlement.ledger.rates import NoticeDetails, RateView
+
+app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Change your rates, and see your partners' changes.")
+
+CHANGES_SHOWN: Final = 50
+
+
+@app.command("send")
+@add_settlement_options
+def send(
+    partner: Partner,
+    at: SettlementOptionsWithJson,
+    prices: Annotated[Path, typer.Option(help="Your new rates: CSV or Excel.")],
+    effective: Annotated[
+        str, typer.Option(metavar="DATE", help="First day, UTC. [default: the first day that allows increases]")
+    ] = "",
+    is_complete: Annotated[bool, typer.Option("--complete", help="Remove prefixes that are not in the file.")] = False,
+    is_dry: Annotated[bool, typer.Option("--dry-run", help="Show the changes, but send nothing.")] = False,
+) -> None:
+    """Send a partner a rate notice. It is signed with your submit key, and needs no acceptance."""
+    from ledgerd.cli.settle.balance import current_user
+    from ledgerd.settlement.ledger.rates import describe_notice, draft_notice, send_notice
+
+    settlement = at.open()
+    draft = draft_notice(settlement, partner, prices, effective, is_complete=is_complete, actor=current_user())
+    with open_database_copy(at.folder) as tables:
+        notice = draft.notice if is_dry else send_notice(settlement, draft)
+        _print_details(describe_notice(tables, notice, draft.notes), as_json=at.as_json)
+    if notice.sent.applied.problem:
+        raise typer.Exit(1)
+
+
+@app.command("list")
+@add_settlement_options
+def list_(
+    at: SettlementOptionsWithJson,
+    partner: Annotated[str, typer.Argument(help="Only notices to and from this partner.")] = "",
+) -> None:
+    """List the rate notices that you have sent and received, the latest first."""
+    import msgspec
+
+    from ledgerd.cli.output import print_json, print_rows
+    from ledgerd.settlement.ledger.rates import list_notices, read_agreements, summarize_notice
+
+    notices = [summarize_notice(notice) for notice in list_notices(read_agreements(at.open(), partner))]
+    if at.as_json:
+        print_json(msgspec.to_builtins(notices))
+        return
+    rows = [
+        {"id": notice.id[:8], "partner": notice.partner, "sent by": notice.sender}
+        | {"effective, UTC": _format_minute(notice.effective_ms), "up": notice.increases, "down": notice.decreases}
+        | {"new": notice.added, "removed": notice.removed, "state": "void" if notice.problem else "valid"}
+        for notice in notices
+    ]
+    print_rows(rows, empty="no rate notices")
+
+
+@app.command("show")
+@add_settlement_options
+def show(
+    notice_id: Annotated[str, typer.Argument(metavar="ID", help="The first digits of the notice's id.")],
+    at: SettlementOptionsWithJson,
+) -> None:
+    """Show what a rate notice changes, and what that would have cost in the month before it."""
+    from ledger.errors import ConfigError
+    from ledgerd.settlement.ledger.rates import describe_notice, list_notices, read_agreements
+
+    matches = [each for each in list_notices(read_agreements(at.open())) if each.sent.id.startswith(notice_id.lower())]
+    if len(matches) != 1:
+        what = "several rate notices match" if matches else "no such rate notice"
+        raise ConfigError(what, where="ID", actual=notice_id, hint="List them with: ledger-settle rates list")
+    with open_database_copy(at.folder) as tables:
+        _print_details(describe_notice(tables, matches[0]), as_json=at.as_json)
+
+
+def _print_details(details: NoticeDetails, *, as_json: bool) -> None:
+    import msgspec
+
+    from ledgerd.cli.output import print_json, print_rows
+    from ledgerd.runtime.count_format import format_count
+
+    if as_json:
+        print_json(msgspec.to_builtins(details))
+        return
+    notice, impact = details.notice, details.impact
+    name = f"Rate notice {notice.id[:8]}" if notice.id else "Preview of a rate notice"
+    other = f"from {notice.partner}" if notice.sender == notice.partner else f"to {notice.partner}"
+    typer.echo(f"{name} {other}, effective {_format_minute(notice.effective_ms)} UTC, in {notice.currency} per minute")
+    rows = [
+        {"prefix": change.prefix, "destination": f"{change.destination} {change.condition}".strip()}
+        | {"change": change.kind, "from, UTC": _format_minute(change.from_ms)}
+        | {"old": _format_rate(change.old), "new": _format_rate(change.new), "effect": change.effect}
+        for change in details.changes[:CHANGES_SHOWN]
+    ]
+    print_rows(rows, empty="no changes")
+    if len(details.changes) > CHANGES_SHOWN:
+        typer.echo(f"{format_count(len(details.changes) - CHANGES_SHOWN, 'more change')}; --json lists all.")
+    if impact.calls:
+        calls, after = format_count(impact.calls, "call"), f"{impact.after} {notice.currency}"
+        typer.echo(f"At these rates, the {calls} of {impact.month} would have cost {after} instead of {impact.before}.")
+    if impact.unpriced:
+        typer.echo(f"Without a price at these rates: {format_count(impact.unpriced, 'call')}.")
+    for note in details.notes:
+        typer.echo(f"Note: {note}.")
+    if notice.problem:
+        typer.echo(f"The notice is void: {notice.problem}.")
+
+
+def _format_rate(rate: RateView | None) -> str:
+    return "" if rate is None else f"{rate.rate} ({rate.terms})"
+
+
+def _format_minute(time_ms: int) -> str:
+    return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%d %H:%M}"

@@ -1,0 +1,57 @@
+"""``ledger-settle transit``: shows the margin on calls that went from one partner to another.
+
+Source: docs/transit.md, "The margin".
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from datetime import UTC, datetime
+from decimal import Decimal
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from ledgerd.cli.options import Json
+from ledgerd.cli.settle.balance import open_database_copy
+from ledgerd.cli.settle.run import Folder
+from ledgerd.settlement.periods import parse_period_days
+
+
+def transit(
+    period: Annotated[str, typer.Argument(help="A period in UTC, e.g. 2027-01. [default: this month]")] = "",
+    folder: Folder = Path("ledger-settle"),
+    as_json: Json = False,
+) -> None:
+    """Show revenue, cost and margin of the calls that went from one partner to another."""
+    import msgspec
+
+    from ledgerd.cli.output import print_json, print_rows
+    from ledgerd.runtime.count_format import format_count
+    from ledgerd.settlement.documents.statement_rows import minutes_of
+    from ledgerd.settlement.live.transit_margin import read_transit_routes
+
+    period = period or f"{datetime.now(UTC):%Y-%m}"
+    days = parse_period_days(period)
+    with open_database_copy(folder) as tables:
+        routes = read_transit_routes(tables, days)
+    if as_json:
+        print_json({"period": period, "routes": msgspec.to_builtins(routes)})
+        return
+    rows = [
+        {"from": route.source, "to": route.target, "destination": route.destination, "calls": f"{route.calls:,}"}
+        | {"minutes": f"{minutes_of(route.seconds):,}", "revenue": f"{route.revenue} {route.revenue_currency}"}
+        | {"cost": f"{route.cost} {route.cost_currency}", "margin": route.margin or "two currencies"}
+        for route in routes
+    ]
+    print_rows(rows, empty=f"no transit calls in {period}")
+    margins: dict[str, Decimal] = defaultdict(Decimal)
+    for route in routes:
+        if route.margin is not None:
+            margins[route.revenue_currency] += Decimal(route.margin)
+    for currency, margin in sorted(margins.items()):
+        typer.echo(f"Margin in {period}: {margin} {currency}.")
+    if unpriced := sum(route.unpriced for route in routes):
+        minutes = minutes_of(sum(route.unpriced_seconds for route in routes))
+        typer.echo(f"Left out, without a price on one side: {format_count(unpriced, 'call')}, {minutes:,} minutes.")

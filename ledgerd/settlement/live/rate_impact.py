@@ -1,0 +1,150 @@
+"""Estimates what a rate notice would have cost, by pricing a past month's calls with the old and the new rates.
+
+Source: docs/rates.md, "See what changes".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from decimal import Decimal
+from typing import Final, NamedTuple
+
+import msgspec
+
+from ledger.errors import ConfigError
+from ledger.partner_references import DAY_MS
+from ledgerd.settlement.documents.rate_notices import SentNotice, rates_at
+from ledgerd.settlement.documents.terms import PriceConditions, PriceRow, conditions_from_terms
+from ledgerd.settlement.live.bulk_insert import create_table
+from ledgerd.settlement.live.call_database import DatabaseReader
+from ledgerd.settlement.live.live_matching import CALLED_NUMBER_SQL, INCOMING, OUTGOING, load_prices
+from ledgerd.settlement.live.partner_terms import PartnerTerms
+from ledgerd.settlement.money import CallRounding, format_total
+from ledgerd.settlement.periods import Days, format_period, period_of
+from ledgerd.settlement.prices.price_conditions import condition_name_sql
+from ledgerd.settlement.prices.price_list import PriceList
+from ledgerd.settlement.prices.rating import price_calls
+
+QUARTER_HOUR_MS: Final = 900_000
+"""Calls are grouped by this interval if rates depend on the hour: every time zone is a multiple of it from UTC."""
+
+
+class RateImpact(msgspec.Struct, frozen=True):
+    """The charges for a month's answered calls by our records, at the old and at the new rates."""
+
+    month: str
+    calls: int
+    before: str
+    after: str
+    difference: str
+    unpriced: int
+    """Calls that would have no price at the new rates."""
+
+
+class PrefixEffect(NamedTuple):
+    """The traffic to a changed prefix, and by how much its charges would differ, in 10^-4 of the currency."""
+
+    seconds: int
+    units: int
+
+
+NO_EFFECT: Final = PrefixEffect(0, 0)
+
+
+class _CallGroup(NamedTuple):
+    """Calls that have the same price."""
+
+    prefix: str
+    seconds: int
+    start_ms: int
+    calls: int
+
+
+def estimate_impact(
+    tables: DatabaseReader, terms: PartnerTerms, sent: SentNotice
+) -> tuple[RateImpact, dict[str, PrefixEffect], list[str]]:
+    """Return the effect of a notice on the month before it, in total and by changed prefix, and notes on its limits.
+
+    If that month has no calls, the month of the notice is used.
+    """
+    is_theirs = sent.sender == terms.partner
+    conditions = terms.conditions_theirs if is_theirs else terms.conditions_ours
+    this_month = period_of(sent.sent_ms // DAY_MS, "month")
+    for days in (period_of(this_month[0] - 1, "month"), this_month):
+        groups = _read_calls(tables, terms.partner, OUTGOING if is_theirs else INCOMING, days, by_time=bool(conditions))
+        if groups:
+            break
+    old, new = (
+        _price_groups(groups, rates_at(deck, sent.last_change_ms), conditions, terms.rounding)
+        for deck in (sent.before, sent.applied.proposed)
+    )
+    changed, effects = {change.prefix for change in sent.applied.changes}, dict[str, PrefixEffect]()
+    for group, old_units, new_units in zip(groups, old, new, strict=True):
+        prefix = next((each for each in _prefixes_of(group.prefix) if each in changed), None)
+        if prefix is not None and old_units != new_units:
+            seconds, units = effects.get(prefix, NO_EFFECT)
+            gain = (new_units or 0) - (old_units or 0)
+            effects[prefix] = PrefixEffect(seconds + group.calls * group.seconds, units + group.calls * gain)
+    before, after = (
+        format_total(sum(group.calls * (units or 0) for group, units in zip(groups, prices, strict=True)))
+        for prices in (old, new)
+    )
+    unpriced = sum(group.calls for group, units in zip(groups, new, strict=True) if units is None)
+    calls, difference = sum(group.calls for group in groups), str(Decimal(after) - Decimal(before))
+    impact = RateImpact(format_period(days), calls, before, after, difference, unpriced)
+    return impact, effects, _notes_on_limits(groups, changed, conditions)
+
+
+def _notes_on_limits(groups: Sequence[_CallGroup], changed: set[str], conditions: PriceConditions | None) -> list[str]:
+    stored, notes = {group.prefix for group in groups}, []
+    if any(shorter in stored for prefix in changed for shorter in _prefixes_of(prefix[:-1])):
+        notes.append("the estimate leaves out new prefixes that are longer than the digits stored for past calls")
+    if conditions is not None and groups:
+        notes.append("the estimate prices all calls as if the caller's number were unknown")
+    return notes
+
+
+def _prefixes_of(digits: str) -> list[str]:
+    """Return all prefixes of some digits, the longest first."""
+    return [digits[:length] for length in range(len(digits), 0, -1)]
+
+
+def _read_calls(tables: DatabaseReader, partner: str, direction: str, days: Days, *, by_time: bool) -> list[_CallGroup]:
+    start = f"epoch_ms(start) // {QUARTER_HOUR_MS} * {QUARTER_HOUR_MS}" if by_time else "CAST(0 AS BIGINT)"
+    rows = tables.fetch_rows(
+        f"""SELECT coalesce(prefix, ''), seconds_ours, {start} AS start_ms, count(*) FROM book.call
+            WHERE partner = ? AND direction = ? AND start >= epoch_ms(?) AND start < epoch_ms(?)
+                AND outcome <> 'duplicate' AND (seconds_ours > 0 OR price_ours > 0) GROUP BY ALL""",
+        [partner, direction, days[0] * DAY_MS, (days[1] + 1) * DAY_MS],
+    )
+    return [_CallGroup(*row) for row in rows]
+
+
+def _price_groups(
+    groups: Sequence[_CallGroup], deck: Sequence[PriceRow], conditions: PriceConditions | None, rounding: CallRounding
+) -> list[int | None]:
+    """Return the price of one call of each group; None if the deck has none."""
+    import duckdb
+
+    dialled = {prefix for digits in {group.prefix for group in groups} for prefix in _prefixes_of(digits)}
+    rows = [row for row in deck if row.prefix in dialled]
+    if not rows:
+        return [None] * len(groups)
+    calls = [
+        {"row": place, "number": int(group.prefix) if group.prefix else None, "caller_number": -1}
+        | {"answer_ms": group.start_ms, "talk_ms": 1000 * group.seconds}
+        for place, group in enumerate(groups)
+    ]
+    named = None if conditions is None else conditions_from_terms(conditions, rows)
+    lengths = tuple(sorted({len(row.prefix) for row in rows}, reverse=True))
+    price_list = PriceList(
+        "", lengths, (), conditions=named.names if named else (), has_more_terms=named is not None, rounding=rounding
+    )
+    with duckdb.connect(config={"threads": 1}) as db:
+        try:
+            load_prices(db, "price_list", rows)
+            create_table(db, "rated", dict.fromkeys(calls[0], "BIGINT"), calls)
+            price_calls(db, "rated", price_list, condition_name_sql(db, named, CALLED_NUMBER_SQL) if named else "")
+        except (duckdb.DataError, duckdb.NotSupportedError) as error:
+            raise ConfigError("calls cannot be priced at these rates", actual=str(error).partition("\n")[0]) from None
+        return [price for (price,) in db.execute("SELECT price FROM rated_price ORDER BY row").fetchall()]
