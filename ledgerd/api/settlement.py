@@ -25,17 +25,17 @@ from ledgerd.settlement.periods import parse_period_days
 from ledgerd.settlement.service.page_requests import (
     NO_DAYS,
     REQUEST_BYTES_MAX,
-    CorrectionRequest,
-    NoteRequest,
-    NoteStepRequest,
-    RateNoticeRequest,
-    WebPageResponse,
     SIGNING_WAIT_S,
     BalanceRequest,
     ClaimRequest,
+    CorrectionRequest,
     DisputeStepRequest,
+    NoteRequest,
+    NoteStepRequest,
+    RateNoticeRequest,
     RequestPage,
     WebPageRequest,
+    WebPageResponse,
 )
 
 T = TypeVar("T")
@@ -164,7 +164,7 @@ async def post_corrections(request: web.Request) -> web.Response:
 
 
 async def get_correction_calls(request: web.Request) -> web.Response:
-    """Return the first calls of a correction, as they are now."""
+    """Return the calls of a correction, as they are now."""
     request_page, partner, subject = (
         _authorized_query(request),
         _path_partner(request),

@@ -12,7 +12,6 @@ import { capitalised, listing, paymentText, problemBanners, section, signatureLi
 
 const KINDS = { correct: "Duration corrected", withdraw: "Withdrawn", reassign: "Assigned to this account" };
 const NOTE_TAGS = { proposed: "warn-tag", accepted: "good" };
-const RECORDS_SHOWN = 500;
 /** Number of past months that a note can be made for, even if the ledger has no calls in them. */
 const NOTE_MONTHS = 24;
 
@@ -95,11 +94,11 @@ export const showCorrection = settlementPage("Corrections", async (page, { id, s
   setContent(page, pageHeading(`Correction by ${maker}`),
     section("Details", dispute, factList(["Change", `${KINDS[correction.kind]}: ${f.plural(records.length, "record")}`], ["Account", partner], ["Reason", correction.reason],
       ["Signed by", [signer(maker, correction.actor), correction.time_ms ? muted(` · ${utcMinute(correction.time_ms)}`) : null]], ["Block", link(`block/${correction.height}`, f.count(correction.height))])),
-    section("Calls after the correction", records.length > RECORDS_SHOWN ? muted(`The first ${f.count(RECORDS_SHOWN)} records`) : null,
+    section("Calls after the correction", null,
       listing("Corrected calls", [["Start, UTC"], ["Destination", "long"], ["Yours", "n"], ["Theirs", "n"], ["Your price", "n"], ["Their price", "n"]],
         calls.map((call) => [link(`settlement/call/${call.record_ours ?? call.record_theirs}`, f.utcSecond(Date.parse(call.start))), call.destination || emptyCell(),
           seconds(call.seconds_ours), seconds(call.seconds_theirs), price(call.price_ours, call), price(call.price_theirs, call)]), "These calls are no longer in the account."),
-      h("details", null, h("summary", null, "The original records"), h("ul", { class: "names" }, records.slice(0, RECORDS_SHOWN).map((record) =>
+      h("details", null, h("summary", null, "The original records"), h("ul", { class: "names" }, records.map((record) =>
         h("li", null, link(`record/${record}`, h("code", null, `${record.slice(0, 8)}…${record.slice(64)}`))))))));
   return `Correction by ${maker}`;
 });

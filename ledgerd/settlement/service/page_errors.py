@@ -19,12 +19,17 @@ class NoSuchObject(LedgerError):
 
 
 def make_error_details(error: LedgerError) -> RequestErrorDetails:
-    """Convert an error for a page: options become names of form fields, and advice to run a command is dropped."""
-    sentences = re.split(r"(?<=[.;]) ", error.hint)
-    hint = " ".join(text for text in sentences if not _COMMAND.search(text) and not _OPTION.search(text)).rstrip(";")
-    what, where, expected, hint = (
+    """Convert an error for a page: options become names of form fields."""
+    what, where, expected = (
         _SERVICE.sub("the settlement service", _OPTION.sub("", text))
-        for text in (error.what, _FIELDS.get(error.where, error.where), error.expected, hint)
+        for text in (error.what, _FIELDS.get(error.where, error.where), error.expected)
     )
-    hint = hint[:1].upper() + hint[1:]
-    return RequestErrorDetails(what, where, expected, error.actual, hint, isinstance(error, NoSuchObject))
+    is_missing = isinstance(error, NoSuchObject)
+    return RequestErrorDetails(what, where, expected, error.actual, hint_for_page(error.hint), is_missing)
+
+
+def hint_for_page(hint: str) -> str:
+    """Return a hint without the sentences that tell the user to run a command or to pass an option."""
+    kept = [text for text in re.split(r"(?<=[.;]) ", hint) if not _COMMAND.search(text) and not _OPTION.search(text)]
+    text = _SERVICE.sub("the settlement service", " ".join(kept).rstrip(";"))
+    return text[:1].upper() + text[1:]

@@ -1,35 +1,40 @@
-"""Answers requests of a node's web pages about settlement, and signs disputes and balances that users confirm there.
+"""Answers requests of a node's web pages about settlement.
 
 Source: docs/settlement-service.md, "In the browser".
 """
 
 from __future__ import annotations
 
-import re
 import secrets
 import threading
 import time
 from collections.abc import Callable
-from concurrent.futures import Future
+from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
-from ledger.errors import LedgerError
+from ledger.errors import ConfigError, LedgerError
 from ledger.state_entries import DisputeStage, DisputeState
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.ledger.claim_check import ClaimPreview, preview_claim
+from ledgerd.settlement.accounts.views import StatementReview
+from ledgerd.settlement.documents.balance_pdf import normalize_name_and_address
+from ledgerd.settlement.ledger.account_views import iter_posted_calls, read_account, review_statement
+from ledgerd.settlement.ledger.claim_check import PREVIEW_CALLS, ClaimPreview, compare_claimed_calls, preview_claim
 from ledgerd.settlement.ledger.dispute_history import disputed_records, find_dispute, read_disputes
-from ledgerd.settlement.ledger.disputes import (
-    REASONS,
-    Dispute,
-    answer_dispute,
-    open_dispute,
-    reason_name,
-    summarize_dispute,
-)
+from ledgerd.settlement.ledger.disputes import REASONS, Dispute, reason_name, summarize_dispute
 from ledgerd.settlement.ledger.evidence import encode_evidence, make_evidence
+from ledgerd.settlement.ledger.rates import (
+    NoticeDetails,
+    describe_notice,
+    list_notices,
+    notice_periods,
+    read_agreements,
+    summarize_notice,
+)
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.live.billing_totals import CarrierTotals, line_amounts, read_destination_lines
 from ledgerd.settlement.live.call_database import DatabaseReader
@@ -40,26 +45,24 @@ from ledgerd.settlement.live.overview import (
     DifferingCalls,
     count_outcomes,
     find_call,
+    find_calls,
     read_differences,
     read_latest_month,
     read_month_balances,
     read_partner_differences,
     read_top_differences,
+    read_unpriced_calls,
 )
+from ledgerd.settlement.live.transit_margin import read_recent_months, read_transit_routes
 from ledgerd.settlement.periods import Days, format_period, parse_period_days
-from ledgerd.settlement.service.page_requests import (
-    NO_DAYS,
-    ClaimRequest,
-    RequestErrorDetails,
-    WebPageRequest,
-    WebPageResponse,
-)
+from ledgerd.settlement.service.agent_queries import AgentQueries
+from ledgerd.settlement.service.page_errors import NoSuchObject, hint_for_page, make_error_details
+from ledgerd.settlement.service.page_requests import NO_DAYS, RequestErrorDetails, WebPageRequest, WebPageResponse
+from ledgerd.settlement.service.page_signing import RATE_CHANGES_MAX, SIGNERS, SigningQueue
 from ledgerd.settlement.service.period_workbook import render_period_workbook
-from ledgerd.settlement.service.stated_balances import (
-    read_stated_balances,
-    render_agreed_balance,
-    send_or_agree_to_statement,
-)
+from ledgerd.settlement.service.stated_balances import find_digests, read_stated_balances
+from ledgerd.settlement.service.statement_files import read_signatures, render_statement_pdf, write_calls_csv
+from ledgerd.vault.call_destinations import CallParties
 
 BALANCE_DAYS: Final = 92
 """Number of past days whose balances are shown."""
@@ -70,9 +73,9 @@ KEEP_FACTOR: Final = 10
 READ_AGAIN_S: Final = 60.0
 """Time after which disputes are read again, because some end by a deadline."""
 _REASONS: Final = {reason_name(reason): text for reason, text in REASONS.items()}
-SIGNING_VIEWS: Final = frozenset({"open", "answer", "state", "task"})
-"""Values of ``WebPageRequest.view`` that sign something, or ask for the result of that."""
-_OPTION: Final = re.compile(r"--(?=[a-z])")
+CACHED_VIEWS: Final = ("overview", "accounts", "review", "balances", "disputes", "rates")
+"""The views that open pages request again every few seconds."""
+EXPORT_KEEP_S: Final = 3_600
 
 
 class ResponseCache:
@@ -134,49 +137,140 @@ class DisputeCache:
 class PageService:
     """Answers requests of a node's web pages about settlement. Its methods can be called from any thread."""
 
-    def __init__(self, tables: DatabaseReader, member_id: str, settlement: SettlementClient) -> None:
-        """member_id: this member. settlement: signs disputes and balances."""
-        self._tables, self._member_id, self._settlement = tables, member_id, settlement
-        self._overviews, self._disputes = ResponseCache(), ResponseCache()
+    def __init__(
+        self, tables: DatabaseReader, settlement: SettlementClient, folder: Path, agents: AgentQueries | None = None
+    ) -> None:
+        """settlement: reads and signs messages. folder: for exports. agents: have the numbers of calls."""
+        self._tables, self._settlement, self._folder = tables, settlement, folder
+        self._agents = agents or AgentQueries(())
         self._signing = SigningQueue()
         self._dispute_cache = DisputeCache(settlement)
+        self._readers: dict[str, Callable[[WebPageRequest], object]] = {
+            "session": lambda _: {"member_id": settlement.member_id},
+            "accounts": lambda request: self._read_accounts(request.partner),
+            "review": self._review,
+            "statements": lambda request: {"statements": find_digests(settlement, request.subject)},
+            "balances": lambda request: read_stated_balances(settlement, request.partner),
+            "overview": self._read_overview,
+            "differences": lambda request: self._read_differences(request.days, request),
+            "unpriced": lambda request: {"groups": read_unpriced_calls(tables, request.partner)},
+            "call": lambda request: self._with_dispute(self._find_call(request.place)),
+            "parties": self._read_parties,
+            "disputes": lambda _: self._list_disputes(),
+            "dispute-calls": self._read_dispute_calls,
+            "claim": self._preview_claim,
+            "correction-calls": self._read_correction_calls,
+            "rates": lambda _: self._list_rate_notices(),
+            "rate-notice": self._read_rate_notice,
+            "transit": self._read_transit,
+        }
+        self._caches = {view: ResponseCache() for view in CACHED_VIEWS}
 
     def answer(self, request: WebPageRequest) -> WebPageResponse:
         """Return the response to a request."""
         try:
-            if request.view in SIGNING_VIEWS:
+            if request.view == "task" or request.view in SIGNERS:
                 return self._sign_change(request)
+            if request.partner:
+                self._settlement.check_member(request.partner)
             if request.view == "file":
-                return WebPageResponse(file=self._make_file(request))
-            return WebPageResponse(self._make_response(request))
+                return self._make_file(request)
+            read = partial(self._readers[request.view], request)
+            cache = self._caches.get(request.view)
+            return WebPageResponse(cache.get(request, read) if cache else msgspec.Raw(msgspec.json.encode(read())))
         except LedgerError as error:
             return WebPageResponse(fault=make_error_details(error))
         except Exception as error:  # noqa: BLE001 - a question ends nothing but its own answer
             get_log("ledger-settle").error("explorer request failed", exc_info=error)
-            return WebPageResponse(fault=RequestErrorDetails("ledger-settle run failed; its log says where"))
+            return WebPageResponse(fault=RequestErrorDetails("the settlement service failed; its log has the details"))
 
-    def _make_response(self, request: WebPageRequest) -> msgspec.Raw:
-        if request.view == "overview":
-            return self._overviews.get(request, lambda: self._read_overview(request))
-        if request.view == "call":
-            found = find_call(self._tables, request.place)
-            if found is None:
-                raise NoSuchCall("no call with a partner has this record")
-            return msgspec.Raw(msgspec.json.encode(self._with_dispute(found)))
-        if request.view == "differences":
-            return msgspec.Raw(msgspec.json.encode(self._read_differences(request.days, request)))
-        if request.view == "claim":
-            assert request.claim is not None
-            return msgspec.Raw(msgspec.json.encode(self._preview_claim(request.claim)))
-        if request.view == "balances":
-            return self._disputes.get(request, lambda: read_stated_balances(self._settlement, request.partner))
-        return self._disputes.get(request, self._list_disputes)
+    def _sign_change(self, request: WebPageRequest) -> WebPageResponse:
+        """Sign a change; return its result, or the id of the task if that takes longer."""
+
+        def sign() -> msgspec.Raw:
+            try:
+                return msgspec.Raw(msgspec.json.encode(SIGNERS[request.view](self._settlement, self._tables, request)))
+            finally:
+                # Also after a refusal, whose reason may be that a cached page was out of date.
+                for cache in self._caches.values():
+                    cache.clear()
+
+        task_id = request.task_id or self._signing.start_task(sign)
+        document = self._signing.wait(task_id, request.wait_s)
+        return WebPageResponse(task_id=task_id) if document is None else WebPageResponse(document)
+
+    def _partners(self, partner: str) -> list[str]:
+        """Return the given partner, or all members with which there has been an agreement."""
+        names = [partner] if partner else sorted(self._settlement.partners())
+        return [name for name in names if self._settlement.agreement_with(name) is not None]
+
+    def _read_accounts(self, partner: str) -> dict[str, Any]:
+        accounts, problems = [], []
+        for name in self._partners(partner):
+            try:
+                accounts.append(read_account(self._settlement, self._tables, name))
+            except LedgerError as error:
+                # One unreadable account must not hide the others.
+                problems.append({"partner": name, "text": make_error_details(error).what})
+        return {"accounts": accounts, "problems": problems}
+
+    def _review(self, request: WebPageRequest) -> StatementReview:
+        review = review_statement(self._settlement, self._tables, request.partner, request.days, ours=request.is_draft)
+        obstacles = [msgspec.structs.replace(each, hint=hint_for_page(each.hint)) for each in review.obstacles]
+        return msgspec.structs.replace(review, obstacles=obstacles)
+
+    def _find_call(self, place: str) -> dict[str, Any]:
+        call = find_call(self._tables, place)
+        if call is None:
+            raise NoSuchObject("no call with a partner has this record")
+        return call
+
+    def _read_parties(self, request: WebPageRequest) -> CallParties:
+        place, parties = self._find_call(request.place)["record_ours"], None
+        if place is not None:
+            parties = self._agents.look_up_parties(self._settlement.signer.get(f"/v1/records/{place}")["record_key"])
+        if parties is None:
+            raise NoSuchObject("none of your agents has the numbers of this call")
+        return parties
+
+    def _read_dispute_calls(self, request: WebPageRequest) -> dict[str, Any]:
+        calls = compare_claimed_calls(self._settlement, self._tables, request.dispute_id)
+        listed = sorted(calls, key=lambda call: not call.doubt)[:PREVIEW_CALLS]
+        return {"calls": listed, "total": len(calls), "doubtful": sum(bool(call.doubt) for call in calls)}
+
+    def _read_correction_calls(self, request: WebPageRequest) -> dict[str, Any]:
+        corrections = read_account(self._settlement, self._tables, request.partner).corrections
+        correction = next((each for each in corrections if each.id == request.subject), None)
+        if correction is None:
+            raise NoSuchObject("there is no such correction")
+        return {"calls": find_calls(self._tables, request.partner, correction.records)}
+
+    def _list_rate_notices(self) -> dict[str, Any]:
+        agreements = read_agreements(self._settlement)
+        notices = [summarize_notice(notice) for notice in list_notices(agreements)]
+        return {"notices": notices, "notice_days": notice_periods(agreements)}
+
+    def _read_rate_notice(self, request: WebPageRequest) -> NoticeDetails:
+        for notice in list_notices(read_agreements(self._settlement)):
+            if notice.sent.id == request.subject:
+                return describe_notice(self._tables, notice, limit=RATE_CHANGES_MAX)
+        raise NoSuchObject("there is no such rate notice")
+
+    def _read_transit(self, request: WebPageRequest) -> dict[str, Any]:
+        days = self._days_or_latest_month(request.days)
+        routes = read_transit_routes(self._tables, days)
+        return {"period": format_period(days), "months": read_recent_months(self._tables), "routes": routes}
+
+    def _days_or_latest_month(self, days: Days) -> Days:
+        if days != NO_DAYS:
+            return days
+        return parse_period_days(read_latest_month(self._tables) or f"{datetime.now(UTC):%Y-%m}")
 
     def _list_disputes(self) -> dict[str, Any]:
         known, found = self._dispute_cache.calls, self._dispute_cache.read_all()
         if known is not self._dispute_cache.calls:
             # Overviews show which calls are in a dispute, which has changed.
-            self._overviews.clear()
+            self._caches["overview"].clear()
         return {"disputes": found, "reasons": _REASONS}
 
     def _read_differences(self, days: Days, request: WebPageRequest) -> DifferingCalls:
@@ -191,33 +285,52 @@ class PageService:
         known = self._dispute_cache.calls
         return {**call, "dispute": known.get(call["record_ours"]) or known.get(call["record_theirs"])}
 
-    def _preview_claim(self, claim: ClaimRequest) -> ClaimPreview:
+    def _preview_claim(self, request: WebPageRequest) -> ClaimPreview:
+        claim = request.claim
+        assert claim is not None
         days, choice = parse_period_days(claim.period), CallFilter(claim.outcome, claim.destination, claim.direction)
         return preview_claim(self._settlement, self._tables, claim.partner, days, claim.reason, choice)
 
-    def _make_file(self, request: WebPageRequest) -> bytes:
-        """Return a file: an agreed balance as PDF, a workbook, or the evidence of a dispute."""
-        if request.file == "balance":
-            return render_agreed_balance(self._settlement, request.partner, request.days, request.names)
+    def _make_file(self, request: WebPageRequest) -> WebPageResponse:
+        """Return the evidence of a dispute, a workbook, or a statement as PDF or CSV."""
+        if request.file == "evidence":
+            case = find_dispute(self._settlement, request.dispute_id)
+            return WebPageResponse(file=encode_evidence(make_evidence(self._settlement, self._tables, case)))
         if request.file == "workbook":
-            return render_period_workbook(self._tables, request.days, request.partner)
-        case = find_dispute(self._settlement, request.dispute_id)
-        return encode_evidence(make_evidence(self._settlement, self._tables, case))
+            partners = self._partners(request.partner)
+            reviews = [self._review(msgspec.structs.replace(request, partner=name)) for name in partners]
+            statements = [(review, read_signatures(self._settlement, review)) for review in reviews]
+            return WebPageResponse(file=render_period_workbook(self._tables, request.days, request.partner, statements))
+        if request.file == "calls":
+            return WebPageResponse(export=str(self._export_calls(request)))
+        review = self._review(request)
+        if request.file == "balance" and review.state != "agreed":
+            raise ConfigError("no balance is agreed", where=f"{request.partner}, {review.period}")
+        typed = zip((self._settlement.member_id, request.partner), request.names, strict=True)
+        names = {member: normalize_name_and_address(text) for member, text in typed if text}
+        return WebPageResponse(file=render_statement_pdf(self._settlement, review, names))
 
-    def _sign_change(self, request: WebPageRequest) -> WebPageResponse:
-        """Change a dispute or balance; return its new state, or the id of the task if that takes longer."""
-        change = self._change_dispute if request.balance is None else self._send_or_agree_to_statement
-        task_id = request.task_id or self._signing.start_task(lambda: change(request))
-        document = self._signing.wait(task_id, request.wait_s)
-        return WebPageResponse(task_id=task_id) if document is None else WebPageResponse(document)
+    def _export_calls(self, request: WebPageRequest) -> Path:
+        """Write every call of a statement to a file in the folder. The node deletes it; if it gave up, we do later."""
+        for old in self._folder.glob("export-*.csv"):
+            with suppress(FileNotFoundError):
+                if old.stat().st_mtime < time.time() - EXPORT_KEEP_S:
+                    old.unlink()
+        review, path = self._review(request), self._folder / f"export-{secrets.token_hex(8)}.csv"
+        calls = iter_posted_calls(self._settlement, self._tables, request.partner, request.days, ours=request.is_draft)
+        with path.open("x", encoding="utf-8", newline="") as file:
+            write_calls_csv(file, review, calls)
+        return path
 
     def _read_overview(self, request: WebPageRequest) -> dict[str, Any]:
-        position, days, partner = self._tables.read_position(), request.days, request.partner
-        if days == NO_DAYS:
-            days = parse_period_days(read_latest_month(self._tables) or f"{datetime.now(UTC):%Y-%m}")
+        position, days, partner = (
+            self._tables.read_position(),
+            self._days_or_latest_month(request.days),
+            request.partner,
+        )
         trunks, destinations = read_top_differences(self._tables, days, partner)
         return {
-            "member_id": self._member_id,
+            "member_id": self._settlement.member_id,
             "period": format_period(days),
             "height": position.height,
             "time_ms": position.time_ms,
@@ -231,40 +344,6 @@ class PageService:
             "lines": _statement_lines(self._tables, partner, days) if partner else [],
             **msgspec.structs.asdict(self._read_differences(days, request)),
         }
-
-    def _change_dispute(self, request: WebPageRequest) -> msgspec.Raw:
-        """Open or answer a dispute, and return it once the change is final."""
-        claim, step = request.claim, request.step
-        if claim is not None:
-            choice = CallFilter(claim.outcome, claim.destination, claim.direction)
-            found = open_dispute(
-                self._settlement,
-                self._tables,
-                claim.partner,
-                parse_period_days(claim.period),
-                claim.reason,
-                choice,
-                amount=claim.amount,
-                comment=claim.words,
-                records=claim.records,
-            )
-        else:
-            assert step is not None
-            found = answer_dispute(
-                self._settlement, request.dispute_id, step.step, amount=step.amount, comment=step.words
-            )
-        self._disputes.clear()
-        get_log("ledger-settle").info("dispute step submitted from explorer", dispute=found.id, stage=found.stage)
-        return msgspec.Raw(msgspec.json.encode(found))
-
-    def _send_or_agree_to_statement(self, request: WebPageRequest) -> msgspec.Raw:
-        """Send a statement or agree to one, and return the balance once that is final."""
-        assert request.balance is not None
-        found = send_or_agree_to_statement(self._settlement, self._tables, request.balance)
-        self._disputes.clear()
-        step, partner, period = request.balance.step, request.balance.partner, request.balance.period
-        get_log("ledger-settle").info("balance step submitted from explorer", step=step, partner=partner, period=period)
-        return msgspec.Raw(msgspec.json.encode(found))
 
 
 def _statement_lines(tables: DatabaseReader, partner: str, days: Days) -> list[dict[str, Any]]:
@@ -284,68 +363,3 @@ def _statement_lines(tables: DatabaseReader, partner: str, days: Days) -> list[d
         }
         for line, ours, theirs in zip(lines, line_amounts(lines, "ours"), line_amounts(lines, "theirs"), strict=True)
     ]
-
-
-class NoSuchCall(LedgerError):
-    """The database has no call with this record."""
-
-
-def make_error_details(error: LedgerError) -> RequestErrorDetails:
-    """Convert an error for a page: options such as ``--amount`` become names of form fields."""
-    what, where, expected, actual, hint = (
-        _OPTION.sub("", str(text)) for text in (error.what, error.where, error.expected, error.actual, error.hint)
-    )
-    return RequestErrorDetails(what, where, expected, actual, hint, isinstance(error, NoSuchCall | NoSuchTask))
-
-
-FINISHED_TASKS_MAX: Final = 64
-"""Number of finished tasks whose results are kept."""
-
-
-class NoSuchTask(LedgerError):
-    """There is no task with this id, or its result is no longer kept."""
-
-
-class SigningQueue:
-    """Runs tasks that sign a transaction, one after another.
-
-    A task may take minutes. Clients wait for some time, and can then ask for the result again with the task's id.
-    """
-
-    def __init__(self) -> None:
-        self._tasks: dict[str, Future[msgspec.Raw]] = {}
-        self._lock = threading.Lock()
-
-    def start_task(self, sign: Callable[[], msgspec.Raw]) -> str:
-        """Start a task that calls ``sign``, and return its id."""
-        task_id, task = secrets.token_hex(16), Future[msgspec.Raw]()
-        for old in [name for name, known in list(self._tasks.items()) if known.done()][: -FINISHED_TASKS_MAX + 1]:
-            self._tasks.pop(old, None)
-        self._tasks[task_id] = task
-
-        def run() -> None:
-            try:
-                # Tasks run one after another, so that pressing a button twice does not sign twice.
-                with self._lock:
-                    task.set_result(sign())
-            except BaseException as error:  # noqa: BLE001 - whoever waits is told
-                # Log the error as well, because the client may no longer be waiting.
-                get_log("ledger-settle").warning("signing for explorer failed", task=task_id, error=str(error))
-                task.set_exception(error)
-
-        # daemon: a service that stops does not wait until transactions are final.
-        threading.Thread(target=run, name="signing", daemon=True).start()
-        return task_id
-
-    def wait(self, task_id: str, wait_s: float) -> msgspec.Raw | None:
-        """Return the result of a task, None if it takes longer. Raises the task's error, and NoSuchTask."""
-        task = self._tasks.get(task_id)
-        if task is None:
-            hint = "Look at the disputes: they show the result"
-            raise NoSuchTask("there is no such task", where="task", hint=hint)
-        try:
-            return task.result(wait_s)
-        except TimeoutError:
-            if task.done():
-                raise
-            return None
