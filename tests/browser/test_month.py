@@ -1,0 +1,229 @@
+"""Three carriers settle a month in their browsers. beta carries alpha's calls to gamma."""
+
+from __future__ import annotations
+
+import csv
+import json
+import re
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from io import BytesIO
+
+import pdfplumber
+import pytest
+from playwright.async_api import expect
+from python_calamine import CalamineWorkbook
+
+from tests.browser.kit import BROWSER
+from tests.browser.month_kit import CALLS, MONTH, RATES, Analyst, Call, post_calls, three_carriers, write_deck
+from tests.browser.test_looks import HIDDEN_CELLS
+
+pytestmark = [*BROWSER, pytest.mark.timeout(900)]
+COMMENT = "Your switch <b>missed</b> the end of these calls, see ticket 20270104"
+SHORTER_FOR_ALPHA = {call: replace(call, minutes=1) for call in (CALLS[3], CALLS[6])}
+LONGER_FOR_GAMMA = {CALLS[9]: replace(CALLS[9], minutes=120)}
+LATE = Call(60, "4477", 10)
+CLAIM = sum(call.charge("beta") - short.charge("beta") for call, short in SHORTER_FOR_ALPHA.items())
+OFFER, NOTE = Decimal("2.00"), Decimal("1.50")
+
+
+def total(carrier):
+    return sum(call.charge(carrier) for call in CALLS)
+
+
+@pytest.fixture
+def network(tmp_path):
+    with three_carriers(tmp_path) as network:
+        for name, recorded in (("alpha", SHORTER_FOR_ALPHA), ("beta", {}), ("gamma", LONGER_FOR_GAMMA)):
+            post_calls(network.carriers[name], [recorded.get(call, call) for call in CALLS])
+        yield network
+
+
+async def test_a_month_with_a_transit_carrier(browser, network, tmp_path):
+    analysts, faults = [], []
+    for name, carrier in network.carriers.items():
+        page = await browser.new_page(viewport={"width": 1280, "height": 800})
+        page.on("pageerror", lambda error: faults.append(str(error)))
+        page.on("dialog", lambda dialog: faults.append(f"pop-up: {dialog.message}"))
+        analysts.append(Analyst(page, carrier.node.url))
+        await analysts[-1].sign_in(network.tokens[f"billing-{name}"])
+    alpha, beta, gamma = analysts
+    try:
+        await beta.sees("Signed in as billing-beta", "2 calls with gamma have no price")
+        await correct_a_call(gamma, beta)
+        await agree_on_a_note(gamma, beta)
+        await settle_with_a_gap(gamma, beta)
+        await settle_a_dispute(alpha, beta)
+        digest = await settle_after_the_dispute(alpha, beta)
+        await check_the_documents(alpha, beta)
+        await check_the_margin(beta)
+        await raise_a_rate(gamma, beta, tmp_path)
+        for name in ("alpha", "beta"):
+            post_calls(network.carriers[name], [LATE])
+        await alpha.take_task("Late calls")
+        await alpha.sees("On the next statement", f"{LATE.charge('beta')}\xa0EUR")
+        await audit(alpha, network.tokens["audit-alpha"], digest)
+        assert faults == []
+    finally:
+        for analyst in analysts:
+            await analyst.page.context.close()
+
+
+async def correct_a_call(gamma, beta):
+    await gamma.go("Calls")
+    await gamma.page.get_by_role("row").filter(has_text="talk time differs").get_by_role("link").first.click()
+    await gamma.sees("+447700900009", "+442079460123", "9@alpha.example")
+    await gamma.page.get_by_label("Duration, seconds").fill(str(60 * CALLS[9].minutes - 5))
+    await gamma.page.get_by_label("Reason for the correction").fill("BYE was lost")
+    await gamma.press("Send the correction")
+    await gamma.sees("Correction by gamma")
+    await beta.take_task("gamma changed 1 record")
+    await beta.sees("BYE was lost", "billing-gamma", "UK mobile")
+
+
+async def agree_on_a_note(gamma, beta):
+    await gamma.go("Corrections")
+    form = gamma.page.get_by_role("form", name="Propose a note")
+    await form.get_by_label("Period").select_option(MONTH)
+    await form.get_by_label("Amount").fill(str(NOTE))
+    await form.get_by_label("Reason").fill("Outage, INC-20270104")
+    await gamma.press("Propose the note")
+    await gamma.sees("Credit note from gamma", "Waiting for beta")
+    await beta.take_task("gamma proposes a note")
+    await beta.press(f"Accept {NOTE}", confirm=True)
+    await beta.sees("billing-beta for beta accepted", "Outage, INC-20270104")
+
+
+async def settle_with_a_gap(gamma, beta):
+    """Neither side can sign without accepting the unpriced calls, and the signature says so."""
+    amount = total("gamma") - NOTE
+    await gamma.take_task("with beta has no statement yet")
+    await gamma.page.get_by_label("Continue without 2 unpriced calls").check()
+    await gamma.press(f"Send: beta pays you {amount}")
+    await gamma.sees("awaiting approval")
+    await beta.take_task("gamma sent its statement")
+    await beta.sees("The amounts agree")
+    await beta.press(f"Approve: you pay gamma {amount}")
+    await expect(beta.page.get_by_label("Continue without 2 unpriced calls")).to_be_focused()
+    await beta.page.keyboard.press("Space")
+    await beta.press("Approve")
+    await beta.sees(f"billing-beta for beta approved the statement: beta pays gamma {amount}")
+    await expect(beta.region("Signatures")).to_contain_text("2 calls")
+    await gamma.sees("billing-beta for beta approved")
+
+
+async def settle_a_dispute(alpha, beta):
+    await beta.take_task("with alpha has no statement yet")
+    await beta.press(f"Send: alpha pays you {total('beta')}")
+    await beta.sees("awaiting approval")
+    await alpha.take_task("beta sent its statement")
+    await alpha.sees(f"Accept differences of up to {CLAIM}", "In beta's favour")
+    await alpha.page.get_by_role("link", name="Open a dispute").click()
+    await alpha.sees(f"+{CLAIM}\xa0EUR for 2 calls")
+    await alpha.page.get_by_label("Comment").fill(COMMENT)
+    await alpha.press("Open the dispute")
+    await alpha.sees("Waiting for beta")
+    await beta.go("To do")
+    await beta.sees("Answer by", "29 days left")
+    await beta.take_task(f"alpha claims {CLAIM}")
+    await beta.sees(COMMENT, "billing-alpha for alpha claims")
+    await expect(beta.region("Calls in this dispute").locator("tbody tr")).to_have_count(2)
+    await beta.page.get_by_label("Your offer").fill(str(OFFER))
+    await beta.press("Make an offer")
+    # Nothing is reloaded: the offer appears by itself. A page that still showed another amount could not accept it.
+    await alpha.sees(f"billing-beta for beta offers {OFFER}")
+    stale = """async (id) => (await import("./explorer/settlement/forms.js"))
+        .submitStep(`/disputes/${id}`, { step: "accept", amount: "2.50" }).then(() => "", (error) => error.message)"""
+    assert "2.00" in await alpha.page.evaluate(stale, alpha.page.url.rpartition("/")[2])
+    await alpha.press(f"Accept {OFFER}", confirm=True)
+    for analyst in (alpha, beta):
+        await analyst.sees("credited to")
+    assert json.loads(await alpha.download("Download the evidence"))["dispute_id"] == alpha.page.url.rpartition("/")[2]
+
+
+async def settle_after_the_dispute(alpha, beta):
+    amount = total("beta") - OFFER
+    await beta.page.get_by_text("Period:").get_by_role("link").click()
+    await beta.page.get_by_role("link", name="Prepare a new statement").click()
+    await beta.press(f"Send: alpha pays you {amount}")
+    await beta.sees("awaiting approval")
+    await alpha.take_task(f"You pay beta {amount}")
+    await alpha.press(f"Approve: you pay beta {amount}")
+    for analyst in (alpha, beta):
+        await analyst.sees("billing-alpha for alpha approved the statement")
+    return await alpha.region("Signatures").locator("code").inner_text()
+
+
+async def check_the_documents(alpha, beta):
+    """Page, PDF, workbook and export have the same lines and the same total."""
+    amount = total("beta") - OFFER
+    cells = await alpha.region("Lines").locator("tbody td:first-child").all_inner_texts()
+    assert len(cells) == 3
+    pdf = await alpha.download("PDF")
+    assert pdf == await beta.download("PDF")
+    with pdfplumber.open(BytesIO(pdf)) as document:
+        text = document.pages[0].extract_text()
+    for wanted in (*cells, f"{amount} EUR", "alpha pays beta", "billing-alpha", "billing-beta", "Accepted dispute"):
+        assert wanted in text
+    with CalamineWorkbook.from_filelike(BytesIO(await alpha.download("Excel"))) as book:
+        _, *lines, last = book.get_sheet_by_name("Amount to pay").to_python()
+        assert len(book.get_sheet_by_name("Differences").to_python()) == 1 + len(SHORTER_FOR_ALPHA)
+    assert [line[3] for line in lines] == cells[:-1]
+    assert sum(Decimal(str(line[7])) for line in lines) == Decimal(str(last[7])) == amount
+    for analyst in (alpha, beta):
+        rows = list(csv.DictReader((await analyst.download("Every call")).decode().splitlines()))
+        assert [row["kind"] for row in rows] == ["call"] * len(CALLS) + ["adjustment"]
+        assert sum(Decimal(row["amount"]) for row in rows) == amount
+    await alpha.page.get_by_text("Names, addresses and accounts").click()
+    await alpha.page.get_by_label("Yours").fill("Ålpha Télécom\n1 Main Street")
+    with pdfplumber.open(BytesIO(await alpha.download("PDF"))) as document:
+        assert "Ålpha Télécom" in document.pages[0].extract_text()
+
+
+async def check_the_margin(beta):
+    priced = [call for call in CALLS if call.prefix in RATES["gamma"]]
+    margin = sum(call.charge("beta") - call.charge("gamma") for call in priced)
+    await beta.go("Transit")
+    await expect(beta.region("Totals")).to_contain_text(f"+{margin}\xa0EUR")
+    await beta.sees("The margin leaves out 2 calls")
+    await expect(beta.page.locator("tbody tr").first).to_contain_text(re.compile("alphagammaGermany Berlin.*\u2212"))
+
+
+async def raise_a_rate(gamma, beta, folder):
+    await gamma.go("Rates")
+    await gamma.page.get_by_label("Your rates").set_input_files(write_deck(folder / "new.csv", {"4477": "0.10"}))
+    effective = gamma.page.get_by_label("Effective from")
+    suggested = await effective.input_value()
+    await effective.fill(f"{datetime.now(UTC) + timedelta(days=2):%Y-%m-%d}")
+    await gamma.press("Preview")
+    await gamma.sees("require 7 days' notice")
+    await expect(gamma.page.get_by_role("button", name="Send the notice")).to_have_count(0)
+    await effective.fill(suggested)
+    await gamma.press("Preview")
+    await gamma.press("Send the notice to beta")
+    await gamma.sees("Rate notice to beta")
+    await beta.take_task("gamma changes its rates")
+    extra = Decimal("0.01") * sum(call.minutes for call in CALLS if call.prefix == "4477")
+    await beta.sees("billing-gamma", "0.0900", "0.1000", f"+{extra}\xa0EUR")
+
+
+async def audit(alpha, token, digest):
+    """A read-only user finds the statement by its digest, but sees no numbers and can sign nothing."""
+    await alpha.press("Sign out")
+    await expect(alpha.page.get_by_role("button", name="Sign in")).to_be_visible()
+    await alpha.sign_in(token)
+    await alpha.page.get_by_role("searchbox").fill(f"0x{digest[:12]}")
+    await alpha.page.keyboard.press("Enter")
+    await alpha.sees("audit-alpha for alpha (read-only)", "Statement with beta", digest)
+    await alpha.region("Lines").get_by_role("link", name="Dispute").click()
+    await alpha.region("Calls in this dispute").get_by_role("link").first.click()
+    await alpha.sees("your token also needs the role private")
+    await alpha.page.set_viewport_size({"width": 360, "height": 780})
+    for section in ("To do", "Statements", "Disputes", "Corrections", "Rates", "Transit"):
+        await alpha.go(section)
+        await expect(alpha.page.get_by_role("main").get_by_role("form")).to_have_count(0)
+        assert await alpha.page.evaluate(HIDDEN_CELLS) == []
+        assert await alpha.page.evaluate("document.documentElement.scrollWidth - innerWidth") <= 0
+    await alpha.page.goto(f"{alpha.url}/#/settlement/statement/betta/{MONTH}")
+    await alpha.sees("no such partner")
