@@ -12,7 +12,8 @@ import os
 import signal
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from decimal import Decimal
 from functools import partial
@@ -27,12 +28,14 @@ from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.exported_chain import height_since, open_export
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.ledger.agreed_terms import read_agreed_terms
+from ledgerd.settlement.ledger.agreed_terms import AgreedTerms, read_agreed_terms
+from ledgerd.settlement.live.account_calls import read_events
+from ledgerd.settlement.live.rereading import finish_rereading, reread_height, start_rereading
 from ledgerd.settlement.ledger.reference_key_deletion import delete_requested_reference_keys
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.live.call_database import FILE_NAME, CallDatabase
 from ledgerd.settlement.live.live_matching import LiveMatcher
-from ledgerd.settlement.live.partner_records import RecordsToMatchReader, RecordToMatch
+from ledgerd.settlement.live.partner_records import BlockRecords, ChainEvent, RecordsToMatchReader, RecordToMatch
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.alerts import AlertSender, Webhook, send_difference_alerts
 from ledgerd.settlement.service.automatic_balances import AutomaticBalances, BalancePeriod
@@ -76,7 +79,7 @@ class SettleSettings:
     """Value of a day's differences above which an alert is sent."""
     webhook: Webhook | None = None
     balances: BalancePeriod | None = None
-    """``day`` or ``month``: for each, a balance is agreed with partners automatically. None: only by hand."""
+    """For each such period, a balance is agreed with partners automatically. None: only by hand."""
     tolerance: int = 0
     """Value of differences accepted in automatic balances, in 10^-4 of the currency."""
 
@@ -96,6 +99,7 @@ class SettlementFollower:
         self._matching = LiveMatcher(self.tables, AgentQueries(settings.agents).look_up_numbers)
         self._genesis: Genesis | None = None
         self._links: list[ReferenceSecret] = []
+        self._agreed = AgreedTerms([], [], {}, None)
         self._is_stale = True
         """Whether the terms of agreements may have changed since they were read."""
         self.is_incomplete = False
@@ -110,26 +114,43 @@ class SettlementFollower:
 
     def catch_up(self) -> None:
         """Process all final blocks. Raises LedgerError; earlier results are kept."""
-        links = self._settlement.key_store.read_reference_keys()
-        if self._is_stale or links != self._links:
-            self._update_terms(links)
-        if not self._links:
-            return
-        last = self.tables.read_position().height
         fault: LedgerError | None = None
         for client in self._signer.clients:
             try:
-                self.progress.final_height = client.get("/v1/head")["final"]["height"]
-                if self.progress.final_height > last:
-                    self._read_blocks(client, last + 1 if last else self._first_agreement_height(client))
-                else:
-                    self._report_overdue_records(client, last)
+                self._catch_up_with(client)
             except LedgerError as error:
                 fault = fault or error
             else:
-                self.progress.caught_up_ms = now_ms()
                 return
         raise fault or ConfigError("no node to ask", where="--node")
+
+    def _catch_up_with(self, client: Client) -> None:
+        final_height = client.get("/v1/head")["final"]["height"]
+        # Without an agreement no blocks are read, and any new one may have the first.
+        self._is_stale |= not self._links and final_height != self.progress.final_height
+        self.progress.final_height = final_height
+        self._apply_terms(client)
+        if not self._links:
+            return
+        last = self.tables.read_position().height
+        if final_height > last:
+            self._read_blocks(client, last + 1 if last else self._first_height(client))
+            self._apply_terms(client)
+        else:
+            self._report_overdue_records(client, last)
+        # Reading blocks again may have shown which offer was accepted.
+        if not self._is_stale:
+            self.tables.mark_synced(self.tables.read_position().height)
+        self.progress.caught_up_ms = now_ms()
+
+    def _apply_terms(self, client: Client) -> None:
+        """Read the agreements and messages if they may have changed, and then the calls that they affect."""
+        if self._is_stale or self._settlement.key_store.read_reference_keys() != self._links:
+            self._update_terms(client)
+        if (first_height := reread_height(self.tables)) is not None and self._links:
+            self._log.info("reading calls again", from_height=first_height)
+            self._read_blocks(client, first_height, self.tables.read_position().height)
+            finish_rereading(self.tables)
 
     def _report_overdue_records(self, client: Client, height: int) -> None:
         """Report calls for which the partner's record is overdue, even if an idle chain has no new blocks."""
@@ -139,43 +160,66 @@ class SettlementFollower:
         if client.get_response("/healthz", bytes_max=HEALTH_BYTES)[0] == OK:
             self._add_records([], height, time_ms)
 
-    def _update_terms(self, links: list[ReferenceSecret]) -> None:
-        if self._settlement.key_store.links.exists():
+    def _update_terms(self, client: Client) -> None:
+        for partner in self._settlement.partners():
+            self._settlement.update_reference_keys_with(partner)
+        links = self._settlement.key_store.read_reference_keys()
+        if (not links or links != self._links) and self._settlement.key_store.links.exists():
             self.tables.delete_prefixes_without_key(links)
-        gathered = read_agreed_terms(self._settlement, links)
-        for problem in gathered.problems:
+        agreed = read_agreed_terms(self._settlement, links, read_events(self.tables))
+        for problem in agreed.problems:
             self._log.warning("agreement incomplete", why=problem)
-        if not links:
-            hint = "ledger-settle agreement show MEMBER makes them, once the offer was accepted"
-            self._log.warning("no agreement found", hint=hint)
-        self._matching.set_terms(gathered.terms)
-        self._links, self._is_stale, self.is_incomplete = links, False, bool(gathered.problems) or not links
+        if not links and not self.is_incomplete:
+            self._log.warning("no agreement found", hint="The service takes one up as soon as it is accepted")
+        self._matching.set_terms(agreed.terms)
+        first_days = {link.member_id: link.day for link in sorted(links, key=lambda link: -link.day)}
+        start_rereading(self.tables, agreed.terms, first_days, partial(height_since, client))
+        self._agreed, self._links = agreed, links
+        self._is_stale, self.is_incomplete = False, bool(agreed.problems) or not links
 
-    def _first_agreement_height(self, client: Client) -> int:
-        """Return the height at which the first agreement begins."""
-        return height_since(client, min(link.day for link in self._links) * DAY_MS)
+    def _first_height(self, client: Client) -> int:
+        """Return the first block that may have an agreement, a statement or a call with a partner."""
+        height = height_since(client, min(link.day for link in self._links) * DAY_MS)
+        return min(height, self._agreed.first_height or height)
 
-    def _read_blocks(self, client: Client, first_height: int) -> None:
+    def _read_blocks(self, client: Client, first_height: int, again_until: int | None = None) -> None:
+        """Read final blocks. again_until: they were read before, and are read again up to this one."""
+        add = self._add_records if again_until is None else self._matching.add_records_again
+        first_ms = min(link.day for link in self._links) * DAY_MS
+        records, events, began, last = list[RecordToMatch](), list[ChainEvent](), first_height, None
+        if again_until is not None and again_until < first_height:
+            return
+        with closing(self._open_blocks(client, first_height)) as blocks:
+            for block in blocks:
+                records += [record for record in block.records if record.start_ms >= first_ms]
+                events += block.events
+                last = block
+                self._is_stale |= block.has_news and (again_until is None or self.is_incomplete)
+                if block.height == again_until:
+                    break
+                if len(records) >= STEP_RECORDS or block.height - began >= STEP_BLOCKS:
+                    add(records, block.height, block.time_ms, events)
+                    records, events, began, last = [], [], block.height, None
+        if last is not None:
+            add(records, last.height, last.time_ms, events)
+        if again_until is not None and (reread_height(self.tables) or 0) <= again_until:
+            raise StoreDamaged("the node does not have all blocks that were read", client.url, expected=again_until)
+
+    def _open_blocks(self, client: Client, first_height: int) -> Generator[BlockRecords]:
+        """Yield the records with partners of each final block."""
         with open_export(client, first_height) as source:
             if self._genesis is None:
                 self._genesis = decode(source.genesis() or b"", Genesis)
-            reader = RecordsToMatchReader(self._signer.member_id, self._links, self._genesis)
-            records, height, time_ms, began = list[RecordToMatch](), first_height - 1, 0, first_height
-            for block in source.blocks():
-                if block.height != height + 1:
-                    raise StoreDamaged("not the block that was asked for", where=client.url, expected=height + 1)
-                found = reader.read(block)
-                records += found.records
-                height, time_ms = found.height, found.time_ms
-                self._is_stale |= found.has_news
-                if len(records) >= STEP_RECORDS or height - began >= STEP_BLOCKS:
-                    self._add_records(records, height, time_ms)
-                    records, began = [], height
-            if time_ms and height > self.tables.read_position().height:
-                self._add_records(records, height, time_ms)
+            reader = RecordsToMatchReader(self._signer.member_id, self._links, self._genesis, self._agreed.reassigned)
+            for height, block in enumerate(source.blocks(), first_height):
+                if block.height != height:
+                    raise StoreDamaged("not the block that was asked for", where=client.url, expected=height)
+                yield reader.read(block)
 
-    def _add_records(self, records: list[RecordToMatch], height: int, time_ms: int) -> None:
-        differences = self._matching.add_records(records, height, time_ms)
+    def _add_records(
+        self, records: Sequence[RecordToMatch], height: int, time_ms: int, events: Sequence[ChainEvent] = ()
+    ) -> None:
+        differences = self._matching.add_records(records, height, time_ms, events)
         for one in differences[:TOLD_MAX]:
             self._log.info("billing difference found", **_log_fields_of(one))
         if len(differences) > TOLD_MAX:

@@ -43,6 +43,10 @@ class Basis(NamedTuple):
     is_legacy: bool = False
     """As in release 1.0.0, the sender's record also counts for calls that match. Otherwise the charging side's does."""
 
+    def counts(self, charged_by: Side, outcome: str) -> Side:
+        """Return the carrier whose record of a call counts."""
+        return charged_by if outcome == "matched" and not self.is_legacy else self.sender
+
 
 class CallGroup(NamedTuple):
     """Calls that are alike in everything that decides how they are billed. Pairs are in the order of the names."""
@@ -70,7 +74,7 @@ class CallGroup(NamedTuple):
 
     def counted(self, basis: Basis) -> Sums:
         """Return the totals by the records that count."""
-        return self.recorded[self.charged_by if self.outcome == "matched" and not basis.is_legacy else basis.sender]
+        return self.recorded[basis.counts(self.charged_by, self.outcome)]
 
 
 class BilledStatement(NamedTuple):
@@ -82,6 +86,8 @@ class BilledStatement(NamedTuple):
     height: int
     """The cut-off: records of later blocks are late."""
     entries: Sequence[Entry]
+    is_readable: bool = True
+    """False if its message cannot be read: the period is closed, but what was billed for it is unknown."""
 
 
 class ClaimedCall(NamedTuple):

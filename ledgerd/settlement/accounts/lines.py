@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ledgerd.settlement.accounts.entries import Cause, Entry, Side
-from ledgerd.settlement.accounts.views import Gap, Line, Payment
+from ledgerd.settlement.accounts.views import Gap, GapKind, Line, Payment
 from ledgerd.settlement.money import format_total, round_to_total, round_total
 from ledgerd.settlement.periods import format_period
 
@@ -28,10 +28,10 @@ _CAUSE_WORDS: Final = {
     Cause.NOTE: "note",
 }
 _GAP_WORDS: Final = {
-    "unpriced": "Without a price, and counted as zero",
-    "waiting": "Waiting for the other carrier's record",
-    "no-partner": "Left out, because they name no partner",
-    "streaming": "Left out, because they are streaming sessions",
+    "unpriced": "Calls without a price, counted as zero",
+    "waiting": "Calls that are waiting for the other carrier's record",
+    "no-partner": "Records left out because they name no partner",
+    "streaming": "Records left out because they are streaming sessions",
 }
 UNREAD_GAP: Final = Gap("unread", 0, 0, "The settlement service has not read all final records yet")
 
@@ -96,7 +96,8 @@ def _make_line(entry: Entry, members: Sequence[str], amount: str) -> Line:
     )
 
 
-def describe_gap(kind: str, calls: int, seconds: int) -> str:
-    """Return a gap in words, with its count and minutes."""
+def make_gap(kind: GapKind, calls: int, seconds: int) -> Gap:
+    """Return a gap, described with its count and minutes."""
     minutes, tenths = divmod((seconds + 3) // 6, 10)
-    return f"{_GAP_WORDS[kind]}: {calls:,} {'call' if calls == 1 else 'calls'}, {minutes:,}.{tenths} minutes"
+    size = f"{calls:,} {'call' if calls == 1 else 'calls'}, {minutes:,}.{tenths} minutes"
+    return Gap(kind, calls, seconds, f"{_GAP_WORDS[kind]}: {size}")

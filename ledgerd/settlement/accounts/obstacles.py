@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from ledgerd.settlement.accounts.books import Books
 from ledgerd.settlement.accounts.entries import Cause, Entry
-from ledgerd.settlement.accounts.lines import describe_gap
+from ledgerd.settlement.accounts.lines import make_gap
 from ledgerd.settlement.accounts.posting import Draft, deviation
 from ledgerd.settlement.accounts.views import Approval, KnownDifference, Obstacle
 from ledgerd.settlement.money import format_amount, format_total, parse_amount, round_total
@@ -28,6 +28,10 @@ class Threshold(NamedTuple):
     def limit(self, entries: Sequence[Entry], currency: str) -> int:
         """Return the largest difference that cannot be disputed on a statement, in 10^-4 of the currency."""
         charges = sum(entry.amount for entry in entries if (entry.causes, entry.currency) == (Cause.CALLS, currency))
+        return self.limit_for(charges)
+
+    def limit_for(self, charges: int) -> int:
+        """Return the largest difference that cannot be disputed in a period with these charges."""
         return max(self.amount, charges * self.ppm // 1_000_000)
 
 
@@ -48,10 +52,10 @@ def find_gaps(draft: Draft) -> Iterator[Obstacle]:
         text = "calls of this period have no prices: the terms could not be read"
         yield Obstacle("terms", text, "The log of the settlement service gives the reason")
     if draft.waiting.calls:
-        text = describe_gap("waiting", draft.waiting.calls, draft.waiting.seconds)
+        text = make_gap("waiting", draft.waiting.calls, draft.waiting.seconds).text
         yield Obstacle("waiting", text[0].lower() + text[1:], "Retry in a few minutes")
     if draft.unpriced.calls and not draft.lacks_terms:
-        text = describe_gap("unpriced", draft.unpriced.calls, draft.unpriced.seconds)
+        text = make_gap("unpriced", draft.unpriced.calls, draft.unpriced.seconds).text
         hint = "Add the missing rates, or accept this: the calls are billed once they have a price"
         yield Obstacle("unpriced", text[0].lower() + text[1:], hint, "unpriced", str(draft.unpriced.calls))
 

@@ -11,6 +11,8 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
+GapKind = Literal["unpriced", "waiting", "unread", "no-partner", "streaming"]
+
 
 class Approval(msgspec.Struct, frozen=True):
     """Who signs a statement, and what they accept. Each field lifts one obstacle, and no other."""
@@ -59,7 +61,7 @@ class Line(msgspec.Struct, frozen=True):
 class Gap(msgspec.Struct, frozen=True):
     """Calls that are not in an amount."""
 
-    kind: Literal["unpriced", "waiting", "unread", "no-partner", "streaming"]
+    kind: GapKind
     """``waiting``: for the other carrier's record. ``no-partner``, ``streaming``: records that were left out."""
     calls: int
     """0 for ``unread``: the number is unknown."""
@@ -113,8 +115,8 @@ class StatementReview(msgspec.Struct, frozen=True):
     first_day: str
     last_day: str
     time_zone: str
-    state: Literal["draft", "received", "agreed"]
-    """``draft``: what we would send. ``received``: the partner's statement, which we have not agreed to."""
+    state: Literal["draft", "sent", "received", "agreed"]
+    """``draft``: what we would send. ``sent``, ``received``: only one carrier has signed it."""
     made_by: str
     digest: str
     """Digest of the statement; for a draft, a fingerprint of its lines."""

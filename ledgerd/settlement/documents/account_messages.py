@@ -31,14 +31,6 @@ Zone = Annotated[
 Actor = Annotated[str, Meta(pattern=r"^[^\x00-\x1f\x7f]{0,64}\Z", max_length=ACTOR_CHARACTERS_MAX)]
 
 
-class StatedGap(Wire, frozen=True):
-    """Calls that are not in the amount of a statement, as its sender counted them."""
-
-    kind: Literal["unpriced", "no-partner", "streaming"]
-    calls: Count
-    seconds: Count
-
-
 class StatementDetails(Wire, frozen=True, tag=1):
     """The lines of a statement. The statement's salt commits to them, so that its digest covers them too."""
 
@@ -49,7 +41,9 @@ class StatementDetails(Wire, frozen=True, tag=1):
     currencies: Annotated[list[Currency], Meta(min_length=2, max_length=2)]
     """The currency in which each carrier charges for the calls of the period."""
     entries: Annotated[list[Entry], Meta(max_length=ENTRIES_MAX)]
-    gaps: Annotated[list[StatedGap], Meta(max_length=3)]
+    unpriced: Count
+    """Number of calls that the statement bills for the first time, and that count as zero for lack of a price."""
+    unpriced_seconds: Count
 
 
 class BillingTerms(Wire, frozen=True, tag=2):

@@ -19,8 +19,8 @@ from ledger.readable_json import to_readable
 from ledgerd.settlement.accounts.entries import SIDES, Cause, Entry
 from ledgerd.settlement.accounts.lines import (
     balances,
-    describe_gap,
     describe_payments,
+    make_gap,
     make_lines,
     make_payment,
     make_payments,
@@ -72,8 +72,9 @@ def statement_payments(statement: Statement, details: StatementDetails | None) -
 
 def statement_gaps(details: StatementDetails | None) -> list[Gap]:
     """Return the calls that are not in a statement's amount, as its sender counted them."""
-    stated = [] if details is None else details.gaps
-    return [Gap(gap.kind, gap.calls, gap.seconds, describe_gap(gap.kind, gap.calls, gap.seconds)) for gap in stated]
+    if details is None or not details.unpriced:
+        return []
+    return [make_gap("unpriced", details.unpriced, details.unpriced_seconds)]
 
 
 def with_credits(statement: Statement, entries: Sequence[Entry]) -> Statement:

@@ -17,7 +17,6 @@ from msgspec import Meta
 from ledger.codec import U32, Bytes32, Bytes64, Count, Wire, encode
 from ledger.state.disputes import Step
 from ledger.state_entries import DisputeReason
-from ledgerd.settlement.documents.statement import Credit
 from ledgerd.settlement.documents.terms import Destination
 
 CALLS_BYTES_MAX: Final = 56_000
@@ -161,17 +160,3 @@ def split_for_messages(items: Sequence[T], bytes_max: int = CALLS_BYTES_MAX) -> 
             first, size = place, 0
         size += length
     yield list(items[first:])
-
-
-def dispute_credit(claim: Claim, dispute_id: bytes, *, opener: int, result: int, statement_by: int) -> Credit | None:
-    """Return the credit that a statement must contain because of an ended dispute; None if it is 0.
-
-    The partner's statement credits the opener of the dispute with the granted amount. The opener's own statement
-    already contains the whole claim, because it uses the opener's records of the disputed calls. It therefore credits
-    the partner with the part that was not granted. For a claim without calls, both statements credit the opener.
-
-    opener, statement_by: 0 or 1 in the order of the carriers' names. result: amount granted to the opener.
-    """
-    is_own = claim.count > 0 and statement_by == opener
-    amount = claim.whole - result if is_own else result
-    return Credit(dispute_id, 1 if is_own == (opener == 0) else 0, amount) if amount else None

@@ -148,6 +148,11 @@ def statement_digest(statement: Statement) -> bytes:
     return sha256(_STATEMENT + encode(statement)).digest()
 
 
+def day_secret(secret: bytes, day: int) -> bytes:
+    """Return the secret of one day in a statement of several days."""
+    return hmac_sha256(secret, b"day" + day.to_bytes(4))
+
+
 def make_day_statement(period: StatementPeriod, calls: Sequence[PricedCall], secret: bytes) -> StatementWithLines:
     """Return the statement of one day.
 

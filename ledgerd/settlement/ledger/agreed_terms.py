@@ -5,18 +5,30 @@ Source: docs/partners.md, "Follow the calls".
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from itertools import chain
 from typing import NamedTuple
 
+from ledger.codec import decode
 from ledger.partner_references import ReferenceSecret
-from ledger.state.agreements import pair_of
+from ledger.state.agreements import Agreement, Offer, pair_of
 from ledger.state_entries import AgreementEntry
-from ledgerd.settlement.documents.terms import PriceRow, Terms, terms_digest
-from ledgerd.settlement.ledger.settlement_client import Correspondence, SettlementClient, missing_price_lists
-from ledgerd.settlement.live.live_matching import INCOMING, OUTGOING, PartnerTerms, ReportedPrice
+from ledger.transaction import Kind
+from ledgerd.settlement.documents.encrypted_messages import OfferWithTerms
+from ledgerd.settlement.documents.terms import PriceRow, terms_digest
+from ledgerd.settlement.ledger.correction_history import find_amendments, find_assignments, find_correction_changes
+from ledgerd.settlement.ledger.settlement_client import (
+    Correspondence,
+    ReceivedOffer,
+    SettlementClient,
+    missing_price_lists,
+)
+from ledgerd.settlement.live.live_matching import INCOMING, OUTGOING
+from ledgerd.settlement.live.partner_records import Assignment, ChainEvent, Reassigned
+from ledgerd.settlement.live.partner_terms import PartnerTerms, ReportedPrice, TermsChange
 from ledgerd.settlement.money import CALL_PLACES
+from ledgerd.settlement.prices.increments import CallRounding
 
 
 class AgreedTerms(NamedTuple):
@@ -24,55 +36,93 @@ class AgreedTerms(NamedTuple):
 
     terms: list[PartnerTerms]
     problems: list[str]
+    reassigned: Reassigned
+    first_height: int | None
+    """The block with the first offer; None if there is none."""
 
 
-def read_agreed_terms(settlement: SettlementClient, links: Iterable[ReferenceSecret]) -> AgreedTerms:
+def read_agreed_terms(
+    settlement: SettlementClient, links: Sequence[ReferenceSecret], events: Sequence[ChainEvent] = ()
+) -> AgreedTerms:
     """Return the terms of all agreements whose partner-reference keys are in ``links``. Raises ApiFault."""
+    terms, problems, heights = list[PartnerTerms](), list[str](), list[int]()
+    reassigned: dict[str, dict[int, list[Assignment]]] = {}
+    for partner in sorted({*settlement.partners(), *(link.member_id for link in links)}):
+        entry, numbers = settlement.agreement_with(partner), {one.number for one in links if one.member_id == partner}
+        if entry is not None and entry.number not in numbers:
+            problems.append(f"agreement {entry.number} with {partner}: its links are not here; restore the file keys")
+        if not numbers:
+            continue
+        mail = settlement.correspondence(partner)
+        heights += [offer.height for offer in mail.offers]
+        found, missing = read_partner_terms(settlement.member_id, partner, links, entry, mail, events)
+        terms += found
+        problems += missing
+        for tx_id, index, assignment in find_assignments(partner, mail):
+            reassigned.setdefault(tx_id, {}).setdefault(index, []).append(assignment)
+    return AgreedTerms(terms, problems, reassigned, min(heights, default=None))
+
+
+def read_partner_terms(
+    own: str,
+    partner: str,
+    links: Sequence[ReferenceSecret],
+    entry: AgreementEntry | None,
+    mail: Correspondence,
+    events: Sequence[ChainEvent],
+) -> tuple[list[PartnerTerms], list[str]]:
+    """Return the terms of the agreements with one partner, the latest last, and a sentence for each missing one."""
     found, problems = list[PartnerTerms](), list[str]()
-    numbers: dict[str, set[int]] = {name: set() for name in settlement.partners()}
-    for link in links:
-        numbers.setdefault(link.member_id, set()).add(link.number)
-    for partner, agreements in sorted(numbers.items()):
-        entry = settlement.agreement_with(partner)
-        if entry is not None and entry.number not in agreements:
-            problems.append(
-                f"agreement {entry.number} with {partner}: its links are not here; run ledger-settle agreement show "
-                f"{partner}, and copy the file links to your agents"
-            )
-        mail = settlement.correspondence(partner) if agreements else None
-        for number in sorted(agreements):
-            assert mail is not None
-            terms = _find_terms(entry, mail, number)
-            if isinstance(terms, str):
-                problems.append(f"agreement {number} with {partner}: {terms}")
-                found.append(PartnerTerms(partner, number))
-            else:
-                found.append(_make_partner_terms(settlement.member_id, partner, number, terms, mail))
-        if mail is not None and found and found[-1].partner == partner:
-            found[-1] = replace(found[-1], reported_prices=find_reported_prices(settlement.member_id, partner, mail))
-    return AgreedTerms(found, problems)
+    accepted = {offer.number: (height, offer.terms) for height, offer in accepted_offers(events, partner)}
+    for link in sorted((link for link in links if link.member_id == partner), key=lambda link: link.number):
+        height, digest = accepted.get(link.number, (None, None))
+        received = _find_offer(mail, link.number, entry.terms if entry and entry.number == link.number else digest)
+        if isinstance(received, str):
+            problems.append(f"agreement {link.number} with {partner}: {received}")
+            found.append(PartnerTerms(partner, link.number, first_day=link.day))
+        else:
+            found.append(_make_partner_terms(own, partner, received.offered, height or received.height, mail))
+    if found:
+        found[-1] = replace(
+            found[-1],
+            reported_prices=find_reported_prices(own, partner, mail),
+            changes=[*found[-1].changes, *find_correction_changes(mail)],
+            amendments=find_amendments(own, mail),
+        )
+    return found, problems
 
 
-def _find_terms(entry: AgreementEntry | None, mail: Correspondence, number: int) -> Terms | str:
-    """Return the terms of an agreement, or the reason why they are not known."""
-    offers = {found.offered.offer.terms: found.offered for found in mail.offers if found.offered.offer.number == number}
-    if entry is not None and entry.number == number:
-        # The chain has the digest of the accepted terms, which both carriers signed.
-        offers = {digest: offered for digest, offered in offers.items() if digest == entry.terms}
+def accepted_offers(events: Sequence[ChainEvent], partner: str) -> list[tuple[int, Offer]]:
+    """Return the offers that became agreements with a partner, each with the block in which it was accepted."""
+    mine = (event for event in events if (event.partner, event.kind) == (partner, Kind.AGREEMENT))
+    payloads = ((event.height, decode(event.payload, Agreement).accepted) for event in mine)
+    return [(height, accepted.offer) for height, accepted in payloads if accepted is not None]
+
+
+def _find_offer(mail: Correspondence, number: int, agreed: bytes | None) -> ReceivedOffer | str:
+    """Return the offer that became an agreement, or the reason why its terms are not known.
+
+    agreed: the digest of the terms that both carriers signed, if it is known.
+    """
+    offers = {
+        found.offered.offer.terms: found
+        for found in reversed(mail.offers)
+        if found.offered.offer.number == number and agreed in {None, found.offered.offer.terms}
+    }
     if not offers:
         unread = f"; {mail.unread} messages cannot be read" if mail.unread else ""
         return f"no message here has the terms that were agreed{unread}"
     if len(offers) > 1:
-        return "several offers were made, and the chain no longer says which one was accepted"
-    ((digest, offered),) = offers.items()
-    terms = offered.terms
+        return "several offers were made, and the block that says which one was accepted has not been read yet"
+    ((digest, received),) = offers.items()
+    terms = received.offered.terms
     if terms_digest(terms) != digest:
         return "the terms in the message are not those that both signed"
-    if missing_price_lists(terms, mail):
+    if missing_price_lists(terms, mail) or (terms.version > 1 and mail.billing_of(terms) is None):
         return "not all prices have been received"
-    if terms.call_places != CALL_PLACES:
+    if terms.call_places > CALL_PLACES:
         return f"prices of calls with {terms.call_places} decimals are not known to this release"
-    return terms
+    return received
 
 
 def find_reported_prices(own: str, partner: str, mail: Correspondence) -> list[ReportedPrice]:
@@ -90,19 +140,29 @@ def find_reported_prices(own: str, partner: str, mail: Correspondence) -> list[R
     return list(found.values())
 
 
-def _make_partner_terms(own: str, partner: str, number: int, terms: Terms, mail: Correspondence) -> PartnerTerms:
-    """Return the terms of agreement ``number`` from our point of view, with the price lists."""
+def _make_partner_terms(
+    own: str, partner: str, offered: OfferWithTerms, height: int, mail: Correspondence
+) -> PartnerTerms:
+    """Return the terms of an agreement from our point of view, with the price lists. height: when it was made."""
+    offer, terms = offered.offer, offered.terms
+    billing = mail.billing_of(terms)
+    currencies = [terms.currency] * 2 if billing is None else billing.currencies
     decks: list[Sequence[PriceRow]] = [mail.prices[pin.digest] if pin is not None else () for pin in terms.decks]
     conditions = [mail.conditions.get(pin.digest) if pin is not None else None for pin in terms.decks]
     at = pair_of(own, partner).index(own)
     return PartnerTerms(
         partner,
-        number,
-        terms.currency,
+        offer.number,
+        currencies[at],
         terms.talk_tolerance_ms,
         terms.clock_tolerance_ms,
         ours=decks[at],
         theirs=decks[1 - at],
         conditions_ours=conditions[at],
         conditions_theirs=conditions[1 - at],
+        first_day=offer.first_day,
+        billing=billing,
+        rounding=CallRounding(terms.call_places, is_up=billing is not None and billing.rounding == "up"),
+        their_currency=currencies[1 - at],
+        changes=[TermsChange(offer.terms.hex(), offer.first_day, None, height, is_rate=True)],
     )

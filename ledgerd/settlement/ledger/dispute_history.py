@@ -5,25 +5,38 @@ Source: docs/disputes.md, "Open a dispute".
 
 from __future__ import annotations
 
-import time
-from collections.abc import Iterable, Sequence
-from typing import Any, Literal, NamedTuple
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
 
 from ledger.errors import ConfigError
-from ledger.state.agreements import pair_of
-from ledger.state.disputes import dispute_at, is_over
+from ledger.state.agreements import DAY_MS, Offer, pair_of
+from ledger.state.disputes import dispute_at
 from ledger.state_entries import DisputeStage, DisputeState
+from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.accounts.books import ClaimedCall, Ruling
+from ledgerd.settlement.accounts.entries import Side
+from ledgerd.settlement.documents.account_messages import SignedStep
+from ledgerd.settlement.documents.comments import comment_text
 from ledgerd.settlement.documents.claims import (
     Award,
     Claim,
     DisputedCall,
     award_document_digest,
-    dispute_credit,
     is_claim_consistent,
 )
-from ledgerd.settlement.documents.statement import Credit, Statement
+from ledgerd.settlement.documents.statement import Statement
 from ledgerd.settlement.ledger.settlement_client import Correspondence, SettlementClient
 from ledgerd.settlement.periods import Days
+
+_STAGE_AFTER: Final = {
+    "open": DisputeStage.WAITING,
+    "counter": DisputeStage.WAITING,
+    "reject": DisputeStage.REJECTED,
+    "refer": DisputeStage.REFERRED,
+    "accept": DisputeStage.ACCEPTED,
+    "withdraw": DisputeStage.WITHDRAWN,
+    "decide": DisputeStage.DECIDED,
+}
 
 
 class DisputeEvent(NamedTuple):
@@ -35,6 +48,9 @@ class DisputeEvent(NamedTuple):
     claim: Claim | None
     award: Award | None
     words: str
+    height: int = 0
+    actor: str = ""
+    """Who took the step, if the carrier has recorded it."""
 
 
 class DisputeCase(NamedTuple):
@@ -48,6 +64,7 @@ class DisputeCase(NamedTuple):
         standing: the last claim or counter-offer.
         award: the arbiter's decision, None if there is none or it is unknown.
         course: all steps, the earliest first.
+        currency: of all amounts; empty if the statement is unknown.
     """
 
     partner: str
@@ -58,6 +75,7 @@ class DisputeCase(NamedTuple):
     standing: Claim | None
     award: Award | None
     course: list[DisputeEvent]
+    currency: str = ""
 
     @property
     def opener(self) -> str:
@@ -86,15 +104,50 @@ class DisputeCase(NamedTuple):
         return None
 
 
-def read_disputes(settlement: SettlementClient, partner: str, mail: Correspondence | None = None) -> list[DisputeCase]:
-    """Return the disputes with a partner, the earliest first."""
-    now_ms = time.time_ns() // 1_000_000
-    states = [dispute_at(state, now_ms) for state in settlement.disputes_with(partner)]
-    if not states:
+def read_disputes(
+    settlement: SettlementClient,
+    partner: str,
+    mail: Correspondence | None = None,
+    agreements: Sequence[tuple[int, Offer]] = (),
+) -> list[DisputeCase]:
+    """Return the disputes with a partner, the earliest first.
+
+    agreements: the accepted offers with their blocks. With them, disputes are included that ended so long ago that the
+    chain's state no longer has them.
+    """
+    states = {state.dispute_id.hex(): state for state in settlement.disputes_with(partner)}
+    if not states and not agreements:
         return []
-    mail, steps = mail or settlement.correspondence(partner), settlement.dispute_steps_with(partner)
-    pair = pair_of(settlement.member_id, partner)
-    return [_make_case(partner, pair, state, mail, steps) for state in states]
+    mail, steps = mail or settlement.correspondence(partner), dict[str, list[dict[str, Any]]]()
+    for step in settlement.dispute_steps_with(partner):
+        steps.setdefault(step["dispute_id"], []).append(step)
+    pair, cases = pair_of(settlement.member_id, partner), []
+    for name in dict.fromkeys([*steps, *states]):
+        state = states.get(name) or _restore_state(pair, steps[name], mail, agreements)
+        if state is not None:
+            cases.append(_make_case(partner, pair, dispute_at(state, now_ms()), mail, steps.get(name, [])))
+    return cases
+
+
+def _restore_state(
+    pair: tuple[str, str], steps: Sequence[dict[str, Any]], mail: Correspondence, offers: Sequence[tuple[int, Offer]]
+) -> DisputeState | None:
+    """Return the state of a dispute after its last step; None if its claim or its agreement is unknown."""
+    first, last = steps[0], steps[-1]
+    rules = [offer.disputes for height, offer in offers if height <= first["height"]]
+    if first["step"] != "open" or not rules:
+        return None
+    document = bytes.fromhex(first["document"])
+    claim = _read_claim(mail, document, first["sender"], None, None)
+    if claim is None:
+        return None
+    opener: Side = 0 if first["sender"] == pair[0] else 1
+    stage = _STAGE_AFTER[last["step"]]
+    due_ms = last["time_ms"] + rules[-1].answer_days * DAY_MS if stage < DisputeStage.REFERRED else None
+    name = bytes.fromhex(first["dispute_id"])
+    return DisputeState(
+        name, opener, opener, claim.reason, claim.statement, document, stage, last["time_ms"], due_ms, rules[-1]
+    )
 
 
 def find_dispute(settlement: SettlementClient, dispute_id: str, partner: str = "") -> DisputeCase:
@@ -110,28 +163,31 @@ def find_dispute(settlement: SettlementClient, dispute_id: str, partner: str = "
     return found[0]
 
 
-def dispute_credits(cases: Iterable[DisputeCase], days: Days, statement_by: str) -> list[Credit]:
-    """Return the credits from ended disputes for the statement that member ``statement_by`` makes for a period.
+def make_ruling(case: DisputeCase, mail: Correspondence) -> Ruling | None:
+    """Return what a dispute means for the account; None if its claim or its statement is unknown."""
+    claim, days, stage = case.claim, case.days, case.state.stage
+    if claim is None or days is None:
+        return None
+    has_lapsed = stage in {DisputeStage.WITHDRAWN, DisputeStage.DROPPED}
+    return Ruling(
+        dispute_id=case.state.dispute_id,
+        opener=case.state.opened_by,
+        outcome="lapsed" if has_lapsed else "open" if case.result is None else "settled",
+        day=days[1],
+        currency=case.currency,
+        height=case.course[0].height if case.course else 0,
+        calls=[to_claimed_call(call) for call in claimed_calls(claim, mail)],
+        whole=claim.whole if claim.count else 0,
+        result=case.result or 0,
+    )
 
-    Raises ConfigError if an award is unknown.
-    """
-    found = []
-    for case in cases:
-        if not is_over(case.state) or not _is_within(case.days, days) or case.claim is None:
-            continue
-        result = case.result
-        if result is None:
-            raise ConfigError(
-                "the arbiter's award is unknown",
-                where=case.state.dispute_id.hex()[:8],
-                hint="Ask the arbiter or the partner for the file, then: ledger-settle dispute decide ID FILE",
-            )
-        by = case.pair.index(statement_by)
-        credit = dispute_credit(
-            case.claim, case.state.dispute_id, opener=case.state.opened_by, result=result, statement_by=by
-        )
-        found += [] if credit is None else [credit]
-    return sorted(found, key=lambda credit: credit.dispute_id)
+
+def to_claimed_call(call: DisputedCall) -> ClaimedCall:
+    """Convert a call of a claim for the account."""
+    first, second = (
+        (None, 0, 0) if side is None else (side.record_place, side.seconds, side.amount) for side in call.sides
+    )
+    return ClaimedCall(call.charged_by, (first[0], second[0]), (first[1], second[1]), (first[2], second[2]))
 
 
 def claimed_calls(claim: Claim | None, mail: Correspondence) -> list[DisputedCall]:
@@ -152,26 +208,24 @@ def disputed_records(cases: Sequence[DisputeCase], mail: Correspondence) -> tupl
     return named, more
 
 
-def _is_within(inner: Days | None, outer: Days) -> bool:
-    return inner is not None and outer[0] <= inner[0] <= inner[1] <= outer[1]
-
-
 def _make_case(
     partner: str, pair: tuple[str, str], state: DisputeState, mail: Correspondence, steps: Sequence[dict[str, Any]]
 ) -> DisputeCase:
-    name = state.dispute_id.hex()
-    taken = [step for step in steps if step["dispute_id"] == name]
-    opening = next((bytes.fromhex(step["document"]) for step in taken if step["step"] == "open"), state.document)
+    """Return a dispute with its messages. steps: of this dispute."""
+    opening = next((bytes.fromhex(step["document"]) for step in steps if step["step"] == "open"), state.document)
     claim = _read_claim(mail, opening, pair[state.opened_by], None, None)
     if claim is not None and (
         (claim.statement, claim.reason) != (state.statement, state.reason)
         or not is_claim_consistent(claim, claimed_calls(claim, mail), state.opened_by)
     ):
         claim = None
-    course = [_make_event(step, mail, claim, state.dispute_id) for step in taken]
+    course = [_make_event(step, mail, claim, state.dispute_id) for step in steps]
     claims = [event.claim for event in course if event.step in {"open", "counter"}]
     sent = mail.statements.get(state.statement)
     awards = [one.award for one in course if one.step == "decide"]
+    currency = "" if sent is None else sent.statement.period.currency
+    if claim is not None and claim.calls and (details := mail.details.get(state.statement)) is not None:
+        currency = details.currencies[claim.calls[0].charged_by]
     return DisputeCase(
         partner,
         pair,
@@ -181,6 +235,7 @@ def _make_case(
         claims[-1] if claims else claim,
         awards[-1] if awards else None,
         course,
+        currency,
     )
 
 
@@ -220,9 +275,14 @@ def _make_event(step: dict[str, Any], mail: Correspondence, first: Claim | None,
         )
     else:
         words = _read_comment(mail, dispute_id, step)
-    return DisputeEvent(
-        step["time_ms"], sender, name, claim, award, claim.words if claim else award.words if award else words
-    )
+    words = comment_text(claim.words if claim else award.words if award else words)
+    actors = [
+        signed.actor
+        for _, message, signed in mail.account_messages(SignedStep)
+        if (message.sender, signed.step, signed.subject) == (sender, name, document if name == "open" else dispute_id)
+        and message.height <= step["height"]
+    ]
+    return DisputeEvent(step["time_ms"], sender, name, claim, award, words, step["height"], actors[-1] if actors else "")
 
 
 def _read_comment(mail: Correspondence, dispute_id: bytes, step: dict[str, Any]) -> str:
@@ -241,6 +301,6 @@ def _read_comment(mail: Correspondence, dispute_id: bytes, step: dict[str, Any])
     return said[-1] if said else ""
 
 
-def member_index(member_id: str, other: str) -> Literal[0, 1]:
+def member_index(member_id: str, other: str) -> Side:
     """Return 0 if ``member_id`` sorts before ``other``, else 1: the order of carriers in statements and claims."""
     return 0 if member_id < other else 1

@@ -8,9 +8,7 @@ Source: docs/disputes.md, "Open a dispute".
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import date
-from decimal import Decimal, InvalidOperation
-from re import Match, sub
+from itertools import islice
 from typing import Final
 
 import msgspec
@@ -23,7 +21,6 @@ from ledgerd.settlement.documents.claims import (
     CALL_MESSAGES_MAX,
     CallList,
     Claim,
-    Comment,
     DisputedCall,
     SignedAward,
     StepComment,
@@ -31,26 +28,32 @@ from ledgerd.settlement.documents.claims import (
     split_for_messages,
 )
 from ledgerd.settlement.documents.encrypted_messages import MessageContents
-from ledgerd.settlement.documents.statement import statement_digest
+from ledgerd.settlement.documents.comments import normalize_comment
+from ledgerd.settlement.accounts.books import Basis
+from ledgerd.settlement.accounts.entries import Side
+from ledgerd.settlement.ledger.account_state import AccountState, find_unfinished, open_account
+from ledgerd.settlement.live.account_calls import read_calendar
 from ledgerd.settlement.ledger.arbitration import is_signed_by
 from ledgerd.settlement.ledger.dispute_history import (
     DisputeCase,
-    disputed_records,
+    claimed_calls,
+    to_claimed_call,
     find_dispute,
     member_index,
     read_disputes,
 )
 from ledgerd.settlement.ledger.settlement_client import Correspondence, SettlementClient
-from ledgerd.settlement.ledger.statements import check_period_is_past, find_period_digests, send_statement
+from ledgerd.settlement.ledger.statements import raise_first, send_draft, signed_step
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.disputed_calls import (
     ALL_CALLS,
     CallFilter,
+    IsTaken,
     SelectedCalls,
     is_about_single_calls,
     select_calls,
 )
-from ledgerd.settlement.money import CALL_PLACES, format_price
+from ledgerd.settlement.money import format_amount, parse_amount
 from ledgerd.settlement.periods import Days, format_period
 
 REASONS: Final = {
@@ -78,6 +81,8 @@ class DisputeStepSummary(msgspec.Struct, frozen=True):
     amount: str | None
     """The amount that was claimed, offered or awarded; null if the step has none."""
     words: str
+    actor: str = ""
+    """Name of the token or user that took the step; empty if the carrier's release does not record it."""
 
 
 class Dispute(msgspec.Struct, frozen=True):
@@ -147,46 +152,81 @@ def open_dispute(
     amount: str = "",
     comment: str = "",
     records: Sequence[str] = (),
+    actor: str = "",
 ) -> Dispute:
     """Open a dispute: claim that our records, and not the partner's, are right for the calls that differ in a period.
 
     choice: limits the calls. records: claim only the calls of these records. amount: the claimed amount; empty: the
     difference in money of all these calls. A claim that is not about single calls needs an amount. Raises LedgerError.
     """
-    check_period_is_past(days)
-    settlement.check_member(partner)
-    why, own = parse_reason(reason), member_index(settlement.member_id, partner)
-    mail = settlement.correspondence(partner)
-    cases = read_disputes(settlement, partner, mail)
-    _check_dispute_limit(cases, settlement.member_id)
-    calls = list[DisputedCall]()
-    if is_about_single_calls(why, choice, "" if records else amount):
-        taken = _records_in_disputes(cases, mail)
-        chosen = select_calls(tables, partner, days, own=own, reason=why, choice=choice, without=taken)
-        calls = _find_calls_of_records(chosen.calls, records) if records else chosen.calls
-        if not calls:
-            raise _no_calls_error(partner, why, chosen.unpriced, has_taken=bool(taken))
-    elif not amount:
-        hint = "--amount says what you claim; --outcome or --destination choose calls"
-        raise ConfigError("this reason does not select calls", where="--reason", actual=reason, hint=hint)
-    gain = sum(call.gain_for(own) for call in calls)
-    whole = gain if calls else parse_amount(amount)
-    if whole <= 0:
-        raise ConfigError(
-            "there is nothing to claim: by the partner's records you are no worse off",
-            where=partner,
-            actual=f"{format_amount(gain)} in all" if calls else amount,
-            hint="Choose calls by --destination or --direction, or agree: ledger-settle balance agree",
-        )
-    claimed = parse_amount(amount) if amount else whole
-    _check_claimed_amount(claimed, whole)
-    statement = _find_or_send_statement(settlement, tables, partner, days, mail)
-    claim = Claim(None, why, statement, whole, claimed, len(calls), [], [], normalize_comment(comment))
+    why, words = parse_reason(reason), normalize_comment(comment)
+    with open_account(settlement, tables, partner) as account:
+        raise_first(account.find_timing_obstacles(days))
+        _check_dispute_limit(account.cases, settlement.member_id)
+        calls = list[DisputedCall]()
+        if is_about_single_calls(why, choice, "" if records else amount):
+            calls = _choose_calls(account, days, why, choice, records)
+        elif not amount:
+            hint = "State the amount that you claim, or choose calls by their outcome or destination"
+            raise ConfigError("this reason does not select calls", where="--reason", actual=reason, hint=hint)
+        whole = sum(call.gain_for(account.own) for call in calls) if calls else parse_amount(amount)
+        currency = account.billing_on(days[1]).currencies[calls[0].charged_by if calls else 0]
+        if whole <= 0:
+            raise ConfigError(
+                "there is nothing to claim: by the partner's records you are no worse off",
+                where=partner,
+                actual=f"{format_amount(whole)} {currency} in total",
+                hint="Choose calls by destination or direction, or agree to the statement",
+            )
+        claimed = parse_amount(amount) if amount else whole
+        _check_claimed_amount(claimed, whole, currency)
+        _check_threshold(account, days, currency, 0 if calls else whole)
+        statement = account.history.find_disputable(days) or send_draft(settlement, account, days, actor, []).digest
+    claim = Claim(None, why, statement, whole, claimed, len(calls), [], [], words)
     letter = _send_claim(settlement, partner, claim, calls)
+    settlement.send_messages(partner, [signed_step(letter, "open", actor)])
     opened = settlement.submit_dispute_step(
         DisputeStep(partner, Step.OPEN, DisputeOpening(why, statement), None, letter, None)
     )
     return summarize_dispute(settlement.member_id, find_dispute(settlement, opened.hex(), partner))
+
+
+def _choose_calls(
+    account: AccountState, days: Days, reason: DisputeReason, choice: CallFilter, records: Sequence[str]
+) -> list[DisputedCall]:
+    """Return the calls of a new claim: as many as its messages can name. Raises ConfigError if there are none."""
+    partner, is_taken = account.partner, _find_taken(account.cases, account.mail, account.own)
+    chosen = select_calls(account.tables, partner, days, own=account.own, reason=reason, choice=choice, is_taken=is_taken)
+    calls = _find_calls_of_records(chosen.calls, records) if records else chosen.calls
+    if not calls:
+        raise _no_calls_error(partner, reason, chosen.unpriced, has_disputes=bool(account.cases))
+    if len({account.billing_on(days[1]).currencies[call.charged_by] for call in calls}) > 1:
+        hint = "Open a dispute for each direction"
+        raise ConfigError("these calls are charged in two currencies", where="--direction", hint=hint)
+    return _nameable(calls)
+
+
+def _nameable(calls: Sequence[DisputedCall]) -> list[DisputedCall]:
+    """Return the first calls, as many as fit into the messages of a claim. The others need another dispute."""
+    return [call for part in islice(split_for_messages(calls), CALL_MESSAGES_MAX + 1) for call in part]
+
+
+def _check_threshold(account: AccountState, days: Days, currency: str, lump_sum: int) -> None:
+    """Raise ConfigError if the agreement allows no dispute about so small a difference.
+
+    lump_sum: the amount of a claim that is not about calls, otherwise 0.
+    """
+    groups = [one for one in account.books.groups if days[0] <= one.day <= days[1] and one.currency == currency]
+    charges = sum(group.counted(Basis(account.own)).amount for group in groups)
+    difference = lump_sum or sum(group.apart for group in groups if group.outcome == "differs")
+    limit = account.threshold_on(days[1]).limit_for(charges)
+    if limit and difference <= limit:
+        raise ConfigError(
+            "the difference is within the dispute threshold of your agreement",
+            where=account.partner,
+            expected=f"more than {format_amount(limit)} {currency}",
+            actual=f"{format_amount(difference)} {currency}",
+        )
 
 
 def select_claimable_calls(
@@ -198,46 +238,54 @@ def select_claimable_calls(
     choice: CallFilter = ALL_CALLS,
 ) -> SelectedCalls:
     """Return the calls that ``open_dispute`` would claim. Raises LedgerError."""
-    check_period_is_past(days)
     settlement.check_member(partner)
+    raise_first(find_unfinished(read_calendar(tables, partner), days))
     why, own = parse_reason(reason), member_index(settlement.member_id, partner)
     if not is_about_single_calls(why, choice):
         return SelectedCalls([], 0)
     mail = settlement.correspondence(partner)
-    taken = _records_in_disputes(read_disputes(settlement, partner, mail), mail)
-    return select_calls(tables, partner, days, own=own, reason=why, choice=choice, without=taken)
+    is_taken = _find_taken(read_disputes(settlement, partner, mail), mail, own)
+    chosen = select_calls(tables, partner, days, own=own, reason=why, choice=choice, is_taken=is_taken)
+    return chosen._replace(calls=_nameable(chosen.calls))
 
 
 def answer_dispute(
-    settlement: SettlementClient, dispute_id: str, step: str, *, amount: str = "", comment: str = ""
+    settlement: SettlementClient, dispute_id: str, step: str, *, amount: str = "", comment: str = "", actor: str = ""
 ) -> Dispute:
     """Take a step in a dispute, and return its new state.
 
-    step: ``accept``, ``reject``, ``counter``, ``withdraw`` or ``refer``. amount: of a counter-offer.
-    Raises LedgerError.
+    step: ``accept``, ``reject``, ``counter``, ``withdraw`` or ``refer``. amount: of a counter-offer; for ``accept``,
+    the offer that the user has seen, or empty. Raises LedgerError.
     """
     case, taken = find_dispute(settlement, dispute_id), Step[step.upper()]
     check_step_is_allowed(case, settlement.member_id, taken)
-    name = case.state.dispute_id
-    document = None
+    name, words = case.state.dispute_id, normalize_comment(comment)
+    standing = 0 if case.standing is None else case.standing.amount
+    if taken is Step.ACCEPT and amount and parse_amount(amount) != standing:
+        raise ConfigError(
+            "the amount on offer is not the one that you accept",
+            where="--amount",
+            expected=f"{format_amount(standing)} {case.currency}",
+            actual=f"{format_amount(parse_amount(amount))} {case.currency}",
+            hint="Review the dispute again",
+        )
+    messages = [signed_step(name, step.lower(), actor)]
     if taken is Step.COUNTER:
         if case.claim is None:
             raise ConfigError("the claim cannot be read", where=dispute_id, hint="Reject it, and say so")
         offered = parse_amount(amount)
-        _check_claimed_amount(offered, case.claim.whole)
-        claim = msgspec.structs.replace(
-            case.claim, dispute_id=name, amount=offered, calls=[], more=[], words=normalize_comment(comment)
-        )
-        (document,) = settlement.send_messages(case.partner, [MessageContents(claim=claim)])
-    elif comment:
-        settlement.send_messages(
-            case.partner, [MessageContents(said=StepComment(name, taken, normalize_comment(comment)))]
-        )
+        _check_claimed_amount(offered, case.claim.whole, case.currency)
+        claim = msgspec.structs.replace(case.claim, dispute_id=name, amount=offered, calls=[], more=[], words=words)
+        messages.append(MessageContents(claim=claim))
+    elif words:
+        messages.append(MessageContents(said=StepComment(name, taken, words)))
+    sent = settlement.send_messages(case.partner, messages)
+    document = sent[-1] if taken is Step.COUNTER else None
     settlement.submit_dispute_step(DisputeStep(case.partner, taken, None, name, document, None))
     return summarize_dispute(settlement.member_id, find_dispute(settlement, name.hex(), case.partner))
 
 
-def submit_award(settlement: SettlementClient, dispute_id: str, signed: SignedAward) -> Dispute:
+def submit_award(settlement: SettlementClient, dispute_id: str, signed: SignedAward, *, actor: str = "") -> Dispute:
     """Submit the arbiter's award, and send it to the partner. Raises LedgerError.
 
     If the award is already on the chain, it is not submitted again.
@@ -249,7 +297,8 @@ def submit_award(settlement: SettlementClient, dispute_id: str, signed: SignedAw
     if state.rules.arbiter is None or not is_signed_by(signed, state.rules.arbiter):
         raise ConfigError("the award is not signed by the arbiter of your agreement", where=where)
     if case.claim is not None and award.amount > case.claim.whole:
-        raise ConfigError("the award is more than is in dispute", where=where, actual=format_amount(award.amount))
+        actual = f"{format_amount(award.amount)} {case.currency}"
+        raise ConfigError("the award is more than is in dispute", where=where, actual=actual)
     digest = award_document_digest(award)
     is_known = state.stage is DisputeStage.DECIDED and state.document == digest
     if not is_known:
@@ -257,6 +306,7 @@ def submit_award(settlement: SettlementClient, dispute_id: str, signed: SignedAw
     if case.award is None:
         settlement.send_messages(case.partner, [MessageContents(award=signed)])
     if not is_known:
+        settlement.send_messages(case.partner, [signed_step(state.dispute_id, "decide", actor)])
         settlement.submit_dispute_step(
             DisputeStep(case.partner, Step.DECIDE, None, state.dispute_id, digest, signed.signature)
         )
@@ -265,7 +315,7 @@ def submit_award(settlement: SettlementClient, dispute_id: str, signed: SignedAw
 
 def summarize_dispute(own: str, case: DisputeCase) -> Dispute:
     """Return a dispute as it is shown to users. own: name of this member."""
-    state, claim, period = case.state, case.claim, case.statement.period if case.statement is not None else None
+    state, claim = case.state, case.claim
     first, last = ("", "") if case.days is None else (format_period((day, day)) for day in case.days)
     return Dispute(
         state.dispute_id.hex(),
@@ -274,7 +324,7 @@ def summarize_dispute(own: str, case: DisputeCase) -> Dispute:
         reason_name(state.reason),
         first,
         last,
-        "" if period is None else period.currency,
+        case.currency,
         state.stage.name.lower(),
         [step.name.lower() for step in allowed_steps(state, member_index(own, case.partner))],
         state.due_ms,
@@ -294,6 +344,7 @@ def summarize_dispute(own: str, case: DisputeCase) -> Dispute:
                 if event.award
                 else None,
                 event.words,
+                event.actor,
             )
             for event in case.course
         ],
@@ -311,7 +362,7 @@ def check_step_is_allowed(case: DisputeCase, own: str, step: Step) -> None:
     if step in allowed:
         return
     if step is Step.REFER and case.state.rules.arbiter is None:
-        hint = "Name one in your next agreement: ledger-settle agreement propose --arbiter"
+        hint = "Name one in your next agreement"
         raise ConfigError("your agreement names no arbiter", where=case.partner, hint=hint)
     stage = case.state.stage.name.lower()
     expected = " or ".join(each.name.lower() for each in allowed) or f"nothing: wait for {case.partner}"
@@ -326,9 +377,19 @@ def check_step_is_allowed(case: DisputeCase, own: str, step: Step) -> None:
 # -- messages of a dispute -------------------------------------------------------------------------------------------
 
 
-def _records_in_disputes(cases: Sequence[DisputeCase], mail: Correspondence) -> set[str]:
-    """Return the records of calls that cannot be claimed again, because they are in a dispute already."""
-    return disputed_records([case for case in cases if case.state.stage is not DisputeStage.WITHDRAWN], mail)[0]
+def _find_taken(cases: Sequence[DisputeCase], mail: Correspondence, own: Side) -> IsTaken:
+    """Return the test for calls that cannot be claimed, because another dispute has them.
+
+    A withdrawn claim can be made again, and a dropped one if its call has changed since.
+    """
+    taken, dropped = set[str | None](), set[tuple[object, ...]]()
+    for case in cases:
+        for call in map(to_claimed_call, claimed_calls(case.claim, mail)):
+            if case.state.stage is DisputeStage.DROPPED:
+                dropped.add((call.records[own], call.records[1 - own], call.seconds[own], call.seconds[1 - own]))
+            elif case.state.stage is not DisputeStage.WITHDRAWN:
+                taken.update(filter(None, call.records))
+    return lambda records, seconds: not taken.isdisjoint(records) or (*records, *seconds) in dropped
 
 
 def _find_calls_of_records(calls: Sequence[DisputedCall], records: Sequence[str]) -> list[DisputedCall]:
@@ -346,51 +407,12 @@ def _send_claim(settlement: SettlementClient, partner: str, claim: Claim, calls:
 
     Calls that do not fit into this message are sent first, in messages of their own.
     """
-    first, *rest = list(split_for_messages(calls))[: CALL_MESSAGES_MAX + 1]
+    first, *rest = split_for_messages(calls)
     more = settlement.send_messages(partner, [MessageContents(calls=CallList(part)) for part in rest]) if rest else []
     (letter,) = settlement.send_messages(
         partner, [MessageContents(claim=msgspec.structs.replace(claim, calls=first, more=more))]
     )
     return letter
-
-
-def _find_or_send_statement(
-    settlement: SettlementClient, tables: DatabaseReader, partner: str, days: Days, mail: Correspondence
-) -> bytes:
-    """Return the digest of the statement to dispute. If nobody has sent one for this period, send ours first."""
-    named = find_period_digests(settlement, partner, days)
-    if named is not None:
-        other = member_index(partner, settlement.member_id)
-        for digest in (named.digests[other], named.digests[1 - other], named.agreed):
-            if digest is not None and digest in mail.statements:
-                return digest
-    return statement_digest(send_statement(settlement, tables, partner, days))
-
-
-def normalize_comment(text: str) -> str:
-    """Return a comment in which dates have the month's name, because digits would look like a telephone number.
-
-    Raises ConfigError if the comment is too long or has a telephone number.
-    """
-    # A date in digits would be refused as a telephone number.
-    words = sub(r"\b[0-9]{4}-[0-9]{2}-[0-9]{2}\b", _spell_day, text).strip()
-    try:
-        return msgspec.convert(words, Comment)
-    except msgspec.ValidationError:
-        raise ConfigError(
-            "this cannot be sent",
-            where="--words",
-            expected="at most 500 characters, and no telephone number",
-            hint="The calls are named by their records; write numbers of seven digits and more with commas",
-        ) from None
-
-
-def _spell_day(match: Match[str]) -> str:
-    try:
-        day = date.fromisoformat(match[0])
-    except ValueError:
-        return match[0]
-    return f"{day.day} {day:%b %Y}"
 
 
 def _check_dispute_limit(cases: Sequence[DisputeCase], own: str) -> None:
@@ -403,25 +425,23 @@ def _check_dispute_limit(cases: Sequence[DisputeCase], own: str) -> None:
         )
 
 
-def _check_claimed_amount(amount: int, maximum: int) -> None:
+def _check_claimed_amount(amount: int, maximum: int, currency: str) -> None:
     if amount > maximum:
         raise ConfigError(
             "more than is in dispute",
             where="--amount",
-            expected=f"at most {format_amount(maximum)}",
-            actual=format_amount(amount),
+            expected=f"at most {format_amount(maximum)} {currency}",
+            actual=f"{format_amount(amount)} {currency}",
         )
 
 
-def _no_calls_error(partner: str, reason: DisputeReason, unpriced: int, *, has_taken: bool) -> ConfigError:
+def _no_calls_error(partner: str, reason: DisputeReason, unpriced: int, *, has_disputes: bool) -> ConfigError:
     if unpriced:
         return ConfigError(
             "the prices of these calls are unknown",
             where=partner,
             actual=f"{unpriced} calls",
-            hint=f"Ask {partner} to send its statement: that tells you",
+            hint=f"Ask {partner} to send its statement, which includes them",
         )
-    hint = "ledger-settle differences shows what differs" + (
-        "; some calls are in a dispute already" if has_taken else ""
-    )
+    hint = "Check the list of differences" + ("; calls that are already in a dispute are left out" if has_disputes else "")
     return ConfigError(f"no calls differ in this way: {REASONS[reason]}", where=partner, hint=hint)

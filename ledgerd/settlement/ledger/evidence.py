@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from ledger.cdr import LinkedRecord
 from ledger.codec import Bytes32, Bytes64, Wire, decode, encode
-from ledger.crypto import hmac_sha256
 from ledger.errors import ConfigError, LedgerError
 from ledger.partner_references import DAY_MS, ReferenceSecret, read_references
 from ledger.readable_json import from_readable, to_readable
@@ -29,15 +28,17 @@ from ledger.transaction import Envelope
 from ledgerd.audit.receipts.receipt_file import read_member_and_record
 from ledgerd.settlement.documents.claims import CallSide, DisputedCall
 from ledgerd.settlement.documents.encrypted_messages import StatementWithSecret
-from ledgerd.settlement.documents.statement import CallProof, PricedCall, Statement, make_day_statement, prove_call
+from ledgerd.settlement.documents.statement import CallProof, PricedCall, Statement, day_secret, make_day_statement, prove_call, statement_digest
 from ledgerd.settlement.documents.sum_tree import root_of
 from ledgerd.settlement.documents.terms import Terms
 from ledgerd.settlement.ledger.agreed_terms import find_reported_prices
 from ledgerd.settlement.ledger.dispute_history import DisputeCase, claimed_calls, member_index
 from ledgerd.settlement.ledger.settlement_client import Correspondence, SettlementClient
-from ledgerd.settlement.live.billing_totals import read_priced_calls
+from ledgerd.settlement.live.account_calls import read_priced_calls
+from ledgerd.settlement.accounts.books import Basis
+from ledgerd.settlement.ledger.correction_history import find_amendments
 from ledgerd.settlement.live.call_database import DatabaseReader
-from ledgerd.settlement.live.live_matching import ReportedPrice
+from ledgerd.settlement.live.partner_terms import ReportedPrice
 
 EVIDENCE_CALLS_MAX: Final = 100
 """Default number of calls in the file, those with the largest amounts. Each needs some kilobytes."""
@@ -107,7 +108,13 @@ def make_evidence(
     if case.claim is None or case.standing is None:
         raise ConfigError("the claim cannot be read", where=case.state.dispute_id.hex()[:8])
     mail = settlement.correspondence(case.partner)
-    calls = claimed_calls(case.claim, mail)[:calls_max]
+    # The receipt of a corrected record shows the call as it was first recorded, and would contradict the claim.
+    corrected = {place for _, place in find_amendments(settlement.member_id, mail)}
+    calls = [
+        call
+        for call in claimed_calls(case.claim, mail)
+        if corrected.isdisjoint(side.record_place for side in call.sides if side is not None)
+    ][:calls_max]
     sides = [side for call in calls for side in call.sides if side is not None]
     receipts = [_download_receipt(settlement, side) for side in sides]
     entry = settlement.agreement_with(case.partner)
@@ -223,8 +230,9 @@ def prove_claimed_calls(
     period, at = statement.period, member_index(own, partner)
     is_theirs, days = period.made_by != at, range(period.first_day, period.last_day + 1)
     is_one = len(days) == 1
-    secrets = [secret if is_one else hmac_sha256(secret, b"day" + day.to_bytes(4)) for day in days]
-    rated = [read_priced_calls(tables, partner, day, at, by_partner=is_theirs) for day in days]
+    secrets = [secret if is_one else day_secret(secret, day) for day in days]
+    basis = Basis(period.made_by, is_legacy=statement_digest(statement) not in mail.details)
+    rated = [read_priced_calls(tables, partner, day, at, basis) for day in days]
     if is_theirs:
         # Only the partner knows the destinations of these calls, and has reported them with the prices.
         prices = {one.place: one for one in find_reported_prices(own, partner, mail)}
@@ -240,11 +248,11 @@ def prove_claimed_calls(
         if side is None or totals[call.charged_by] != statement.charges[call.charged_by].total:
             continue
         for day, (each, key) in enumerate(zip(rated, secrets, strict=True)):
-            if any(one.record == side.record_place for one in each):
+            if any((one.record, one.seconds, one.amount) == (side.record_place, side.seconds, side.amount) for one in each):
                 proofs.append(prove_call(side.record_place, each, key, days=[] if is_one else accounts, day=day))
     return proofs
 
 
 def _with_reported_price(call: PricedCall, price: ReportedPrice | None) -> PricedCall:
-    """Return a call with the destination and price that the partner reported; unchanged if ``price`` is None."""
-    return call if price is None else call._replace(destination=price.destination, amount=price.units)
+    """Return a call with the destination that the partner reported for it at this price, if any."""
+    return call if price is None or price.units != call.amount else call._replace(destination=price.destination)

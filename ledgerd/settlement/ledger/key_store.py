@@ -49,7 +49,8 @@ class _StoredKeys(msgspec.Struct, array_like=True, frozen=True):
 class KeyStore:
     """Stores private keys in a folder: for messages in the file ``keys``, for partner references in ``links``.
 
-    Each change is immediately written to the disk.
+    Each change is immediately written to the disk, and keys are read for each use: commands change them while the
+    service runs.
 
     Attributes:
         links: path of the file with the partner-reference keys, which agents need as well.
@@ -62,24 +63,26 @@ class KeyStore:
         self._secret = member_secret
         self.changing = Lock()
         self._cipher = AESGCM(derive_key(member_secret, "settlement"))
-        self._keys = self._read()
+        self._read()
 
     @property
     def mailboxes(self) -> list[PrivateKey]:
         """Return this member's private keys for encrypted messages, the latest one last."""
-        return [PrivateKey.from_pem(pem, where=str(self._path)) for pem in self._keys.mailboxes]
+        return [PrivateKey.from_pem(pem, where=str(self._path)) for pem in self._read().mailboxes]
 
     def create_mailbox_key(self) -> PrivateKey:
         """Create and store the private key that decrypts later messages from other members."""
         key = PrivateKey.generate()
-        self._write(_StoredKeys([*self._keys.mailboxes, key.to_pem()], self._keys.pending))
+        stored = self._read()
+        self._write(_StoredKeys([*stored.mailboxes, key.to_pem()], stored.pending))
         return key
 
     def create_agreement_key(self, member_id: str) -> PrivateKey:
         """Create and store a private key for an agreement with a member."""
         key = PrivateKey.generate()
+        stored = self._read()
         self._write(
-            _StoredKeys(self._keys.mailboxes, [*self._keys.pending, _PendingAgreementKey(member_id, key.to_pem())])
+            _StoredKeys(stored.mailboxes, [*stored.pending, _PendingAgreementKey(member_id, key.to_pem())])
         )
         return key
 
@@ -89,13 +92,13 @@ class KeyStore:
         own, other: the two members. The keys are derived from our private key for the agreement, which is then deleted.
         """
         with self.changing:
-            links = read_reference_secrets(self.links, self._secret)
             pair = pair_of(own, other)
             mine = entry.public_keys[pair.index(own)]
             theirs = entry.public_keys[pair.index(other)]
-            pending = [key.pem for key in self._keys.pending if key.member_id == other]
+            pending = [key.pem for key in self._read().pending if key.member_id == other]
             keys = [PrivateKey.from_pem(pem, where=str(self._path)) for pem in pending]
             key = next((key for key in keys if key.public_key == mine), None)
+            links = read_reference_secrets(self.links, self._secret)
             if key is not None:
                 shared = first_secret(key.exchange(theirs), chain_id, pair, entry.number)
                 links = [link for link in links if (link.member_id, link.number) != (other, entry.number)]
@@ -111,8 +114,9 @@ class KeyStore:
             write_reference_secrets(self.links, self._secret, taken)
             if key is not None:
                 # Delete the private key last: after a crash before this, the other keys can be derived again.
+                stored = self._read()
                 self._write(
-                    _StoredKeys(self._keys.mailboxes, [one for one in self._keys.pending if one.member_id != other])
+                    _StoredKeys(stored.mailboxes, [one for one in stored.pending if one.member_id != other])
                 )
             return True
 
@@ -145,4 +149,3 @@ class KeyStore:
     def _write(self, keys: _StoredKeys) -> None:
         nonce = secrets.token_bytes(NONCE_BYTES)
         replace_private_file(self._path, nonce + self._cipher.encrypt(nonce, msgspec.msgpack.encode(keys), None))
-        self._keys = keys

@@ -8,10 +8,10 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from threading import Lock
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 from ledger.codec import decode, encode
 from ledger.errors import ConfigError, LedgerError
@@ -36,7 +36,8 @@ from ledger.storage.durable_files import replace_file
 from ledger.transaction import Kind, tx_id_of
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.governance import TransactionSubmitter, not_final_error
-from ledgerd.settlement.documents.claims import CallList
+from ledgerd.settlement.documents.account_messages import BillingTerms, StatementDetails, billing_digest, statement_salt
+from ledgerd.settlement.documents.balance import is_consistent
 from ledgerd.settlement.documents.encrypted_messages import (
     ConditionalPrices,
     MessageContents,
@@ -58,12 +59,14 @@ from ledgerd.settlement.documents.terms import (
     terms_digest,
 )
 from ledgerd.settlement.ledger.key_store import KeyStore
+from ledgerd.settlement.periods import DAYS_MAX
 
 LIFETIME_MS: Final = 3_600_000
 """Time after which a transaction that is in no block expires."""
 TIMEOUT_S: Final = 120
 """Time to wait until a transaction is final."""
 NOT_FOUND: Final = 404
+T = TypeVar("T")
 
 
 class ReceivedOffer(NamedTuple):
@@ -80,6 +83,8 @@ class ReceivedMessage(NamedTuple):
     sender: str
     height: int
     contents: MessageContents
+    time_ms: int = 0
+    """Time of its block; 0 if the node does not say."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +98,8 @@ class Correspondence:
         statements: statements by digest.
         others: all other messages by id, the earliest first: about disputes, calls of statements, or deleted keys.
         conditions: conditions of the price lists that have some, by digest of the list.
+        details: the lines of statements, by digest of the statement; release 1.0.0 sends none.
+        statement_messages: the first message with each statement, by digest.
     """
 
     offers: list[ReceivedOffer]
@@ -101,6 +108,19 @@ class Correspondence:
     statements: dict[bytes, StatementWithSecret] = field(default_factory=dict)
     others: dict[bytes, ReceivedMessage] = field(default_factory=dict)
     conditions: dict[bytes, PriceConditions] = field(default_factory=dict)
+    details: dict[bytes, StatementDetails] = field(default_factory=dict)
+    statement_messages: dict[bytes, ReceivedMessage] = field(default_factory=dict)
+
+    def account_messages(self, kind: type[T]) -> Iterator[tuple[bytes, ReceivedMessage, T]]:
+        """Yield the messages of one kind about the account, each with its id and contents, the earliest first."""
+        for tx_id, message in self.others.items():
+            if isinstance(message.contents.account, kind):
+                yield tx_id, message, message.contents.account
+
+    def billing_of(self, terms: Terms) -> BillingTerms | None:
+        """Return the billing terms that terms of version 2 name; None if they name none, or these are missing."""
+        sent = (billing for _, _, billing in self.account_messages(BillingTerms))
+        return next((billing for billing in sent if billing_digest(billing) == terms.salt), None)
 
 
 class SettlementClient:
@@ -125,6 +145,7 @@ class SettlementClient:
         self.key_store = KeyStore(folder, member_secret)
         self._letters = folder / "letters"
         self._storing = Lock()
+        self._decrypted: dict[str, MessageContents] = {}
 
     @property
     def member_id(self) -> str:
@@ -171,10 +192,12 @@ class SettlementClient:
         first_day: int,
         days: int,
         disputes: DisputeRules,
+        billing: BillingTerms | None = None,
     ) -> Offer:
         """Offer an agreement to a member: send the price lists with their conditions, and then the offer.
 
-        first_day: of the agreement. days: how long the offer is valid. Raises ConfigError, ApiFault.
+        first_day: of the agreement. days: how long the offer is valid. billing: for terms of version 2.
+        Raises ConfigError, ApiFault.
         """
         self.check_member(partner)
         if any(conditions is not None for _, conditions in price_lists):
@@ -195,6 +218,7 @@ class SettlementClient:
             for rows, conditions in price_lists
             for part in split_price_list(rows, price_list_digest(rows, conditions).digest, conditions)
         ]
+        parts += [] if billing is None else [MessageContents(account=billing)]
         self._send_encrypted(partner, address, [*parts, MessageContents(offered=OfferWithTerms(offer, consent, terms))])
         return offer
 
@@ -233,6 +257,8 @@ class SettlementClient:
             raise ConfigError(
                 "the terms in the message are not those of the offer", where=partner, hint="Ask for another offer"
             )
+        if offered.terms.version > 1 and mail.billing_of(offered.terms) is None:
+            raise ConfigError("the billing terms of the offer are missing", where=partner, hint="Ask for another offer")
         if missing := missing_price_lists(offered.terms, mail):
             expected = f"{missing[0].rows} rows"
             raise ConfigError(
@@ -266,38 +292,41 @@ class SettlementClient:
 
     def correspondence(self, partner: str) -> Correspondence:
         """Return the decrypted messages between this member and a partner that are in final blocks."""
-        offers, unread = list[ReceivedOffer](), 0
+        mail, unread = Correspondence([], {}, 0), 0
         parts = dict[bytes, dict[int, PriceListPart | ConditionalPrices]]()
-        statements, others = dict[bytes, StatementWithSecret](), dict[bytes, ReceivedMessage]()
-        pair = list(pair_of(self.member_id, partner))
-        for one in self._read_pages(partner):
-            if self.member_id not in (one["sender"], one["addressee"]):
+        for row in self._read_pages(partner):
+            if self.member_id not in (row["sender"], row["addressee"]):
                 continue
-            tx_id, sender, height = bytes.fromhex(one["tx_id"]), one["sender"], one["height"]
-            letter = self._download_message(one["tx_id"])
-            try:
-                contents = decrypt_message(letter.sealed, self.message_key(letter, sender))
-                if contents.stated is not None and contents.stated.statement.period.members != pair:
-                    raise ConfigError("a statement of others")
-            except LedgerError:
+            contents = self._decrypt(row["tx_id"], row["sender"])
+            if contents is None:
                 unread += 1
                 continue
+            message = ReceivedMessage(row["sender"], row["height"], contents, row.get("time_ms") or 0)
             if contents.offered is not None:
-                offers.append(ReceivedOffer(sender, height, contents.offered))
+                mail.offers.append(ReceivedOffer(message.sender, message.height, contents.offered))
             elif part := contents.prices or contents.conditional:
                 parts.setdefault(part.digest, {})[part.first] = part
             elif contents.stated is not None:
-                statements[statement_digest(contents.stated.statement)] = contents.stated
+                unread += not _add_statement(mail, message, contents.stated, pair_of(self.member_id, partner))
             else:
-                others[tx_id] = ReceivedMessage(sender, height, contents)
-        whole, conditions = dict[bytes, list[PriceRow]](), dict[bytes, PriceConditions]()
+                mail.others[bytes.fromhex(row["tx_id"])] = message
         for digest, found in parts.items():
             rows = [row for _, part in sorted(found.items()) for row in part.rows]
             given = next((part.conditions for part in found.values() if isinstance(part, ConditionalPrices)), None)
             if price_list_digest(rows, given).digest == digest:
-                whole[digest] = rows
-                conditions |= {} if given is None else {digest: given}
-        return Correspondence(offers, whole, unread, statements, others, conditions)
+                mail.prices[digest] = rows
+                mail.conditions.update({} if given is None else {digest: given})
+        return replace(mail, unread=unread)
+
+    def _decrypt(self, tx_id: str, sender: str) -> MessageContents | None:
+        """Return the contents of a message; None if it cannot be read. Raises ApiFault."""
+        if tx_id not in self._decrypted:
+            letter = self._download_message(tx_id)
+            try:
+                self._decrypted[tx_id] = decrypt_message(letter.sealed, self.message_key(letter, sender))
+            except LedgerError:
+                return None
+        return self._decrypted[tx_id]
 
     def message_key(self, letter: EncryptedMessage, sender: str) -> bytes:
         """Return the key that decrypts a message which we sent or received.
@@ -335,24 +364,10 @@ class SettlementClient:
         names = sorted(each["member_id"] for each in self.signer.get("/v1/members")["members"])
         if partner not in names or partner == self.member_id:
             expected = ", ".join(name for name in names if name != self.member_id)
-            raise ConfigError("not another member of this chain", where="MEMBER", expected=expected, actual=partner)
+            raise ConfigError("no such partner", where="MEMBER", expected=expected, actual=partner)
 
-    def submit_statement(
-        self,
-        partner: str,
-        payload: StatementDigest,
-        sent: StatementWithSecret | None = None,
-        calls: Sequence[CallList] = (),
-    ) -> None:
-        """Record the digest of a statement on the chain.
-
-        sent: the statement, if it still has to be sent to the partner. calls: lists of calls that are sent before the
-        statement.
-        """
-        if sent is not None:
-            self.send_messages(
-                partner, [*(MessageContents(calls=each) for each in calls), MessageContents(stated=sent)]
-            )
+    def submit_statement(self, payload: StatementDigest) -> None:
+        """Record the digest of a statement on the chain."""
         self._submit_transaction(self.submit_signer, Kind.STATEMENT, payload)
 
     def send_messages(self, partner: str, contents: Sequence[MessageContents]) -> list[bytes]:
@@ -423,6 +438,26 @@ class SettlementClient:
             # No block is final yet, and the genesis file has no such entries.
             return None
         return None if value is None else from_readable(value, kind)
+
+
+def _add_statement(
+    mail: Correspondence, message: ReceivedMessage, sent: StatementWithSecret, pair: tuple[str, str]
+) -> bool:
+    """Add a statement with its details, which were sent before it; return False if it is invalid."""
+    statement, digest = sent.statement, statement_digest(sent.statement)
+    period = statement.period
+    if period.members != list(pair) or not 0 <= period.last_day - period.first_day < DAYS_MAX:
+        return False
+    if statement.salt != statement_salt(sent.secret, None):
+        earlier = (other.contents.account for other in reversed(mail.others.values()))
+        candidates = (each for each in earlier if isinstance(each, StatementDetails))
+        details = next((each for each in candidates if statement_salt(sent.secret, each) == statement.salt), None)
+        if details is None or not is_consistent(statement, details):
+            return False
+        mail.details[digest] = details
+    mail.statements[digest] = sent
+    mail.statement_messages.setdefault(digest, message)
+    return True
 
 
 def missing_price_lists(terms: Terms, mail: Correspondence) -> list[PriceListDigest]:

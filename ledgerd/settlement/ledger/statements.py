@@ -1,7 +1,6 @@
 """Sends statements to partners, and checks and agrees to the statements of partners.
 
-Both carriers have the records of both sides, so each can calculate what the other's statement must contain. Only calls
-close to midnight may belong to another day for the partner, because the clocks differ.
+Both carriers have the records of both sides, so each can compute exactly what the other's statement must contain.
 
 Source: docs/balances.md, "Agree on a balance".
 """
@@ -9,262 +8,203 @@ Source: docs/balances.md, "Agree on a balance".
 from __future__ import annotations
 
 import secrets
-import time
-from collections.abc import Collection, Sequence
-from decimal import Decimal
-from typing import Final, NamedTuple
+from collections.abc import Callable, Iterable, Sequence
+from hashlib import sha256
+from itertools import islice
+from typing import Any, Final, NamedTuple, cast
 
 from msgspec.structs import replace
 
-from ledger.crypto import hmac_sha256
+from ledger.codec import encode
 from ledger.errors import ConfigError, LedgerError
 from ledger.partner_references import DAY_MS
-from ledger.state.disputes import is_over
-from ledger.state.statements import StatementDigest
-from ledger.state_entries import PeriodStatementDigests
-from ledgerd.settlement.documents.claims import CALL_MESSAGES_MAX, CallList, split_for_messages
-from ledgerd.settlement.documents.encrypted_messages import StatementWithSecret
+from ledger.state.statements import DAYS_KEPT, DAYS_KEPT_OF_MONTHS, StatementDigest, is_month
+from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.accounts.books import Basis
+from ledgerd.settlement.accounts.entries import SIDES, other_side
+from ledgerd.settlement.accounts.obstacles import find_overlap, is_lifted
+from ledgerd.settlement.accounts.posting import Draft
+from ledgerd.settlement.accounts.views import Approval, Obstacle
+from ledgerd.settlement.documents.account_messages import SignedStep, StatementDetails, clean_actor, statement_salt
+from ledgerd.settlement.documents.balance import with_credits
+from ledgerd.settlement.documents.claims import CallList, split_for_messages
+from ledgerd.settlement.documents.encrypted_messages import MessageContents, StatementWithSecret
 from ledgerd.settlement.documents.statement import (
-    Credit,
     Statement,
+    StatementPeriod,
+    StatementWithLines,
+    day_secret,
     make_day_statement,
     merge_day_statements,
     new_period,
     statement_digest,
 )
-from ledgerd.settlement.ledger.dispute_history import dispute_credits, disputed_records, member_index, read_disputes
-from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.live.billing_totals import (
-    OpenDifferences,
-    read_agreements_and_currencies,
-    read_open_differences,
-    read_priced_calls,
-    sum_partner_records_by_direction,
-)
+from ledgerd.settlement.ledger.account_state import AccountState, open_account
+from ledgerd.settlement.ledger.agreed_terms import find_reported_prices
+from ledgerd.settlement.ledger.dispute_history import member_index
+from ledgerd.settlement.ledger.settlement_client import Correspondence, SettlementClient
+from ledgerd.settlement.ledger.statement_history import SentStatement, chain_days
+from ledgerd.settlement.live.account_calls import read_priced_calls
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.disputed_calls import read_calls_unknown_to_partner
-from ledgerd.settlement.live.live_matching import INCOMING, OUTGOING
-from ledgerd.settlement.money import format_total
-from ledgerd.settlement.periods import Days
+from ledgerd.settlement.periods import Days, format_period
 
-CLOCK_TOLERANCE_MS: Final = 3_600_000
-"""The largest difference between clocks that terms can allow."""
+NO_APPROVAL: Final = Approval()
+PRICE_MESSAGES_MAX: Final = 256
+"""Largest number of messages with prices before a statement; each has about 700 calls."""
+OVERRIDES_MAX: Final = 8
 
 
 class StatementMismatch(LedgerError):
-    """A partner's statement differs from our records."""
+    """A statement cannot be signed as it is."""
 
 
-class PeriodStatements(NamedTuple):
-    """The chain's entry for the statements of a period, and the agreed statement if it is known."""
+class Obstructed(StatementMismatch):
+    """A statement has obstacles that the user has not accepted.
 
-    period: PeriodStatementDigests
-    agreed: Statement | None
+    Attributes:
+        obstacles: all of them; the error has the hint of the first.
+    """
+
+    def __init__(self, obstacles: Sequence[Obstacle]) -> None:
+        super().__init__("; ".join(obstacle.text for obstacle in obstacles), hint=obstacles[0].hint)
+        self.obstacles = obstacles
 
 
 class AgreedStatement(NamedTuple):
     """A partner's statement to which we agreed."""
 
     statement: Statement
+    details: StatementDetails | None
     differing: int
-    """Number of differing calls that were tolerated; 0 without a check."""
+    """Number of differing calls that were accepted as the partner recorded them."""
+    overrides: list[str]
 
 
-def make_statement(
-    tables: DatabaseReader, chain_id: bytes, own: str, partner: str, days: Days, credited: Sequence[Credit] = ()
-) -> StatementWithSecret:
-    """Return the statement of a period by our records. credited: the results of disputes.
+def raise_first(obstacles: Iterable[Obstacle]) -> None:
+    """Raise Obstructed if there are obstacles."""
+    if found := list(obstacles):
+        raise Obstructed(found)
 
-    Raises ConfigError unless exactly one agreement applies to the period.
-    """
-    basis = read_agreements_and_currencies(tables, partner, *days)
-    if len(basis) != 1:
-        hint = "State the days before and after the change by themselves" if basis else "Are there priced calls?"
-        raise ConfigError(
-            "not exactly one agreement in this period",
-            where="PERIOD",
-            expected="one",
-            actual=_describe_agreements(basis),
-            hint=hint,
-        )
-    ((number, currency),) = basis
-    if not currency:
-        hint = "docs/partners.md, Follow the calls, says how to price them later"
-        raise ConfigError("calls of this period have no prices: the terms could not be read", where="PERIOD", hint=hint)
-    secret, at = secrets.token_bytes(32), member_index(own, partner)
-    period = new_period(chain_id, own, partner, agreement=number, days=days, currency=currency)
-    first, last = days
-    if first == last:
-        account = make_day_statement(period, read_priced_calls(tables, partner, first, at), secret)
-        return StatementWithSecret(replace(account.statement, credits=list(credited)), secret)
-    accounts = [
-        make_day_statement(
-            replace(period, first_day=day, last_day=day),
-            read_priced_calls(tables, partner, day, at),
-            hmac_sha256(secret, b"day" + day.to_bytes(4)),
-        )
-        for day in range(first, last + 1)
-    ]
-    return StatementWithSecret(
-        replace(merge_day_statements(period, accounts, secret).statement, credits=list(credited)), secret
+
+def _apply_approval(obstacles: Sequence[Obstacle], approval: Approval) -> list[str]:
+    """Return what the user has accepted, in words. Raises Obstructed unless that is everything."""
+    raise_first(obstacle for obstacle in obstacles if not is_lifted(obstacle, approval))
+    return [f"accepted: {obstacle.text}" for obstacle in obstacles][:OVERRIDES_MAX]
+
+
+def signed_step(subject: bytes, step: str, actor: str, overrides: Sequence[str] = ()) -> MessageContents:
+    """Return the message that records who takes a step."""
+    return MessageContents(account=SignedStep(subject, cast("Any", step), clean_actor(actor), now_ms(), [*overrides]))
+
+
+def draft_digest(draft: Draft) -> str:
+    """Return a fingerprint of the lines of a statement that has not been sent."""
+    return sha256(encode(draft.entries)).hexdigest()
+
+
+def send_statement(
+    settlement: SettlementClient, tables: DatabaseReader, partner: str, days: Days, approval: Approval = NO_APPROVAL
+) -> SentStatement:
+    """Send the statement of a period to a partner, and record its digest on the chain. Raises LedgerError."""
+    with open_account(settlement, tables, partner) as account:
+        draft = account.draft(days, Basis(account.own))
+        overrides = _apply_approval(account.find_obstacles(days, draft), approval)
+        if approval.digest not in {"", draft_digest(draft)}:
+            raise StatementMismatch("the figures have changed since you reviewed them", hint="Review them again")
+        return send_draft(settlement, account, days, approval.actor, overrides)
+
+
+def send_draft(
+    settlement: SettlementClient, account: AccountState, days: Days, actor: str, overrides: Sequence[str]
+) -> SentStatement:
+    """Send our statement of a period, even if it has gaps: they are stated on it. Raises LedgerError."""
+    draft, partner = account.draft(days, Basis(account.own)), account.partner
+    raise_first(each for each in account.find_obstacles(days, draft) if each.code in {"overlap", "terms"})
+    _check_age(days)
+    details = StatementDetails(
+        height=account.height,
+        time_ms=now_ms(),
+        zone=account.calendar.zone_on(days[1]),
+        currencies=[entry.currency for entry in draft.entries[: len(SIDES)]],
+        entries=draft.entries,
+        unpriced=draft.unpriced.calls,
+        unpriced_seconds=draft.unpriced.seconds,
     )
+    own, number, secret = settlement.member_id, account.terms_on(days[1]).agreement, secrets.token_bytes(32)
+    period = new_period(settlement.signer.chain_id, own, partner, agreement=number, days=days, currency=details.currencies[0])
+    statement = with_credits(_sum_calls(account, period, secret), draft.entries)
+    statement = replace(statement, salt=statement_salt(secret, details))
+    digest = statement_digest(statement)
+    # The partner needs these prices for the closed periods as well, which a new rate may have changed.
+    known = [days, *(each.days for each in account.closed.in_force)]
+    span = min(first for first, _ in known), max(last for _, last in known)
+    prices = list_unreported_prices(account.tables, own, partner, lambda: account.mail, span)
+    messages = [MessageContents(account=details), MessageContents(stated=StatementWithSecret(statement, secret))]
+    settlement.send_messages(
+        partner, [*prices[:PRICE_MESSAGES_MAX], *messages, signed_step(digest, "send", actor, overrides)]
+    )
+    settlement.submit_statement(StatementDigest(partner, *chain_days(days), digest))
+    return SentStatement(digest, statement, details)
 
 
-def send_statement(settlement: SettlementClient, tables: DatabaseReader, partner: str, days: Days) -> Statement:
-    """Send the statement of a period to a partner, and record its digest on the chain.
+def _check_age(days: Days) -> None:
+    """Raise ConfigError if the chain no longer accepts a statement of a period."""
+    limit = DAYS_KEPT_OF_MONTHS if is_month(*days) else DAYS_KEPT
+    if days[1] < now_ms() // DAY_MS - limit:
+        hint = "Settle the whole month or a range that ends later, or agree a credit or debit note"
+        raise ConfigError(f"this period ended more than {limit} days ago", where=format_period(days), hint=hint)
 
-    The partner does not know destination and price of calls that only we recorded. These are therefore sent first.
+
+def _sum_calls(account: AccountState, period: StatementPeriod, secret: bytes) -> Statement:
+    """Return a statement with the Merkle trees of the calls of its period, one day at a time."""
+
+    def day_statement(day: int, day_key: bytes) -> StatementWithLines:
+        calls = read_priced_calls(account.tables, account.partner, day, account.own, Basis(account.own))
+        return make_day_statement(replace(period, first_day=day, last_day=day), calls, day_key)
+
+    if period.first_day == period.last_day:
+        return day_statement(period.first_day, secret).statement
+    days = [day_statement(day, day_secret(secret, day)) for day in range(period.first_day, period.last_day + 1)]
+    return merge_day_statements(period, days, secret).statement
+
+
+def list_unreported_prices(
+    tables: DatabaseReader, own: str, partner: str, read_mail: Callable[[], Correspondence], days: Days
+) -> list[MessageContents]:
+    """Return messages with the destination and price of the calls whose called number the partner does not know.
+
+    Calls are left out that the partner already has at their present price.
     """
-    check_period_is_past(days)
-    check_database_is_complete(tables, days, settlement.signer.get("/v1/head")["final"]["height"])
-    own = settlement.member_id
-    credited = dispute_credits(read_disputes(settlement, partner), days, own)
-    sent = make_statement(tables, settlement.signer.chain_id, own, partner, days, credited)
-    alone = read_calls_unknown_to_partner(tables, partner, days, own=member_index(own, partner))
-    parts = [CallList(part) for part in split_for_messages(alone) if part][:CALL_MESSAGES_MAX]
-    settlement.submit_statement(partner, StatementDigest(partner, *days, statement_digest(sent.statement)), sent, parts)
-    return sent.statement
+    side = member_index(own, partner)
+    unknown = read_calls_unknown_to_partner(tables, partner, days, own=side)
+    reported = {one.place: one.units for one in find_reported_prices(partner, own, read_mail())} if unknown else {}
+    calls = [
+        call
+        for call in unknown
+        if (record := call.sides[side]) is not None and reported.get(record.record_place) != record.amount
+    ]
+    return [MessageContents(calls=CallList(part)) for part in split_for_messages(calls) if part]
 
 
 def agree_to_statement(
-    settlement: SettlementClient,
-    tables: DatabaseReader,
-    partner: str,
-    days: Days,
-    *,
-    checks: bool,
-    tolerance: int = 0,
-    digest_read: str = "",
+    settlement: SettlementClient, tables: DatabaseReader, partner: str, days: Days, approval: Approval = NO_APPROVAL
 ) -> AgreedStatement:
-    """Agree to the partner's statement of a period on the chain.
-
-    checks: raise StatementMismatch if it differs from our records. tolerance: accepted difference of all calls in
-    money, in 10^-4 of the currency. digest_read: digest of the statement that the user has read; raise
-    StatementMismatch if the partner has sent another one since.
-    """
-    named = find_period_digests(settlement, partner, days)
-    digest = named.digests[member_index(partner, settlement.member_id)] if named is not None else None
-    if digest is not None and digest_read not in {"", digest.hex()}:
-        raise StatementMismatch("the partner has sent another statement meanwhile", where=partner, hint="Read that one")
-    mail = settlement.correspondence(partner)
-    sent = mail.statements.get(digest) if digest is not None else None
-    if digest is None or sent is None:
-        hint = f"Ask it to run: ledger-settle balance send {settlement.member_id}"
-        raise ConfigError("the partner has sent no statement of this period", where=partner, hint=hint)
-    statement = sent.statement
-    period = statement.period
-    if (period.first_day, period.last_day) != days:
-        raise StatementMismatch("the statement in the message is of another period", where=partner)
-    differing = 0
-    if checks:
-        check_database_is_complete(tables, days, settlement.signer.get("/v1/head")["final"]["height"])
-        over = [case for case in read_disputes(settlement, partner, mail) if is_over(case.state)]
-        if statement.credits != dispute_credits(over, days, partner):
-            hint = f"Ask {partner} to send it again, or send yours: ledger-settle balance send {partner}"
-            raise StatementMismatch(
-                "the statement does not have the results of your disputes", where=partner, hint=hint
-            )
-        records, unnamed = disputed_records(over, mail)
-        differing = compare_statement(
-            tables, statement, settlement.member_id, partner, settled=records, unnamed=unnamed, tolerance=tolerance
-        )
-    settlement.submit_statement(partner, StatementDigest(partner, *days, digest))
-    return AgreedStatement(statement, differing)
-
-
-def check_period_is_past(days: Days) -> None:
-    """Raise ConfigError if the period has not ended."""
-    today = time.time_ns() // 1_000_000 // DAY_MS
-    if days[1] >= today:
-        hint = "Take the days that are over, one by one, or wait for its end"
-        raise ConfigError("this period is not over yet, in UTC", where="PERIOD", hint=hint)
-
-
-def check_database_is_complete(tables: DatabaseReader, days: Days, final_height: int) -> None:
-    """Raise ConfigError if the database lacks final blocks of the period."""
-    position = tables.read_position()
-    if position.time_ms < (days[1] + 1) * DAY_MS and position.height < final_height:
-        raise ConfigError(
-            "the database does not contain the whole period",
-            where="PERIOD",
-            expected=f"block {final_height}",
-            actual=f"block {position.height}",
-            hint="Let ledger-settle run catch up, and try again",
-        )
-
-
-def compare_statement(
-    tables: DatabaseReader,
-    statement: Statement,
-    own: str,
-    partner: str,
-    *,
-    settled: Collection[str] = (),
-    unnamed: int = 0,
-    tolerance: int = 0,
-) -> int:
-    """Compare a partner's statement with our records, and return the number of calls that differ.
-
-    Raises StatementMismatch if they differ by more than ``tolerance``, in 10^-4 of the currency. settled: records of
-    calls in ended disputes, which may differ. unnamed: number of calls in ended disputes whose records are unknown.
-    """
-    first, last = statement.period.first_day, statement.period.last_day
-    stated, basis = (
-        (statement.period.agreement, statement.period.currency),
-        read_agreements_and_currencies(tables, partner, first, last),
-    )
-    if basis != [stated]:
-        raise StatementMismatch(
-            "the statement has another agreement or currency than these calls",
-            where=partner,
-            expected=_describe_agreements(basis),
-            actual=_describe_agreements([stated]),
-        )
-    differing = read_open_differences(tables, partner, first, last, settled)
-    left = max(differing.calls - unnamed, 0)
-    if left and (differing.unpriced or Decimal(format_total(differing.units)) > Decimal(format_total(tolerance))):
-        hint = "ledger-settle dispute open claims what they are worth; --force agrees all the same"
-        what = "a call of this period differs" if left == 1 else f"{left:,} calls of this period differ"
-        raise StatementMismatch(what, where=partner, actual=_describe_differences(differing, stated[1]), hint=hint)
-    begin_ms, end_ms = first * DAY_MS, (last + 1) * DAY_MS
-    least = sum_partner_records_by_direction(
-        tables, partner, begin_ms + CLOCK_TOLERANCE_MS, end_ms - CLOCK_TOLERANCE_MS
-    )
-    most = sum_partner_records_by_direction(tables, partner, begin_ms - CLOCK_TOLERANCE_MS, end_ms + CLOCK_TOLERANCE_MS)
-    for side, charge in enumerate(statement.charges):
-        way = INCOMING if statement.period.members[side] == own else OUTGOING
-        total = charge.total.calls, charge.total.seconds, charge.total.amount
-        for name, low, given, high in zip(("calls", "seconds", "amount"), least[way], total, most[way], strict=True):
-            if not low <= given <= high:
-                raise StatementMismatch(
-                    f"the {name} of {way} calls do not match its records",
-                    where=partner,
-                    expected=f"{low} to {high}",
-                    actual=given,
-                    hint="--force agrees all the same",
-                )
-    return left
-
-
-def _describe_differences(differences: OpenDifferences, currency: str) -> str:
-    """Return a text with the difference in money, and the number of calls without a price."""
-    worth = f"{format_total(differences.units)} {currency} in all"
-    return f"{worth}, and {differences.unpriced:,} without a price" if differences.unpriced else worth
-
-
-def _describe_agreements(basis: Sequence[tuple[int, str]]) -> str:
-    return ", ".join(f"agreement {number} in {currency or 'no currency'}" for number, currency in basis) or "none"
-
-
-def find_statements(settlement: SettlementClient, partner: str, days: Days) -> PeriodStatements | None:
-    """Return the statements of a period with a partner, None if the chain has none."""
-    period = find_period_digests(settlement, partner, days)
-    if period is None:
-        return None
-    sent = settlement.correspondence(partner).statements.get(period.agreed) if period.agreed is not None else None
-    return PeriodStatements(period, None if sent is None else sent.statement)
-
-
-def find_period_digests(settlement: SettlementClient, partner: str, days: Days) -> PeriodStatementDigests | None:
-    """Return the chain's entry for the statements of a period with a partner, None if there is none."""
-    return next((one for one in settlement.statements_with(partner) if (one.first_day, one.last_day) == days), None)
+    """Agree to the partner's statement of a period on the chain, which closes the period. Raises LedgerError."""
+    with open_account(settlement, tables, partner) as account:
+        raise_first(filter(None, [find_overlap(account.closed, days)]))
+        sent = account.history.pending(other_side(account.own)).get(days)
+        if sent is None or sent.statement.period.chain_id != settlement.signer.chain_id:
+            hint = "Ask for its statement, or send yours"
+            raise ConfigError("the partner has sent no statement of this period", where=partner, hint=hint)
+        if not sent.digest.hex().startswith(approval.digest.lower()):
+            raise StatementMismatch("the partner has sent another statement meanwhile", partner, hint="Review that one")
+        draft = account.draft(days, sent.basis)
+        overrides = _apply_approval(account.find_obstacles(days, draft, sent), approval)
+    settlement.send_messages(partner, [signed_step(sent.digest, "agree", approval.actor, overrides)])
+    settlement.submit_statement(StatementDigest(partner, *chain_days(days), sent.digest))
+    agreed = {period.agreed for period in settlement.statements_with(partner)}
+    if sent.digest not in agreed:
+        raise StatementMismatch("the partner has replaced its statement meanwhile", partner, hint="Review the account")
+    differing = sum(difference.calls for difference in draft.differences.values())
+    return AgreedStatement(sent.statement, sent.details, differing, overrides)

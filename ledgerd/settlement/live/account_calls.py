@@ -11,7 +11,8 @@ from typing import Any, Final
 from ledger.partner_references import DAY_MS
 from ledgerd.settlement.accounts.books import Basis, CallGroup, Sums
 from ledgerd.settlement.accounts.entries import Side, other_side
-from ledgerd.settlement.documents.account_messages import StatedGap
+from ledgerd.settlement.accounts.lines import make_gap
+from ledgerd.settlement.accounts.views import Gap
 from ledgerd.settlement.documents.statement import PricedCall
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.live_matching import INCOMING
@@ -171,8 +172,21 @@ def iter_calls(tables: DatabaseReader, partner: str, days: Days) -> Iterator[tup
                 yield from rows
 
 
-def read_left_out(tables: DatabaseReader, days: Days) -> list[StatedGap]:
+def read_left_out(tables: DatabaseReader, days: Days) -> list[Gap]:
     """Return our records of some days, in UTC, that name no partner."""
     query = """SELECT why, CAST(sum(records) AS BIGINT), CAST(coalesce(sum(seconds), 0) AS BIGINT)
         FROM book.unmatched WHERE day BETWEEN ? AND ? GROUP BY why ORDER BY why"""
-    return [StatedGap(*row) for row in tables.fetch_rows(query, days)] if tables.is_current_format else []
+    return [make_gap(*row) for row in tables.fetch_rows(query, days)] if tables.is_current_format else []
+
+
+def read_gaps(tables: DatabaseReader, partner: str, days: Days) -> list[Gap]:
+    """Return the calls of a period that lack a price or the other carrier's record, and those that were left out."""
+    lacks_price = " OR ".join(f"(seconds_{side} > 0 AND price_{side} IS NULL)" for side in ("ours", "theirs"))
+    rows = tables.fetch_rows(
+        f"""SELECT CASE WHEN outcome = 'waiting' THEN 'waiting' ELSE 'unpriced' END AS kind, count(*),
+                CAST(sum(greatest(seconds_ours, seconds_theirs)) AS BIGINT)
+            FROM book.call_row WHERE {billable_sql(tables, partner, days)} AND (outcome = 'waiting' OR {lacks_price})
+            GROUP BY kind ORDER BY kind""",
+        {"partner": partner},
+    )
+    return [*(make_gap(*row) for row in rows), *read_left_out(tables, days)]

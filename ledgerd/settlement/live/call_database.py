@@ -82,7 +82,7 @@ ALTER TABLE settled ADD COLUMN transit_key BIGINT;
 ALTER TABLE about ADD COLUMN synced_height BIGINT;
 ALTER TABLE about ADD COLUMN reread_height BIGINT;
 CREATE TABLE seen (partner VARCHAR, is_ours BOOLEAN, place VARCHAR, call_key BIGINT, number_key BIGINT,
-    start_ms BIGINT, answer_ms BIGINT, talk_ms BIGINT);
+    start_ms BIGINT, answer_ms BIGINT, talk_ms BIGINT, origin BIGINT);
 CREATE TABLE event (partner VARCHAR, height BIGINT, position BIGINT, sender VARCHAR, kind BIGINT, payload BLOB,
     PRIMARY KEY (height, position));
 CREATE TABLE calendar (partner VARCHAR, agreement BIGINT, first_day BIGINT, zone VARCHAR);

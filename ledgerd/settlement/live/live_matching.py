@@ -421,7 +421,7 @@ class LiveMatcher:
             UPDATE book.record SET is_open = FALSE WHERE is_open AND id IN (FROM paired);
             INSERT INTO book.settled FROM done;
             INSERT INTO book.seen SELECT partner, is_ours, place, call_key, number_key, start_ms, recorded_answer_ms,
-                recorded_talk_ms FROM fresh_read;
+                recorded_talk_ms, origin FROM fresh_read;
             {ADD_QUALITY_SQL}""")
         self._add_reported_prices_to_unmatched()
         if abs(time_ms - self._purged_ms) >= PURGE_MS:

@@ -38,11 +38,11 @@ _EVENT_TYPES: Final[dict[Kind, type[Agreement | StatementDigest]]] = {
     Kind.AGREEMENT: Agreement,
     Kind.STATEMENT: StatementDigest,
 }
-Reassigned = Mapping[str, Mapping[int, Sequence[tuple[str, str, range, int]]]]
-"""Records that were reassigned by a correction, by transaction id and index.
-
-Each has the sender of the correction, the partner, the days that it names, and the hash of the called number or 0.
-"""
+Assignment = tuple[str, str, range, int]
+"""Of a correction that reassigns a record: its sender, the partner, the days that it names, and the hash of the called
+number or 0."""
+Reassigned = Mapping[str, Mapping[int, Sequence[Assignment]]]
+"""The records that were reassigned, by transaction id and index."""
 
 
 class RecordToMatch(NamedTuple):

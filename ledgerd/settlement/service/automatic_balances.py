@@ -1,4 +1,4 @@
-"""Agrees with partners on balances automatically, for each past day or month.
+"""Agrees with partners on balances automatically, for each past period.
 
 The service of one carrier sends its statement, and the other carrier's service agrees if its own records have the same
 totals. The carriers take turns in sending, so that tolerated differences favour neither.
@@ -9,8 +9,7 @@ Source: docs/balances.md, "Agree automatically".
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
-from datetime import timedelta
+from collections.abc import Callable
 from typing import Final, Literal
 
 import msgspec
@@ -19,25 +18,25 @@ from ledger.errors import ConfigError, LedgerError
 from ledger.state.agreements import DAY_MS
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.documents.balance import describe_balance
-from ledgerd.settlement.ledger.dispute_history import member_index
+from ledgerd.settlement.accounts.entries import other_side
+from ledgerd.settlement.accounts.posting import deviation
+from ledgerd.settlement.accounts.views import Approval
+from ledgerd.settlement.ledger.account_state import AccountState, open_account
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.ledger.statements import (
-    StatementMismatch,
-    agree_to_statement,
-    check_database_is_complete,
-    find_period_digests,
-    send_statement,
-)
-from ledgerd.settlement.live.billing_totals import read_agreements_and_currencies
+from ledgerd.settlement.ledger.statements import StatementMismatch, agree_to_statement, send_statement
 from ledgerd.settlement.live.call_database import DatabaseReader
-from ledgerd.settlement.periods import EPOCH, Days, format_day, parse_period_days
+from ledgerd.settlement.money import format_amount
+from ledgerd.settlement.periods import Calendar, Cycle, Days, format_day, period_of
 from ledgerd.settlement.service.alerts import AlertSender
 
 RECORDS_DELAY_MS: Final = 3_600_000
 """Time after the end of a period until its last records have arrived."""
 DAYS_BACK: Final = 7
 """Number of past days that are checked, in case the service was not running."""
-BalancePeriod = Literal["day", "month"]
+BalancePeriod = Literal["day", "month", "cycle"]
+"""``cycle``: the billing cycle of each agreement."""
+ACTOR: Final = "automatic"
+UTC_CALENDAR: Final = Calendar()
 
 
 class BalanceNotAgreedAlert(msgspec.Struct, frozen=True):
@@ -51,13 +50,11 @@ class BalanceNotAgreedAlert(msgspec.Struct, frozen=True):
     reason: str
 
 
-def due_periods(period_length: BalancePeriod, now_ms: int) -> list[Days]:
+def due_periods(cycle: Cycle, now_ms: int, calendar: Calendar = UTC_CALENDAR) -> list[Days]:
     """Return the periods to agree on, the earliest first."""
-    today = (now_ms - RECORDS_DELAY_MS) // DAY_MS
-    if period_length == "day":
-        return [(day, day) for day in range(today - DAYS_BACK, today)]
-    last = (EPOCH + timedelta(days=today)).replace(day=1) - timedelta(days=1)
-    return [parse_period_days(f"{last:%Y-%m}")]
+    today = min(calendar.day_of(now_ms - RECORDS_DELAY_MS), now_ms // DAY_MS)
+    last = period_of(period_of(today, cycle)[0] - 1, cycle)
+    return [(day, day) for day in range(today - DAYS_BACK, today)] if cycle == "day" else [last]
 
 
 class AutomaticBalances:
@@ -74,49 +71,39 @@ class AutomaticBalances:
     ) -> None:
         """tolerance: accepted difference of all calls in a period, in 10^-4 of the currency."""
         self._settlement, self._tables, self._alerts = settlement, tables, alerts
-        self._period, self._tolerance, self._now_ms = period_length, tolerance, now_ms
+        self._period, self._now_ms = period_length, now_ms
+        self._approval = Approval(ACTOR, difference=format_amount(tolerance))
         self._refused: dict[str, str] = {}
 
     def process_due_periods(self) -> None:
         """Send due statements, and agree to statements of partners. Raises LedgerError if no node answers."""
-        now_ms, height = self._now_ms(), self._settlement.signer.get("/v1/head")["final"]["height"]
-        for partner, days in self._due_periods(now_ms, height):
-            try:
-                self._process_period(partner, days, now_ms)
-            except (StatementMismatch, ConfigError) as error:
-                self._report_failure(partner, days, error)
+        for partner in sorted(self._settlement.partners()):
+            for days, step in self._due_steps(partner):
+                try:
+                    self._take_step(partner, days, step)
+                except (StatementMismatch, ConfigError) as error:
+                    self._report_failure(partner, days, error)
 
-    def _due_periods(self, now_ms: int, height: int) -> Iterator[tuple[str, Days]]:
-        """Yield the partners and periods to agree on for which the database has all blocks and the terms are known."""
-        partners = sorted(self._settlement.partners())
-        for days in due_periods(self._period, now_ms):
-            try:
-                check_database_is_complete(self._tables, days, height)
-            except ConfigError:
-                continue
-            for partner in partners:
-                if any(currency for _, currency in read_agreements_and_currencies(self._tables, partner, *days)):
-                    yield partner, days
+    def _due_steps(self, partner: str) -> list[tuple[Days, str]]:
+        """Return the open periods with a partner in which it is our turn, each with ``send`` or ``agree``."""
+        if self._settlement.agreement_with(partner) is None:
+            return []
+        now_ms = self._now_ms()
+        with open_account(self._settlement, self._tables, partner) as account:
+            if not account.is_synced:
+                return []
+            cycle = account.billing_on(now_ms // DAY_MS).cycle if self._period == "cycle" else self._period
+            due = [part for days in due_periods(cycle, now_ms, account.calendar) for part in account.closed.open_parts(days)]
+            return [(days, step) for days in due if (step := _choose_step(account, days, now_ms))]
 
-    def _process_period(self, partner: str, days: Days, now_ms: int) -> None:
-        """Agree to the partner's statement, or send ours if it is our turn. Raises ConfigError, StatementMismatch.
-
-        If it is the partner's turn, but it has sent no statement for some time, ours is sent instead.
-        """
-        own = member_index(self._settlement.member_id, partner)
-        period = find_period_digests(self._settlement, partner, days)
-        ours, theirs = (None, None) if period is None else (period.digests[own], period.digests[1 - own])
-        agreed_to = None if period is None else period.agreed
-        is_first = days[1] % 2 == own
-        if theirs not in {None, agreed_to} and not (is_first and ours not in {None, agreed_to}):
-            agreed = agree_to_statement(
-                self._settlement, self._tables, partner, days, checks=True, tolerance=self._tolerance
-            )
-            get_log("ledger-settle").info("balance agreed", partner=partner, balance=describe_balance(agreed.statement))
-        elif ours is None and (is_first or now_ms >= (days[1] + 1) * DAY_MS + 2 * RECORDS_DELAY_MS):
-            # The partner, whose turn it is, may not send statements automatically: send ours after a while.
-            statement = send_statement(self._settlement, self._tables, partner, days)
-            get_log("ledger-settle").info("statement sent", partner=partner, balance=describe_balance(statement))
+    def _take_step(self, partner: str, days: Days, step: str) -> None:
+        log, arguments = get_log("ledger-settle"), (self._settlement, self._tables, partner, days, self._approval)
+        if step == "agree":
+            agreed = agree_to_statement(*arguments)
+            log.info("balance agreed", partner=partner, balance=describe_balance(agreed.statement, agreed.details))
+        else:
+            sent = send_statement(*arguments)
+            log.info("statement sent", partner=partner, balance=describe_balance(sent.statement, sent.details))
 
     def _report_failure(self, partner: str, days: Days, error: LedgerError) -> None:
         """Send an alert that a balance could not be agreed, once two checks in a row failed for the same reason."""
@@ -128,3 +115,17 @@ class AutomaticBalances:
             alert = BalanceNotAgreedAlert(text, self._settlement.member_id, partner, first, last, reason)
             self._alerts.send("no balance is agreed", alert, alert_key, reason)
         self._refused[alert_key] = reason
+
+
+def _choose_step(account: AccountState, days: Days, now_ms: int) -> str:
+    """Return ``agree`` for the partner's statement, ``send`` if ours is due or out of date, and otherwise nothing."""
+    ours, theirs = (account.history.pending(side).get(days) for side in (account.own, other_side(account.own)))
+    is_first = days[1] % 2 == account.own
+    if theirs is not None and not (is_first and ours is not None):
+        return "agree"
+    if ours is not None:
+        return "send" if deviation(account.draft(days, ours.basis).entries, ours.entries) else ""
+    # The partner, whose turn it is, may not send statements automatically: send ours after a while.
+    is_due = is_first or now_ms >= account.calendar.start_ms(days[1] + 1) + 2 * RECORDS_DELAY_MS
+    has_calls = is_due and any(days[0] <= group.day <= days[1] for group in account.books.groups)
+    return "send" if has_calls else ""

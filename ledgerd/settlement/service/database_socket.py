@@ -23,6 +23,9 @@ from ledger.errors import LedgerError, StoreError, StoreLocked
 from ledgerd.backup.files_to_copy import SOCKET_NAME
 from ledgerd.backup.live_backup import socket_address
 from ledgerd.runtime.logs import get_log
+from ledgerd.settlement.accounts.views import Gap
+from ledgerd.settlement.ledger.account_state import SYNC_WAIT_S
+from ledgerd.settlement.live.account_calls import read_calendar, read_gaps
 from ledgerd.settlement.live.billing_totals import DestinationLine, read_destination_lines
 from ledgerd.settlement.live.call_database import FILE_NAME, DatabaseReader, open_read_only
 from ledgerd.settlement.live.overview import count_ignored_records
@@ -52,6 +55,8 @@ class DatabaseRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """The first and the last day of a statement."""
     page: WebPageRequest | None = None
     """Answered with a ``WebPageResponse``."""
+    height: int = 0
+    """For a copy: wait until the service has read this block."""
 
 
 class DatabaseResponse(msgspec.Struct, frozen=True):
@@ -67,6 +72,8 @@ class DatabaseResponse(msgspec.Struct, frozen=True):
     """Totals for a statement."""
     left_out: dict[str, int] = {}
     """Number of our own records in the period of a statement that name no partner, by reason."""
+    gaps: list[Gap] = []
+    time_zone: str = "UTC"
 
     def statement_lines(self) -> list[DestinationLine]:
         """Return the totals for a statement. Raises StoreError if the service is too old to have them."""
@@ -140,7 +147,9 @@ def answer_request(request: DatabaseRequest, folder: Path, tables: DatabaseReade
     time_ms = tables.read_position().time_ms
     if request.days is not None:
         lines = read_destination_lines(tables, request.partner, *request.days)
-        return DatabaseResponse(time_ms, [], lines=lines, left_out=count_ignored_records(tables, request.days))
+        gaps, zone = read_gaps(tables, request.partner, request.days), read_calendar(tables, request.partner).zone_on(request.days[1])
+        left_out = count_ignored_records(tables, request.days)
+        return DatabaseResponse(time_ms, [], lines=lines, left_out=left_out, gaps=gaps, time_zone=zone)
     rows = tables.differences(request.after_ms, time_ms, partner=request.partner, limit=request.most)
     return DatabaseResponse(time_ms, msgspec.to_builtins(rows))
 
@@ -177,6 +186,8 @@ def _answer_line(
         request = msgspec.json.decode(data, type=DatabaseRequest)
         if request.page is not None and pages is not None:
             return pages.answer(request.page)
+        if request.height:
+            tables.wait_until_synced(request.height, SYNC_WAIT_S)
         return answer_request(request, folder, tables)
     except (LedgerError, msgspec.DecodeError) as error:
         reason = error.sentence() if isinstance(error, LedgerError) else f"not a question: {error}"

@@ -1,0 +1,78 @@
+"""Reads the corrections of both carriers from their messages. Of several corrections of a record, the last applies.
+
+Source: docs/balances.md, "Correct your records".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, Literal
+
+from ledgerd.settlement.accounts.views import CorrectionView
+from ledgerd.settlement.documents.account_messages import Correction, CorrectionKind
+from ledgerd.settlement.documents.comments import comment_text
+from ledgerd.settlement.ledger.settlement_client import Correspondence
+from ledgerd.settlement.live.partner_records import Assignment
+from ledgerd.settlement.live.partner_terms import Amendment, TermsChange
+from ledgerd.settlement.periods import format_day
+
+TALK_MS_MAX: Final = 7 * 86_400_000
+"""Longest duration to which a call can be corrected."""
+_KIND_NAMES: Final[dict[CorrectionKind, Literal["withdraw", "correct", "reassign"]]] = {
+    CorrectionKind.WITHDRAW: "withdraw",
+    CorrectionKind.CORRECT: "correct",
+    CorrectionKind.REASSIGN: "reassign",
+}
+
+
+def _days_of(correction: Correction) -> range:
+    return range(correction.first_day, correction.last_day + 1)
+
+
+def find_amendments(own: str, mail: Correspondence) -> dict[tuple[bool, str], Amendment]:
+    """Return the last correction of each record, by whether the record is ours, and its place."""
+    amendments = {}
+    for _, message, correction in mail.account_messages(Correction):
+        for record in correction.records:
+            talk_ms = {
+                CorrectionKind.WITHDRAW: 0,
+                CorrectionKind.CORRECT: min(record.value, TALK_MS_MAX),
+                CorrectionKind.REASSIGN: None,
+            }[correction.kind]
+            amendment = Amendment(_days_of(correction), message.height, talk_ms)
+            amendments[message.sender == own, record.record_place] = amendment
+    return amendments
+
+
+def find_assignments(partner: str, mail: Correspondence) -> Iterator[tuple[str, int, Assignment]]:
+    """Yield the transaction id, index and assignment of each record that was reassigned to this account."""
+    for _, message, correction in mail.account_messages(Correction):
+        for record in correction.records if correction.kind is CorrectionKind.REASSIGN else ():
+            yield record.tx_id.hex(), record.index, (message.sender, partner, _days_of(correction), record.value)
+
+
+def find_correction_changes(mail: Correspondence) -> list[TermsChange]:
+    """Return the days whose calls each correction changes."""
+    return [
+        TermsChange(tx_id.hex(), correction.first_day, correction.last_day, message.height, is_rate=False)
+        for tx_id, message, correction in mail.account_messages(Correction)
+    ]
+
+
+def list_corrections(partner: str, mail: Correspondence) -> list[CorrectionView]:
+    """Return the corrections of both carriers, the earliest first."""
+    return [
+        CorrectionView(
+            id=tx_id.hex(),
+            partner=partner,
+            made_by=message.sender,
+            kind=_KIND_NAMES[correction.kind],
+            first_day=format_day(correction.first_day),
+            last_day=format_day(correction.last_day),
+            reason=comment_text(correction.reason),
+            actor=correction.actor,
+            height=message.height,
+            records=[record.record_place for record in correction.records],
+        )
+        for tx_id, message, correction in mail.account_messages(Correction)
+    ]
