@@ -29,6 +29,7 @@ from ledger.errors import FieldError, LedgerError
 from ledgerd.agent.agent import Agent
 from ledgerd.agent.intake.intake import IntakeResult
 from ledgerd.agent.intake.watches import Watch, WatchCounters
+from ledgerd.cdr.invalid_record_limit import too_many_invalid_error
 from ledgerd.cdr.platforms.base import ANY_TYPES, BODY_BYTES_MAX
 from ledgerd.http import errors
 from ledgerd.http.errors import ApiError, Internal, SomeRecordsRefused, TooLarge, UnsupportedMediaType, status_of
@@ -166,6 +167,8 @@ class AgentHttpApi:
             "disk_free_bytes": agent.disk_free_bytes,
             "version": program_version(),
         }
+        if in_doubt := agent.intake.figures.in_doubt:
+            health["sources_in_doubt"] = in_doubt
         if self._watches:
             health["watches"] = {watch.name: _watch_status(watch.counters) for watch in self._watches}
         return Reply(200 if is_well else 503, msgspec.json.encode(health))
@@ -179,6 +182,8 @@ def _watch_status(counters: WatchCounters) -> dict[str, Any]:
     found: dict[str, Any] = {"waiting": counters.waiting, "unit": counters.waiting_unit, "error": counters.error}
     if counters.packets is not None:
         found["packets"] = asdict(counters.packets)
+    if counters.tables:
+        found["tables"] = {name: asdict(result) for name, result in counters.tables.items()}
     return found if counters.partitions is None else {**found, "partitions": counters.partitions}
 
 
@@ -241,6 +246,7 @@ class Metrics:
             ("dead_letters", "Dead letters that wait for a person", agent.dead_letter_count),
             ("disk_free_bytes", "Room on the disk of the spool", agent.disk_free_bytes),
             ("has_room", "1 while the disk has room for more", int(agent.has_room)),
+            ("sources_in_doubt", "Sources whose times and durations disagree", len(agent.intake.figures.in_doubt)),
             ("vault_damaged", "Places in the vault that cannot be read", agent.vault_damaged()),
         )
         for name, text, value in gauges:
@@ -333,7 +339,7 @@ def parse_content_type(content_type: bytes) -> tuple[str, str]:
 
 
 def reply_to_post(result: IntakeResult) -> Reply:
-    """Return the reply to a post whose CDRs were all stored, in the spool or as dead letters."""
+    """Return the reply to a post whose CDRs were stored in the spool or as dead letters, as far as it was read."""
     count = result.kept + result.refused
     if not result.refused:
         if 0 < count <= RESULTS_MAX and not result.left_out:
@@ -347,7 +353,9 @@ def reply_to_post(result: IntakeResult) -> Reply:
     error = result.refusals[0].fault
     if not result.is_array:
         return problem_reply(error)
-    if count > 1:
+    if result.is_stopped:
+        error = too_many_invalid_error(TooLarge, valid=result.kept, invalid=result.refused)
+    elif count > 1:
         others = "the others are on disk" if result.kept else "nothing else was in it"
         error = SomeRecordsRefused(
             f"{result.refused:,} of {count:,} were refused and are dead letters, {others}",
