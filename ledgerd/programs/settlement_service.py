@@ -29,13 +29,13 @@ from ledgerd.remote.exported_chain import height_since, open_export
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.ledger.agreed_terms import AgreedTerms, read_agreed_terms
-from ledgerd.settlement.live.account_calls import read_events
-from ledgerd.settlement.live.rereading import finish_rereading, reread_height, start_rereading
 from ledgerd.settlement.ledger.reference_key_deletion import delete_requested_reference_keys
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
+from ledgerd.settlement.live.account_calls import read_events
 from ledgerd.settlement.live.call_database import FILE_NAME, CallDatabase
 from ledgerd.settlement.live.live_matching import LiveMatcher
 from ledgerd.settlement.live.partner_records import BlockRecords, ChainEvent, RecordsToMatchReader, RecordToMatch
+from ledgerd.settlement.live.rereading import finish_rereading, reread_height, start_rereading
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.alerts import AlertSender, Webhook, send_difference_alerts
 from ledgerd.settlement.service.automatic_balances import AutomaticBalances, BalancePeriod

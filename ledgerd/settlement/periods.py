@@ -93,6 +93,15 @@ def overlaps(one: Days, other: Days) -> bool:
     return one[0] <= other[1] and other[0] <= one[1]
 
 
+def is_known_zone(zone: str) -> bool:
+    """Return whether this machine's time zone database has a zone."""
+    try:
+        ZoneInfo(zone)
+    except (KeyError, ValueError, OSError):
+        return False
+    return True
+
+
 class Calendar(NamedTuple):
     """Decides when each billing day begins. Every moment belongs to exactly one day, also if the time zone changes."""
 

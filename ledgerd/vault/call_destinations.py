@@ -45,6 +45,7 @@ class DestinationQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True, 
     """With ``from_ms``, the range of possible offsets of the partner's clock from ours."""
     agreement: Annotated[int, Meta(ge=0)] = 0
     """The agreement with whose keys the records were made, if a later one has replaced it since; otherwise 0."""
+    recognise: bool = False
 
 
 class CallDestination(msgspec.Struct, frozen=True):
@@ -62,6 +63,8 @@ class CallDestination(msgspec.Struct, frozen=True):
     """``partner`` if the CDR shows that the call came from the partner, otherwise empty."""
     trunk: str = ""
     """The interconnect with the partner that the call used; empty if the CDR does not say it."""
+    is_recognised: bool = False
+    """With ``recognise``: whether the present configuration recognises the call as one with the partner."""
 
 
 class CallDestinations(msgspec.Struct, frozen=True):
@@ -132,7 +135,9 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
         raw = view.fields["raw"].value.decode("utf-8", "replace") if "raw" in view.fields else ""
         source = "partner" if linking.is_from_partner(query.member_id, address, raw) else ""
         called = _destination_of(number, setup_ms, source, query, key_of)
-        found.append(replace(called, trunk=linking.partner_trunk_of(query.member_id, address, raw)))
+        trunk = linking.partner_trunk_of(query.member_id, address, raw)
+        is_recognised = query.recognise and linking.find_partners(address, raw).first == query.member_id
+        found.append(replace(called, trunk=trunk, is_recognised=is_recognised))
     return CallDestinations(found)
 
 

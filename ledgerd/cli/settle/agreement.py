@@ -121,6 +121,7 @@ def mailbox(at: SettlementOptionsWithJson) -> None:
 def propose(
     member: Partner,
     at: SettlementOptionsWithJson,
+    billing: BillingOptions,
     prices: Annotated[Path | None, typer.Option(help="Price list of what you charge: CSV or Excel.")] = None,
     their_prices: Annotated[Path | None, typer.Option(help="Price list of what the other carrier charges you.")] = None,
     currency: Annotated[str, typer.Option(help="Such as EUR, if the price lists do not name it.")] = "",

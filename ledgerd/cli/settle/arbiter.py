@@ -44,9 +44,10 @@ def arbiter(
     from ledgerd.cli.output import escape_unprintable, print_line, read_file, write_new_file
     from ledgerd.cli.verify.auditor_files import trusted_genesis
     from ledgerd.runtime.keyfile import read_key
+    from ledgerd.settlement.documents.comments import normalize_comment
     from ledgerd.settlement.ledger.arbitration import decode_evidence, encode_award, sign_award, verify_evidence
-    from ledgerd.settlement.ledger.disputes import normalize_comment, parse_amount
     from ledgerd.settlement.ledger.evidence import EVIDENCE_BYTES_MAX
+    from ledgerd.settlement.money import parse_amount
 
     if not award:
         warn_unused_options("nothing is decided without --award", {"--words": words, "--out": out})
@@ -71,7 +72,8 @@ def describe_dispute(verified: VerifiedEvidence) -> Iterator[str]:
     """Yield the dispute as lines of text."""
     from ledgerd.cli.settle.dispute import STEP_WORDS
     from ledgerd.runtime.count_format import format_count
-    from ledgerd.settlement.ledger.disputes import REASONS, format_amount, reason_name
+    from ledgerd.settlement.ledger.disputes import REASONS, reason_name
+    from ledgerd.settlement.money import format_amount
     from ledgerd.settlement.periods import format_day
 
     dispute, claim = verified.dispute, verified.claim
@@ -112,7 +114,7 @@ def _describe_call(verified: VerifiedEvidence, proved: ProvedCall, currency: str
 
 def _describe_record(side: CallSide | None, receipt: ReceiptFacts | None, currency: str) -> str:
     from ledgerd.cli.formatting import format_time
-    from ledgerd.settlement.ledger.disputes import format_amount
+    from ledgerd.settlement.money import format_amount
 
     if side is None or receipt is None:
         return "no record"

@@ -1,38 +1,107 @@
-"""``ledger-settle balance``: sends statements, agrees to those of partners, and shows agreed balances.
+"""``ledger-settle balance`` and ``account``: review, send and agree to statements, and show the running account.
 
 Source: docs/balances.md, "Agree on a balance".
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
 from ledgerd.cli.command_groups import CommandGroup
-from ledgerd.cli.settle.agreement import Partner, SettlementOptions, add_settlement_options
+from ledgerd.cli.settle.agreement import Partner, SettlementOptions, SettlementOptionsWithJson, add_settlement_options
 from ledgerd.settlement.periods import parse_period_days
 
 if TYPE_CHECKING:
+    from ledgerd.settlement.accounts.views import Line, Obstacle, StatementReview
+    from ledgerd.settlement.ledger.settlement_client import SettlementClient
     from ledgerd.settlement.live.call_database import DatabaseReader
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with a partner on what one of you pays.")
 
-PastPeriod = Annotated[str, typer.Argument(help="A past month, such as 2027-01, or a past day, such as 2027-01-04.")]
+PERIODS_SHOWN: Final = 40
+PastPeriod = Annotated[
+    str,
+    typer.Argument(help="A past period: 2027-01, 2027-01-04, 2027-W02, 2027-01-H1 or 2027-01-05..2027-01-31."),
+]
+AcceptUnpriced = Annotated[
+    int, typer.Option(metavar="COUNT", min=0, help="Sign although up to this many calls have no price.")
+]
 
 
-def send(partner: Partner, period: PastPeriod, at: SettlementOptions) -> None:
-    """Send a partner your statement of a month or a day, and record its digest on the chain."""
-    from ledgerd.settlement.documents.balance import describe_balance
-    from ledgerd.settlement.ledger.statements import send_statement
+def account(partner: Partner, at: SettlementOptionsWithJson) -> None:
+    """Show the running account with a partner: its periods, and the adjustments for the next statement."""
+    import msgspec
+
+    from ledgerd.cli.output import print_json, print_rows
+    from ledgerd.settlement.accounts.lines import describe_payments
+    from ledgerd.settlement.ledger.account_views import read_account
 
     settlement = at.open()
-    with open_database_copy(at.folder) as tables:
-        statement = send_statement(settlement, tables, partner, parse_period_days(period))
-    typer.echo(f"Sent to {partner}: {describe_balance(statement)}")
+    with open_database_copy(at.folder, settlement) as tables:
+        found = read_account(settlement, tables, partner)
+    if at.as_json:
+        print_json(msgspec.to_builtins(found))
+        return
+    typer.echo(f"Account with {partner}: billed by {found.cycle}, time zone {found.time_zone}")
+    rows = [
+        {"period": one.period, "state": one.state, "balance": describe_payments(one.payments).rstrip(".")}
+        for one in found.periods[:PERIODS_SHOWN]
+    ]
+    print_rows(rows, empty="no calls")
+    if len(found.periods) > PERIODS_SHOWN:
+        typer.echo(f"{len(found.periods) - PERIODS_SHOWN:,} earlier periods are only in the output of --json.")
+    if found.adjustments:
+        typer.echo("The next statement will include:")
+        _print_lines(found.adjustments)
+    for gap in found.gaps:
+        typer.echo(f"{gap.text}.")
+
+
+def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) -> None:
+    """Show the statement of a period with its lines, its gaps, and anything that stops you from signing it."""
+    import msgspec
+
+    from ledgerd.cli.output import print_json
+    from ledgerd.settlement.accounts.lines import describe_payments
+    from ledgerd.settlement.ledger.account_views import review_statement
+
+    settlement = at.open()
+    with open_database_copy(at.folder, settlement) as tables:
+        found = review_statement(settlement, tables, partner, parse_period_days(period))
+    if at.as_json:
+        print_json(msgspec.to_builtins(found))
+        return
+    typer.echo(
+        f"Statement of {found.period} ({found.time_zone}) by {found.made_by}: {found.state}, {found.digest[:16]}"
+    )
+    typer.echo(describe_payments(found.payments))
+    _print_review(found)
+    if found.our_payments:
+        typer.echo(f"By your records: {describe_payments(found.our_payments)}")
+    for one in found.differences:
+        typer.echo(f"Recorded differently: {one.calls:,} of the calls, by {one.amount} {one.currency} in total.")
+
+
+def send(partner: Partner, period: PastPeriod, at: SettlementOptions, accept_unpriced: AcceptUnpriced = 0) -> None:
+    """Send a partner your statement of a period, and record its digest on the chain."""
+    from ledgerd.settlement.accounts.views import Approval
+    from ledgerd.settlement.documents.balance import describe_balance, statement_gaps, statement_lines
+    from ledgerd.settlement.ledger.statements import send_statement
+    from ledgerd.settlement.live.account_calls import read_left_out
+
+    days, settlement = parse_period_days(period), at.open()
+    with open_database_copy(at.folder, settlement) as tables, _naming_options():
+        sent = send_statement(settlement, tables, partner, days, Approval(current_user(), unpriced=accept_unpriced))
+        gaps = [*statement_gaps(sent.details), *read_left_out(tables, days)]
+    typer.echo(f"Sent to {partner}: {describe_balance(sent.statement, sent.details)}")
+    _print_lines(statement_lines(sent.statement, sent.details))
+    for gap in gaps:
+        typer.echo(f"{gap.text}.")
     typer.echo(f"{partner} agrees with:\n  ledger-settle balance agree {settlement.member_id} {period}")
 
 
@@ -40,18 +109,34 @@ def agree(
     partner: Partner,
     period: PastPeriod,
     at: SettlementOptions,
-    force: Annotated[bool, typer.Option("--force", help="Agree even if your records differ.")] = False,
+    accept_difference: Annotated[
+        str, typer.Option(metavar="AMOUNT", help="Agree although your records of some calls differ by up to this.")
+    ] = "",
+    accept_unpriced: AcceptUnpriced = 0,
+    accept_unexplained: Annotated[
+        str,
+        typer.Option(metavar="AMOUNT", help="Agree although the statement deviates from its sender's records by this."),
+    ] = "",
+    digest: Annotated[str, typer.Option(help="Agree only to the statement whose digest begins with this.")] = "",
+    force: Annotated[
+        bool, typer.Option("--force", help="Like --accept-difference, for any amount. All other checks still apply.")
+    ] = False,
 ) -> None:
-    """Agree to the statement that a partner has sent, if your tables have the same totals."""
-    from ledgerd.runtime.count_format import format_count
-    from ledgerd.settlement.documents.balance import describe_balance
+    """Agree to the statement that a partner has sent, if it matches the records. This closes its period."""
+    from ledgerd.settlement.accounts.views import Approval
+    from ledgerd.settlement.documents.balance import describe_balance, statement_gaps, statement_lines
     from ledgerd.settlement.ledger.statements import agree_to_statement
+    from ledgerd.settlement.live.account_calls import read_left_out
 
-    with open_database_copy(at.folder) as tables:
-        agreed = agree_to_statement(at.open(), tables, partner, parse_period_days(period), checks=not force)
-    if agreed.differing:
-        typer.echo(f"You have {format_count(agreed.differing, 'call')} differently, worth 0.00 in all.")
-    typer.echo(f"Agreed with {partner}: {describe_balance(agreed.statement)}")
+    approval = Approval(current_user(), digest, accept_difference, accept_unpriced, accept_unexplained, force)
+    days, settlement = parse_period_days(period), at.open()
+    with open_database_copy(at.folder, settlement) as tables, _naming_options():
+        agreed = agree_to_statement(settlement, tables, partner, days, approval)
+        gaps = [*statement_gaps(agreed.details), *read_left_out(tables, days)]
+    typer.echo(f"Agreed with {partner}: {describe_balance(agreed.statement, agreed.details)}")
+    _print_lines(statement_lines(agreed.statement, agreed.details))
+    for text in (*(gap.text for gap in gaps), *(f"You {override}" for override in agreed.overrides)):
+        typer.echo(f"{text}.")
 
 
 def show(
@@ -69,29 +154,80 @@ def show(
     ] = None,
 ) -> None:
     """Show the balance that you and a partner have agreed on. The exit status is 1 if there is none."""
+    import msgspec
+
     from ledger.errors import ConfigError
     from ledgerd.cli.options import warn_unused_options
-    from ledgerd.cli.output import print_json
-    from ledgerd.settlement.documents.balance import balance_document, describe_balance
-    from ledgerd.settlement.ledger.statements import find_statements
+    from ledgerd.cli.output import print_json, write_private_file
+    from ledgerd.settlement.accounts.lines import describe_payments
+    from ledgerd.settlement.documents.balance import balance_document
+    from ledgerd.settlement.ledger.account_views import find_agreed
+    from ledgerd.settlement.live.call_database import FILE_NAME
 
     if pdf is None:
         warn_unused_options("only a page has names, with --pdf", {"--name": name, "--font": font})
-    named = find_statements(at.open(), partner, parse_period_days(period))
-    if named is None or named.agreed is None:
-        actual = "no statement was sent" if named is None else "a statement is not agreed, or the two differ"
-        raise ConfigError("no balance is agreed", where=f"{partner}, {period}", actual=actual)
+    days, settlement = parse_period_days(period), at.open()
+    found = find_agreed(settlement, partner, days)
+    # The database also has the records that were left out, and statements that the chain's state no longer has.
+    if (found is None or pdf is not None) and (at.folder / FILE_NAME).exists():
+        with open_database_copy(at.folder) as tables:
+            found = find_agreed(settlement, partner, days, tables)
+    if found is None:
+        raise ConfigError("no balance is agreed", where=f"{partner}, {period}")
     if pdf is not None:
-        from ledgerd.cli.output import write_private_file
-        from ledgerd.settlement.documents.balance_pdf import render_balance_pdf
+        from ledgerd.settlement.service.statement_files import render_statement_pdf
 
-        write_private_file(
-            pdf, render_balance_pdf(named.agreed, _parse_names(name or [], named.agreed.period.members), font or [])
-        )
+        names = _parse_names(name or [], sorted((settlement.member_id, partner)))
+        write_private_file(pdf, render_statement_pdf(settlement, found, names, font or []))
     if as_json:
-        print_json(balance_document(named.agreed))
+        mail, digest = settlement.correspondence(partner), bytes.fromhex(found.digest)
+        document = balance_document(mail.statements[digest].statement, mail.details.get(digest))
+        print_json(document | msgspec.to_builtins({"signatures": found.signatures, "warnings": found.obstacles}))
     else:
-        typer.echo(f"Agreed with {partner}: {describe_balance(named.agreed)}")
+        typer.echo(f"Agreed with {partner}: {describe_payments(found.payments)}")
+        _print_review(found)
+
+
+def _print_review(found: StatementReview) -> None:
+    from ledgerd.cli.formatting import format_time
+    from ledgerd.cli.output import escape_unprintable, print_line
+
+    _print_lines(found.lines)
+    for gap in found.gaps:
+        typer.echo(f"{gap.text}.")
+    for one in found.signatures:
+        facts = [one.member, one.actor, "" if one.time_ms is None else format_time(one.time_ms), *one.overrides]
+        print_line(
+            escape_unprintable(f"{'Sent' if one.step == 'send' else 'Agreed'} by {', '.join(filter(None, facts))}.")
+        )
+    for obstacle in found.obstacles:
+        typer.echo(f"Warning: {obstacle.text}. {_hint_for(obstacle)}".rstrip(". ") + ".")
+
+
+def _print_lines(lines: Sequence[Line]) -> None:
+    from ledgerd.cli.output import print_rows
+
+    def row(line: Line) -> dict[str, Any]:
+        counts = {name: "" if line.reference else f"{getattr(line, name):,}" for name in ("calls", "seconds")}
+        return {"line": line.text, "charged by": line.charged_by, **counts, "amount": f"{line.amount} {line.currency}"}
+
+    print_rows([row(line) for line in lines])
+
+
+def _hint_for(obstacle: Obstacle) -> str:
+    return f"{obstacle.hint} (--accept-{obstacle.accept} {obstacle.value})" if obstacle.accept else obstacle.hint
+
+
+@contextmanager
+def _naming_options() -> Iterator[None]:
+    """Add to a refusal the options that accept what it is about."""
+    from ledgerd.settlement.ledger.statements import Obstructed, StatementMismatch
+
+    try:
+        yield
+    except Obstructed as error:
+        hints = dict.fromkeys(filter(None, map(_hint_for, error.obstacles)))
+        raise StatementMismatch(error.what, hint=". ".join(hints)) from None
 
 
 def _parse_names(texts: list[str], members: list[str]) -> dict[str, str]:
@@ -110,19 +246,35 @@ def _parse_names(texts: list[str], members: list[str]) -> dict[str, str]:
     return found
 
 
+def current_user() -> str:
+    """Return the name that is recorded with the steps that a command signs."""
+    import getpass
+    import os
+
+    try:
+        return os.environ.get("SUDO_USER") or getpass.getuser()
+    except (KeyError, OSError):
+        return f"user {os.getuid()}"
+
+
 @contextmanager
-def open_database_copy(folder: Path) -> Iterator[DatabaseReader]:
-    """Open a temporary copy of the database of ``ledger-settle run``, which may be running."""
+def open_database_copy(folder: Path, settlement: SettlementClient | None = None) -> Iterator[DatabaseReader]:
+    """Open a temporary copy of the database of ``ledger-settle run``, which may be running.
+
+    settlement: wait until the service has read the blocks that are final now.
+    """
     from ledgerd.settlement.live.call_database import open_read_only
     from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 
-    path = folder / request_database(folder, DatabaseRequest(copy=True)).copy
+    height = 0 if settlement is None else settlement.signer.get("/v1/head")["final"]["height"]
+    path = folder / request_database(folder, DatabaseRequest(copy=True, height=height)).copy
     try:
         with open_read_only(path) as tables:
+            tables.as_of_height = height or None
             yield tables
     finally:
         path.unlink(missing_ok=True)
 
 
-for _command in (send, agree, show):
+for _command in (review, send, agree, show):
     app.command(_command.__name__)(add_settlement_options(_command))

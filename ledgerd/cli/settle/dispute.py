@@ -12,7 +12,7 @@ import typer
 
 from ledgerd.cli.command_groups import CommandGroup
 from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
-from ledgerd.cli.settle.balance import PastPeriod, open_database_copy
+from ledgerd.cli.settle.balance import PastPeriod, current_user, open_database_copy
 from ledgerd.settlement.periods import format_day
 
 if TYPE_CHECKING:
@@ -61,10 +61,10 @@ def open_(
     from ledgerd.settlement.live.disputed_calls import CallFilter
     from ledgerd.settlement.periods import parse_period_days
 
-    choice = CallFilter(outcome, destination, direction)
-    with open_database_copy(at.folder) as tables:
+    days, choice, settlement = parse_period_days(period), CallFilter(outcome, destination, direction), at.open()
+    with open_database_copy(at.folder, settlement) as tables:
         found = open_dispute(
-            at.open(), tables, partner, parse_period_days(period), reason, choice, amount=amount, comment=words
+            settlement, tables, partner, days, reason, choice, amount=amount, comment=words, actor=current_user()
         )
     _print_dispute(found, at)
 
@@ -79,6 +79,8 @@ def list_(
     from ledgerd.settlement.ledger.disputes import disputes_with, list_all_disputes
 
     settlement = at.open()
+    if partner:
+        settlement.check_member(partner)
     found = disputes_with(settlement, partner) if partner else list_all_disputes(settlement)
     if at.as_json:
         print_json(msgspec.to_builtins(found))
@@ -113,9 +115,14 @@ def show(
     print_rows([_call_row(row) for row in rows], empty="no calls")
 
 
-def accept(dispute_id: DisputeId, at: SettlementOptionsWithJson, words: WordsOption = "") -> None:
+def accept(
+    dispute_id: DisputeId,
+    at: SettlementOptionsWithJson,
+    amount: Annotated[str, typer.Option(help="Accept only if this is the amount on offer.")] = "",
+    words: WordsOption = "",
+) -> None:
     """Accept what the partner claimed or offered last. This ends the dispute."""
-    _answer(dispute_id, at, "accept", words)
+    _answer(dispute_id, at, "accept", words, amount)
 
 
 def reject(dispute_id: DisputeId, at: SettlementOptionsWithJson, words: WordsOption = "") -> None:
@@ -184,14 +191,17 @@ def decide(
     from ledgerd.settlement.ledger.disputes import submit_award
 
     _print_dispute(
-        submit_award(at.open(), dispute_id, decode_award(read_file(str(award), bytes_max=AWARD_BYTES_MAX))), at
+        submit_award(
+            at.open(), dispute_id, decode_award(read_file(str(award), bytes_max=AWARD_BYTES_MAX)), actor=current_user()
+        ),
+        at,
     )
 
 
 def _answer(dispute_id: str, at: SettlementOptionsWithJson, step: str, words: str, amount: str = "") -> None:
     from ledgerd.settlement.ledger.disputes import answer_dispute
 
-    _print_dispute(answer_dispute(at.open(), dispute_id, step, amount=amount, comment=words), at)
+    _print_dispute(answer_dispute(at.open(), dispute_id, step, amount=amount, comment=words, actor=current_user()), at)
 
 
 # -- what is shown -------------------------------------------------------------------------------------------------
@@ -227,7 +237,8 @@ def describe_dispute(dispute: Dispute) -> Sequence[str]:
     for remark in dispute.course:
         amount = "" if remark.amount is None else f" {remark.amount} {dispute.currency}"
         words = f': "{remark.words}"' if remark.words else ""
-        found.append(f"  {format_time(remark.time_ms)}  {remark.by} {STEP_WORDS[remark.step]}{amount}{words}")
+        by = f"{remark.by} ({remark.actor})" if remark.actor else remark.by
+        found.append(f"  {format_time(remark.time_ms)}  {by} {STEP_WORDS[remark.step]}{amount}{words}")
     return [*found, _describe_next_step(dispute)]
 
 

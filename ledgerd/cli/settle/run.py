@@ -22,10 +22,10 @@ SHOWN: Final = 50
 TOLERANCE_DEFAULT: Final = "0.00"
 
 AutomaticBalances = Annotated[
-    Literal["", "day", "month"],
+    Literal["", "day", "month", "cycle"],
     typer.Option(
         envvar="LEDGER_SETTLE_BALANCES",
-        help="Agree with partners on what was owed for each past day or month, without asking you.",
+        help="Agree balances automatically for each past day, month, or billing cycle of the agreement.",
         show_default=False,
     ),
 ]
@@ -37,21 +37,22 @@ Tolerance = Annotated[
         help="With --balances: agree if the calls that differ are together worth no more than this.",
     ),
 ]
+Agents = Annotated[
+    list[str] | None, typer.Option(envvar="LEDGER_SETTLE_AGENT", help="Address of one of your agents; may be repeated.")
+]
+AgentTokenFile = Annotated[
+    str,
+    typer.Option(
+        envvar="LEDGER_SETTLE_AGENT_TOKEN_FILE", help="File with a token of the agents, with the role private."
+    ),
+]
 Folder = Annotated[Path, typer.Option(envvar="LEDGER_SETTLE_FOLDER", help="Where ledger-settle run keeps its tables.")]
 
 
 def run(
     at: SettlementOptions,
-    agent: Annotated[
-        list[str] | None,
-        typer.Option(envvar="LEDGER_SETTLE_AGENT", help="Address of one of your agents; may be repeated."),
-    ] = None,
-    agent_token_file: Annotated[
-        str,
-        typer.Option(
-            envvar="LEDGER_SETTLE_AGENT_TOKEN_FILE", help="File with a token of the agents, with the role private."
-        ),
-    ] = "",
+    agent: Agents = None,
+    agent_token_file: AgentTokenFile = "",
     wait: Annotated[
         int, typer.Option(help="Seconds to wait for the other carrier's record of a call.", min=1, max=86_400)
     ] = 300,
@@ -88,7 +89,7 @@ def run(
     from ledgerd.programs.settlement_service import SettleSettings, retry_until_answered, run_settle
     from ledgerd.remote import Client
     from ledgerd.runtime.logs import set_up_logs
-    from ledgerd.settlement.ledger.disputes import format_amount, parse_amount
+    from ledgerd.settlement.money import format_amount, parse_amount
     from ledgerd.settlement.service.alerts import read_webhook
     from ledgerd.setup.config import parse_address
 

@@ -13,7 +13,18 @@ import typer
 from ledgerd.cli.command_groups import CommandGroup, Version, accept_old_options, run_program
 from ledgerd.cli.input_protection import protect_input_files
 from ledgerd.cli.options import expand_option_classes, warn_unused_options
-from ledgerd.cli.settle import agreement, arbiter, balance, dispute, invoice, run, statement
+from ledgerd.cli.settle import (
+    agreement,
+    arbiter,
+    balance,
+    correction,
+    dispute,
+    invoice,
+    note,
+    rates,
+    run,
+    statement,
+)
 from ledgerd.cli.settle.file_options import FileOptions, ReportOptions, prepare_call_files, print_report
 
 app = typer.Typer(
@@ -37,7 +48,11 @@ app = typer.Typer(
 
 app.add_typer(agreement.app, name="agreement")
 app.add_typer(balance.app, name="balance")
+app.add_typer(correction.app, name="correction")
 app.add_typer(dispute.app, name="dispute")
+app.add_typer(note.app, name="note")
+app.add_typer(rates.app, name="rates")
+app.command("account")(agreement.add_settlement_options(balance.account))
 run.add_commands(app)
 app.command("invoice")(invoice.invoice)
 app.command("statement")(statement.statement)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -21,17 +21,14 @@ if TYPE_CHECKING:
 
 def statement(
     partner: Partner,
-    period: Annotated[
-        str, typer.Argument(help="A month as 2027-01, or a day as 2027-01-04. [default: this month]")
-    ] = "",
+    period: Annotated[str, typer.Argument(help="A period, such as 2027-01 or 2027-01-04. [default: this month]")] = "",
     folder: Folder = Path("ledger-settle"),
     as_json: Annotated[bool, typer.Option("--json", help="Print JSON.")] = False,
 ) -> None:
-    """Show what you and a partner owe each other, by destination, as both sides recorded it."""
+    """Show the calls with a partner by destination, as both sides recorded them, before disputes and adjustments."""
     import msgspec
 
     from ledgerd.cli.output import print_json, print_rows
-    from ledgerd.runtime.count_format import format_count
     from ledgerd.settlement.live.billing_totals import balances_by_currency, line_amounts
     from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 
@@ -47,25 +44,19 @@ def statement(
             "last_day": str(last),
             "balances": by_side,
             "left_out": left_out,
+            "gaps": found.gaps,
+            "time_zone": found.time_zone,
         }
         print_json(msgspec.to_builtins({**document, "lines": [_line_to_json(line) for line in lines]}))
         return
-    typer.echo(f"Calls with {partner} from {first} to {last}, UTC")
+    typer.echo(f"Calls with {partner} from {first} to {last}, {found.time_zone}")
     amounts = zip(lines, line_amounts(lines, "ours"), line_amounts(lines, "theirs"), strict=True)
     print_rows([_table_row(*each) for each in amounts], empty="no answered calls")
     for ours, theirs in zip(by_side["ours"], by_side["theirs"], strict=True):
         typer.echo(f"By our records, {_describe_debt(partner, ours.owed_to_us, ours.currency)}.")
         typer.echo(f"By theirs, {_describe_debt(partner, theirs.owed_to_us, theirs.currency)}.")
-    if unpriced := sum(line.ours.unpriced + line.theirs.unpriced for line in lines):
-        typer.echo(f"Without a price, and counted as zero: {format_count(unpriced)}.")
-    for why, count in left_out.items():
-        typer.echo(f"Left out: {_LEFT_OUT[why].format(format_count(count))}.")
-
-
-_LEFT_OUT: Final = {
-    "streaming": "{} of streaming sessions, which name no partner",
-    "no-partner": "{} of calls with carriers that you have no agreement with",
-}
+    for gap in found.gaps:
+        typer.echo(f"{gap.text}.")
 
 
 def _line_to_json(line: DestinationLine) -> dict[str, Any]:

@@ -93,7 +93,9 @@ class _Poster:
         self._final = {
             each.days
             for each in books.in_force
-            if not each.is_readable or each.days[0] < books.final_before_day or any(each.days[0] <= day <= each.days[1] for day in unreadable)
+            if not each.is_readable
+            or each.days[0] < books.final_before_day
+            or any(each.days[0] <= day <= each.days[1] for day in unreadable)
         }
         """Closed periods whose calls cannot be valued again."""
 

@@ -60,8 +60,8 @@ class BillingTerms(Wire, frozen=True, tag=2):
     """A difference can be disputed if it exceeds this share of a period's charges, and also ``threshold``."""
     threshold: Count
     """In 10^-4 of the currency."""
-    notice_days: Annotated[int, Meta(ge=0, le=366)]
-    """Notice period for rate increases."""
+    notice_days: Annotated[int, Meta(ge=0, le=366)] | None
+    """Notice period for rate increases; null: rate notices are not allowed."""
 
 
 class CorrectionKind(IntEnum):
@@ -152,7 +152,7 @@ def billing_digest(billing: BillingTerms) -> bytes:
 
 def default_billing(currency: str) -> BillingTerms:
     """Return the billing terms of an agreement that states none."""
-    return BillingTerms(bytes(32), "month", "UTC", [currency, currency], "half-up", 0, 0, 7)
+    return BillingTerms(bytes(32), "month", "UTC", [currency, currency], "half-up", 0, 0, None)
 
 
 def clean_actor(name: str) -> str:

@@ -112,13 +112,14 @@ class AccountState:
             rulings=rulings,
             notes=[case.entry for case in self.notes if case.entry is not None],
             rate_changes=[RateChange(change.height, change.first_day) for change in changes],
-            final_before_day=self._final_before_day(today),
+            final_before_day=self.final_before_day,
         )
 
-    def _final_before_day(self, today: int) -> int:
+    @property
+    def final_before_day(self) -> int:
         """Return the first day for which both carriers still have all keys; 0 if none were deleted."""
         deleted = max(reference_keys_deleted_before(self.mail, member) for member in self.members)
-        first_key_day = min((link.day for link in self._links), default=today)
+        first_key_day = min((link.day for link in self._links), default=now_ms() // DAY_MS)
         offers = accepted_offers(self._events, self.partner)
         first_day = min((offer.first_day for _, offer in offers), default=0)
         before_day = max(deleted, first_key_day if first_key_day > first_day else 0)

@@ -11,15 +11,22 @@ from typing import Final, Literal
 
 import msgspec
 
-from ledger.partner_references import DAY_MS
 from ledger.state.agreements import pair_of
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis, Books, CallGroup
-from ledgerd.settlement.accounts.entries import Entry, other_side
+from ledgerd.settlement.accounts.entries import other_side
 from ledgerd.settlement.accounts.lines import UNREAD_GAP, make_gap, make_lines, make_payments
 from ledgerd.settlement.accounts.obstacles import known_differences
 from ledgerd.settlement.accounts.posting import Draft, draft_statement
-from ledgerd.settlement.accounts.views import Account, AccountPeriod, Gap, Obstacle, Payment, PostedCall, StatementReview
+from ledgerd.settlement.accounts.views import (
+    Account,
+    AccountPeriod,
+    Gap,
+    Obstacle,
+    Payment,
+    PostedCall,
+    StatementReview,
+)
 from ledgerd.settlement.documents.balance import statement_gaps, statement_lines, statement_payments
 from ledgerd.settlement.ledger.account_state import AccountState, find_unfinished, open_account
 from ledgerd.settlement.ledger.correction_history import list_corrections

@@ -18,6 +18,7 @@ from ledger.transaction import Kind
 from ledgerd.settlement.documents.encrypted_messages import OfferWithTerms
 from ledgerd.settlement.documents.terms import PriceRow, terms_digest
 from ledgerd.settlement.ledger.correction_history import find_amendments, find_assignments, find_correction_changes
+from ledgerd.settlement.ledger.notice_history import with_rate_notices
 from ledgerd.settlement.ledger.settlement_client import (
     Correspondence,
     ReceivedOffer,
@@ -28,6 +29,7 @@ from ledgerd.settlement.live.live_matching import INCOMING, OUTGOING
 from ledgerd.settlement.live.partner_records import Assignment, ChainEvent, Reassigned
 from ledgerd.settlement.live.partner_terms import PartnerTerms, ReportedPrice, TermsChange
 from ledgerd.settlement.money import CALL_PLACES
+from ledgerd.settlement.periods import is_known_zone
 from ledgerd.settlement.prices.increments import CallRounding
 
 
@@ -81,7 +83,8 @@ def read_partner_terms(
             problems.append(f"agreement {link.number} with {partner}: {received}")
             found.append(PartnerTerms(partner, link.number, first_day=link.day))
         else:
-            found.append(_make_partner_terms(own, partner, received.offered, height or received.height, mail))
+            terms = _make_partner_terms(own, partner, received.offered, height or received.height, mail)
+            found.append(with_rate_notices(terms, own, mail))
     if found:
         found[-1] = replace(
             found[-1],
@@ -120,6 +123,8 @@ def _find_offer(mail: Correspondence, number: int, agreed: bytes | None) -> Rece
         return "the terms in the message are not those that both signed"
     if missing_price_lists(terms, mail) or (terms.version > 1 and mail.billing_of(terms) is None):
         return "not all prices have been received"
+    if (billing := mail.billing_of(terms)) is not None and not is_known_zone(billing.zone):
+        return f"the time zone {billing.zone} is not known on this machine"
     if terms.call_places > CALL_PLACES:
         return f"prices of calls with {terms.call_places} decimals are not known to this release"
     return received

@@ -16,7 +16,6 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import ClaimedCall, Ruling
 from ledgerd.settlement.accounts.entries import Side
 from ledgerd.settlement.documents.account_messages import SignedStep
-from ledgerd.settlement.documents.comments import comment_text
 from ledgerd.settlement.documents.claims import (
     Award,
     Claim,
@@ -24,6 +23,7 @@ from ledgerd.settlement.documents.claims import (
     award_document_digest,
     is_claim_consistent,
 )
+from ledgerd.settlement.documents.comments import comment_text
 from ledgerd.settlement.documents.statement import Statement
 from ledgerd.settlement.ledger.settlement_client import Correspondence, SettlementClient
 from ledgerd.settlement.periods import Days
@@ -282,7 +282,9 @@ def _make_event(step: dict[str, Any], mail: Correspondence, first: Claim | None,
         if (message.sender, signed.step, signed.subject) == (sender, name, document if name == "open" else dispute_id)
         and message.height <= step["height"]
     ]
-    return DisputeEvent(step["time_ms"], sender, name, claim, award, words, step["height"], actors[-1] if actors else "")
+    return DisputeEvent(
+        step["time_ms"], sender, name, claim, award, words, step["height"], actors[-1] if actors else ""
+    )
 
 
 def _read_comment(mail: Correspondence, dispute_id: bytes, step: dict[str, Any]) -> str:

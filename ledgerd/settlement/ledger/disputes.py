@@ -17,6 +17,8 @@ from ledger.errors import ConfigError
 from ledger.state import disputes
 from ledger.state.disputes import DisputeOpening, DisputeStep, Step, allowed_steps, is_over
 from ledger.state_entries import DISPUTES_PER_MEMBER_MAX, DisputeReason, DisputeStage, DisputeState
+from ledgerd.settlement.accounts.books import Basis
+from ledgerd.settlement.accounts.entries import Side
 from ledgerd.settlement.documents.claims import (
     CALL_MESSAGES_MAX,
     CallList,
@@ -27,23 +29,21 @@ from ledgerd.settlement.documents.claims import (
     award_document_digest,
     split_for_messages,
 )
-from ledgerd.settlement.documents.encrypted_messages import MessageContents
 from ledgerd.settlement.documents.comments import normalize_comment
-from ledgerd.settlement.accounts.books import Basis
-from ledgerd.settlement.accounts.entries import Side
+from ledgerd.settlement.documents.encrypted_messages import MessageContents
 from ledgerd.settlement.ledger.account_state import AccountState, find_unfinished, open_account
-from ledgerd.settlement.live.account_calls import read_calendar
 from ledgerd.settlement.ledger.arbitration import is_signed_by
 from ledgerd.settlement.ledger.dispute_history import (
     DisputeCase,
     claimed_calls,
-    to_claimed_call,
     find_dispute,
     member_index,
     read_disputes,
+    to_claimed_call,
 )
 from ledgerd.settlement.ledger.settlement_client import Correspondence, SettlementClient
 from ledgerd.settlement.ledger.statements import raise_first, send_draft, signed_step
+from ledgerd.settlement.live.account_calls import read_calendar
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.disputed_calls import (
     ALL_CALLS,
@@ -196,7 +196,9 @@ def _choose_calls(
 ) -> list[DisputedCall]:
     """Return the calls of a new claim: as many as its messages can name. Raises ConfigError if there are none."""
     partner, is_taken = account.partner, _find_taken(account.cases, account.mail, account.own)
-    chosen = select_calls(account.tables, partner, days, own=account.own, reason=reason, choice=choice, is_taken=is_taken)
+    chosen = select_calls(
+        account.tables, partner, days, own=account.own, reason=reason, choice=choice, is_taken=is_taken
+    )
     calls = _find_calls_of_records(chosen.calls, records) if records else chosen.calls
     if not calls:
         raise _no_calls_error(partner, reason, chosen.unpriced, has_disputes=bool(account.cases))
@@ -443,5 +445,7 @@ def _no_calls_error(partner: str, reason: DisputeReason, unpriced: int, *, has_d
             actual=f"{unpriced} calls",
             hint=f"Ask {partner} to send its statement, which includes them",
         )
-    hint = "Check the list of differences" + ("; calls that are already in a dispute are left out" if has_disputes else "")
+    hint = "Check the list of differences" + (
+        "; calls that are already in a dispute are left out" if has_disputes else ""
+    )
     return ConfigError(f"no calls differ in this way: {REASONS[reason]}", where=partner, hint=hint)

@@ -26,17 +26,25 @@ from ledger.state.validation import record_keys
 from ledger.state_entries import Day
 from ledger.transaction import Envelope
 from ledgerd.audit.receipts.receipt_file import read_member_and_record
+from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.documents.claims import CallSide, DisputedCall
 from ledgerd.settlement.documents.encrypted_messages import StatementWithSecret
-from ledgerd.settlement.documents.statement import CallProof, PricedCall, Statement, day_secret, make_day_statement, prove_call, statement_digest
+from ledgerd.settlement.documents.statement import (
+    CallProof,
+    PricedCall,
+    Statement,
+    day_secret,
+    make_day_statement,
+    prove_call,
+    statement_digest,
+)
 from ledgerd.settlement.documents.sum_tree import root_of
 from ledgerd.settlement.documents.terms import Terms
 from ledgerd.settlement.ledger.agreed_terms import find_reported_prices
+from ledgerd.settlement.ledger.correction_history import find_amendments
 from ledgerd.settlement.ledger.dispute_history import DisputeCase, claimed_calls, member_index
 from ledgerd.settlement.ledger.settlement_client import Correspondence, SettlementClient
 from ledgerd.settlement.live.account_calls import read_priced_calls
-from ledgerd.settlement.accounts.books import Basis
-from ledgerd.settlement.ledger.correction_history import find_amendments
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.partner_terms import ReportedPrice
 
@@ -248,7 +256,9 @@ def prove_claimed_calls(
         if side is None or totals[call.charged_by] != statement.charges[call.charged_by].total:
             continue
         for day, (each, key) in enumerate(zip(rated, secrets, strict=True)):
-            if any((one.record, one.seconds, one.amount) == (side.record_place, side.seconds, side.amount) for one in each):
+            if any(
+                (one.record, one.seconds, one.amount) == (side.record_place, side.seconds, side.amount) for one in each
+            ):
                 proofs.append(prove_call(side.record_place, each, key, days=[] if is_one else accounts, day=day))
     return proofs
 

@@ -81,9 +81,7 @@ class KeyStore:
         """Create and store a private key for an agreement with a member."""
         key = PrivateKey.generate()
         stored = self._read()
-        self._write(
-            _StoredKeys(stored.mailboxes, [*stored.pending, _PendingAgreementKey(member_id, key.to_pem())])
-        )
+        self._write(_StoredKeys(stored.mailboxes, [*stored.pending, _PendingAgreementKey(member_id, key.to_pem())]))
         return key
 
     def update_reference_keys(self, own: str, other: str, entry: AgreementEntry, chain_id: bytes) -> bool:
@@ -115,9 +113,7 @@ class KeyStore:
             if key is not None:
                 # Delete the private key last: after a crash before this, the other keys can be derived again.
                 stored = self._read()
-                self._write(
-                    _StoredKeys(stored.mailboxes, [one for one in stored.pending if one.member_id != other])
-                )
+                self._write(_StoredKeys(stored.mailboxes, [one for one in stored.pending if one.member_id != other]))
             return True
 
     def read_reference_keys(self) -> list[ReferenceSecret]:

@@ -156,7 +156,9 @@ def _find_note(settlement: SettlementClient, partner: str, note_id: str) -> Note
     matches = [case for case in cases if note_id and case.note_id.hex().startswith(note_id.lower())]
     if len(matches) != 1:
         expected = ", ".join(case.note_id.hex()[:ID_DIGITS_SHOWN] for case in matches or cases)
-        raise ConfigError("ambiguous note id" if matches else "no such note", where="ID", expected=expected, actual=note_id)
+        raise ConfigError(
+            "ambiguous note id" if matches else "no such note", where="ID", expected=expected, actual=note_id
+        )
     return matches[0]
 
 

@@ -127,7 +127,11 @@ class StatementHistory:
         """Return the digest of the statement that a dispute about a period names; None if the chain has none."""
         named = [self.find(digest) for period in self._periods for digest in (*period.digests, period.agreed)]
         agreed = {statement.digest for statement in self.agreed}
-        fitting = [sent for sent in named if sent and (sent.days == days or (sent.digest in agreed and overlaps(sent.days, days)))]
+        fitting = [
+            sent
+            for sent in named
+            if sent and (sent.days == days or (sent.digest in agreed and overlaps(sent.days, days)))
+        ]
         best = max(fitting, key=lambda sent: (sent.digest in agreed, sent.days == days, sent.height), default=None)
         return None if best is None else best.digest
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable, Iterable, Sequence
 from hashlib import sha256
-from itertools import islice
 from typing import Any, Final, NamedTuple, cast
 
 from msgspec.structs import replace
@@ -132,7 +131,9 @@ def send_draft(
         unpriced_seconds=draft.unpriced.seconds,
     )
     own, number, secret = settlement.member_id, account.terms_on(days[1]).agreement, secrets.token_bytes(32)
-    period = new_period(settlement.signer.chain_id, own, partner, agreement=number, days=days, currency=details.currencies[0])
+    period = new_period(
+        settlement.signer.chain_id, own, partner, agreement=number, days=days, currency=details.currencies[0]
+    )
     statement = with_credits(_sum_calls(account, period, secret), draft.entries)
     statement = replace(statement, salt=statement_salt(secret, details))
     digest = statement_digest(statement)

@@ -6,7 +6,7 @@ Source: docs/balances.md, "How calls are billed".
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from ledger.partner_references import DAY_MS
 from ledgerd.settlement.accounts.books import Basis, CallGroup, Sums
@@ -190,3 +190,37 @@ def read_gaps(tables: DatabaseReader, partner: str, days: Days) -> list[Gap]:
         {"partner": partner},
     )
     return [*(make_gap(*row) for row in rows), *read_left_out(tables, days)]
+
+
+class OwnRecord(NamedTuple):
+    """One of our records of a call with a partner."""
+
+    place: str
+    call_key: int | None
+    start_ms: int
+    was_answered: bool
+    """As it was recorded, or as it is corrected."""
+    billed_ms: int | None
+    """The duration as corrected and rounded up to seconds; 0 if unanswered, None if answered for no time."""
+
+
+def find_own_records(
+    tables: DatabaseReader, partner: str, days: Days, places: Sequence[str], call_keys: Sequence[int]
+) -> list[OwnRecord]:
+    """Return our records of a period that have one of these places or hashes of a Call-ID, without duplicates."""
+    calendar = read_calendar(tables, partner)
+    rows = tables.fetch_rows(
+        f"""WITH wanted AS (
+                FROM book.seen WHERE partner = $partner AND is_ours
+                    AND (place IN (SELECT unnest(string_split($places, chr(10))))
+                        OR call_key IN (SELECT try_cast(unnest(string_split($keys, ' ')) AS BIGINT)))
+            )
+            SELECT place, call_key, start_ms, answer_ms IS NOT NULL OR seconds_ours > 0,
+                CASE WHEN seconds_ours > 0 OR NOT coalesce(price_ours > 0, FALSE) THEN 1000 * seconds_ours END
+            FROM wanted JOIN book.call_row ON call_row.partner = $partner AND record_ours = place
+            WHERE outcome <> 'duplicate'
+                AND greatest(start_ms, billed_ms) >= {calendar.start_ms(days[0])}
+                AND least(start_ms, billed_ms) < {calendar.start_ms(days[1] + 1)}""",
+        {"partner": partner, "places": "\n".join(places), "keys": " ".join(map(str, call_keys))},
+    )
+    return [OwnRecord(*row) for row in rows]

@@ -77,6 +77,8 @@ class HashedCalledNumber(NamedTuple):
     """Whether the call came from one of the partner's addresses."""
     trunk: str = ""
     """The trunk between the two carriers that the call used; empty if unknown."""
+    is_recognised: bool = False
+    """Whether the agent, as it is configured now, recognises the call as one with the partner."""
 
 
 UNKNOWN_NUMBER: Final = HashedCalledNumber("", None, 0, [], is_from_partner=False)
@@ -461,7 +463,7 @@ def _record_row(
     if dialled_numbers is not None:
         is_incoming = dialled_numbers.is_from_partner or record.leg == Leg.TERMINATING
         direction = INCOMING if is_incoming else OUTGOING
-    prefix, called, first_minute, minutes, _, trunk = dialled_numbers or UNKNOWN_NUMBER
+    prefix, called, first_minute, minutes, _, trunk, _ = dialled_numbers or UNKNOWN_NUMBER
     return {
         **{name: value for name, value in record._asdict().items() if name in RECORD_COLUMNS},
         "id": number,

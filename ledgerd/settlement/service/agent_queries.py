@@ -28,8 +28,9 @@ BAD_REQUEST: Final = 400
 class AgentQueries:
     """Queries all agents of a member, because each agent knows only the calls that it recorded."""
 
-    def __init__(self, agents: Sequence[Client]) -> None:
-        self._agents = agents
+    def __init__(self, agents: Sequence[Client], *, recognise: bool = False) -> None:
+        """recognise: also ask whether the agents now recognise each call as one with the partner."""
+        self._agents, self._recognise = agents, recognise
 
     def look_up_numbers(self, terms: PartnerTerms, records: Sequence[RecordToMatch]) -> list[HashedCalledNumber]:
         """Return the called numbers of some records, in their order; UNKNOWN_NUMBER if no agent has the call.
@@ -45,7 +46,9 @@ class AgentQueries:
             for at in range(0, len(left), CALLS_MAX):
                 places = left[at : at + CALLS_MAX]
                 calls = [(records[place].record_key.hex(), records[place].start_ms) for place in places]
-                asked = DestinationQuery(terms.partner, calls, terms.digits, -apart_ms, apart_ms, records[0].key_number)
+                asked = DestinationQuery(
+                    terms.partner, calls, terms.digits, -apart_ms, apart_ms, records[0].key_number, self._recognise
+                )
                 sent = _query_agent(agent, asked)
                 for place, called in zip(places, msgspec.convert(sent, CallDestinations).calls, strict=True):
                     if called is None:
@@ -79,5 +82,11 @@ def _make_hashed_called_number(called: CallDestination) -> HashedCalledNumber:
     minutes = [short_token(data[at : at + TOKEN_BYTES]) or 0 for at in range(0, len(data), TOKEN_BYTES)]
     number = short_token(bytes.fromhex(called.number)) if called.number else None
     return HashedCalledNumber(
-        called.prefix, number, called.first_minute, minutes, called.source == "partner", called.trunk
+        called.prefix,
+        number,
+        called.first_minute,
+        minutes,
+        called.source == "partner",
+        called.trunk,
+        called.is_recognised,
     )

@@ -17,10 +17,10 @@ import msgspec
 from ledger.errors import ConfigError, LedgerError
 from ledger.state.agreements import DAY_MS
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.documents.balance import describe_balance
 from ledgerd.settlement.accounts.entries import other_side
 from ledgerd.settlement.accounts.posting import deviation
 from ledgerd.settlement.accounts.views import Approval
+from ledgerd.settlement.documents.balance import describe_balance
 from ledgerd.settlement.ledger.account_state import AccountState, open_account
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.ledger.statements import StatementMismatch, agree_to_statement, send_statement
@@ -93,7 +93,11 @@ class AutomaticBalances:
             if not account.is_synced:
                 return []
             cycle = account.billing_on(now_ms // DAY_MS).cycle if self._period == "cycle" else self._period
-            due = [part for days in due_periods(cycle, now_ms, account.calendar) for part in account.closed.open_parts(days)]
+            due = [
+                part
+                for days in due_periods(cycle, now_ms, account.calendar)
+                for part in account.closed.open_parts(days)
+            ]
             return [(days, step) for days in due if (step := _choose_step(account, days, now_ms))]
 
     def _take_step(self, partner: str, days: Days, step: str) -> None:

@@ -17,8 +17,8 @@ from ledger.state.agreements import DAY_MS
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.documents.claims import CALL_MESSAGES_MAX
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.ledger.statements import list_unreported_prices
+from ledgerd.settlement.live.call_database import DatabaseReader
 
 PAUSE_MS: Final = 480_000
 """Pause after a message to a partner, because the chain accepts only a limited number per day."""
@@ -63,7 +63,9 @@ class CallPriceSender:
             return
         # A new rate or a correction may have changed the prices of calls on any day.
         days = today - DAYS_BACK if self._applied.get(partner) == applied else 0, today + 1
-        messages = list_unreported_prices(self._tables, own, partner, lambda: self._settlement.correspondence(partner), days)
+        messages = list_unreported_prices(
+            self._tables, own, partner, lambda: self._settlement.correspondence(partner), days
+        )
         if messages:
             self._settlement.send_messages(partner, messages[:CALL_MESSAGES_MAX])
             self._due_ms[partner] = now_ms + PAUSE_MS

@@ -18,8 +18,9 @@ from ledger.state.agreements import DAY_MS
 from ledger.state.disputes import dispute_at
 from ledger.state_entries import DisputeStage, DisputeState
 from ledgerd.settlement.ledger.dispute_history import DisputeCase, member_index, read_disputes
-from ledgerd.settlement.ledger.disputes import format_amount, outcome_if_unanswered, reason_name
+from ledgerd.settlement.ledger.disputes import outcome_if_unanswered, reason_name
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
+from ledgerd.settlement.money import format_amount
 from ledgerd.settlement.service.alerts import AlertSender
 from ledgerd.settlement.service.metrics import ServiceStatus
 

@@ -1,0 +1,147 @@
+"""``ledger-settle correction``: withdraws, corrects and reassigns our own records.
+
+Source: docs/balances.md, "Correct your records".
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Literal
+
+import typer
+
+from ledgerd.cli.command_groups import CommandGroup
+from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
+from ledgerd.cli.settle.balance import current_user, open_database_copy
+from ledgerd.cli.settle.note import Reason
+from ledgerd.cli.settle.run import Agents, AgentTokenFile
+from ledgerd.settlement.periods import parse_period_days
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from ledgerd.settlement.accounts.views import CorrectionView
+
+app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Change how your own records are settled.")
+
+Period = Annotated[str, typer.Argument(help="The period of the calls, such as 2027-01. It may be closed.")]
+
+
+def withdraw(
+    partner: Partner,
+    period: Period,
+    file: Annotated[Path, typer.Argument(help="CSV or Excel, with a column call_id or record.")],
+    at: SettlementOptionsWithJson,
+    reason: Reason,
+) -> None:
+    """Withdraw calls: your records of them count as unanswered."""
+    _send(at, partner, period, file, "withdraw", reason)
+
+
+def correct(
+    partner: Partner,
+    period: Period,
+    file: Annotated[Path, typer.Argument(help="CSV or Excel, with the columns seconds and call_id or record.")],
+    at: SettlementOptionsWithJson,
+    reason: Reason,
+) -> None:
+    """Correct the durations of calls."""
+    _send(at, partner, period, file, "correct", reason)
+
+
+def reassign(
+    partner: Partner,
+    period: Period,
+    at: SettlementOptionsWithJson,
+    reason: Reason,
+    agent: Agents = None,
+    agent_token_file: AgentTokenFile = "",
+    file: Annotated[
+        Path | None, typer.Option(help="Take the calls in this table's column record. [default: ask the agents]")
+    ] = None,
+    previous: Annotated[
+        str, typer.Option("--from", metavar="MEMBER", help="The partner that the records name. [default: none]")
+    ] = "",
+    is_dry: Annotated[bool, typer.Option("--dry-run", help="Count the calls, but send nothing.")] = False,
+) -> None:
+    """Settle calls with a partner that your agents did not recognise as its calls at the time."""
+    from ledger.errors import ConfigError
+    from ledgerd.cli.options import read_token
+    from ledgerd.cli.output import print_json
+    from ledgerd.remote import Client
+    from ledgerd.settlement.ledger.corrections import check_size, read_changes
+    from ledgerd.settlement.service.agent_queries import AgentQueries
+    from ledgerd.settlement.service.reassignment import find_reassignable, send_reassignment
+
+    if not agent:
+        raise ConfigError("--agent is required")
+    named = [] if file is None else [change.record for change in read_changes(file, "reassign")]
+    if file is not None:
+        check_size(len(named))
+    if not all(named):
+        raise ConfigError("each call needs a value in the column record", where=str(file))
+    settlement, token = at.open(), read_token("", agent_token_file)
+    look_up = AgentQueries([Client(url, token) for url in agent], recognise=True).look_up_numbers
+    found = find_reassignable(settlement, look_up, partner, parse_period_days(period), named=named, previous=previous)
+    if not is_dry:
+        sent = send_reassignment(
+            settlement, partner, found.records, previous=previous, reason=reason, actor=current_user()
+        )
+        _print_corrections(sent, at)
+    elif at.as_json:
+        print_json({"records": [record.place for record in found.records], "seconds": found.seconds})
+    else:
+        typer.echo(f"Records that would be reassigned to {partner}: {len(found.records):,}, {found.seconds:,} seconds.")
+
+
+def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
+    """Show your corrections and those of a partner. With --json, each has its records."""
+    from ledgerd.settlement.ledger.correction_history import list_corrections
+
+    settlement = at.open()
+    settlement.check_member(partner)
+    _print_corrections(list_corrections(partner, settlement.correspondence(partner)), at)
+
+
+def _send(
+    at: SettlementOptionsWithJson,
+    partner: str,
+    period: str,
+    file: Path,
+    kind: Literal["withdraw", "correct"],
+    reason: str,
+) -> None:
+    from ledgerd.settlement.ledger.corrections import read_changes, send_corrections
+
+    days, changes, settlement = parse_period_days(period), read_changes(file, kind), at.open()
+    with open_database_copy(at.folder, settlement) as tables:
+        sent = send_corrections(
+            settlement, tables, partner, days, changes, kind=kind, reason=reason, actor=current_user()
+        )
+    _print_corrections(sent, at)
+
+
+def _print_corrections(corrections: Sequence[CorrectionView], at: SettlementOptionsWithJson) -> None:
+    import msgspec
+
+    from ledgerd.cli.output import print_json, print_rows
+
+    if at.as_json:
+        print_json(msgspec.to_builtins(corrections))
+        return
+    rows = [
+        {
+            "id": one.id[:8],
+            "by": f"{one.made_by} ({one.actor})" if one.actor else one.made_by,
+            "kind": one.kind,
+            "days, UTC": " to ".join(dict.fromkeys((one.first_day, one.last_day))),
+            "records": f"{len(one.records):,}",
+            "reason": one.reason,
+        }
+        for one in corrections
+    ]
+    print_rows(rows, empty="no corrections")
+
+
+for _command in (withdraw, correct, reassign, list_):
+    app.command(_command.__name__.rstrip("_"))(add_settlement_options(_command))

@@ -1,0 +1,138 @@
+"""``ledger-settle note``: proposes, answers and lists credit and debit notes.
+
+Source: docs/balances.md, "Credit and debit notes".
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Annotated, Literal
+
+import typer
+
+from ledgerd.cli.command_groups import CommandGroup
+from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
+from ledgerd.cli.settle.balance import current_user
+from ledgerd.settlement.periods import parse_period_days
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from ledgerd.settlement.accounts.views import NoteView
+
+app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with a partner on a credit or debit note.")
+
+Period = Annotated[str, typer.Argument(help="The period that the note is about, such as 2027-01. It may be closed.")]
+Amount = Annotated[str, typer.Argument(help="The amount, such as 12.50.")]
+Reason = Annotated[str, typer.Option(help="The reason, without telephone numbers. The partner sees it.")]
+Currency = Annotated[str, typer.Option(help="One of the agreement's currencies. [default: the one that you charge in]")]
+NoteId = Annotated[str, typer.Argument(metavar="ID", help="ID of the note, from note list.")]
+
+
+def credit(
+    partner: Partner,
+    period: Period,
+    amount: Amount,
+    at: SettlementOptionsWithJson,
+    reason: Reason,
+    currency: Currency = "",
+) -> None:
+    """Propose a credit note: you owe the partner this amount."""
+    _propose(at, partner, period, "credit", amount=amount, reason=reason, currency=currency)
+
+
+def debit(
+    partner: Partner,
+    period: Period,
+    amount: Amount,
+    at: SettlementOptionsWithJson,
+    reason: Reason,
+    currency: Currency = "",
+) -> None:
+    """Propose a debit note: the partner owes you this amount."""
+    _propose(at, partner, period, "debit", amount=amount, reason=reason, currency=currency)
+
+
+def accept(partner: Partner, note_id: NoteId, at: SettlementOptionsWithJson) -> None:
+    """Accept a partner's note. It becomes a line on the next statement."""
+    _answer(at, partner, note_id, "accept")
+
+
+def reject(partner: Partner, note_id: NoteId, at: SettlementOptionsWithJson) -> None:
+    """Reject a partner's note."""
+    _answer(at, partner, note_id, "reject")
+
+
+def withdraw(partner: Partner, note_id: NoteId, at: SettlementOptionsWithJson) -> None:
+    """Withdraw a note of yours that the partner has not answered."""
+    _answer(at, partner, note_id, "withdraw")
+
+
+def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
+    """Show the notes with a partner."""
+    import msgspec
+
+    from ledgerd.cli.output import print_json
+    from ledgerd.settlement.ledger.notes import read_notes
+
+    settlement = at.open()
+    settlement.check_member(partner)
+    notes = read_notes(settlement, partner)
+    if at.as_json:
+        print_json(msgspec.to_builtins(notes))
+    else:
+        _print_notes(notes)
+
+
+def _propose(
+    at: SettlementOptionsWithJson,
+    partner: str,
+    period: str,
+    kind: Literal["credit", "debit"],
+    *,
+    amount: str,
+    reason: str,
+    currency: str,
+) -> None:
+    from ledgerd.settlement.ledger.notes import propose_note
+
+    days, actor = parse_period_days(period), current_user()
+    note = propose_note(
+        at.open(), partner, days, kind=kind, amount=amount, comment=reason, currency=currency, actor=actor
+    )
+    _print_note(note, at)
+    if not at.as_json:
+        typer.echo(f"{partner} accepts with:\n  ledger-settle note accept {note.proposed_by} {note.id[:8]}")
+
+
+def _answer(
+    at: SettlementOptionsWithJson, partner: str, note_id: str, step: Literal["accept", "reject", "withdraw"]
+) -> None:
+    from ledgerd.settlement.ledger.notes import answer_note
+
+    _print_note(answer_note(at.open(), partner, note_id, step, actor=current_user()), at)
+
+
+def _print_note(note: NoteView, at: SettlementOptionsWithJson) -> None:
+    import msgspec
+
+    from ledgerd.cli.output import print_json
+
+    if at.as_json:
+        print_json(msgspec.to_builtins(note))
+    else:
+        _print_notes([note])
+
+
+def _print_notes(notes: Sequence[NoteView]) -> None:
+    from ledgerd.cli.output import escape_unprintable, print_line
+    from ledgerd.settlement.accounts.lines import describe_payments
+
+    for note in notes:
+        heading = f"Note {note.id[:8]} about {note.period}, by {note.proposed_by}, {note.state}"
+        print_line(escape_unprintable(f'{heading}: {describe_payments([note.payment])} "{note.words}"'))
+    if not notes:
+        typer.echo("no notes")
+
+
+for _command in (credit, debit, accept, reject, withdraw, list_):
+    app.command(_command.__name__.rstrip("_"))(add_settlement_options(_command))

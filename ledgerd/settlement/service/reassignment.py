@@ -1,0 +1,112 @@
+"""Finds our records that belong to a partner but do not name it, and reassigns them by a correction.
+
+The database only counts records that name no partner, so they are read from the chain.
+
+Source: docs/balances.md, "Correct your records".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from itertools import islice
+from typing import NamedTuple
+
+from ledger.codec import decode
+from ledger.errors import ConfigError
+from ledger.genesis import Genesis
+from ledger.partner_references import DAY_MS, MINUTE_MS, secret_on_day
+from ledgerd.remote.exported_chain import height_since, open_export
+from ledgerd.settlement.accounts.views import CorrectionView
+from ledgerd.settlement.documents.account_messages import CorrectionKind
+from ledgerd.settlement.ledger.agreed_terms import read_agreed_terms
+from ledgerd.settlement.ledger.corrections import ChangedRecord, check_size, send_changed_records
+from ledgerd.settlement.ledger.settlement_client import SettlementClient
+from ledgerd.settlement.live.live_matching import UNKNOWN_NUMBER, HashedCalledNumber, LookUpNumbers
+from ledgerd.settlement.live.partner_records import RecordsToMatchReader, RecordToMatch
+from ledgerd.settlement.live.partner_terms import PartnerTerms
+from ledgerd.settlement.live.rereading import EARLY_MS
+from ledgerd.settlement.periods import Days, format_period
+from ledgerd.vault.call_destinations import CALLS_MAX
+
+
+class Reassignment(NamedTuple):
+    """Our records that are to be settled with a partner."""
+
+    records: list[ChangedRecord]
+    seconds: int
+
+
+def find_reassignable(
+    settlement: SettlementClient,
+    look_up_numbers: LookUpNumbers,
+    partner: str,
+    days: Days,
+    *,
+    named: Collection[str] = (),
+    previous: str = "",
+) -> Reassignment:
+    """Return our records of some days, in UTC, that our agents now recognise as calls with a partner.
+
+    named: take exactly these records instead. previous: the partner that they name; empty: none. Raises LedgerError.
+    """
+    for name in filter(None, (partner, previous)):
+        settlement.check_member(name)
+    if previous == partner:
+        raise ConfigError("must be another partner", where="--from", actual=previous)
+    links, wanted = settlement.key_store.read_reference_keys(), set(named)
+    candidates = (
+        record
+        for record in _read_own_records(settlement, days, partner)
+        if record.partner == previous
+        and (not wanted or record.place in wanted)
+        and secret_on_day(links, partner, record.start_ms // DAY_MS) is not None
+    )
+    records, seconds = list[ChangedRecord](), 0
+    while batch := [record._replace(key_number=0) for record in islice(candidates, CALLS_MAX)]:
+        for record, number in zip(batch, look_up_numbers(PartnerTerms(partner, 0), batch), strict=True):
+            if number.is_recognised or (wanted and number != UNKNOWN_NUMBER):
+                records.append(ChangedRecord(record.place, record.start_ms, _number_key(record, number)))
+                seconds += -(-record.talk_ms // 1000)
+        check_size(len(records) or 1)
+    if missing := sorted(wanted - {record.place for record in records}):
+        hint = "It must be your record of this period, known to an agent, and on a day with an agreement"
+        raise ConfigError("this record cannot be reassigned", where=format_period(days), actual=missing[0], hint=hint)
+    if not records:
+        hint = f"Configure [partners.{partner}] at your agents and restart them, or list the records in a file"
+        raise ConfigError(f"no further records are calls with {partner}", where=format_period(days), hint=hint)
+    return Reassignment(records, seconds)
+
+
+def _read_own_records(settlement: SettlementClient, days: Days, partner: str) -> Iterator[RecordToMatch]:
+    """Yield our records of the calls that began on some days, except those that already count for a partner."""
+    links, client = settlement.key_store.read_reference_keys(), settlement.signer.clients[0]
+    reassigned = read_agreed_terms(settlement, links).reassigned
+    with open_export(client, height_since(client, days[0] * DAY_MS - EARLY_MS)) as source:
+        reader = RecordsToMatchReader(settlement.member_id, links, decode(source.genesis() or b"", Genesis), reassigned)
+        for block in source.blocks():
+            own = [one for one in reader.read(block).records if one.is_ours and not one.is_stream]
+            taken = {record.place for record in own if record.partner == partner}
+            yield from (one for one in own if one.place not in taken and days[0] <= one.start_ms // DAY_MS <= days[1])
+
+
+def _number_key(record: RecordToMatch, number: HashedCalledNumber) -> int:
+    """Return the hash of called number and minute that the record would have had; 0 if the number is unknown."""
+    index = record.start_ms // MINUTE_MS - number.first_minute
+    return number.minutes[index] if 0 <= index < len(number.minutes) else 0
+
+
+def send_reassignment(
+    settlement: SettlementClient,
+    partner: str,
+    records: Sequence[ChangedRecord],
+    *,
+    previous: str,
+    reason: str,
+    actor: str,
+) -> list[CorrectionView]:
+    """Reassign records to a partner, after withdrawing them from the previous one if there is one."""
+    sent = []
+    if previous:
+        withdrawn = [record._replace(value=0) for record in records]
+        sent += send_changed_records(settlement, previous, withdrawn, CorrectionKind.WITHDRAW, reason, actor)
+    return sent + send_changed_records(settlement, partner, records, CorrectionKind.REASSIGN, reason, actor)
