@@ -270,7 +270,7 @@ def run_settle(settings: SettleSettings) -> int:
     os.umask(0o077)
     following = SettlementFollower(settings)
     try:
-        pages = PageService(following.tables, settings.settlement.member_id, settings.settlement)
+        pages = PageService(following.tables, settings.settlement, settings.folder, AgentQueries(settings.agents))
         posts = AlertSender(settings.folder, settings.webhook)
         following.progress.alerts = posts.counts
         start_tasks(_periodic_tasks(settings, following, posts), stopped)

@@ -20,7 +20,8 @@ export const showReview = settlementPage("Statements", async (page, { partner, p
   const draw = async (review) => {
     const { disputes } = await requestSettlement("/disputes", { signal });
     shown = review;
-    setContent(page, reviewView(review, disputes, session, async () => {
+    const isReplaced = query.digest && !review.digest.startsWith(query.digest);
+    setContent(page, isReplaced ? h("p", { class: "banner warn", role: "alert" }, `The statement ${query.digest.slice(0, 12)} is not in force. This is the current one for its period.`) : null, reviewView(review, disputes, session, async () => {
       isDraft = false;
       history.replaceState(history.state, "", `#/${statementPath(partner, period)}`);
       await draw(await request());
@@ -30,7 +31,7 @@ export const showReview = settlementPage("Statements", async (page, { partner, p
   await draw(await request());
   // Figures never change under a user who can sign them: the page only updates itself while it is waiting.
   refreshRegularly(signal, async () => {
-    if (shown.state !== "sent" && !isBlocked(shown)) return;
+    if (shown.state === "agreed" || (shown.state !== "sent" && !isBlocked(shown))) return;
     const review = await request().catch(() => shown);
     if (JSON.stringify(review) !== JSON.stringify(shown)) await draw(review).catch(() => {});
   });
@@ -38,6 +39,7 @@ export const showReview = settlementPage("Statements", async (page, { partner, p
 });
 
 const isBlocked = (review) => review.obstacles.some((obstacle) => !obstacle.accept);
+const explanation = ({ text, hint }) => [capitalised(text), hint].filter(Boolean).map((sentence) => sentence.replace(/\.?$/, ".")).join(" ");
 const negated = (amount) => (amount.startsWith("-") ? amount.slice(1) : `-${amount}`);
 
 function reviewView(review, disputes, session, onSigned) {
@@ -45,13 +47,15 @@ function reviewView(review, disputes, session, onSigned) {
   const own = session.member_id;
   const references = new Set(review.lines.map((line) => line.reference));
   const related = disputes.filter((dispute) => dispute.partner === partner && (references.has(dispute.id) || (dispute.first_day <= review.last_day && review.first_day <= dispute.last_day)));
+  const isSignable = state === "draft" || state === "received";
   const origin = state === "draft" ? "Not sent yet" : review.made_by === own ? "Sent by you" : `Sent by ${partner}`;
   return [
     pageHeading(`Statement with ${partner}, ${periodName(period)}`),
     h("p", { class: "lead" }, periodTag(state), ` ${origin}. Calls from ${f.dayName(review.first_day)} to ${f.dayName(review.last_day)}, ${review.time_zone}.`),
+    isSignable ? null : review.obstacles.map((obstacle) => h("p", { class: "banner warn" }, explanation(obstacle))),
     amountsPanel(review, own), linesPanel(review, own), doubtsPanel(review),
     related.length ? section("Disputes", null, disputesTable(related)) : null,
-    state === "draft" || state === "received" ? (session.maySign ? approvalForm(review, own, onSigned) : readOnlyNote()) : null,
+    isSignable ? (session.maySign ? approvalForm(review, own, onSigned) : readOnlyNote()) : null,
     review.signatures.length ? section("Signatures", null, signatureList(review.signatures, review.payments.map(neutralText).join(" and ") || "nothing to pay"),
       h("p", { class: "note" }, "Digest ", fullId(review.digest)),
       state === "sent" && session.maySign ? h("p", { class: "note" }, `Waiting for ${partner}. `, h("a", { href: viewUrl(statementPath(partner, period), { draft: "true" }) }, "Prepare a new statement")) : null) : null,
@@ -149,7 +153,6 @@ function approvalForm(review, own, onSigned) {
     for (const { accept, value } of obstacles.toSorted((a, b) => Number(a.value) - Number(b.value))) accepted[accept] = accept === "unpriced" ? Number(value) : value;
     submitForm(form, "/balances", { partner, period, step: isOurs ? "send" : "agree", digest, ...accepted }, onSigned);
   };
-  const explanation = ({ text, hint }) => [capitalised(text), hint].filter(Boolean).map((sentence) => sentence.replace(/\.?$/, ".")).join(" ");
   return signingForm(isOurs ? "Send this statement" : "Approve this statement", sign,
     obstacles.map((obstacle) => (obstacle.accept
       ? h("label", { class: "accept" }, h("input", { type: "checkbox", required: true }),

@@ -17,7 +17,7 @@ export async function searchSettlement(text, signal) {
   const inAccounts = (list, kind) => accounts.flatMap((account) => account[list]).filter(hasId).map(({ id, partner }) => ({ kind, id, path: `settlement/${kind}/${id}`, about: `with ${partner}` }));
   return [
     ...partners.map((id) => ({ kind: "partner", id, path: `settlement/statements?partner=${id}`, about: "settlement" })),
-    ...statements.map(({ digest, partner, period }) => ({ kind: "statement", id: digest, path: statementPath(partner, period), about: `with ${partner}, ${periodName(period)}` })),
+    ...statements.map(({ digest, partner, period }) => ({ kind: "statement", id: digest, path: `${statementPath(partner, period)}?digest=${digest}`, about: `with ${partner}, ${periodName(period)}` })),
     ...disputes.filter((dispute) => hasId(dispute) || partners.includes(dispute.partner))
       .map(({ id, partner, reason, stage }) => ({ kind: "dispute", id, path: `settlement/dispute/${id}`, about: `with ${partner}, ${reason}, ${stage}` })),
     ...inAccounts("notes", "note"), ...inAccounts("corrections", "correction"),

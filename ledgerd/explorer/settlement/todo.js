@@ -113,7 +113,7 @@ function correctionItems({ partner, corrections, periods, adjustments }) {
 /** Records that name no partner are the same for all accounts, and are listed once. */
 function gapItems(accounts) {
   const texts = accounts.flatMap(({ partner, gaps }) => gaps.filter((gap) => gap.kind !== "unpriced")
-    .map((gap) => (["no-partner", "streaming"].includes(gap.kind) ? capitalised(gap.text) : `With ${partner}: ${gap.text}`)));
+    .map((gap) => (["no-partner", "streaming"].includes(gap.kind) ? gap.text : `${gap.text} (${partner})`)));
   return [...new Set(texts)].map((title) => ({ kind: "Not billed", title, detail: "" }));
 }
 

@@ -1,6 +1,7 @@
 """Writes a statement as a PDF: the amount to pay, its lines, the calls that are not in it, and who signed it.
 
-Both carriers get identical files for the same agreed statement and names.
+Both carriers get identical files for the same agreed statement and names, except that each lists the records that it
+left out itself.
 
 Source: docs/balances.md, "Agree on a balance".
 """
@@ -60,6 +61,8 @@ def render_balance_pdf(
     _write_row(page, ["Interconnect statement"], _FULL, size=20, is_bold=True)
     _write_row(page, [f"Calls from {review.first_day} to {review.last_day}, {review.time_zone}"], _FULL, colour=_SOFT)
     _write_row(page, [STATES[review.state]], _FULL, is_bold=True, colour=_GOOD if review.state == "agreed" else _WARN)
+    for obstacle in review.obstacles if review.state == "agreed" else ():
+        _write_row(page, [f"Do not pay: {obstacle.text}."], _FULL, is_bold=True, colour=_WARN)
     page.ln(3)
     _write_row(page, members, _PARTIES, size=8, colour=_SOFT, has_rule=True)
     _write_row(page, [names[member] for member in members], _PARTIES, size=11)

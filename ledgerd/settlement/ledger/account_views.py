@@ -192,12 +192,12 @@ def find_agreed(
 
 
 def iter_posted_calls(
-    settlement: SettlementClient, tables: DatabaseReader, partner: str, days: Days
+    settlement: SettlementClient, tables: DatabaseReader, partner: str, days: Days, *, ours: bool = False
 ) -> Iterator[PostedCall]:
     """Yield the answered calls of a period, priced as on the statement that ``review_statement`` returns."""
     history, own = read_history(settlement, partner, tables), member_index(settlement.member_id, partner)
     members = pair_of(settlement.member_id, partner)
-    sent = last_agreed(history, days) or history.latest_pending().get(days)
+    sent = last_agreed(history, days) or (None if ours else history.latest_pending().get(days))
     basis = Basis(own) if sent is None else sent.basis
     for start_ms, is_incoming, destination, outcome, currency, height, *sides in iter_calls(tables, partner, days):
         charged_by = own if is_incoming else other_side(own)

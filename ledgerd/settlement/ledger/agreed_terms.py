@@ -18,6 +18,7 @@ from ledger.transaction import Kind
 from ledgerd.settlement.documents.encrypted_messages import OfferWithTerms
 from ledgerd.settlement.documents.terms import PriceRow, terms_digest
 from ledgerd.settlement.ledger.correction_history import find_amendments, find_assignments, find_correction_changes
+from ledgerd.settlement.ledger.notice_history import with_rate_notices
 from ledgerd.settlement.ledger.settlement_client import (
     Correspondence,
     ReceivedOffer,
@@ -81,7 +82,8 @@ def read_partner_terms(
             problems.append(f"agreement {link.number} with {partner}: {received}")
             found.append(PartnerTerms(partner, link.number, first_day=link.day))
         else:
-            found.append(_make_partner_terms(own, partner, received.offered, height or received.height, mail))
+            agreed = _make_partner_terms(own, partner, received.offered, height or received.height, mail)
+            found.append(with_rate_notices(agreed, own, mail))
     if found:
         found[-1] = replace(
             found[-1],

@@ -12,6 +12,7 @@ import msgspec
 
 from ledger.errors import LedgerError
 from ledgerd.remote import ApiFault, Client
+from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.live.live_matching import UNKNOWN_NUMBER, HashedCalledNumber, PartnerTerms
 from ledgerd.settlement.live.partner_records import TOKEN_BYTES, RecordToMatch, short_token
 from ledgerd.vault.call_destinations import (
@@ -19,7 +20,9 @@ from ledgerd.vault.call_destinations import (
     CLOCK_OFFSET_MS_MAX,
     CallDestination,
     CallDestinations,
+    CallParties,
     DestinationQuery,
+    PartiesQuery,
 )
 
 BAD_REQUEST: Final = 400
@@ -54,6 +57,20 @@ class AgentQueries:
                         found[place] = _make_hashed_called_number(called)
             left = unknown
         return found
+
+
+    def look_up_parties(self, record_key: str) -> CallParties | None:
+        """Return the numbers and Call-ID of one of our records; None if no agent has it. Raises LedgerError."""
+        body = msgspec.json.encode(PartiesQuery(record_key))
+        for agent in self._agents:
+            try:
+                parties = agent.post("/v1/records/parties", body, content_type="application/json")
+            except ApiFault as error:
+                get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
+                raise LedgerError("an agent did not return the numbers", hint="Retry later") from None
+            if parties is not None:
+                return msgspec.convert(parties, CallParties)
+        return None
 
 
 def _query_agent(agent: Client, query: DestinationQuery) -> Any:

@@ -5,19 +5,17 @@ Source: docs/settlement-service.md, "In the browser".
 
 from __future__ import annotations
 
-from typing import Any
-
 import msgspec
 
-from ledger.errors import ConfigError
-from ledgerd.settlement.documents.balance import balance_document
-from ledgerd.settlement.documents.balance_pdf import normalize_name_and_address, render_balance_pdf
-from ledgerd.settlement.documents.statement import Statement
+from ledgerd.settlement.accounts.views import Approval, Payment
+from ledgerd.settlement.documents.balance import balance_document, statement_payments
+from ledgerd.settlement.ledger.account_views import read_history
 from ledgerd.settlement.ledger.dispute_history import member_index
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.ledger.statements import agree_to_statement, find_statements, send_statement
+from ledgerd.settlement.ledger.statement_history import SentStatement
+from ledgerd.settlement.ledger.statements import agree_to_statement, send_statement
 from ledgerd.settlement.live.call_database import DatabaseReader
-from ledgerd.settlement.periods import Days, format_period, parse_period_days
+from ledgerd.settlement.periods import format_period, parse_period_days
 from ledgerd.settlement.service.page_requests import BalanceRequest
 
 
@@ -30,10 +28,12 @@ class StatedAmount(msgspec.Struct, frozen=True):
     currency: str
     credited: list[dict[str, str]]
     """Credits from disputes, each with ``dispute``, ``to`` and ``amount``."""
+    payments: list[Payment]
+    """The payment in each currency; the fields above are those of the first."""
 
 
 class StatedBalance(msgspec.Struct, frozen=True):
-    """The balances for a day or month by both carriers' statements; null if a statement is missing or unreadable."""
+    """The balances for a period by both carriers' statements; null if a statement is missing or unreadable."""
 
     partner: str
     period: str
@@ -46,58 +46,56 @@ class StatedBalance(msgspec.Struct, frozen=True):
     """Digest of the partner's statement if we have not agreed to it yet, otherwise empty."""
 
 
+class FoundStatement(msgspec.Struct, frozen=True):
+    """A statement that was found by its digest. A later one may have replaced it."""
+
+    digest: str
+    partner: str
+    period: str
+
+
 def read_stated_balances(settlement: SettlementClient, partner: str = "") -> list[StatedBalance]:
     """Return the balances with a partner, or with all partners, the latest period first."""
-    found = []
+    balances = []
     for name in [partner] if partner else sorted(settlement.partners()):
-        periods = settlement.statements_with(name)
-        mail = settlement.correspondence(name) if periods else None
-        own = member_index(settlement.member_id, name)
-        for one in periods:
-            assert mail is not None
-            digests = (one.digests[own], one.digests[1 - own], one.agreed)
-            sent = [mail.statements.get(digest) if digest is not None else None for digest in digests]
-            ours, theirs, agreed = (None if each is None else _stated_amount(each.statement) for each in sent)
-            to_agree = "" if digests[1] is None or digests[1] in {digests[0], one.agreed} else digests[1].hex()
-            period = format_period((one.first_day, one.last_day))
-            found.append(StatedBalance(name, period, ours, theirs, agreed, one.agreed is not None, to_agree))
-    return sorted(found, key=lambda one: (one.period, one.partner), reverse=True)
+        periods, own = settlement.statements_with(name), member_index(settlement.member_id, name)
+        history = read_history(settlement, name, None)
+        for recorded in periods:
+            digests = (recorded.digests[own], recorded.digests[1 - own], recorded.agreed)
+            sent = [history.find(digest) for digest in digests]
+            # The chain records a week or a half month under its last day, so one entry may have several periods.
+            for days in {each.days for each in sent if each} or {(recorded.first_day, recorded.last_day)}:
+                ours, theirs, agreed = (_stated_amount(each) if each and each.days == days else None for each in sent)
+                is_agreed = recorded.agreed is not None and (agreed is not None or sent[2] is None)
+                is_pending = digests[1] not in {digests[0], recorded.agreed} and (theirs or sent[1] is None)
+                to_agree = digests[1].hex() if digests[1] is not None and is_pending else ""
+                balances.append(StatedBalance(name, format_period(days), ours, theirs, agreed, is_agreed, to_agree))
+    return sorted(balances, key=lambda balance: (balance.period, balance.partner), reverse=True)
 
 
 def send_or_agree_to_statement(
-    settlement: SettlementClient, tables: DatabaseReader, request: BalanceRequest
+    settlement: SettlementClient, tables: DatabaseReader, request: BalanceRequest, actor: str
 ) -> StatedBalance:
-    """Send our statement of a past day or month, or agree to the partner's; return the balance after that.
-
-    Raises LedgerError.
-    """
+    """Send our statement of a period, or agree to the partner's; return the balance after that. Raises LedgerError."""
     days = parse_period_days(request.period)
-    settlement.check_member(request.partner)
-    if request.step == "send":
-        send_statement(settlement, tables, request.partner, days)
-    else:
-        agree_to_statement(
-            settlement, tables, request.partner, days, checks=not request.force, digest_read=request.digest
-        )
-    return next(one for one in read_stated_balances(settlement, request.partner) if one.period == request.period)
+    approval = Approval(actor, request.digest, request.difference, request.unpriced, request.unexplained, request.force)
+    sign = send_statement if request.step == "send" else agree_to_statement
+    sign(settlement, tables, request.partner, days, approval)
+    return next(each for each in read_stated_balances(settlement, request.partner) if each.period == format_period(days))
 
 
-def render_agreed_balance(settlement: SettlementClient, partner: str, days: Days, names: tuple[str, str]) -> bytes:
-    """Return an agreed balance as a PDF page. Raises ConfigError if there is none.
-
-    names: our and the partner's name, address and account; empty: the names on the chain.
-    """
-    found = find_statements(settlement, partner, days)
-    if found is None or found.agreed is None:
-        raise ConfigError("no balance is agreed", where=f"{partner}, {format_period(days)}")
-    given = {
-        who: normalize_name_and_address(text)
-        for who, text in zip((settlement.member_id, partner), names, strict=True)
-        if text
-    }
-    return render_balance_pdf(found.agreed, given)
+def find_digests(settlement: SettlementClient, digits: str) -> list[FoundStatement]:
+    """Return the statements with all partners whose digest begins with these hexadecimal digits."""
+    return [
+        FoundStatement(digest.hex(), partner, format_period((period.first_day, period.last_day)))
+        for partner in sorted(settlement.partners())
+        for digest, sent in settlement.correspondence(partner).statements.items()
+        if digest.hex().startswith(digits)
+        for period in [sent.statement.period]
+    ]
 
 
-def _stated_amount(statement: Statement) -> StatedAmount:
-    balance: dict[str, Any] = balance_document(statement)
-    return StatedAmount(balance["pays"], balance["to"], balance["amount"], balance["currency"], balance["credited"])
+def _stated_amount(sent: SentStatement) -> StatedAmount:
+    balance = balance_document(sent.statement, sent.details)
+    pays, to, amount, currency, credited = (balance[name] for name in ("pays", "to", "amount", "currency", "credited"))
+    return StatedAmount(pays, to, amount, currency, credited, statement_payments(sent.statement, sent.details))
