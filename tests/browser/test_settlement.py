@@ -72,8 +72,8 @@ async def enter(page: Page, token: str) -> None:
 async def test_an_analyst_goes_from_the_day_to_a_call_by_keyboard(
     page: Page, settled: Settled, tmp_path: Path, faults: list[str]
 ) -> None:
-    with serve_socket(settled.folder, settled.ours.tables, pages_of(settled.ours)):
-        await show(page, settled.node, "settlement")
+    with serve_socket(settled.folder, settled.ours.tables, pages_of(settled.ours, settled.folder)):
+        await show(page, settled.node, "settlement?period=latest")
         await enter(page, "lt_wrong")
         await expect(page.get_by_role("alert")).to_have_text("The token is not known here")
         faults.clear()  # the browser's own words for two answers of 401
@@ -82,7 +82,7 @@ async def test_an_analyst_goes_from_the_day_to_a_call_by_keyboard(
         await expect(table).to_contain_text(MARKUP)
         await expect(page.get_by_text("1,200 of streaming sessions, which name no partner")).to_be_visible()
         await expect(page.get_by_role("region", name="Trunks with the largest differences")).to_contain_text("bravo-1")
-        await expect(page.get_by_role("region", name="Amounts due", exact=True)).to_contain_text("you pay")
+        await expect(page.get_by_role("region", name="Charges by month", exact=True)).to_contain_text("you pay")
         quality = page.get_by_role("table", name="Voice quality by your trunk").get_by_role("row").last
         await expect(quality).to_contain_text(re.compile(r"bravo-1.*10.*4\.15.*20\.0", re.DOTALL))
         async with page.expect_download() as download:
@@ -127,7 +127,7 @@ async def test_all_sums_are_made_of_what_is_shown(
         UPDATE book.settled SET price_ours = price_ours * 70, price_theirs = price_theirs * 70,
             direction = CASE WHEN why = 'talk' OR hash(record_ours) % 3 = 0 THEN 'incoming' ELSE 'outgoing' END;
         UPDATE book.settled SET destination = 'place ' || hash(record_ours) % 9 WHERE outcome = 'matched'""")
-    with serve_socket(settled.folder, settled.ours.tables, pages_of(settled.ours)):
+    with serve_socket(settled.folder, settled.ours.tables, pages_of(settled.ours, settled.folder)):
         await show(page, settled.node, "settlement?partner=bravo")
         faults.clear()
         await enter(page, settled.node.token)
@@ -135,7 +135,7 @@ async def test_all_sums_are_made_of_what_is_shown(
         assert sum(amount_of(row[-1]) for row in reasons) == amount_of(total[-1]) != 0
         headline = await page.locator(".tile", has_text="Difference in money").locator(".sum").inner_text()
         assert amount_of(headline.replace("\xa0", "")) == abs(amount_of(total[-1]))
-        *lines, we_charge, they_charge, owed = await read_cells(page, "Statement")
+        *lines, we_charge, they_charge, owed = await read_cells(page, "Charges by destination")
         by_way = [sum(amount_of(row[-1]) for row in lines if row[0] == way) for way in ("incoming", "outgoing")]
         assert by_way == [amount_of(we_charge[-1]), amount_of(they_charge[-1])]
         assert by_way[0] - by_way[1] == amount_of(owed[-1])
@@ -171,7 +171,7 @@ async def test_a_called_number_that_differs_is_among_the_values_and_either_recor
         WHERE record_ours = ? AND record_theirs = ?""",
         [ours, theirs],
     )
-    with serve_socket(settled.folder, settled.ours.tables, pages_of(settled.ours)):
+    with serve_socket(settled.folder, settled.ours.tables, pages_of(settled.ours, settled.folder)):
         await show(page, settled.node, f"settlement/call/{ours}")
         await enter(page, settled.node.token)
         faults.clear()
@@ -184,7 +184,7 @@ async def test_a_called_number_that_differs_is_among_the_values_and_either_recor
 
 async def test_a_printed_page_has_all_columns(page: Page, settled: Settled, faults: list[str]) -> None:
     a4_px = 794 - 2 * 45  # 210 mm without margins, at 96 dots per inch
-    with serve_socket(settled.folder, settled.ours.tables, pages_of(settled.ours)):
+    with serve_socket(settled.folder, settled.ours.tables, pages_of(settled.ours, settled.folder)):
         await show(page, settled.node, "settlement?partner=bravo")
         faults.clear()
         await enter(page, settled.node.token)
@@ -198,8 +198,8 @@ async def test_a_printed_page_has_all_columns(page: Page, settled: Settled, faul
 
 
 async def test_what_is_found_meanwhile_appears_by_itself(page: Page, settled: Settled, faults: list[str]) -> None:
-    with serve_socket(settled.folder, settled.ours.tables, pages_of(settled.ours)):
-        await show(page, settled.node, "settlement")
+    with serve_socket(settled.folder, settled.ours.tables, pages_of(settled.ours, settled.folder)):
+        await show(page, settled.node, "settlement?period=latest")
         faults.clear()
         await enter(page, settled.node.token)
         table = page.get_by_role("table", name="Calls that differ")
@@ -215,8 +215,8 @@ async def test_what_is_found_meanwhile_appears_by_itself(page: Page, settled: Se
 @pytest.mark.parametrize("width", [320, 640, 1011])
 async def test_it_fits(page: Page, settled: Settled, width: int, faults: list[str]) -> None:
     await page.set_viewport_size({"width": width, "height": 780})
-    with serve_socket(settled.folder, settled.ours.tables, pages_of(settled.ours)):
-        await show(page, settled.node, "settlement")
+    with serve_socket(settled.folder, settled.ours.tables, pages_of(settled.ours, settled.folder)):
+        await show(page, settled.node, "settlement?period=latest")
         faults.clear()
         await enter(page, settled.node.token)
         await expect(page.get_by_role("region", name="Trunks with the largest differences")).to_be_visible()
@@ -231,7 +231,9 @@ async def test_what_takes_long_to_sign_is_waited_for(page: Page, settled: Settle
     opened = msgspec.json.encode(OPENED).decode()
     answers = {
         "/disputes": (200, f'{{"disputes":[{opened}],"reasons":{{"duration":"calls that are longer"}}}}'),
-        "?period=latest&limit=1": (200, '{"owed":[{"partner":"bravo","month":"2026-10"}]}'),
+        "/session": (200, '{"name":"analyst","roles":["settle"],"member_id":"alfa"}'),
+        "/accounts": (200, '{"accounts":[],"problems":[]}'),
+        f"/disputes/{OPENED.id}/calls": (200, '{"calls":[],"total":0,"doubtful":0}'),
         "/claim?partner=bravo&period=2026-10&reason=duration": (
             200,
             '{"calls":[],"total":0,"unpriced":0,"amount":"0.00"}',

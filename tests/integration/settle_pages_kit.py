@@ -1,7 +1,8 @@
-"""What ``ledger-settle run`` answers to pages, of a member that has written no letters to anybody."""
+"""What ``ledger-settle run`` answers to pages, for a member that has sent no messages to anybody."""
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import cast
 
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
@@ -10,19 +11,25 @@ from tests.ledgerd.settlement.live_days import Carrier
 
 
 class Alone:
-    """All that is asked of a member where there are no disputes and statements."""
+    """The client of a member without agreements, disputes and statements."""
 
     member_id = "alfa"
+    check_member = SettlementClient.check_member
+
+    def __init__(self) -> None:
+        self.signer = self
+
+    def get(self, path: str) -> dict[str, object]:
+        assert path == "/v1/members"
+        return {"members": [{"member_id": "alfa"}, {"member_id": "bravo"}]}
 
     def partners(self) -> set[str]:
-        """Return nobody."""
         return set()
 
-    def statements_with(self, _partner: str) -> list[object]:
-        """Return nothing."""
-        return []
+    def agreement_with(self, _partner: str) -> None:
+        return None
 
 
-def pages_of(carrier: Carrier) -> PageService:
+def pages_of(carrier: Carrier, folder: Path) -> PageService:
     """Return what answers for a carrier."""
-    return PageService(carrier.tables, "alfa", cast("SettlementClient", Alone()))
+    return PageService(carrier.tables, cast("SettlementClient", Alone()), folder)

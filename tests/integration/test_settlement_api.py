@@ -12,7 +12,7 @@ import pytest
 from ledgerd.backup.files_to_copy import SOCKET_NAME
 from ledgerd.runtime.keyfile import new_token
 from ledgerd.settlement.ledger.disputes import Dispute
-from ledgerd.settlement.service import page_service as settle_pages
+from ledgerd.settlement.service import page_signing
 from ledgerd.settlement.service.database_socket import serve_socket
 from ledgerd.settlement.service.page_requests import page_requester
 from ledgerd.settlement.service.page_service import _REASONS
@@ -46,7 +46,7 @@ def ours() -> Carrier:
 @pytest.fixture
 def folder(tmp_path: Path, ours: Carrier) -> Iterator[Path]:
     (tmp_path / "settle").mkdir()
-    with serve_socket(tmp_path / "settle", ours.tables, pages_of(ours)):
+    with serve_socket(tmp_path / "settle", ours.tables, pages_of(ours, tmp_path / "settle")):
         yield tmp_path / "settle"
 
 
@@ -73,6 +73,14 @@ async def test_an_analyst_sees_a_day_and_each_of_its_calls(tmp_path: Path, folde
             assert await ask(api, f"/v1/settlement/calls/{call['record_ours'] or call['record_theirs']}") == (200, call)
 
 
+async def test_the_session_names_the_token_and_the_member(tmp_path: Path, folder: Path) -> None:
+    async with serving(tmp_path, tokens=TOKENS, settlement=page_requester(folder)) as api:
+        session = {"name": "analyst", "roles": ["settle", "settle-read"], "member_id": "alfa"}
+        assert await ask(api, "/v1/settlement/session") == (200, session)
+        for path in ("accounts", "unpriced", "transit", "statements?digest=abcd"):
+            assert (await ask(api, f"/v1/settlement/{path}"))[0] == 200
+
+
 async def test_all_that_differs_comes_part_by_part(tmp_path: Path, folder: Path) -> None:
     async with serving(tmp_path, tokens=TOKENS, settlement=page_requester(folder)) as api:
         _, whole = await ask(api, DAY)
@@ -88,7 +96,7 @@ async def test_what_takes_long_to_sign_is_waited_for_again(
 ) -> None:
     is_final = threading.Event()
 
-    monkeypatch.setattr(settle_pages, "open_dispute", lambda *_, **_more: is_final.wait(30) and OPENED)
+    monkeypatch.setattr(page_signing, "open_dispute", lambda *_, **_more: is_final.wait(30) and OPENED)
     claim = {"partner": "bravo", "period": "2026-12", "reason": "duration"}
     async with serving(tmp_path, tokens=TOKENS, settlement=page_requester(folder)) as api:
         status, told = await api.post("/v1/settlement/disputes?wait=0", claim, Authorization=f"Bearer {SETTLE}")
@@ -107,7 +115,11 @@ async def test_what_takes_long_to_sign_is_waited_for_again(
         ("/v1/settlement?after=first", 400, "not the place of a record"),
         ("/v1/settlement/differences?limit=2001", 400, "no such number"),
         ("/v1/settlement?period=2026-13", 400, "no such period"),
-        ("/v1/settlement?partner=Bravo%20Ltd", 400, "not the name of a member"),
+        ("/v1/settlement?partner=Bravo%20Ltd", 400, "no such partner"),
+        ("/v1/settlement?partner=brawo", 409, "no such partner"),
+        ("/v1/settlement/statements?digest=xyz", 400, "invalid digest"),
+        ("/v1/settlement/statements/bravo/2026-12?draft=yes", 400, "must be true or false"),
+        (f"/v1/settlement/calls/{'ab' * 32}/3/parties", 403, "role private"),
         ("/v1/settlement?order=random", 400, "no such order"),
         ("/v1/settlement/calls/ab/3", 400, "not the place of a record"),
         (f"/v1/settlement/calls/{'ab' * 32}/3", 404, "no call with a partner has this record"),
@@ -122,10 +134,13 @@ async def test_questions_without_an_answer(tmp_path: Path, folder: Path, path: s
 @pytest.mark.parametrize(
     ("path", "body", "said"),
     [
-        ("disputes", {"partner": "Bravo", "period": "2026-12", "reason": "duration"}, "not the name of a member"),
+        ("disputes", {"partner": "Bravo", "period": "2026-12", "reason": "duration"}, "no such partner"),
         ("disputes", {"partner": "bravo", "period": "December", "reason": "duration"}, "no such period"),
         ("disputes", {"partner": "bravo", "period": "2026-12"}, "reason"),
         ("disputes", {"partner": "bravo", "period": "2026-12", "reason": "rate", "sum": 1}, "sum"),
+        ("notes", {"partner": "bravo", "period": "2026-12", "kind": "gift", "amount": "1", "words": ""}, "gift"),
+        ("corrections", {"partner": "bravo", "period": "2026-12", "kind": "withdraw", "reason": "x"}, "exactly one"),
+        ("rates", {"partner": "bravo", "file": {"name": "a.csv", "data": "not base64"}}, "base64"),
         ("disputes/12", {"step": "accept"}, "not the id of a dispute"),
         (f"disputes/{'ab' * 32}", {"step": "decide"}, "decide"),
     ],

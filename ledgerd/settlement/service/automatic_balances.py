@@ -17,10 +17,10 @@ import msgspec
 from ledger.errors import ConfigError, LedgerError
 from ledger.state.agreements import DAY_MS
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.documents.balance import describe_balance
 from ledgerd.settlement.accounts.entries import other_side
 from ledgerd.settlement.accounts.posting import deviation
 from ledgerd.settlement.accounts.views import Approval
+from ledgerd.settlement.documents.balance import describe_balance
 from ledgerd.settlement.ledger.account_state import AccountState, open_account
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.ledger.statements import StatementMismatch, agree_to_statement, send_statement

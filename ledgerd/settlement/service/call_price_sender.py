@@ -17,8 +17,8 @@ from ledger.state.agreements import DAY_MS
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.documents.claims import CALL_MESSAGES_MAX
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
-from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.ledger.statements import list_unreported_prices
+from ledgerd.settlement.live.call_database import DatabaseReader
 
 PAUSE_MS: Final = 480_000
 """Pause after a message to a partner, because the chain accepts only a limited number per day."""

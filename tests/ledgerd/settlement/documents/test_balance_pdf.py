@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import re
-import zlib
+from io import BytesIO
 from pathlib import Path
 
+import pdfplumber
 import pytest
+from msgspec.structs import replace
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.documents.balance import balance_document
+from ledgerd.settlement.accounts.lines import make_gap
+from ledgerd.settlement.accounts.views import Obstacle, Signature, StatementReview
+from ledgerd.settlement.documents.balance import balance_document, statement_lines, statement_payments
 from ledgerd.settlement.documents.balance_pdf import render_balance_pdf
 from ledgerd.settlement.documents.fonts import Font, find_fonts
 from ledgerd.settlement.documents.statement import Charge, Credit, Statement, StatementPeriod
+from ledgerd.settlement.documents.statement_rows import statement_signatures
 from ledgerd.settlement.documents.sum_tree import SumNode
 
 TOTALS = (SumNode(bytes(32), 96, 13_237, 43_649), SumNode(bytes(32), 104, 19_287, 66_351))
@@ -25,10 +30,21 @@ STATEMENT = Statement(
 )
 
 
+REVIEW = StatementReview(
+    *("bravo", "2026-12", "2026-12-01", "2026-12-31", "UTC", "agreed", "alfa", "ab" * 32),
+    *(statement_lines(STATEMENT, None), statement_payments(STATEMENT, None), [], [], []),
+    *([make_gap("unpriced", 3, 6_000)], [], [Signature("alfa", "agree", "billing", 1_798_761_600_000, ["0.10 EUR"])]),
+)
+
+
+def render(names, review=REVIEW, fonts=()):
+    both = {"alfa": "alfa", "bravo": "bravo"} | names
+    return render_balance_pdf(review, statement_signatures(review), both, chain_id=bytes(32), user_fonts=fonts)
+
+
 def text_of(pdf: bytes) -> str:
-    """Return what is written in letters that need no font."""
-    pages = [zlib.decompress(data) for data in re.findall(rb"stream\n(.*?)\nendstream", pdf, flags=re.DOTALL)[:1]]
-    return b"\n".join(re.findall(rb"\((.*?)\) Tj", b"".join(pages))).decode("latin-1")
+    with pdfplumber.open(BytesIO(pdf)) as document:
+        return "\n".join(page.extract_text() for page in document.pages)
 
 
 def test_a_balance_is_between_charges_and_credits() -> None:
@@ -39,15 +55,31 @@ def test_a_balance_is_between_charges_and_credits() -> None:
     assert [(each["to"], each["amount"]) for each in balance["credited"]] == [("alfa", "0.50")]
 
 
-@pytest.mark.slow
-def test_a_page_says_who_pays_whom_what() -> None:
-    page = render_balance_pdf(STATEMENT, {"bravo": "Bravo Télécom SARL\nIBAN FR00"})
-    assert page.startswith(b"%PDF")
-    assert page == render_balance_pdf(STATEMENT, {"bravo": "Bravo Télécom SARL\nIBAN FR00"})
-    written = text_of(page).splitlines()
-    assert written.index("alfa") < written.index("Bravo Télécom SARL") < written.index("1.78 EUR")
-    assert {"IBAN FR00", "4.36", "6.64", "0.50", "credited to alfa, dispute dcdcdcdc"} <= set(written)
-    assert "Calls from 2026-12-21 to 2027-01-20, UTC" in written
+def test_the_pdf_has_the_amount_its_lines_the_gaps_and_the_signatures() -> None:
+    pdf = render({"bravo": "Bravo Télécom SARL\nIBAN FR00"})
+    assert pdf == render({"bravo": "Bravo Télécom SARL\nIBAN FR00"})
+    assert {
+        *("Agreed by both carriers", "alfa Bravo Télécom SARL", "IBAN FR00", "alfa pays bravo", "1.78 EUR"),
+        *("Total 1.78", "Calls without a price, counted as zero: 3 calls, 100.0 minutes"),
+        *("2027-01-01 00:00:00 billing Approved the statement: alfa pays bravo 1.78 EUR", f"Digest {'ab' * 32}"),
+    } <= set(text_of(pdf).splitlines())
+    assert re.findall(r" (-?\d+\.\d\d)$", text_of(pdf), re.MULTILINE) == ["-4.36", "6.64", "-0.50", "1.78"]
+    assert "0.10 EUR" in text_of(pdf)
+
+
+def test_a_statement_that_is_not_in_force_says_so() -> None:
+    assert "Draft: not sent" in text_of(render({}, replace(REVIEW, state="draft")))
+    assert "Do not pay: superseded" in text_of(render({}, replace(REVIEW, obstacles=[Obstacle("overlap", "superseded")])))
+
+
+def test_many_lines_continue_on_further_pages() -> None:
+    text = text_of(render({}, replace(REVIEW, lines=REVIEW.lines[-1:] * 45)))
+    assert (text.count("Dispute dcdcdcdc"), text.count("Digest")) == (45, 1)
+
+
+def test_a_signer_without_a_font_does_not_prevent_the_pdf() -> None:
+    review = replace(REVIEW, signatures=[Signature("bravo", "send", "\U0010fff0", None)])
+    assert "U0010fff0" in text_of(render({}, review))
 
 
 @pytest.fixture(name="cyrillic")
@@ -88,6 +120,6 @@ def test_fonts_are_found_by_their_letters(cyrillic: Path) -> None:
 
 
 def test_names_of_any_script_are_written(cyrillic: Path) -> None:
-    page = render_balance_pdf(STATEMENT, {"alfa": "Связь"}, [cyrillic / "test.ttf"])
+    page = render({"alfa": "Связь"}, fonts=[cyrillic / "test.ttf"])
     assert b"/FontFile2" in page
     assert "bravo" in text_of(page)
