@@ -67,7 +67,9 @@ def read_account(settlement: SettlementClient, tables: DatabaseReader, partner: 
 
 def _list_periods(account: AccountState) -> Iterator[AccountPeriod]:
     def make(days: Days, state: PeriodState, digest: bytes, payments: list[Payment]) -> AccountPeriod:
-        return AccountPeriod(format_period(days), *map(format_day, days), state, digest.hex(), payments)
+        return AccountPeriod(
+            format_period(days), format_day(days[0]), format_day(days[1]), state, digest.hex(), payments
+        )
 
     books, history = account.books, account.history
     in_force = {statement.digest for statement in books.in_force}
@@ -199,12 +201,12 @@ def find_agreed(
 
 
 def iter_posted_calls(
-    settlement: SettlementClient, tables: DatabaseReader, partner: str, days: Days
+    settlement: SettlementClient, tables: DatabaseReader, partner: str, days: Days, *, ours: bool = False
 ) -> Iterator[PostedCall]:
     """Yield the answered calls of a period, priced as on the statement that ``review_statement`` returns."""
     history, own = read_history(settlement, partner, tables), member_index(settlement.member_id, partner)
     members = pair_of(settlement.member_id, partner)
-    sent = last_agreed(history, days) or history.latest_pending().get(days)
+    sent = last_agreed(history, days) or (None if ours else history.latest_pending().get(days))
     basis = Basis(own) if sent is None else sent.basis
     for start_ms, is_incoming, destination, outcome, currency, height, *sides in iter_calls(tables, partner, days):
         charged_by = own if is_incoming else other_side(own)

@@ -83,8 +83,8 @@ def read_partner_terms(
             problems.append(f"agreement {link.number} with {partner}: {received}")
             found.append(PartnerTerms(partner, link.number, first_day=link.day))
         else:
-            terms = _make_partner_terms(own, partner, received.offered, height or received.height, mail)
-            found.append(with_rate_notices(terms, own, mail))
+            agreed = _make_partner_terms(own, partner, received.offered, height or received.height, mail)
+            found.append(with_rate_notices(agreed, own, mail))
     if found:
         found[-1] = replace(
             found[-1],
@@ -150,8 +150,7 @@ def _make_partner_terms(
 ) -> PartnerTerms:
     """Return the terms of an agreement from our point of view, with the price lists. height: when it was made."""
     offer, terms = offered.offer, offered.terms
-    billing = mail.billing_of(terms)
-    currencies = [terms.currency] * 2 if billing is None else billing.currencies
+    billing, currencies = mail.billing_of(terms), mail.currencies_of(terms)
     decks: list[Sequence[PriceRow]] = [mail.prices[pin.digest] if pin is not None else () for pin in terms.decks]
     conditions = [mail.conditions.get(pin.digest) if pin is not None else None for pin in terms.decks]
     at = pair_of(own, partner).index(own)

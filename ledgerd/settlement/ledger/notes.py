@@ -167,6 +167,5 @@ def _agreed_currencies(settlement: SettlementClient, partner: str) -> list[str]:
     entry, mail = settlement.agreement_with(partner), settlement.correspondence(partner)
     for received in mail.offers:
         if entry is not None and received.offered.offer.terms == entry.terms:
-            billing = mail.billing_of(received.offered.terms)
-            return [received.offered.terms.currency] * 2 if billing is None else billing.currencies
+            return mail.currencies_of(received.offered.terms)
     raise ConfigError("there is no agreement with this partner", where=partner)

@@ -122,6 +122,11 @@ class Correspondence:
         sent = (billing for _, _, billing in self.account_messages(BillingTerms))
         return next((billing for billing in sent if billing_digest(billing) == terms.salt), None)
 
+    def currencies_of(self, terms: Terms) -> list[str]:
+        """Return the currency in which each carrier charges, in the order of their names."""
+        billing = self.billing_of(terms)
+        return [terms.currency] * 2 if billing is None else billing.currencies
+
 
 class SettlementClient:
     """Makes agreements, sends messages and submits statements and disputes for one member, through a node.
