@@ -1,4 +1,4 @@
-"""Three carriers with real nodes, agents and settlement services, and last month's calls from the first to the third."""
+"""Three carriers with real nodes, agents and settlement services, and last month's calls through all three."""
 
 from __future__ import annotations
 

@@ -13,7 +13,7 @@ import typer
 
 from ledgerd.cli.command_groups import CommandGroup
 from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
-from ledgerd.cli.settle.balance import open_database_copy
+from ledgerd.cli.settle.balance import current_user, open_database_copy
 
 if TYPE_CHECKING:
     from ledgerd.settlement.ledger.rates import NoticeDetails, RateView
@@ -36,7 +36,6 @@ def send(
     is_dry: Annotated[bool, typer.Option("--dry-run", help="Show the changes, but send nothing.")] = False,
 ) -> None:
     """Send a partner a rate notice. It is signed with your submit key, and needs no acceptance."""
-    from ledgerd.cli.settle.balance import current_user
     from ledgerd.settlement.ledger.rates import describe_notice, draft_notice, send_notice
 
     settlement = at.open()

@@ -24,6 +24,7 @@ from ledgerd.cli.settle import (
     rates,
     run,
     statement,
+    transit,
 )
 from ledgerd.cli.settle.file_options import FileOptions, ReportOptions, prepare_call_files, print_report
 
@@ -56,6 +57,7 @@ app.command("account")(agreement.add_settlement_options(balance.account))
 run.add_commands(app)
 app.command("invoice")(invoice.invoice)
 app.command("statement")(statement.statement)
+app.command("transit")(transit.transit)
 app.command("arbiter")(arbiter.arbiter)
 
 

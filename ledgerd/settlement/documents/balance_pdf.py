@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Final, Literal, cast
 
 from ledger.errors import ConfigError
 from ledgerd.settlement.accounts.views import Payment, StatementReview
@@ -177,7 +177,7 @@ def _write_row(
         # Text that is aligned left keeps a distance from the next column.
         width_mm -= 3 if align == "L" and len(columns) > 1 else 0
         lines = page.multi_cell(width_mm, line_mm, text, align=align, dry_run=is_dry, output="LINES", new_x="LEFT")
-        return line_mm * len(lines)  # type: ignore[arg-type]
+        return line_mm * len(cast("list[str]", lines))
 
     texts = [cell.split("\n") for cell in cells]
     height_mm = 2 * PADDING_MM + max(

@@ -16,7 +16,8 @@ import msgspec
 
 from ledger.errors import ConfigError
 from ledger.partner_references import DAY_MS
-from ledgerd.settlement.live.billing_totals import CHARGES_SQL, IS_ANSWERED, Balance, make_balances
+from ledgerd.settlement.live.account_calls import IS_ANSWERED
+from ledgerd.settlement.live.billing_totals import CHARGES_SQL, Balance, make_balances
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.difference_totals import GAIN_SQL, REASON_SQL
 from ledgerd.settlement.money import format_total, to_call_units

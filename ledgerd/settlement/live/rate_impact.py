@@ -19,8 +19,9 @@ from ledgerd.settlement.live.bulk_insert import create_table
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.live_matching import CALLED_NUMBER_SQL, INCOMING, OUTGOING, load_prices
 from ledgerd.settlement.live.partner_terms import PartnerTerms
-from ledgerd.settlement.money import CallRounding, format_total
+from ledgerd.settlement.money import format_total
 from ledgerd.settlement.periods import Days, format_period, period_of
+from ledgerd.settlement.prices.increments import CallRounding
 from ledgerd.settlement.prices.price_conditions import condition_name_sql
 from ledgerd.settlement.prices.price_list import PriceList
 from ledgerd.settlement.prices.rating import price_calls

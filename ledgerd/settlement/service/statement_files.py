@@ -68,7 +68,7 @@ def read_signatures(settlement: SettlementClient, review: StatementReview) -> li
 
 
 def write_calls_csv(file: TextIO, review: StatementReview, calls: Iterable[PostedCall]) -> None:
-    """Write a row for each call and each other line of a statement. In each currency, ``amount`` adds up to the total."""
+    """Write a row for each call and adjustment of a statement. In each currency, ``amount`` adds up to the total."""
     writer = csv.DictWriter(file, CSV_COLUMNS)
     writer.writeheader()
     writer.writerows(_csv_rows(review, calls))
