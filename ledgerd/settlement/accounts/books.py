@@ -154,7 +154,8 @@ class Books:
         supersedes the other.
         """
         kept: list[BilledStatement] = []
-        for statement in sorted(self.statements[::-1], key=lambda each: each.days[0] - each.days[1]):
+        shortest_first = sorted(self.statements, key=lambda each: each.days[1] - each.days[0])
+        for statement in reversed(shortest_first):
             if not any(overlaps(statement.days, other.days) for other in kept):
                 kept.append(statement)
         digests = {statement.digest for statement in kept}
