@@ -93,8 +93,7 @@ CREATE TABLE known_number (partner VARCHAR, place VARCHAR, start_ms BIGINT, pref
 """
 )
 """The table ``applied`` begins empty, so the service reads all calls again whose keys it still has."""
-_PUBLIC_COLUMNS: Final = """COLUMNS(c -> c NOT IN ('found_ms', 'billed_ms', 'height_ours', 'height_theirs',
-    'is_corrected', 'transit_key'))"""
+_PUBLIC_COLUMNS: Final = "* EXCLUDE (found_ms, billed_ms, height_ours, height_theirs, is_corrected, transit_key)"
 """The columns of ``call_row`` that the view ``call`` has."""
 _VIEWS: Final = f"""
 CREATE OR REPLACE VIEW left_out AS
