@@ -99,7 +99,7 @@ function leftOutNote({ left_out: counts = {} }) {
 /** Return rows grouped by currency, as a list of [currency, rows]. */
 const byCurrency = (rows) => [...Map.groupBy(rows.filter((row) => row.currency), (row) => row.currency)];
 
-const advantageText = (amount) => (isZero(amount) ? "both sides' records give the same amount" : `${amount.startsWith("-") ? "their" : "your"} records are more in your favour`);
+const advantageText = (amount) => (isZero(amount) ? "both sides' records give the same amount" : `in ${amount.startsWith("-") ? "the partner's" : "your"} favour if your records are right`);
 
 function tiles({ outcomes, balances }, period) {
   const calls = Object.values(outcomes).reduce((sum, count) => sum + count, 0);

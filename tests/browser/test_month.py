@@ -72,7 +72,7 @@ async def test_a_month_with_a_transit_carrier(browser, network, tmp_path):
 
 async def correct_a_call(gamma, beta):
     await gamma.go("Calls")
-    await gamma.page.get_by_role("row").filter(has_text="talk time differs").get_by_role("link").first.click()
+    await gamma.page.get_by_role("table", name="Calls that differ").locator("tbody a").first.click()
     await gamma.sees("+447700900009", "+442079460123", "9@alpha.example")
     await gamma.page.get_by_label("Duration, seconds").fill(str(60 * CALLS[9].minutes - 5))
     await gamma.page.get_by_label("Reason for the correction").fill("BYE was lost")

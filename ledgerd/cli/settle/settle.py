@@ -58,7 +58,6 @@ run.add_commands(app)
 app.command("transit")(transit.transit)
 app.command("invoice")(invoice.invoice)
 app.command("statement")(statement.statement)
-app.command("transit")(transit.transit)
 app.command("arbiter")(arbiter.arbiter)
 
 
