@@ -76,7 +76,7 @@ def find_disagreements(
     draft: what the statement must be by our books. is_outdated: the books have changed since it was made.
     """
     for currency, amount in deviation(draft.entries, stated).items():
-        money = f"{format_amount(amount)} {currency}"
+        money = f"{Decimal(format_amount(amount)):,} {currency}"
         if is_outdated:
             text = f"the statement is out of date: calls, rates or disputes worth {money} have changed since"
             yield Obstacle("stale", text, "Ask the partner for a new statement, or send yours")
@@ -87,7 +87,7 @@ def find_disagreements(
     for currency, (calls, amount) in sorted(draft.differences.items()):
         if round_total(amount) > round_total(threshold.limit(draft.entries, currency)):
             what = "a call of this period differs" if calls == 1 else f"{calls:,} calls of this period differ"
-            text = f"{what} by {format_total(amount)} {currency} in total"
+            text = f"{what} by {Decimal(format_total(amount)):,} {currency} in total"
             yield Obstacle("difference", text, "Dispute the calls, or accept this", "difference", format_total(amount))
 
 

@@ -7,6 +7,7 @@ Source: docs/protocol.md, "Accounts".
 
 from __future__ import annotations
 
+import re
 from enum import IntEnum
 from hashlib import sha256
 from typing import Annotated, Final, Literal
@@ -23,12 +24,15 @@ from ledgerd.settlement.periods import Cycle
 CORRECTED_RECORDS_MAX: Final = 1_000
 """Largest number of records in one message."""
 ACTOR_CHARACTERS_MAX: Final = 64
+ACTOR_DIGITS_MAX: Final = 6
+OVERRIDES_MAX: Final = 8
 _BILLING: Final = b"ledgerd/settlement/billing/1\0"
 
 Zone = Annotated[
     str, Meta(pattern=r"^(?!([^0-9]*[0-9]){3})[A-Za-z0-9_+/-]{1,40}\Z", max_length=40, description="a time zone")
 ]
-Actor = Annotated[str, Meta(pattern=r"^[^\x00-\x1f\x7f]{0,64}\Z", max_length=ACTOR_CHARACTERS_MAX)]
+Actor = Annotated[str, Meta(pattern=r"^(?!(\D*\d){7})[^\x00-\x1f\x7f]{0,64}\Z", max_length=ACTOR_CHARACTERS_MAX)]
+"""The name of a token or user. It has at most six digits, fewer than a telephone number."""
 
 
 class StatementDetails(Wire, frozen=True, tag=1):
@@ -133,7 +137,7 @@ class SignedStep(Wire, frozen=True, tag=6):
     step: Literal["send", "agree", "open", "accept", "reject", "counter", "withdraw", "refer", "decide"]
     actor: Actor
     time_ms: TimeMs
-    overrides: Annotated[list[Annotated[str, Meta(pattern=r"^[ -~]{1,200}\Z", max_length=200)]], Meta(max_length=8)]
+    overrides: Annotated[list[Comment], Meta(max_length=OVERRIDES_MAX)]
     """What the actor accepted in order to sign, such as a difference of 0.10 EUR."""
 
 
@@ -156,5 +160,6 @@ def default_billing(currency: str) -> BillingTerms:
 
 
 def clean_actor(name: str) -> str:
-    """Return the name of a user or token as a message can contain it."""
-    return "".join(character for character in name if character.isprintable())[:ACTOR_CHARACTERS_MAX]
+    """Return the name of a user or token as a message can contain it: with only its last six digits."""
+    printable = "".join(character for character in name if character.isprintable())[:ACTOR_CHARACTERS_MAX]
+    return re.sub(rf"\d(?=(\D*\d){{{ACTOR_DIGITS_MAX}}})", "*", printable)

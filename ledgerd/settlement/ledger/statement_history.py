@@ -20,6 +20,7 @@ from ledgerd.settlement.accounts.entries import SIDES, Entry, Side, other_side
 from ledgerd.settlement.accounts.views import Signature
 from ledgerd.settlement.documents.account_messages import SignedStep, StatementDetails
 from ledgerd.settlement.documents.balance import statement_entries
+from ledgerd.settlement.documents.comments import comment_text
 from ledgerd.settlement.documents.statement import Statement
 from ledgerd.settlement.ledger.settlement_client import Correspondence
 from ledgerd.settlement.live.partner_records import ChainEvent
@@ -139,7 +140,7 @@ class StatementHistory:
         """Return who has sent a statement, and who has agreed to it."""
         sender = sent.basis.sender
         recorded = {
-            message.sender: Signature(message.sender, signed.step, signed.actor, signed.time_ms, signed.overrides)
+            message.sender: Signature(message.sender, signed.step, signed.actor, signed.time_ms, [*map(comment_text, signed.overrides)])
             for _, message, signed in self._mail.account_messages(SignedStep)
             if signed.subject == sent.digest
         }

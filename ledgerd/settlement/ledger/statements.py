@@ -24,9 +24,10 @@ from ledgerd.settlement.accounts.entries import SIDES, other_side
 from ledgerd.settlement.accounts.obstacles import find_overlap, is_lifted
 from ledgerd.settlement.accounts.posting import Draft
 from ledgerd.settlement.accounts.views import Approval, Obstacle
-from ledgerd.settlement.documents.account_messages import SignedStep, StatementDetails, clean_actor, statement_salt
+from ledgerd.settlement.documents.account_messages import OVERRIDES_MAX, SignedStep, StatementDetails, clean_actor, statement_salt
 from ledgerd.settlement.documents.balance import with_credits
 from ledgerd.settlement.documents.claims import CallList, split_for_messages
+from ledgerd.settlement.documents.comments import normalize_comment
 from ledgerd.settlement.documents.encrypted_messages import MessageContents, StatementWithSecret
 from ledgerd.settlement.documents.statement import (
     Statement,
@@ -51,7 +52,6 @@ from ledgerd.settlement.periods import Days, format_period
 NO_APPROVAL: Final = Approval()
 PRICE_MESSAGES_MAX: Final = 256
 """Largest number of messages with prices before a statement; each has about 700 calls."""
-OVERRIDES_MAX: Final = 8
 
 
 class StatementMismatch(LedgerError):
@@ -94,7 +94,8 @@ def _apply_approval(obstacles: Sequence[Obstacle], approval: Approval) -> list[s
 
 def signed_step(subject: bytes, step: str, actor: str, overrides: Sequence[str] = ()) -> MessageContents:
     """Return the message that records who takes a step."""
-    return MessageContents(account=SignedStep(subject, cast("Any", step), clean_actor(actor), now_ms(), [*overrides]))
+    accepted = [normalize_comment(text) for text in overrides]
+    return MessageContents(account=SignedStep(subject, cast("Any", step), clean_actor(actor), now_ms(), accepted))
 
 
 def draft_digest(draft: Draft) -> str:

@@ -10,7 +10,8 @@ from hashlib import sha256
 from ledger.cdr import Leg
 from ledgerd.settlement.documents.terms import PriceRow
 from ledgerd.settlement.live.call_database import CallDatabase
-from ledgerd.settlement.live.live_matching import HashedCalledNumber, LiveMatcher, PartnerTerms, ReportedPrice
+from ledgerd.settlement.live.live_matching import HashedCalledNumber, LiveMatcher
+from ledgerd.settlement.live.partner_terms import PartnerTerms, ReportedPrice
 from ledgerd.settlement.live.partner_records import RecordToMatch
 from tests.ledgerd.settlement.days import PRICE_COLUMNS, Call, Day
 
@@ -88,4 +89,5 @@ def follow(day: Day, steps: int = 40, told: Sequence[ReportedPrice] = ()) -> tup
             carrier.matching.add_records(records, height, part[-1][0] + LAG_MS)
     for carrier in sides:
         carrier.matching.add_records([], steps + 1, calls[-1][0] + 2 * WAIT_MS)
+        carrier.tables.mark_synced(steps + 1)
     return sides

@@ -18,18 +18,18 @@ from ledgerd.settlement.documents.claims import (
     Claim,
     Comment,
     DisputedCall,
-    dispute_credit,
     split_for_messages,
 )
-from ledgerd.settlement.live.billing_totals import read_priced_calls, sum_partner_records_by_direction
+from ledgerd.settlement.accounts.books import Basis
+from ledgerd.settlement.live.account_calls import read_priced_calls
 from ledgerd.settlement.live.disputed_calls import CallFilter, read_calls_unknown_to_partner, select_calls
-from ledgerd.settlement.live.live_matching import OUTGOING, ReportedPrice
+from ledgerd.settlement.live.live_matching import OUTGOING
+from ledgerd.settlement.live.partner_terms import ReportedPrice
 from tests.ledgerd.settlement.days import DAY_MS, MIDNIGHT_MS, make_day
 from tests.ledgerd.settlement.live_days import Carrier, follow
 
 TODAY = MIDNIGHT_MS // DAY_MS
 AROUND = (TODAY - 1, TODAY + 1)
-MOMENTS = ((TODAY - 1) * DAY_MS, (TODAY + 2) * DAY_MS)
 CALL = DisputedCall(1, "UK mobile", [CallSide(bytes(32), 3, 61, 215), CallSide(b"1" * 32, 4, 121, 430)])
 
 
@@ -108,6 +108,14 @@ def test_a_partner_is_told_what_it_cannot_know(sides: list[Carrier]) -> None:
     assert sum(call.gain_for(1) for call in calls) > 0
 
 
+def charged_by_bravo(carrier: Carrier) -> list[tuple[str, int, int]]:
+    """Return the calls of bravo's statement, by one carrier's tables."""
+    own = int(carrier.terms.partner == "alfa")
+    calls = read_priced_calls(carrier.tables, carrier.terms.partner, TODAY, own, Basis(1))
+    assert calls
+    return sorted((call.record, call.seconds, call.amount) for call in calls)
+
+
 def test_what_a_partner_told_completes_the_tables(sides: list[Carrier]) -> None:
     """By both sides' tables, the partner's records then come to the same."""
     ours, theirs = sides
@@ -118,12 +126,7 @@ def test_what_a_partner_told_completes_the_tables(sides: list[Carrier]) -> None:
         if (side := call.sides[1]) is not None
     ]
     ours.matching.set_terms([replace(ours.terms, reported_prices=told)])
-    by_theirs = read_priced_calls(theirs.tables, "alfa", TODAY, 1)
-    assert sum_partner_records_by_direction(ours.tables, "bravo", *MOMENTS)[OUTGOING] == (
-        len(by_theirs),
-        sum(call.seconds for call in by_theirs),
-        sum(call.amount for call in by_theirs),
-    )
+    assert charged_by_bravo(ours) == charged_by_bravo(theirs)
     chosen = select_calls(ours.tables, "bravo", AROUND, own=0, reason=DisputeReason.VOLUME)
     assert chosen.unpriced == 0
     named = {side.record_place for call in chosen.calls for side in call.sides if side is not None}
@@ -131,7 +134,6 @@ def test_what_a_partner_told_completes_the_tables(sides: list[Carrier]) -> None:
     alone = [row for row in ours.tables.differences() if row["outcome"] == "only-theirs" and row["seconds_theirs"]]
     assert alone
     assert all(row["worth"] > 0 for row in alone)
-    assert read_priced_calls(ours.tables, "bravo", TODAY, 0)
 
 
 @pytest.mark.slow
@@ -146,9 +148,7 @@ def test_what_was_told_first_completes_records_that_come_later(sides: list[Carri
     ]
     day = make_day(80, lambda _: 41_200, calls=600, common_ids=1.0)
     later, _ = follow(day, steps=3, told=told)
-    assert sum_partner_records_by_direction(later.tables, "bravo", *MOMENTS)[OUTGOING][0] == len(
-        read_priced_calls(theirs.tables, "alfa", TODAY, 1)
-    )
+    assert charged_by_bravo(later) == charged_by_bravo(theirs)
     assert ours.tables.read_position().last_id == later.tables.read_position().last_id
 
 
@@ -184,19 +184,3 @@ def test_words_have_no_room_for_a_telephone_number(text: str) -> None:
 )
 def test_words_are_what_people_write(text: str) -> None:
     assert msgspec.convert(text, Comment) == text
-
-
-@given(whole=st.integers(0, 10**9), share=st.integers(0, 10**9), opener=st.integers(0, 1))
-def test_either_ones_statement_comes_to_the_same(whole: int, share: int, opener: int) -> None:
-    """Two statements differ by ``whole``; with what the dispute brought they do not."""
-    result = min(whole, share)
-    claim = Claim(None, DisputeReason.DURATION, bytes(32), whole, whole, 1, [CALL], [], "")
-    owed_to_opener = []
-    for statement_by in (0, 1):
-        credit = dispute_credit(claim, bytes(32), opener=opener, result=result, statement_by=statement_by)
-        balance = whole if statement_by == opener else 0
-        if credit is not None:
-            assert credit.amount > 0
-            balance += credit.amount if credit.to == opener else -credit.amount
-        owed_to_opener.append(balance)
-    assert owed_to_opener == [result, result]

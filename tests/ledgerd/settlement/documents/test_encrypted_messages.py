@@ -18,6 +18,7 @@ from ledger.errors import ConfigError, FieldError
 from ledger.state.agreements import LETTER_BYTES_MAX, EncryptedMessage, Offer
 from ledger.state.decision import KeySignature
 from ledger.state_entries import DisputeRules, OverdueOutcome
+from ledgerd.settlement.documents.account_messages import SignedStep, clean_actor
 from ledgerd.settlement.documents.encrypted_messages import (
     MessageContents,
     OfferWithTerms,
@@ -147,8 +148,15 @@ def test_no_field_of_a_letter_has_room_for_a_telephone_number(tmp_path: Path) ->
         *("DisputedCall.destination", "Claim.words", "StepComment.words", "Award.words"),
         *("ConditionalPriceRow.prefix", "ConditionalPriceRow.destination", "PriceConditions.zone"),
         *("ConditionalPriceRow.condition", "PriceConditions.inside"),  # beginnings of numbers, of up to four digits
+        *("StatementDetails.zone", "StatementDetails.currencies", "BillingTerms.zone", "BillingTerms.currencies"),
+        *("Entry.currency", "Note.currency", "Note.words", "Correction.reason", "SignedStep.overrides"),
+        *("Correction.actor", "Note.actor", "NoteAnswer.actor", "SignedStep.actor", "RateNotice.actor"),
         "StatementPeriod.members",  # which have to be the two: see SettlementClient.correspondence
     }
+    step = SignedStep(bytes(32), "send", clean_actor("anna +442071838750"), 0, [])
+    assert decode(encode(step), SignedStep).actor == "anna +******838750"
+    with pytest.raises(FieldError):
+        decode(encode(msgspec.structs.replace(step, actor="+442071838750")), SignedStep)
     row = PriceRow("44", 0, None, 1, 0, 1, 1, "")
     for change in ({"prefix": "442071838750"}, {"destination": "call 02071838750"}, {"destination": "020 718 387 50"}):
         with pytest.raises(FieldError):

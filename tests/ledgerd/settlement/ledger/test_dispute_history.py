@@ -21,12 +21,13 @@ from ledgerd.settlement.documents.sum_tree import EMPTY
 from ledgerd.settlement.ledger.arbitration import is_signed_by, sign_award
 from ledgerd.settlement.ledger.dispute_history import (
     DisputeCase,
-    dispute_credits,
+    make_ruling,
     disputed_records,
     find_dispute,
     read_disputes,
 )
-from ledgerd.settlement.ledger.disputes import normalize_comment, parse_amount, parse_reason, summarize_dispute
+from ledgerd.settlement.ledger.disputes import parse_reason, summarize_dispute
+from ledgerd.settlement.money import parse_amount
 from ledgerd.settlement.ledger.settlement_client import Correspondence, ReceivedMessage, SettlementClient
 
 NOW_MS = time.time_ns() // 1_000_000
@@ -102,12 +103,9 @@ def test_silence_settles_a_dispute_as_the_agreement_says() -> None:
     told = ReportedPrice(replace(STATE, due_ms=NOW_MS - 1), {OPENED: letter(CLAIM)})
     case = told.case()
     assert (case.state.stage, case.result) == (DisputeStage.ACCEPTED, 215)
-    # In bravo's statement alfa is credited; in its own the calls count as it claims.
-    (credit,) = dispute_credits([case], (20_808, 20_808), "bravo")
-    assert (credit.to, credit.amount) == (0, 215)
-    assert dispute_credits([case], (20_808, 20_808), "alfa") == []
-    assert len(dispute_credits([case], (20_800, 20_830), "bravo")) == 1
-    assert dispute_credits([case], (20_809, 20_830), "bravo") == []
+    ruling = make_ruling(case, told.mail)
+    assert (ruling.outcome, ruling.day, ruling.whole, ruling.result) == ("settled", 20_808, 215, 215)
+    assert [call.amounts for call in ruling.calls] == [(215, 430)]
     assert disputed_records([case], told.mail) == ({f"{'01' * 32}/3", f"{'02' * 32}/4"}, 0)
 
 
@@ -120,8 +118,7 @@ def test_an_offer_takes_the_place_of_a_claim() -> None:
     assert shown.turn == ["accept", "reject", "counter", "withdraw"]
     assert [one.words for one in shown.course] == ["look at your traces", ""]
     accepted = case._replace(state=replace(state, stage=DisputeStage.ACCEPTED, due_ms=None))
-    assert [(each.to, each.amount) for each in dispute_credits([accepted], (20_808, 20_808), "alfa")] == [(1, 115)]
-    assert [(each.to, each.amount) for each in dispute_credits([accepted], (20_808, 20_808), "bravo")] == [(0, 100)]
+    assert (accepted.result, accepted.currency) == (100, "EUR")
 
 
 @pytest.mark.parametrize(
@@ -137,7 +134,7 @@ def test_an_offer_takes_the_place_of_a_claim() -> None:
 def test_a_claim_that_is_not_in_order_is_worth_nothing(claim: Claim) -> None:
     case = ReportedPrice(replace(STATE, due_ms=NOW_MS - 1), {OPENED: letter(claim)}).case()
     assert case.claim is None
-    assert dispute_credits([case], (20_808, 20_808), "bravo") == []
+    assert make_ruling(case, Correspondence([], {}, 0)) is None
     assert summarize_dispute("bravo", case).claimed is None
 
 
@@ -156,8 +153,8 @@ def test_an_award_has_to_be_here() -> None:
     assert not is_signed_by(replace(signed, award=replace(award, amount=81)), ARBITER.public_key)
     state = replace(STATE, stage=DisputeStage.DECIDED, document=digest, due_ms=None)
     step = ("bravo", "decide", digest)
-    with pytest.raises(ConfigError, match="award is unknown"):
-        dispute_credits([ReportedPrice(state, {OPENED: letter(CLAIM)}, step).case()], (20_808, 20_808), "bravo")
+    unknown = ReportedPrice(state, {OPENED: letter(CLAIM)}, step)
+    assert (unknown.case().result, make_ruling(unknown.case(), unknown.mail).outcome) == (None, "open")
     case = ReportedPrice(
         state, {OPENED: letter(CLAIM), COUNTERED: ("bravo", MessageContents(award=signed))}, step
     ).case()
@@ -216,10 +213,6 @@ def test_what_cannot_be_meant_is_refused() -> None:
     assert parse_reason(" Double Count") is parse_reason("double_count") is DisputeReason.DOUBLE_COUNT
     with pytest.raises(ConfigError, match="no such reason"):
         parse_reason("length")
-    assert normalize_comment(" On 2027-01-04 it rained ") == "On 4 Jan 2027 it rained"
-    for text in ("call 020 7183 8750", "on 2027-13-41"):
-        with pytest.raises(ConfigError, match="cannot be sent"):
-            normalize_comment(text)
 
 
 def test_an_award_is_bounded_by_what_is_in_dispute() -> None:

@@ -14,44 +14,37 @@ from ledgerd.settlement.documents.encrypted_messages import MessageContents
 from ledgerd.settlement.documents.statement import verify_call_proof
 from ledgerd.settlement.ledger import evidence
 from ledgerd.settlement.ledger.evidence import Evidence, TransactionContent, encode_evidence, prove_claimed_calls
-from ledgerd.settlement.ledger.settlement_client import Correspondence, ReceivedMessage
-from ledgerd.settlement.ledger.statements import make_statement
-from ledgerd.settlement.live.disputed_calls import ALL_CALLS, read_calls_unknown_to_partner, select_calls
-from tests.ledger.ledger_samples import CHAIN_ID
-from tests.ledgerd.settlement.days import DAY_MS, MIDNIGHT_MS, make_day
-from tests.ledgerd.settlement.documents.test_claims import name_records
-from tests.ledgerd.settlement.live_days import follow
-
-TODAY = MIDNIGHT_MS // DAY_MS
-MONTH = (TODAY - 9, TODAY + 21)
+from ledgerd.settlement.live.disputed_calls import CallFilter, select_calls
+from ledgerd.settlement.periods import parse_period_days
+from tests.ledgerd.settlement.accounts.steps import send
+from tests.ledgerd.settlement.carriers_kit import Carriers, Cdr, at, deck
 
 
-@pytest.mark.parametrize("days", [(TODAY, TODAY), MONTH])
-@pytest.mark.slow
-def test_either_shows_calls_in_the_partners_total(days: tuple[int, int], monkeypatch: pytest.MonkeyPatch) -> None:
-    name_records(monkeypatch)
-    ours, theirs = follow(make_day(80, lambda _: 41_200, calls=600, common_ids=1.0), steps=2)
-    sent = make_statement(theirs.tables, CHAIN_ID, "bravo", "alfa", days)
-    alone = read_calls_unknown_to_partner(theirs.tables, "alfa", days, own=1)
-    told = Correspondence([], {}, 0, others={b"": ReceivedMessage("bravo", 1, MessageContents(calls=CallList(alone)))})
-    longer = select_calls(ours.tables, "bravo", days, own=0, reason=DisputeReason.DURATION, choice=ALL_CALLS).calls
-    calls = [*longer, *alone]
-    assert longer
-    assert alone
-    for tables, own, partner, mail in (
-        (ours.tables, "alfa", "bravo", told),
-        (theirs.tables, "bravo", "alfa", Correspondence([], {}, 0)),
-    ):
-        places = prove_claimed_calls(tables, own, partner, mail, sent, calls)
-        assert {(one.tx_id, one.index) for one in places} == {
-            (side.tx_id, side.index) for call in calls if (side := call.sides[1]) is not None
-        }
+@pytest.mark.parametrize("period", ["2027-01-30", "2027-01"])
+def test_either_shows_calls_in_the_partners_total(pair: Carriers, period: str) -> None:
+    pair.start(deck("1.00"))
+    pair.alpha.record(Cdr("same", at(29), 60, False), Cdr("close", at(30, 10), 60, False), Cdr("a", at(30), 60, False))
+    pair.beta.record(Cdr("same", at(29), 60, True), Cdr("close", at(30, 10), 61, True), Cdr("a", at(30), 90, True))
+    pair.beta.record(Cdr("alone", at(30, 50_000), 45, True))
+    send(pair, pair.beta, period)
+    pair.sync()
+    choice = CallFilter(direction="outgoing")
+    calls = select_calls(
+        pair.alpha.tables, "beta", parse_period_days(period), own=0, reason=DisputeReason.SHORTFALL, choice=choice
+    ).calls
+    assert len(calls) == 2
+    for one in pair.both:
+        mail = one.client.correspondence(one.partner)
+        (sent,) = mail.statements.values()
+        places = prove_claimed_calls(one.tables, one.name, one.partner, mail, sent, calls)
+        assert {(one.tx_id, one.index) for one in places} == {(call.sides[1].tx_id, call.sides[1].index) for call in calls}
         for place in places:
             verify_call_proof(place, sent.statement)
             with pytest.raises(InvalidProof):
                 verify_call_proof(replace(place, amount=place.amount + 1), sent.statement)
-    # Whoever was not told does not come to the partner's total, and shows nothing.
-    assert prove_claimed_calls(ours.tables, "alfa", "bravo", Correspondence([], {}, 0), sent, calls) == []
+    # Tables that do not add up to the statement prove nothing.
+    pair.beta.tables.db.execute("DELETE FROM book.settled WHERE outcome = 'matched'")
+    assert prove_claimed_calls(pair.beta.tables, "beta", "alpha", mail, sent, calls) == []
 
 
 def test_evidence_that_the_arbiter_could_not_read_is_not_written(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-"""Fixtures for the tests of accounts."""
+"""Fixtures for the tests of settlement."""
 
 from __future__ import annotations
 
