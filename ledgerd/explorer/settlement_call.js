@@ -26,7 +26,7 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
   setContent(main, pageHeading(`A call with ${call.partner}`),
     h("p", { class: "lead" }, h("span", { class: call.outcome === "matched" ? "tag good" : "tag bad" }, describeDifference(call)), disputeTag(call), " ",
       `${f.utcSecond(Date.parse(call.start))} UTC`, call.direction ? `, ${call.direction}` : "", where ? ` to ${where}` : "", call.trunk ? muted(` over ${call.trunk}`) : null),
-    billedAmountsPanel(call, places),
+    billedAmountsPanel(call, places), correctionNotes(call, records),
     panel("Numbers and Call-ID", await partiesView(places[0], session, signal)),
     known.length > 1 ? recordedBeside(known, choices.rows, null, calledNumber(call)) : onlyRecordView(known[0], call),
     panel("Details", factList(
@@ -38,6 +38,13 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
       ["That day", h("a", { href: viewUrl("settlement", { period: call.start.slice(0, 10), partner: call.partner }) }, `Calls with ${call.partner} on ${f.dayName(call.start.slice(0, 10))}`)],
     )), places[0] && session.maySign ? callCorrectionForm(call) : null);
   return `A call with ${call.partner}`;
+});
+
+/** Return a note for each side whose billed duration is not that of its record. */
+const correctionNotes = (call, records) => records.map((found, side) => {
+  const recorded = found && f.billedSeconds(f.talkMs(found.record));
+  return found && recorded !== call[`seconds_${SIDES[side]}`] ? h("p", { class: "banner" },
+    `${side ? `${call.partner}'s` : "Your"} record on the ledger has ${f.count(recorded)}\u00a0s, and was changed by a `, link("settlement/corrections", "correction"), ".") : null;
 });
 
 /** Return the numbers and the Call-ID from our own record at `place`. They are never on the ledger. */

@@ -158,8 +158,9 @@ async def settle_after_the_dispute(alpha, beta):
 async def check_the_documents(alpha, beta):
     """Page, PDF, workbook and export have the same lines and the same total."""
     amount = total("beta") - OFFER
-    cells = await alpha.region("Lines").locator("tbody td:first-child").all_inner_texts()
-    assert len(cells) == 3
+    *cells, _ = await alpha.region("Lines").locator("tbody td:first-child").all_inner_texts()
+    amounts = await alpha.region("Lines").locator("tbody td:last-child").all_inner_texts()
+    assert amounts == [f"{total('beta')}\xa0EUR", f"\u2212{OFFER}\xa0EUR", f"{amount}\xa0EUR"]
     pdf = await alpha.download("PDF")
     assert pdf == await beta.download("PDF")
     with pdfplumber.open(BytesIO(pdf)) as document:
@@ -169,7 +170,7 @@ async def check_the_documents(alpha, beta):
     with CalamineWorkbook.from_filelike(BytesIO(await alpha.download("Excel"))) as book:
         _, *lines, last = book.get_sheet_by_name("Amount to pay").to_python()
         assert len(book.get_sheet_by_name("Differences").to_python()) == 1 + len(SHORTER_FOR_ALPHA)
-    assert [line[3] for line in lines] == cells[:-1]
+    assert [line[3] for line in lines] == cells
     assert sum(Decimal(str(line[7])) for line in lines) == Decimal(str(last[7])) == amount
     for analyst in (alpha, beta):
         rows = list(csv.DictReader((await analyst.download("Every call")).decode().splitlines()))

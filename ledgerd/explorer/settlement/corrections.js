@@ -8,7 +8,7 @@ import { money, periodName, requestSettlement } from "../settlement_api.js";
 import { periodOf } from "./disputes.js";
 import { commentField, partnerAndPeriodFields, readOnlyNote, readUpload, select, signingForm, submitForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
-import { capitalised, listing, paymentText, problemBanners, section, signatureList, signer, statementPath, tag, utcMinute } from "./parts.js";
+import { asSentence, listing, paymentText, problemBanners, section, signatureList, signer, statementPath, tag, utcMinute } from "./parts.js";
 
 const KINDS = { correct: "Duration corrected", withdraw: "Withdrawn", reassign: "Assigned to this account" };
 const NOTE_TAGS = { proposed: "warn-tag", accepted: "good" };
@@ -26,7 +26,7 @@ export const showCorrections = settlementPage("Corrections", async (page, { quer
       corrections.map((row) => [link(`settlement/correction/${row.id}`, KINDS[row.kind]), row.partner, signer(row.made_by, row.actor), periodName(periodOf(row)), f.count(row.records.length), row.reason]),
       "No records have been corrected.")),
     section("Credit and debit notes", null, listing("Credit and debit notes", [["Amount"], ["Period"], ["Proposed by"], ["Reason", "long"], ["State"]],
-      notes.map((note) => [link(`settlement/note/${note.id}`, capitalised(paymentText(note.payment, session.member_id))), periodName(note.period), note.proposed_by, note.words || emptyCell(), noteTag(note)]),
+      notes.map((note) => [link(`settlement/note/${note.id}`, asSentence(paymentText(note.payment, session.member_id))), periodName(note.period), note.proposed_by, note.words || emptyCell(), noteTag(note)]),
       "No notes.")),
     !session.maySign ? readOnlyNote() : accounts.length ? h("div", { class: "grid two" }, correctionsForm(accounts, query), noteForm(accounts, query)) : null);
   return "Corrections and notes";
@@ -116,7 +116,7 @@ export const showNote = settlementPage("Corrections", async (page, { id, session
     const form = signingForm(note.turn.includes("accept") ? "Your answer" : `Waiting for ${partner}`, () => {},
       h("p", { class: "filter-end" }, note.turn.map((step) => h("button", { type: "button", class: step === "accept" ? "primary" : null, onclick: () => take(step) }, labels[step]))));
     setContent(page, pageHeading(`${payment.pays === note.proposed_by ? "Credit" : "Debit"} note from ${note.proposed_by}`),
-      h("p", { class: "lead" }, noteTag(note), ` ${capitalised(paymentText(payment, session.member_id))}. Period: `, link(statementPath(partner, period), periodName(period))),
+      h("p", { class: "lead" }, noteTag(note), ` ${asSentence(paymentText(payment, session.member_id))}. Period: `, link(statementPath(partner, period), periodName(period))),
       section("History", null, h("p", { class: "quote" }, note.words), signatureList(note.signatures, amount)),
       !note.turn.length ? null : session.maySign ? form : readOnlyNote());
   };

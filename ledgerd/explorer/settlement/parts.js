@@ -18,13 +18,16 @@ export const minutes = (seconds) => new Intl.NumberFormat("en", { minimumFractio
 export const utcMinute = (ms) => `${f.utcHour(ms)} UTC`;
 
 /** Return an amount with a proper minus sign. */
-export const amountText = (amount, currency = "") => money(amount, currency).replace("-", "\u2212");
+export const amountText = (amount, currency = "") => money(isZero(amount) ? "0" : amount, currency).replace("-", "\u2212");
 
 /** Return who pays whom, as seen by the member `own`. */
 export function paymentText({ pays, to, amount, currency }, own) {
   if (isZero(amount)) return `nothing to pay in ${currency}`;
   return pays === own ? `you pay ${to} ${money(amount, currency)}` : `${pays} pays you ${money(amount, currency)}`;
 }
+
+/** Return a text about payments as a sentence. Members' names keep their case. */
+export const asSentence = (text) => text.replace(/^(?:you pay|nothing to) /, capitalised);
 
 export const paymentsText = (payments, own) => payments.map((payment) => paymentText(payment, own)).join(" and ") || "nothing to pay";
 

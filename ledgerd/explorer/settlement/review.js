@@ -65,10 +65,10 @@ function reviewView(review, disputes, session, onSigned) {
 
 const neutralText = ({ pays, to, amount, currency }) => (isZero(amount) ? `nothing to pay in ${currency}` : `${pays} pays ${to} ${money(amount, currency)}`);
 
-/** Return what is owed to `own` in a currency; negative if it pays. */
-function owedTo(own, payments, currency) {
+/** Return what is owed to a member in a currency; negative if it pays. */
+function owedTo(member, payments, currency) {
   const payment = payments.find((candidate) => candidate.currency === currency);
-  return !payment ? "0.00" : payment.pays === own ? negated(payment.amount) : payment.amount;
+  return !payment ? "0.00" : payment.pays === member ? negated(payment.amount) : payment.amount;
 }
 
 function amountsPanel({ partner, state, payments, our_payments: ours }, own) {
@@ -103,28 +103,31 @@ function pairLines({ lines, our_lines: ourLines }) {
   return [...pairs, ...unpaired.map((line) => [undefined, line])];
 }
 
+/** Return the lines with the signs of the PDF and the workbook: they add up to the amount to pay. */
 function linesPanel(review, own) {
   const isCompared = review.state === "received";
-  // Signed from our side, so that each column adds up to its total.
-  const owed = (line) => (!line ? "0.00" : line.charged_by === own ? line.amount : negated(line.amount));
+  const payments = new Map([...review.our_payments, ...review.payments].map((payment) => [payment.currency, payment]));
+  const signed = (line) => (!line ? "0.00" : line.charged_by === payments.get(line.currency).to ? line.amount : negated(line.amount));
   const both = (stated, ours, show) => {
     const [theirText, ourText] = [stated, ours].map((line) => (line && (line.calls || line.seconds) ? show(line) : "–"));
     return !isCompared || theirText === ourText ? theirText : [theirText, h("span", { class: "second warn" }, `yours: ${ourText}`)];
   };
   const amounts = (stated, ours, currency) => {
-    const gain = sumAmounts([stated, negated(ours)]);
-    return [signedMoney(stated, currency), ...(isCompared ? [signedMoney(ours, currency), isZero(gain) ? emptyCell() : h("span", { class: "warn" }, signedMoney(gain, currency))] : [])];
+    const excess = sumAmounts([stated, negated(ours)]);
+    return [amountText(stated, currency), ...(isCompared ? [amountText(ours, currency), isZero(excess) ? emptyCell() : h("span", { class: "warn" }, signedMoney(excess, currency))] : [])];
   };
-  const rows = pairLines(review).map(([stated, ours]) => {
+  const lineRow = ([stated, ours]) => {
     const line = stated ?? ours;
     return [[lineText(line, review), stated ? null : h("span", { class: "second warn" }, "not on the statement")], line.charged_by === own ? "you" : line.charged_by,
-      both(stated, ours, (side) => f.count(side.calls)), both(stated, ours, (side) => minutes(side.seconds)), ...amounts(owed(stated), owed(ours), line.currency)];
-  });
-  const totals = review.payments.map(({ currency }) => [h("strong", null, "Total"), "", "", "",
-    ...amounts(owedTo(own, review.payments, currency), owedTo(own, review.our_payments, currency), currency).map((cell) => h("strong", null, cell))]);
+      both(stated, ours, (side) => f.count(side.calls)), both(stated, ours, (side) => minutes(side.seconds)), ...amounts(signed(stated), signed(ours), line.currency)];
+  };
+  const isEmpty = (line) => !line || (line.causes.includes("calls") && !line.calls && isZero(line.amount));
+  const pairs = pairLines(review).filter((pair) => !pair.every(isEmpty));
+  const rows = [...payments.values()].flatMap(({ currency, to }) => [...pairs.filter(([stated, ours]) => (stated ?? ours).currency === currency).map(lineRow),
+    [`Total, payable to ${to === own ? "you" : to}`, "", "", "", ...amounts(owedTo(to, review.payments, currency), owedTo(to, review.our_payments, currency), currency)].map((cell) => h("strong", null, cell))]);
   const columns = [["Line", "long"], ["Charged by"], ["Calls", "n"], ["Minutes", "n"], ...(isCompared ? [["Their statement", "n"], ["Your records", "n"], ["Difference", "n"]] : [["Amount", "n"]])];
   return section("Lines", h("a", { href: viewUrl("settlement", { period: review.period, partner: review.partner }) }, "Calls by destination"),
-    table("Lines of the statement", columns, [...rows, ...totals], { hidden: true }), h("p", { class: "note" }, "Positive amounts are owed to you; negative amounts are owed by you."));
+    table("Lines of the statement", columns, rows, { hidden: true }));
 }
 
 function doubtsPanel({ partner, period, differences, gaps, state }) {
@@ -171,7 +174,7 @@ function filesPanel({ partner, period, state }) {
   return section("Documents", null,
     h("p", { class: "downloads" }, button("PDF", "pdf", () => `/statements/${partner}/${period}/pdf${queryString({ draft, ours: stored(""), theirs: stored(partner) })}`), " · ",
       button("Excel workbook", "xlsx", () => `/workbook${queryString({ period, partner, draft })}`), " · ",
-      button("Every call (CSV)", "csv", () => `/statements/${partner}/${period}/calls${queryString({ draft })}`),
-      muted(" The amount column of the CSV file adds up to the total.")),
+      button("Every call (CSV)", "csv", () => `/statements/${partner}/${period}/calls${queryString({ draft })}`)),
+    h("p", { class: "note" }, "All three have these lines. The amount column of the CSV file adds up to the total."),
     h("details", { class: "own" }, h("summary", null, "Names, addresses and accounts on the PDF"), h("div", { class: "fields-grid" }, nameField("Yours", ""), nameField(partner, partner))));
 }

@@ -6,7 +6,7 @@ import { h, link, setContent } from "../dom.js";
 import * as f from "../format.js";
 import { periodName, requestSettlement } from "../settlement_api.js";
 import { settlementPage } from "./frame.js";
-import { amountText, capitalised, listing, minutes, paymentsText, periodTag, problemBanners, section, statementPath } from "./parts.js";
+import { amountText, asSentence, capitalised, listing, minutes, paymentsText, periodTag, problemBanners, section, statementPath } from "./parts.js";
 
 export const showStatements = settlementPage("Statements", async (page, { query, session }, signal) => {
   const { accounts, problems } = await requestSettlement(`/accounts${queryString({ partner: query.partner })}`, { signal });
@@ -20,7 +20,7 @@ function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, g
   return section(`Account with ${partner}`, muted(`Billing cycle: ${cycle}, ${zone}`),
     listing(`Periods with ${partner}`, [["Period"], ["State"], ["Amount", "long"], ["Digest"]], periods.map((row) => [
       link(statementPath(partner, row.period), periodName(row.period)), periodTag(row.state),
-      [capitalised(paymentsText(row.payments, own)), row.digest ? null : muted(" by your records, before adjustments")],
+      [asSentence(paymentsText(row.payments, own)), row.digest ? null : muted(" by your records, before adjustments")],
       row.digest ? h("code", null, row.digest.slice(0, 12)) : emptyCell()]), "No calls yet."),
     adjustments.length ? [h("h3", null, "On the next statement"),
       listing(`Open adjustments with ${partner}`, [["Adjustment", "long"], ["Charged by"], ["Calls", "n"], ["Minutes", "n"], ["Amount", "n"]],

@@ -7,7 +7,7 @@ import * as f from "../format.js";
 import { errorText, money, periodName, refreshRegularly, requestSettlement } from "../settlement_api.js";
 import { isRefused, mustAnswer, rejectionText } from "./disputes.js";
 import { settlementPage } from "./frame.js";
-import { capitalised, listing, minutes, paymentsText, paymentText, problemBanners, section, statementPath, tag, utcMinute } from "./parts.js";
+import { asSentence, capitalised, listing, minutes, paymentsText, paymentText, problemBanners, section, statementPath, tag, utcMinute } from "./parts.js";
 
 const DAY_MS = 86_400_000;
 /** A deadline is highlighted this long before it ends. */
@@ -64,7 +64,7 @@ function timeLeft(dueMs) {
 const inState = ({ periods }, state) => periods.filter((row) => row.state === state).reverse();
 
 const receivedItems = (account, own) => inState(account, "received").map(({ period, payments }) => ({
-  kind: "Statement", title: `${account.partner} sent its statement for ${periodName(period)}`, detail: `${capitalised(paymentsText(payments, own))}.`,
+  kind: "Statement", title: `${account.partner} sent its statement for ${periodName(period)}`, detail: `${asSentence(paymentsText(payments, own))}.`,
   href: `#/${statementPath(account.partner, period)}`, action: "Review",
 }));
 

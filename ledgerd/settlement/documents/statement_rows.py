@@ -37,11 +37,11 @@ class SignedRow(NamedTuple):
 
 
 def line_rows(review: StatementReview, payment: Payment) -> list[LineRow]:
-    """Return the lines in the currency of a payment. Their amounts add up to it."""
+    """Return the lines in the currency of a payment. They add up to it. A direction without calls is left out."""
     return [
         LineRow(line, signed_amount(line.amount, line.charged_by, payment))
         for line in review.lines
-        if line.currency == payment.currency
+        if line.currency == payment.currency and (line.causes != ["calls"] or line.calls or Decimal(line.amount))
     ]
 
 
