@@ -37,8 +37,8 @@ from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.settlement.documents.terms import PriceRow
 from ledgerd.settlement.live.call_database import FILE_NAME, CallDatabase
 from ledgerd.settlement.live.live_matching import HashedCalledNumber, LiveMatcher
-from ledgerd.settlement.live.partner_terms import PartnerTerms
 from ledgerd.settlement.live.partner_records import RecordsToMatchReader, RecordToMatch, short_token
+from ledgerd.settlement.live.partner_terms import PartnerTerms
 from ledgerd.setup.cluster import make_cluster
 
 CALLS: Final = 100_000

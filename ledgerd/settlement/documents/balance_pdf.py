@@ -145,7 +145,10 @@ def _write_signatures(page: FPDF, signatures: Sequence[SignedRow], actors: Mappi
             f"{datetime.fromtimestamp(row.time_ms // 1000, UTC):%Y-%m-%d %H:%M:%S}" if row.time_ms else "not recorded"
         )
         step = "\n".join(
-            [f"{row.step}: {row.amount}" if row.amount else row.step, *(text[:1].upper() + text[1:] for text in row.overrides)]
+            [
+                f"{row.step}: {row.amount}" if row.amount else row.step,
+                *(text[:1].upper() + text[1:] for text in row.overrides),
+            ]
         )
         who = f"{actors[row.actor]}\nfor {row.member}" if row.actor else row.member
         _write_row(page, [time, who, step], _SIGNATURES, has_rule=True)

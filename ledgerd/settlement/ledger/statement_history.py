@@ -140,7 +140,9 @@ class StatementHistory:
         """Return who has sent a statement, and who has agreed to it."""
         sender = sent.basis.sender
         recorded = {
-            message.sender: Signature(message.sender, signed.step, signed.actor, signed.time_ms, [*map(comment_text, signed.overrides)])
+            message.sender: Signature(
+                message.sender, signed.step, signed.actor, signed.time_ms, [*map(comment_text, signed.overrides)]
+            )
             for _, message, signed in self._mail.account_messages(SignedStep)
             if signed.subject == sent.digest
         }

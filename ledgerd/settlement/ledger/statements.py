@@ -24,7 +24,13 @@ from ledgerd.settlement.accounts.entries import SIDES, other_side
 from ledgerd.settlement.accounts.obstacles import find_overlap, is_lifted
 from ledgerd.settlement.accounts.posting import Draft
 from ledgerd.settlement.accounts.views import Approval, Obstacle
-from ledgerd.settlement.documents.account_messages import OVERRIDES_MAX, SignedStep, StatementDetails, clean_actor, statement_salt
+from ledgerd.settlement.documents.account_messages import (
+    OVERRIDES_MAX,
+    SignedStep,
+    StatementDetails,
+    clean_actor,
+    statement_salt,
+)
 from ledgerd.settlement.documents.balance import with_credits
 from ledgerd.settlement.documents.claims import CallList, split_for_messages
 from ledgerd.settlement.documents.comments import normalize_comment

@@ -167,7 +167,9 @@ class Carrier:
         self.tables.close()
         if is_rebuilt:
             (self.folder / "calls.duckdb").unlink()
-        self.client = SettlementClient(self.client.signer, self.client.signer, self.folder, self.name.encode().ljust(32))
+        self.client = SettlementClient(
+            self.client.signer, self.client.signer, self.folder, self.name.encode().ljust(32)
+        )
         self._start()
 
     def restart_agent(self) -> None:
@@ -225,7 +227,13 @@ class Carriers:
         self.alpha, self.beta = self.both
 
     def agree_terms(
-        self, prices: Sequence[PriceRow], first_day: int, *, rules: DisputeRules = RULES, billing: Any = None, **more: Any
+        self,
+        prices: Sequence[PriceRow],
+        first_day: int,
+        *,
+        rules: DisputeRules = RULES,
+        billing: Any = None,
+        **more: Any,
     ) -> None:
         """Make an agreement with the same prices in both directions. Alpha runs no command after its offer."""
         salt = sha256(str(self.chain.now_ms).encode()).digest()

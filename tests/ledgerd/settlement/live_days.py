@@ -11,8 +11,8 @@ from ledger.cdr import Leg
 from ledgerd.settlement.documents.terms import PriceRow
 from ledgerd.settlement.live.call_database import CallDatabase
 from ledgerd.settlement.live.live_matching import HashedCalledNumber, LiveMatcher
-from ledgerd.settlement.live.partner_terms import PartnerTerms, ReportedPrice
 from ledgerd.settlement.live.partner_records import RecordToMatch
+from ledgerd.settlement.live.partner_terms import PartnerTerms, ReportedPrice
 from tests.ledgerd.settlement.days import PRICE_COLUMNS, Call, Day
 
 MINUTE_MS = 60_000

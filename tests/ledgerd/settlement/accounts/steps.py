@@ -52,7 +52,9 @@ def review(pair: Carriers, one: Carrier, period: str) -> StatementReview:
 
 def drafts(pair: Carriers, period: str) -> set[str]:
     """Return who would pay whom by each carrier's statement."""
-    return {describe_payments(review_statement(*_arguments(pair, one, period), ours=True).payments) for one in pair.both}
+    return {
+        describe_payments(review_statement(*_arguments(pair, one, period), ours=True).payments) for one in pair.both
+    }
 
 
 def account(pair: Carriers, one: Carrier) -> Account:

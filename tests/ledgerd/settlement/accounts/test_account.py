@@ -69,7 +69,11 @@ def test_a_correction_of_a_closed_period_is_an_adjustment_that_the_partner_can_d
         answer(pair.alpha, dispute, "accept", amount="9.00")
     answer(pair.alpha, dispute, "accept", amount="6.00")
     assert drafts(pair, NEXT_DAY) == {"alpha pays beta 1.00 EUR."}
-    for change, message in ((RecordChange(call_id="none", seconds=1), "no such call"), (RecordChange(test_call, "", 1), "no such call"), (RecordChange(call_id="longer", seconds=60), "nothing to correct")):
+    for change, message in (
+        (RecordChange(call_id="none", seconds=1), "no such call"),
+        (RecordChange(test_call, "", 1), "no such call"),
+        (RecordChange(call_id="longer", seconds=60), "nothing to correct"),
+    ):
         with pytest.raises(ConfigError, match=message):
             correct(pair, pair.alpha, DAY, change)
 
@@ -80,8 +84,15 @@ def test_calls_recorded_before_their_trunk_was_configured_are_reassigned(pair: C
     pair.beta.record(Cdr("a", at(30, 43_201), 600, True), is_linked=False)
     gaps = review(pair, pair.beta, DAY).gaps
     assert [(gap.kind, gap.calls, gap.seconds) for gap in gaps] == [("no-partner", 1, 600)]
-    arguments = pair.beta.client, AgentQueries([pair.beta], recognise=True).look_up_numbers, "alpha", parse_period_days(DAY)
-    send_reassignment(pair.beta.client, "alpha", find_reassignable(*arguments).records, previous="", reason="New", actor="")
+    arguments = (
+        pair.beta.client,
+        AgentQueries([pair.beta], recognise=True).look_up_numbers,
+        "alpha",
+        parse_period_days(DAY),
+    )
+    send_reassignment(
+        pair.beta.client, "alpha", find_reassignable(*arguments).records, previous="", reason="New", actor=""
+    )
     with pytest.raises(ConfigError, match="no further records"):
         find_reassignable(*arguments)
     assert settle(pair, pair.beta, DAY) == "alpha pays beta 10.00 EUR."
@@ -115,7 +126,10 @@ def test_billing_terms_set_zone_rounding_and_currencies(pair: Carriers) -> None:
     pair.call("Sunday evening there", at(32, 5 * 3600 - 1), 2)
     pair.call("Monday there", at(32, 5 * 3600), 600)
     pair.call("back", at(30), 120, charged_by="alpha")
-    assert [(one.period, one.state) for one in account(pair, pair.beta).periods] == [("2027-W05", "running"), ("2027-W04", "due")]
+    assert [(one.period, one.state) for one in account(pair, pair.beta).periods] == [
+        ("2027-W05", "running"),
+        ("2027-W04", "due"),
+    ]
     assert settle(pair, pair.alpha, "2027-W04") == "beta pays alpha 2.00 EUR. alpha pays beta 0.04 USD."
     calls = iter_posted_calls(pair.beta.client, pair.beta.tables, "alpha", parse_period_days("2027-W04"))
     assert [(call.price, call.currency) for call in calls] == [("2.0000", "EUR"), ("0.0400", "USD")]
@@ -210,7 +224,7 @@ def test_release_1_0_0_reads_the_same_balance_from_a_statement_with_adjustments(
         ("Call-ID;Duration;Billsec\r\na@b;70;61,2\r\n\r\nc;9;0:01:05\r\n", [("", "a@b", 62), ("", "c", 65)]),
         ("record,seconds\nAB/1,0\n", [("ab/1", "", 0)]),
         ("call_id,duration (min)\na,2\n", "must be in seconds"),
-        ("call_id,seconds\na,\"1,200\"\n", "invalid duration"),
+        ('call_id,seconds\na,"1,200"\n', "invalid duration"),
         ("call_id,cost\na,2\n", "seconds"),
     ],
 )

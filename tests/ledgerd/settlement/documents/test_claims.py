@@ -7,20 +7,17 @@ from typing import Any
 
 import msgspec
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from ledger.codec import encode
 from ledger.state_entries import DisputeReason
+from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.documents.claims import (
     CALLS_BYTES_MAX,
     CallSide,
-    Claim,
     Comment,
     DisputedCall,
     split_for_messages,
 )
-from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.live.account_calls import read_priced_calls
 from ledgerd.settlement.live.disputed_calls import CallFilter, read_calls_unknown_to_partner, select_calls
 from ledgerd.settlement.live.live_matching import OUTGOING

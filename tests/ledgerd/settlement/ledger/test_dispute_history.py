@@ -21,14 +21,14 @@ from ledgerd.settlement.documents.sum_tree import EMPTY
 from ledgerd.settlement.ledger.arbitration import is_signed_by, sign_award
 from ledgerd.settlement.ledger.dispute_history import (
     DisputeCase,
-    make_ruling,
     disputed_records,
     find_dispute,
+    make_ruling,
     read_disputes,
 )
 from ledgerd.settlement.ledger.disputes import parse_reason, summarize_dispute
-from ledgerd.settlement.money import parse_amount
 from ledgerd.settlement.ledger.settlement_client import Correspondence, ReceivedMessage, SettlementClient
+from ledgerd.settlement.money import parse_amount
 
 NOW_MS = time.time_ns() // 1_000_000
 ARBITER = PrivateKey.from_seed(b"an arbiter")

@@ -9,8 +9,6 @@ from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, InvalidProof
 from ledger.state_entries import DisputeReason
 from ledger.transaction import make_transaction
-from ledgerd.settlement.documents.claims import CallList
-from ledgerd.settlement.documents.encrypted_messages import MessageContents
 from ledgerd.settlement.documents.statement import verify_call_proof
 from ledgerd.settlement.ledger import evidence
 from ledgerd.settlement.ledger.evidence import Evidence, TransactionContent, encode_evidence, prove_claimed_calls
@@ -37,7 +35,9 @@ def test_either_shows_calls_in_the_partners_total(pair: Carriers, period: str) -
         mail = one.client.correspondence(one.partner)
         (sent,) = mail.statements.values()
         places = prove_claimed_calls(one.tables, one.name, one.partner, mail, sent, calls)
-        assert {(one.tx_id, one.index) for one in places} == {(call.sides[1].tx_id, call.sides[1].index) for call in calls}
+        assert {(one.tx_id, one.index) for one in places} == {
+            (call.sides[1].tx_id, call.sides[1].index) for call in calls
+        }
         for place in places:
             verify_call_proof(place, sent.statement)
             with pytest.raises(InvalidProof):

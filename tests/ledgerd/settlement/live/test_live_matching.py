@@ -24,8 +24,8 @@ from ledgerd.settlement.live.live_matching import (
     HashedCalledNumber,
     LiveMatcher,
 )
-from ledgerd.settlement.live.partner_terms import PartnerTerms, ReportedPrice
 from ledgerd.settlement.live.partner_records import RecordToMatch
+from ledgerd.settlement.live.partner_terms import PartnerTerms, ReportedPrice
 from ledgerd.settlement.prices.price_conditions import HOURS
 from tests.ledgerd.settlement.days import DAY_MS, MIDNIGHT_MS, Call, amount_of, make_day
 from tests.ledgerd.settlement.live_days import WAIT_MS, Carrier, follow, token

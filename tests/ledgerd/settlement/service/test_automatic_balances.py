@@ -17,7 +17,9 @@ OVER_MS = at(35, 0) + RECORDS_DELAY_MS
 
 def services(pair: Carriers, tolerance: int = 0) -> list[AutomaticBalances]:
     """Return both services, the one whose turn it is first."""
-    both = [AutomaticBalances(one.client, one.tables, AlertSender(one.folder, None), "day", tolerance) for one in pair.both]
+    both = [
+        AutomaticBalances(one.client, one.tables, AlertSender(one.folder, None), "day", tolerance) for one in pair.both
+    ]
     return [both[FIRST], both[1 - FIRST]]
 
 
