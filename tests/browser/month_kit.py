@@ -101,7 +101,8 @@ def three_carriers(home: Path) -> Iterator[Network]:
         for buyer, seller in (("alpha", "beta"), ("beta", "gamma")):
             deck = write_deck(home / f"{seller}.csv", RATES[seller])
             carriers[seller].said("mailbox")
-            offered = carriers[buyer].said("propose", seller, "--their-prices", deck, "--from", f"{MONTH}-01")
+            terms = ("--their-prices", deck, "--from", f"{MONTH}-01", "--notice-days", 7)
+            offered = carriers[buyer].said("propose", seller, *terms)
             carriers[seller].said("accept", buyer, offered.split()[-1])
             carriers[buyer].said("show", seller)
         services = []

@@ -58,7 +58,7 @@ def _be_of_today(ours: Carrier, tx_id: str) -> None:
         UPDATE book.settled SET start_ms = start_ms + {later_ms}, trunk = 'bravo-1', destination = '{MARKUP}',
             record_ours = {place.format("record_ours")}, record_theirs = {place.format("record_theirs")};
         UPDATE book.record SET start_ms = start_ms + {later_ms}, place = {place.format("place")};
-        INSERT INTO book.unmatched VALUES ({(MIDNIGHT_MS + later_ms) // DAY_MS}, 'streaming', 1200);
+        INSERT INTO book.unmatched VALUES ({(MIDNIGHT_MS + later_ms) // DAY_MS}, 'streaming', 1200, 0);
         INSERT INTO book.quality VALUES ({(MIDNIGHT_MS + later_ms) // DAY_MS}, 'bravo', 'bravo-1', 'Atlantis',
             'g107,cq,narrowband', 10, 41500, 2)""")
 

@@ -1,7 +1,7 @@
 // Disputes with partners: the list, and each dispute with its calls, its history and the form to answer it.
 
 import { viewUrl } from "../api.js";
-import { downloadButton, emptyCell, field, muted, pageHeading, utcTimeCell } from "../components.js";
+import { downloadButton, emptyCell, field, muted, pageHeading } from "../components.js";
 import { ask, h, link, setContent, table, update } from "../dom.js";
 import * as f from "../format.js";
 import { errorText, money, periodName, refreshRegularly, requestFile, requestSettlement, signedMoney } from "../settlement_api.js";
@@ -38,7 +38,7 @@ const stageTag = (dispute) => (mustAnswer(dispute) ? tag("answer required", "war
 export function disputesTable(disputes) {
   const amount = (value, dispute) => (value === null ? emptyCell() : money(value, dispute.currency));
   return table("Disputes", [["Opened, UTC"], ["Partner"], ["Claimed by"], ["Reason"], ["Period"], ["Claimed", "n"], ["Result", "n"], ["Deadline, UTC"], ["State"]],
-    disputes.map((dispute) => [link(`settlement/dispute/${dispute.id}`, utcTimeCell(dispute.course[0]?.time_ms ?? 0)), dispute.partner,
+    disputes.map((dispute) => [link(`settlement/dispute/${dispute.id}`, f.utcHour(dispute.course[0]?.time_ms ?? 0)), dispute.partner,
       dispute.opened_by === dispute.partner ? dispute.partner : "you", dispute.reason, dispute.first_day ? periodName(periodOf(dispute)) : emptyCell(),
       amount(dispute.claimed, dispute), amount(dispute.result, dispute), dispute.due_ms ? f.utcHour(dispute.due_ms) : emptyCell(), stageTag(dispute)]), { hidden: true });
 }

@@ -24,7 +24,7 @@ export const showTransit = settlementPage("Transit", async (page, { query }, sig
     section("Margin by route", muted(periodName(period)),
       listing("Margin by route", [["From"], ["To"], ["Destination", "long"], ["Calls", "n"], ["Minutes", "n"], ["Revenue", "n"], ["Cost", "n"], ["Margin", "n"]],
         routes.map((route) => [route.source, route.target, route.destination || emptyCell(), [f.count(route.calls), route.unpriced ? h("span", { class: "second warn" }, `${f.count(route.unpriced)} unpriced`) : null],
-          minutes(route.seconds), money(route.revenue, route.revenue_currency), money(route.cost, route.cost_currency), margin(route)]), "No calls went from one partner to another in this period."),
+          minutes(route.seconds), ...(route.unpriced === route.calls ? [emptyCell(), emptyCell(), emptyCell()] : [money(route.revenue, route.revenue_currency), money(route.cost, route.cost_currency), margin(route)])]), "No calls went from one partner to another in this period."),
       h("p", { class: "note" }, "Answered calls, by your own records and the agreed rates, before disputes and notes. The lowest margins come first.")));
   return "Transit";
 });

@@ -174,6 +174,8 @@ class CorrectionView(msgspec.Struct, frozen=True):
     actor: str
     height: int
     records: list[str]
+    time_ms: int = 0
+    """Time of its block; 0 if the node does not say."""
 
 
 class Account(msgspec.Struct, frozen=True):

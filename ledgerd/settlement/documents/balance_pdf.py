@@ -64,8 +64,9 @@ def render_balance_pdf(
     for obstacle in review.obstacles if review.state == "agreed" else ():
         _write_row(page, [f"Do not pay: {obstacle.text}."], _FULL, is_bold=True, colour=_WARN)
     page.ln(3)
-    _write_row(page, members, _PARTIES, size=8, colour=_SOFT, has_rule=True)
-    _write_row(page, [names[member] for member in members], _PARTIES, size=11)
+    _write_row(page, members, _PARTIES, size=11, is_bold=True, has_rule=True)
+    if any(names[member] != member for member in members):
+        _write_row(page, [names[member] if names[member] != member else "" for member in members], _PARTIES, size=10)
     for payment in review.payments:
         _write_payment(page, review, payment)
     _write_heading(page, "Not included in this amount")

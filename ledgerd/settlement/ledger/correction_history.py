@@ -73,6 +73,7 @@ def list_corrections(partner: str, mail: Correspondence) -> list[CorrectionView]
             actor=correction.actor,
             height=message.height,
             records=[record.record_place for record in correction.records],
+            time_ms=message.time_ms,
         )
         for tx_id, message, correction in mail.account_messages(Correction)
     ]

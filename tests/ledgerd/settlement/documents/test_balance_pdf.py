@@ -59,7 +59,7 @@ def test_the_pdf_has_the_amount_its_lines_the_gaps_and_the_signatures() -> None:
     pdf = render({"bravo": "Bravo Télécom SARL\nIBAN FR00"})
     assert pdf == render({"bravo": "Bravo Télécom SARL\nIBAN FR00"})
     assert {
-        *("Agreed by both carriers", "alfa Bravo Télécom SARL", "IBAN FR00", "alfa pays bravo", "1.78 EUR"),
+        *("Agreed by both carriers", "Bravo Télécom SARL", "IBAN FR00", "alfa pays bravo", "1.78 EUR"),
         *("Total 1.78", "Calls without a price, counted as zero: 3 calls, 100.0 minutes"),
         *("2027-01-01 00:00:00 billing Approved the statement: alfa pays bravo 1.78 EUR", f"Digest {'ab' * 32}"),
     } <= set(text_of(pdf).splitlines())
