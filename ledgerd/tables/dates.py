@@ -62,9 +62,14 @@ _DAY_LAST: Final = re.compile(
 )
 _OFFSET: Final = re.compile(r" ?(?:UTC|GMT)([+-])([0-9]{1,2})(?::?([0-9]{2}))?(?: \([^()]*\))?\Z", re.ASCII)
 """The time zone as browsers write it: ``GMT+0100 (Central European Standard Time)``."""
+_NAMED_ZONE: Final = re.compile(r"(.*[0-9](?: ?[AP]M)?) ([A-Z]{3,5})", re.ASCII)
+_CZECH: Final = re.compile(r"\A([0-9]{1,2})\. ([0-9]{1,2})\. ([0-9]{4})\b")
 _FRENCH: Final = re.compile(r"(?<= )([0-9]{1,2}) ?h ?([0-5][0-9])\Z")
 
-_MIDNIGHT: Final = re.compile(r"[ T](?:0?0:00(?::00(?:\.0+)?)?|12:00(?::00)? AM)(?=[ T].*[0-9])", re.IGNORECASE)
+_MIDNIGHT: Final = re.compile(
+    r"[ T](?:0?0:00(?::00(?:\.0+)?)?|12:00(?::00)? AM)(?=[ T](?:[0-9]{0,4}[-/.:,][0-9]|[0-9]{6})(?<![ T]-[0-9]))",
+    re.IGNORECASE,
+)
 """The midnight that spreadsheets add to a date whose time is in the next column."""
 _FIRST_DAY: Final = re.compile(
     r"(?<=[ T])(?:1899-12-3[01]|1900-01-0[01]|1970-01-01|3[01]([/.])12\1(?:18)?99|12/3[01]/(?:18)?99"
@@ -87,6 +92,12 @@ def normalize_date(text: str) -> str:
     return _FRENCH.sub(r"\1:\2", _EAST_ASIAN.sub(r"\1-\2-\3", text))
 
 
+def split_zone_name(text: str) -> tuple[str, str]:
+    """Return a normalized time without the abbreviation of its time zone, such as CEST, and that abbreviation."""
+    named = _NAMED_ZONE.fullmatch(text)
+    return (named[1], named[2]) if named else (text, "")
+
+
 def _reorder_time_parts(text: str) -> str:
     """Return a time in the usual order: date, time of day, AM or PM, and the time zone as an offset."""
     found = _OFFSET.search(text)
@@ -94,7 +105,7 @@ def _reorder_time_parts(text: str) -> str:
         text = f"{text[: found.start()]} {found[1]}{found[2]:0>2}:{found[3] or '00'}"
     for half, behind in _EAST_ASIAN_HALVES:
         text = half.sub(behind, text)
-    text = _KOREAN.sub(r"\1-\2-\3", _BETWEEN.sub(" ", text)).replace("  ", " ")
+    text = _KOREAN.sub(r"\1-\2-\3", _BETWEEN.sub(" ", _CZECH.sub(r"\1.\2.\3", text))).replace("  ", " ")
     return _DAY_LAST.sub(r"\2 \1", text) if _DAY_LAST.fullmatch(text) else text
 
 
@@ -206,7 +217,7 @@ def _parse_common(text: str, field: str, order: DateOrder, mark: str, other: Dat
     if found is None:
         return None
     parts = found.groupdict()
-    if "first" in parts and _is_year_first(parts):
+    if "first" in parts and is_year_first(parts["first"], parts["next"], parts["year"]):
         parts["year"], day, month = parts["first"], int(parts["year"]), int(parts["next"])
     elif "first" in parts:
         known = order if mark in ("", parts["mark"]) else other
@@ -231,13 +242,12 @@ def _parse_common(text: str, field: str, order: DateOrder, mark: str, other: Dat
     return ParsedTime(time, MINUTE_MS if second is None else 1 if fraction else 1000)
 
 
-def _is_year_first(parts: dict[str, str]) -> bool:
+def is_year_first(first: str, month: str, last: str) -> bool:
     """Return whether a date of three short numbers has its year first, ``26-11-24``, as in Sweden and Hungary.
 
     If the last number were the year, the date would be older than any ledger.
     """
-    first, month, last = (int(parts[name]) for name in ("first", "next", "year"))
-    return len(parts["first"]) == 2 and last < _FIRST_LEDGER_YEAR <= first <= 99 and month <= 12 and 0 < last <= 31
+    return len(first) == 2 and 0 < int(last) < _FIRST_LEDGER_YEAR <= int(first) and int(month) <= 12
 
 
 def date_order_of_format(form: str) -> tuple[DateOrder, str]:
