@@ -95,11 +95,14 @@ def read_call_groups(
         f"""WITH named AS (SELECT unnest(string_split($named, ' '))),
             calls AS (
                 SELECT *, {is_named} AS is_named, coalesce(height_ours, 0) AS block_ours,
-                    coalesce(height_theirs, 0) AS block_theirs FROM book.call_row WHERE {_IS_BILLABLE}
+                    coalesce(height_theirs, 0) AS block_theirs FROM book.call_row
+                -- Withdrawn calls stay, so that their adjustment has its cause.
+                WHERE partner = $partner AND outcome <> 'duplicate' AND ({IS_ANSWERED} OR is_corrected)
             )
         SELECT {_day_sql(read_calendar(tables, partner), today)} AS day, {_IS_INCOMING} AS is_incoming,
             coalesce(currency, '') AS money,
-            CASE WHEN outcome IN ('matched', 'waiting') THEN outcome ELSE 'differs' END AS kind,
+            CASE WHEN {IS_ANSWERED} IS NOT TRUE THEN 'matched'
+                WHEN outcome IN ('matched', 'waiting') THEN outcome ELSE 'differs' END AS kind,
             max(block_{sides[0]}), max(block_{sides[1]}), coalesce(is_corrected, FALSE) AS corrected, count(*),
             {_units_sql("sum(abs(worth))")}, CASE WHEN is_named THEN record_{sides[0]} END AS first_record,
             CASE WHEN is_named THEN record_{sides[1]} END AS second_record, {sums}

@@ -160,13 +160,13 @@ class LiveMatcher:
     def _add_reported_prices_to_unmatched(self) -> None:
         """Add reported prices to the records of partners that are still unmatched."""
         if self._partner_prices:
-            price = _amount_sql("reported.units")
+            price = _amount_sql("CASE WHEN answer_ms IS NULL THEN 0 ELSE reported.units END")
             self._db.execute(f"""UPDATE book.record SET price = {price}, destination = reported.destination,
                     direction = reported.direction, currency = {_currency_sql("reported.direction")}
                 FROM partner_price reported, term
                 WHERE record.partner = reported.partner AND record.place = reported.place
                     AND term.partner = record.partner AND term.agreement = record.agreement
-                    AND is_open AND NOT is_ours AND answer_ms IS NOT NULL AND price IS DISTINCT FROM {price}""")
+                    AND is_open AND NOT is_ours AND price IS DISTINCT FROM {price}""")
 
     def _add_reported_prices_to_matched(self, table: str) -> None:
         """Add reported prices to the matched calls for which the partner recorded another called number.

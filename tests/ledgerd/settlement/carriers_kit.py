@@ -37,6 +37,7 @@ from ledgerd.remote.governance import TransactionProgress, TransactionSubmitter
 from ledgerd.settlement.documents.terms import PriceRow, Rounding, Terms, price_list_digest
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.periods import parse_period_days
+from ledgerd.settlement.service import reassignment
 from ledgerd.vault.call_destinations import find_destinations, parse_query
 from tests.ledger.ledger_samples import CHAIN_ID, GENESIS, GENESIS_MS, make_record
 
@@ -222,7 +223,8 @@ class Carriers:
     def __init__(self, folder: Path, now_ms: int) -> None:
         self.chain, self._patch = Chain(now_ms), pytest.MonkeyPatch()
         self._patch.setattr(time, "time_ns", lambda: self.chain.now_ms * 1_000_000)
-        self._patch.setattr(settlement_service, "open_export", _open_export)
+        for module in (settlement_service, reassignment):
+            self._patch.setattr(module, "open_export", _open_export)
         self.both = [Carrier(name, self.chain, folder / name) for name in NAMES]
         self.alpha, self.beta = self.both
 

@@ -72,7 +72,15 @@ def test_reasons_find_their_calls(sides: list[Carrier]) -> None:
         choice: CallFilter = CallFilter(),  # noqa: B008
         without: tuple[str, ...] = (),
     ) -> tuple[int, int]:
-        chosen = select_calls(ours.tables, "bravo", AROUND, own=0, reason=reason, choice=choice, without=without)
+        chosen = select_calls(
+            ours.tables,
+            "bravo",
+            AROUND,
+            own=0,
+            reason=reason,
+            choice=choice,
+            is_taken=lambda records, _: records[1] in without,
+        )
         return len(chosen.calls), chosen.unpriced
 
     assert found(DisputeReason.DURATION) == (talk, 0)

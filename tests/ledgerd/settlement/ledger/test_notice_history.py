@@ -6,6 +6,7 @@ import secrets
 from dataclasses import replace
 from decimal import Decimal
 
+import msgspec
 import pytest
 
 from ledger.partner_references import DAY_MS
@@ -24,7 +25,9 @@ SENT_MS = MIDNIGHT_MS + 30 * DAY_MS
 EFFECTIVE_MS = SENT_MS + 7 * DAY_MS
 OLD = PriceRow("44", 0, None, 1_000_000, 0, 60, 60, "UK")
 NEW = PriceRow("44", 0, None, 2_000_000, 0, 60, 60, "UK")
-TERMS = PartnerTerms("bravo", 1, "EUR", ours=[OLD], theirs=[OLD], billing=default_billing("EUR"))
+TERMS = PartnerTerms(
+    "bravo", 1, "EUR", ours=[OLD], theirs=[OLD], billing=msgspec.structs.replace(default_billing("EUR"), notice_days=7)
+)
 
 
 def mail_with(rows=(NEW,), *, part_sender="bravo", part_height=5, agreement=1):

@@ -23,7 +23,7 @@ from ledgerd.settlement.live.billing_totals import (
 from ledgerd.settlement.live.call_database import FILE_NAME
 from ledgerd.settlement.live.overview import count_ignored_records
 from ledgerd.settlement.live.partner_records import RecordToMatch
-from ledgerd.settlement.periods import parse_period
+from ledgerd.settlement.periods import format_period, parse_period, parse_period_days
 from ledgerd.settlement.service.database_socket import DatabaseRequest, DatabaseResponse, answer_request, serve_socket
 from tests.integration.settle_pages_kit import pages_of
 from tests.ledgerd.settlement.days import DAY_MS, MIDNIGHT_MS, make_day
@@ -97,7 +97,12 @@ def test_periods() -> None:
     assert parse_period("2027-12") == (date(2027, 12, 1), date(2027, 12, 31))
     assert parse_period("9999-12") == (date(9999, 12, 1), date(9999, 12, 31))
     assert parse_period("2027-12-05") == (date(2027, 12, 5), date(2027, 12, 5))
-    for wrong in ("2027-13", "2027", "January", "2027-02-30", "2027-W01", "20270104"):
+    assert parse_period("2026-W53") == (date(2026, 12, 28), date(2027, 1, 3))
+    assert parse_period("2028-02-H2") == (date(2028, 2, 16), date(2028, 2, 29))
+    for name in ("2027-01", "2027-01-04", "2026-W53", "2027-02-H1", "2027-02-H2", "2027-01-05..2027-02-01"):
+        assert format_period(parse_period_days(name)) == name
+    too_long = ("2027-01-05..2027-01-04", "2027-01-01..2027-02-01")
+    for wrong in ("2027-13", "2027", "January", "2027-02-30", "2027-W53", "2027-01-H3", "20270104", *too_long):
         with pytest.raises(ConfigError, match="no such period"):
             parse_period(wrong)
 
@@ -110,7 +115,7 @@ def test_an_analyst_reads_it_with_what_is_left_out(tmp_path: Path) -> None:
         days = [TODAY] * 701 + [TODAY - 40] * 9
         nameless = [
             RecordToMatch(
-                "", 0, True, "", b"", Leg.TERMINATING, day * DAY_MS, None, 0, None, None, is_stream=place >= 700
+                "", 0, True, "", b"", Leg.TERMINATING, day * DAY_MS, None, 6_000, None, None, is_stream=place >= 700
             )
             for place, day in enumerate(days)
         ]
@@ -118,8 +123,8 @@ def test_an_analyst_reads_it_with_what_is_left_out(tmp_path: Path) -> None:
     ours.tables.copy_to(tmp_path / FILE_NAME)
     arguments = ["statement", "bravo", "2026-12", "--folder", str(tmp_path)]
     output = CliRunner().invoke(app, arguments).stdout
-    assert "Left out: 2 records of streaming sessions, which name no partner.\n" in output
-    assert "Left out: 1,400 records of calls with carriers that you have no agreement with.\n" in output
+    assert "left out because they are streaming sessions: 2 calls, 0.2 minutes.\n" in output
+    assert "left out because they name no partner: 1,400 calls, 140.0 minutes.\n" in output
     (balance,) = balances_by_currency(read_destination_lines(ours.tables, "bravo", TODAY - 9, TODAY + 9), "ours")
     assert f"By our records, you owe bravo {balance.they_charge} EUR." in CliRunner().invoke(app, arguments).stdout
     told = json.loads(CliRunner().invoke(app, [*arguments, "--json"]).stdout)

@@ -9,7 +9,7 @@ import pytest
 
 from ledger.errors import ConfigError
 from ledgerd.settlement.live.billing_totals import balances_by_currency, read_destination_lines
-from ledgerd.settlement.live.call_database import FORMAT_VERSION, CallDatabase
+from ledgerd.settlement.live.call_database import _SCHEMA, FORMAT_VERSION, CallDatabase
 from ledgerd.settlement.live.overview import (
     ORDERS,
     CallQuery,
@@ -118,13 +118,11 @@ def test_either_record_leads_to_the_call(ours: Carrier) -> None:
 def test_tables_of_the_first_format_open_with_all_that_is_in_them(tmp_path: Path) -> None:
     """They had no trunks."""
     path = tmp_path / "calls.duckdb"
-    tables = CallDatabase(path, bytes(32), "alfa", WAIT_MS)
-    tables.db.execute("""USE book; DROP VIEW difference; DROP VIEW call; DROP VIEW call_row;
-        ALTER TABLE record DROP COLUMN trunk; ALTER TABLE record DROP COLUMN origin;
-        ALTER TABLE settled DROP COLUMN trunk; UPDATE about SET format = 1;
-        CREATE VIEW call AS SELECT * FROM settled;
-        INSERT INTO settled (partner, outcome, start_ms) VALUES ('bravo', 'matched', 1); USE memory""")
-    tables.close()
+    with duckdb.connect(str(path)) as old:
+        old.execute(f"""{_SCHEMA} INSERT INTO about VALUES (1, '{bytes(32).hex()}', 'alfa', 0, 0, 0, 0);
+            ALTER TABLE record DROP COLUMN trunk; ALTER TABLE record DROP COLUMN origin;
+            ALTER TABLE settled DROP COLUMN trunk; CREATE VIEW call AS SELECT * FROM settled;
+            INSERT INTO settled (partner, outcome, start_ms) VALUES ('bravo', 'matched', 1)""")
     for _ in range(2):
         again = CallDatabase(path, bytes(32), "alfa", WAIT_MS)
         assert again.db.execute("SELECT partner, trunk FROM book.call").fetchall() == [("bravo", None)]

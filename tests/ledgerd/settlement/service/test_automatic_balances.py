@@ -53,6 +53,7 @@ def test_a_difference_is_for_a_person_unless_it_is_tolerated(pair: Carriers) -> 
     pair.alpha.record(Cdr("a", at(34, 100), 60, False))
     pair.beta.record(Cdr("a", at(34, 100), 66, True))
     # The other carrier sends its statement if the one whose turn it is does not.
+    pair.sync()
     pair.chain.now_ms = OVER_MS + RECORDS_DELAY_MS
     first, second = services(pair, 900)
     sent, alert = run(pair, second, first, first, first)
