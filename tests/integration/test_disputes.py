@@ -5,11 +5,9 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
-import duckdb
 import msgspec
 import pytest
 
@@ -82,10 +80,10 @@ def test_a_claim_an_offer_and_its_acceptance(carriers: list[Carrier]) -> None:
     said(theirs, "balance", "send", ours.name, DATE)
     assert "calls of this period differ" in ours.settle("balance", "agree", theirs.name, DATE).stderr
     refused = ours.settle("dispute", "open", theirs.name, DATE, "--reason", "duration", "--words", "call +442071838750")
-    assert "no telephone number" in refused.stderr
+    assert "must not contain a telephone number" in refused.stderr
     words = f"Your switch missed the end of these calls on {DATE}"
     claim = opened(ours, theirs.name, DATE, "--reason", "duration", "--words", words)
-    assert claim["course"][0]["words"] == words.replace(DATE, f"{YESTERDAY.day} {YESTERDAY:%b %Y}")
+    assert claim["course"][0]["words"] == words
     name = claim["id"][:8]
     assert (
         "no calls differ in this way"
@@ -223,20 +221,15 @@ def _alter_record(receipt: dict[str, Any]) -> None:
 def test_both_come_to_one_balance_once_all_is_settled(carriers: list[Carrier], tmp_path: Path) -> None:
     """Whoever of them sends it."""
     ours, theirs = carriers
-    balances = []
-    for sender, other in ((theirs, ours), (ours, theirs)):
-        said(sender, "balance", "send", other.name, DATE)
-        said(other, "balance", "agree", sender.name, DATE)
-        page = tmp_path / f"{other.name}.pdf"
-        balances.append(json.loads(said(other, "balance", "show", sender.name, DATE, "--json", "--pdf", page)))
-        assert page.read_bytes().startswith(b"%PDF")
-    by_theirs, by_ours = balances
-    assert [(each["to"], each["amount"]) for each in by_theirs["credited"]] == [(ours.name, "0.01")] * 2
+    said(theirs, "balance", "send", ours.name, DATE)
+    by_theirs = json.loads(said(ours, "balance", "review", theirs.name, DATE, "--json"))
+    assert (by_theirs["state"], by_theirs["obstacles"]) == ("received", [])
+    assert by_theirs["payments"] == by_theirs["our_payments"]
+    said(ours, "balance", "send", theirs.name, DATE)
+    said(theirs, "balance", "agree", ours.name, DATE)
+    page = tmp_path / "balance.pdf"
+    by_ours = json.loads(said(theirs, "balance", "show", ours.name, DATE, "--json", "--pdf", page))
+    assert page.read_bytes().startswith(b"%PDF")
+    assert (by_ours["payments"], by_ours["pays"]) == (by_theirs["payments"], ours.name)
     assert {each["to"] for each in by_ours["credited"]} == {theirs.name}
-    assert by_theirs["pays"] == by_ours["pays"] == ours.name
-    # What is left is talk that both take for the same, and that may cost another increment.
-    said(ours, "copy", tmp_path / "copy.duckdb")
-    with duckdb.connect(str(tmp_path / "copy.duckdb"), read_only=True) as tables:
-        query = f"SELECT sum(worth) FROM call WHERE outcome = 'matched' AND CAST(start AS DATE) = '{DATE}'"
-        ((tolerated,),) = tables.execute(query).fetchall()
-    assert abs(Decimal(by_theirs["amount"]) - Decimal(by_ours["amount"]) - tolerated) <= Decimal("0.02")
+    assert "is already agreed" in ours.settle("balance", "agree", theirs.name, DATE, "--force").stderr
