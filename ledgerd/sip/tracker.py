@@ -21,10 +21,12 @@ from ledgerd.sip.calls import BRIEF_MS, GUESSED_ENDS, Call, Doubt
 from ledgerd.sip.framing import Framer, is_keep_alive
 from ledgerd.sip.joining import join
 from ledgerd.sip.legs import Leg
-from ledgerd.sip.messages import NAME_MAX, Endpoint, Envelope, Message, MessageParser
+from ledgerd.sip.messages import BRANCH_BYTES, NAME_MAX, Endpoint, Envelope, Message, MessageParser, digest
 from ledgerd.sip.open_legs import CHAIN_MAX, OpenLeg, OpenLegs
-from ledgerd.sip.recent import RECENT_MAX, Generations, RecentRecords, Trace
+from ledgerd.sip.recent import RECENT_MAX, Generations, RecentRecords
 from ledgerd.sip.reports import Reports
+from ledgerd.sip.traces import Trace
+from ledgerd.sip.transactions import Transaction
 
 LEGS_MAX: Final = 200_000
 """The maximum number of open legs. Beyond it, the oldest ends as if its BYE were lost."""
@@ -32,7 +34,9 @@ RINGING_MAX: Final = LEGS_MAX // 4
 """The maximum number of unanswered legs from one address, so that one sender cannot displace the calls of others."""
 EARLY_MAX: Final = 10_000
 """The maximum number of messages that wait for an INVITE that they may have overtaken."""
-CHECKS_AT_ONCE: Final = 20_000
+EARLY_PER_CALL_MAX: Final = 32
+SERVERS_MAX: Final = 10_000
+CHECKS_AT_ONCE: Final = 5_000
 """The maximum number of legs that one call of ``pop_ended`` checks."""
 
 _NEVER_IN_CALLS: Final = (b"REGISTER ", b"PUBLISH ")
@@ -103,6 +107,7 @@ class CallTracker:
         self._early_order: deque[tuple[int, str, Message]] = deque()
         self._reinvites: Generations[int, bool] = Generations(timers.RETRY_MS, RECENT_MAX)
         self._ended: list[Call] = []
+        self._sending_servers: set[bytes] = set()
         self._changes: dict[int, Leg | Trace] | None = None if saved is None else {}
         for leg in saved[0] if saved else ():
             entry = self._open.add(leg, None)
@@ -176,12 +181,18 @@ class CallTracker:
             counts.messages += 1
             counts.outside_calls += 1
             return
+        if envelope.from_server and len(self._sending_servers) < SERVERS_MAX:
+            self._sending_servers.add(envelope.source.address)
         message = self._parse(data)
         if message is None:
             counts.invalid += not is_keep_alive(data)
             return
         counts.messages += 1
         entry = self._open.find(message)
+        if entry is not None and message.method == "INVITE" and entry.is_full:
+            # Many calls share one Call-ID and tag. They get records now, marked as uncertain, rather than none.
+            self._end_call(entry, _FOREVER_MS)
+            entry = None
         if entry is not None:
             self._add_to_leg(entry, message, envelope, now_ms)
         elif message.method not in _CALL_METHODS:
@@ -192,21 +203,32 @@ class CallTracker:
     def _add_to_leg(self, entry: OpenLeg, message: Message, envelope: Envelope, now_ms: int) -> None:
         leg = entry.leg
         links = leg.ids, leg.numbers
+        if message.method != "BYE" or not leg.has_bye(message):
+            # A BYE to a telephone that is gone is retransmitted for half a minute, which need not delay the record.
+            leg.touched_ms = now_ms
         invite = leg.add_message(message, envelope, self._link_headers)
-        leg.touched_ms, entry.cached = now_ms, None
+        entry.cached = None
         entry.messages += 1
         if links != (leg.ids, leg.numbers):
             self._open.update_links(entry)
+        if invite is not None and not invite.has_request:
+            self._vouch_for_responder(leg, invite, envelope)
         if invite is not None and 200 <= message.code <= 299:
             is_credible = invite.has_request or invite.to_server or invite.server.address in leg.contacted
             if is_credible:
                 self._open.mark_answered(entry, message.to_tag)
                 self._note_change(entry, leg)
-        elif message.method in {"BYE", "CANCEL"} or (invite is not None and message.code >= 300):
+        elif message.method in {"BYE", "CANCEL"} or message.code >= 300:
             self._check_at(entry, now_ms + timers.LINGER_MS)
         elif message.method == "ACK" and envelope.from_server and entry.ringing_from and leg.dialog(message.to_tag):
             self._open.mark_answered(entry, message.to_tag)
             self._note_change(entry, leg)
+
+    def _vouch_for_responder(self, leg: Leg, invite: Transaction, envelope: Envelope) -> None:
+        """Accept a response by its Via headers alone if it goes to a proxy that only mirrors what it receives."""
+        is_receive_only = envelope.to_server and envelope.destination.address not in self._sending_servers
+        if is_receive_only and any(hop.has_request and hop.via == invite.via[BRANCH_BYTES:] for hop in leg.invites):
+            leg.add_contact(envelope.source)
 
     def _add_without_leg(self, message: Message, envelope: Envelope, now_ms: int) -> None:
         """Handle a message that begins a leg, comes after its record, or has overtaken its INVITE."""
@@ -225,9 +247,9 @@ class CallTracker:
                 # The responses to this re-INVITE must not be mistaken for the beginning of a call.
                 self._reinvites.put(transaction, value=True)
             elif not (message.code and self._reinvites.get(transaction)):
-                self._begin_leg(message, envelope, now_ms)
+                self._begin_leg(message, envelope, own_trace, now_ms)
                 return
-        if len(self._early_order) >= EARLY_MAX or len(self._early.get(call_id, ())) >= CHAIN_MAX * 4:
+        if len(self._early_order) >= EARLY_MAX or len(self._early.get(call_id, ())) >= EARLY_PER_CALL_MAX:
             self.counts.unmatched += 1
             return
         message = replace(
@@ -236,7 +258,7 @@ class CallTracker:
         self._early.setdefault(call_id, []).append((message, replace(envelope, correlation=b"")))
         self._early_order.append((now_ms + timers.LINGER_MS, call_id, message))
 
-    def _begin_leg(self, message: Message, envelope: Envelope, now_ms: int) -> None:
+    def _begin_leg(self, message: Message, envelope: Envelope, earlier: Trace | None, now_ms: int) -> None:
         # The quota is the caller's, unless a stranger sends responses that nobody asked for.
         caller = envelope.destination if message.code and envelope.from_server else envelope.source
         if self._open.ringing[caller.address] >= RINGING_MAX:
@@ -244,7 +266,7 @@ class CallTracker:
             return
         if len(self) >= LEGS_MAX:
             self._end_call(next(iter(self._open.by_number.values())), _FOREVER_MS)
-        entry = self._open.add(Leg(message.call_id, message.from_tag), caller.address)
+        entry = self._open.add(Leg(message.call_id, message.from_tag, earlier=earlier), caller.address)
         self._check_at(entry, now_ms + timers.CHECK_MS)
         self._add_to_leg(entry, message, envelope, now_ms)
         for early in self._early.pop(message.call_id, ()):
@@ -321,7 +343,12 @@ class CallTracker:
     def _check(self, entry: OpenLeg, now_ms: int) -> None:
         """End the call of a leg if it is over, and otherwise schedule the next check."""
         due_ms = entry.outcome.due_ms
-        if due_ms <= now_ms:
+        is_ending = due_ms <= max(entry.leg.touched_ms, entry.leg.heard_ms) + timers.RETRY_MS and due_ms > now_ms
+        entry.ending_since_ms = (entry.ending_since_ms or now_ms) if is_ending else 0
+        if is_ending and now_ms - entry.ending_since_ms > timers.RINGING_MS:
+            # A party cannot put off its record by sending messages for ever.
+            self._end_call(entry, now_ms)
+        elif due_ms <= now_ms:
             first = self._open.first_leg(entry)
             first_due_ms = first.outcome.due_ms
             # The other legs get some time to end as well.
@@ -342,7 +369,10 @@ class CallTracker:
 
     def _end_call(self, first: OpenLeg, now_ms: int) -> None:
         """Make the records of a leg and of the legs that continue it."""
-        for joined in self._end_legs(first, now_ms, 0):
+        self._publish(self._end_legs(first, now_ms, 0))
+
+    def _publish(self, calls: list[Call]) -> None:
+        for joined in calls:
             if (self._legs == "received" and not joined.is_received) or (self._legs == "sent" and not joined.is_sent):
                 continue
             call = joined
@@ -375,23 +405,35 @@ class CallTracker:
         leg, outcome, counts = entry.leg, entry.outcome, self.counts
         self._open.remove(entry)
         stray = min(outcome.stray_responses, entry.messages)
-        if outcome.calls:
+        if outcome.calls or outcome.attempts:
             counts.in_calls += entry.messages - stray
         elif outcome.is_challenged:
             counts.outside_calls += entry.messages - stray
         else:
             stray = entry.messages
         counts.unmatched += stray
-        earlier = self._recent.find(leg.call_id, leg.tag)
-        calls, used = [], set(earlier.cseqs if earlier else ())
-        for call in _remainders(outcome.calls, leg.recorded_until_ms):
-            if earlier is None or not earlier.covers(call):
-                # Call-ID, tag and CSeq identify a record, so a second call with the same three needs another tag.
-                calls.append(replace(call, from_tag=f"{call.from_tag};{call.end_ms}") if call.cseq in used else call)
-                used.add(call.cseq)
+        calls = _remainders(outcome.calls, leg.recorded_until_ms)
+        earlier = leg.earlier
+        used = set(earlier.cseqs if earlier else ())
+        if leg.recorded_until_ms:
+            used.update(call.cseq for call in calls)
         # The trace also tells the journal that the leg has ended.
-        self._note_change(entry, self._recent.add_leg(leg, outcome.calls))
+        self._note_change(entry, self._recent.add_leg(leg, [*outcome.calls, *outcome.attempts]))
+        calls = _unrecorded(calls, earlier, used)
+        self._publish(_unrecorded(outcome.attempts, earlier, used))
         return calls
+
+
+def _unrecorded(calls: Iterable[Call], earlier: Trace | None, used_cseqs: set[int]) -> list[Call]:
+    """Return the calls of a leg that have no record yet, each with a key of its own; adds to ``used_cseqs``."""
+    result = []
+    for call in calls:
+        if earlier is None or not earlier.covers(call):
+            # Call-ID, tag and CSeq identify a record, so a second call with the same three needs another tag.
+            suffix = digest(f"{call.to_tag} {call.setup_ms} {call.answer_ms}".encode())
+            result.append(replace(call, from_tag=f"{call.from_tag};{suffix:x}") if call.cseq in used_cseqs else call)
+            used_cseqs.add(call.cseq)
+    return result
 
 
 def _remainders(calls: list[Call], recorded_until_ms: int) -> list[Call]:
