@@ -134,10 +134,9 @@ class Analyst:
     url: str
 
     async def sign_in(self, token: str) -> None:
-        await self.page.goto(f"{self.url}/#/settlement")
         await self.page.get_by_label("Token").fill(token)
         await self.page.get_by_role("button", name="Sign in").click()
-        await self.sees("Needs action")
+        await self.sees("Signed in as")
 
     async def go(self, section: str) -> None:
         link = self.page.get_by_role("navigation", name="Settlement").get_by_role("link", name=section)

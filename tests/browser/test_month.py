@@ -47,6 +47,7 @@ async def test_a_month_with_a_transit_carrier(browser, network, tmp_path):
         page.on("pageerror", lambda error: faults.append(str(error)))
         page.on("dialog", lambda dialog: faults.append(f"pop-up: {dialog.message}"))
         analysts.append(Analyst(page, carrier.node.url))
+        await page.goto(f"{carrier.node.url}/#/settlement")
         await analysts[-1].sign_in(network.tokens[f"billing-{name}"])
     alpha, beta, gamma = analysts
     try:
