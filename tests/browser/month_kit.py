@@ -131,7 +131,6 @@ class Analyst:
     """A carrier's billing analyst, with a browser."""
 
     page: Page
-    url: str
 
     async def sign_in(self, token: str) -> None:
         await self.page.get_by_label("Token").fill(token)
@@ -140,7 +139,11 @@ class Analyst:
 
     async def go(self, section: str) -> None:
         link = self.page.get_by_role("navigation", name="Settlement").get_by_role("link", name=section)
+        shown = await self.page.locator(".settlement").element_handle()
+        is_elsewhere = not self.page.url.endswith(await link.get_attribute("href"))
         await link.click()
+        if is_elsewhere:
+            await shown.wait_for_element_state("hidden")
         await expect(link).to_have_attribute("aria-current", "page")
 
     async def take_task(self, text: str) -> None:

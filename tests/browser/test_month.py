@@ -23,6 +23,7 @@ pytestmark = [*BROWSER, pytest.mark.timeout(900)]
 COMMENT = "Your switch <b>missed</b> the end of these calls, see ticket 20270104"
 SHORTER_FOR_ALPHA = {call: replace(call, minutes=1) for call in (CALLS[3], CALLS[6])}
 LONGER_FOR_GAMMA = {CALLS[9]: replace(CALLS[9], minutes=120)}
+TEST_CALL = Call(61, "331", 3)
 LATE = Call(60, "4477", 10)
 CLAIM = sum(call.charge("beta") - short.charge("beta") for call, short in SHORTER_FOR_ALPHA.items())
 OFFER, NOTE = Decimal("2.00"), Decimal("1.50")
@@ -37,6 +38,7 @@ def network(tmp_path):
     with three_carriers(tmp_path) as network:
         for name, recorded in (("alpha", SHORTER_FOR_ALPHA), ("beta", {}), ("gamma", LONGER_FOR_GAMMA)):
             post_calls(network.carriers[name], [recorded.get(call, call) for call in CALLS])
+        post_calls(network.carriers["gamma"], [TEST_CALL])
         yield network
 
 
@@ -46,13 +48,15 @@ async def test_a_month_with_a_transit_carrier(browser, network, tmp_path):
         page = await browser.new_page(viewport={"width": 1280, "height": 800})
         page.on("pageerror", lambda error: faults.append(str(error)))
         page.on("dialog", lambda dialog: faults.append(f"pop-up: {dialog.message}"))
-        analysts.append(Analyst(page, carrier.node.url))
+        analysts.append(Analyst(page))
         await page.goto(f"{carrier.node.url}/#/settlement")
         await analysts[-1].sign_in(network.tokens[f"billing-{name}"])
     alpha, beta, gamma = analysts
     try:
-        await beta.sees("Signed in as billing-beta", "2 calls with gamma have no price")
+        await beta.take_task("2 calls with gamma have no price")
+        await beta.sees("Signed in as billing-beta", "+234", "no rate for this prefix")
         await correct_a_call(gamma, beta)
+        await withdraw_by_file(gamma, tmp_path)
         await agree_on_a_note(gamma, beta)
         await settle_with_a_gap(gamma, beta)
         await settle_a_dispute(alpha, beta)
@@ -73,6 +77,7 @@ async def test_a_month_with_a_transit_carrier(browser, network, tmp_path):
 
 async def correct_a_call(gamma, beta):
     await gamma.go("Calls")
+    await gamma.sees("talk time differs")
     await gamma.page.get_by_role("table", name="Calls that differ").locator("tbody a").first.click()
     await gamma.sees("+447700900009", "+442079460123", "9@alpha.example")
     await gamma.page.get_by_label("Duration, seconds").fill(str(60 * CALLS[9].minutes - 5))
@@ -81,6 +86,18 @@ async def correct_a_call(gamma, beta):
     await gamma.sees("Correction by gamma")
     await beta.take_task("gamma changed 1 record")
     await beta.sees("BYE was lost", "billing-gamma", "UK mobile")
+
+
+async def withdraw_by_file(gamma, folder):
+    await gamma.go("Corrections")
+    form = gamma.page.get_by_role("form", name="Correct your records")
+    await form.get_by_label("Change").select_option("withdraw")
+    await form.get_by_label("Reason").fill("Test call")
+    for rows, outcome in (("number\n1", "calls.csv"), (f"Call-ID\n{TEST_CALL.number}@alpha.example", "Withdrawn: 1")):
+        (folder / "calls.csv").write_text(f"{rows}\n")
+        await form.get_by_label("File of calls").set_input_files(folder / "calls.csv")
+        await gamma.press("Send the corrections")
+        await gamma.sees(outcome)
 
 
 async def agree_on_a_note(gamma, beta):
@@ -227,5 +244,5 @@ async def audit(alpha, token, digest):
         await expect(alpha.page.get_by_role("main").get_by_role("form")).to_have_count(0)
         assert await alpha.page.evaluate(HIDDEN_CELLS) == []
         assert await alpha.page.evaluate("document.documentElement.scrollWidth - innerWidth") <= 0
-    await alpha.page.goto(f"{alpha.url}/#/settlement/statement/betta/{MONTH}")
+    await alpha.page.goto(f"{alpha.page.url.partition('#')[0]}#/settlement/statement/betta/{MONTH}")
     await alpha.sees("no such partner")
