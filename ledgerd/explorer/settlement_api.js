@@ -15,7 +15,8 @@ export const isOver = (period) => period < f.utcDay(Date.now()).slice(0, period.
 /** Return an error as text for users. */
 export function errorText(error) {
   const text = error.message.replace(/^Authorization: /, "");
-  return text[0].toUpperCase() + text.slice(1);
+  // A text that begins with the name of a partner or a file keeps its case.
+  return text.startsWith(`${error.document?.field}: `) ? text : text[0].toUpperCase() + text.slice(1);
 }
 
 const REFRESH_MS = 3_000;

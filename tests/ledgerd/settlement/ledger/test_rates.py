@@ -5,20 +5,19 @@ from __future__ import annotations
 from contextlib import closing
 
 import pytest
-from msgspec.structs import replace
 
 from ledger.errors import ConfigError
-from ledgerd.settlement.documents.account_messages import default_billing
 from ledgerd.settlement.ledger.account_views import review_statement
 from ledgerd.settlement.ledger.rates import describe_notice, draft_notice, list_notices, read_agreements, send_notice
 from ledgerd.settlement.periods import parse_period_days
-from tests.ledgerd.settlement.carriers_kit import Carriers, at, deck
+from tests.ledgerd.settlement.accounts.test_account import start_with
+from tests.ledgerd.settlement.carriers_kit import Carriers, at
 
 
 @pytest.fixture(scope="module")
 def carriers(tmp_path_factory):
     with closing(Carriers(tmp_path_factory.mktemp("rates"), at(2))) as carriers:
-        carriers.start(deck("1.00"), billing=replace(default_billing("EUR"), notice_days=7))
+        start_with(carriers, notice_days=7)
         yield carriers
 
 
