@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import secrets
 import time
+from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -297,7 +298,7 @@ class SettlementClient:
 
     def correspondence(self, partner: str) -> Correspondence:
         """Return the decrypted messages between this member and a partner that are in final blocks."""
-        mail, unread = Correspondence([], {}, 0), 0
+        mail, unread, stated = Correspondence([], {}, 0), 0, []
         parts = dict[bytes, dict[int, PriceListPart | ConditionalPrices]]()
         for row in self._read_pages(partner):
             if self.member_id not in (row["sender"], row["addressee"]):
@@ -312,9 +313,13 @@ class SettlementClient:
             elif part := contents.prices or contents.conditional:
                 parts.setdefault(part.digest, {})[part.first] = part
             elif contents.stated is not None:
-                unread += not _add_statement(mail, message, contents.stated, pair_of(self.member_id, partner))
+                stated.append((message, contents.stated))
             else:
                 mail.others[bytes.fromhex(row["tx_id"])] = message
+        # Messages of one block are listed by id, so the details of a statement may come after it.
+        details = [(message.height, each) for _, message, each in mail.account_messages(StatementDetails)]
+        for message, sent in stated:
+            unread += not _add_statement(mail, message, sent, pair_of(self.member_id, partner), details)
         for digest, found in parts.items():
             rows = [row for _, part in sorted(found.items()) for row in part.rows]
             given = next((part.conditions for part in found.values() if isinstance(part, ConditionalPrices)), None)
@@ -446,16 +451,20 @@ class SettlementClient:
 
 
 def _add_statement(
-    mail: Correspondence, message: ReceivedMessage, sent: StatementWithSecret, pair: tuple[str, str]
+    mail: Correspondence,
+    message: ReceivedMessage,
+    sent: StatementWithSecret,
+    pair: tuple[str, str],
+    every_details: Sequence[tuple[int, StatementDetails]],
 ) -> bool:
-    """Add a statement with its details, which were sent before it; return False if it is invalid."""
+    """Add a statement with its details; return False if it is invalid. every_details: with their heights, sorted."""
     statement, digest = sent.statement, statement_digest(sent.statement)
     period = statement.period
     if period.members != list(pair) or not 0 <= period.last_day - period.first_day < DAYS_MAX:
         return False
     if statement.salt != statement_salt(sent.secret, None):
-        earlier = (other.contents.account for other in reversed(mail.others.values()))
-        candidates = (each for each in earlier if isinstance(each, StatementDetails))
+        count = bisect_right(every_details, message.height, key=lambda each: each[0])
+        candidates = (every_details[index][1] for index in reversed(range(count)))
         details = next((each for each in candidates if statement_salt(sent.secret, each) == statement.salt), None)
         if details is None or not is_consistent(statement, details):
             return False

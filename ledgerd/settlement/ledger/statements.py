@@ -31,7 +31,7 @@ from ledgerd.settlement.documents.account_messages import (
     clean_actor,
     statement_salt,
 )
-from ledgerd.settlement.documents.balance import with_credits
+from ledgerd.settlement.documents.balance import is_consistent, with_credits
 from ledgerd.settlement.documents.claims import CallList, split_for_messages
 from ledgerd.settlement.documents.comments import normalize_comment
 from ledgerd.settlement.documents.encrypted_messages import MessageContents, StatementWithSecret
@@ -143,6 +143,8 @@ def send_draft(
     )
     statement = with_credits(_sum_calls(account, period, secret), draft.entries)
     statement = replace(statement, salt=statement_salt(secret, details))
+    if not is_consistent(statement, details):
+        raise StatementMismatch("the calls of the statement do not add up to its lines", hint="Report this as a bug")
     digest = statement_digest(statement)
     # The partner needs these prices for the closed periods as well, which a new rate may have changed.
     known = [days, *(each.days for each in account.closed.in_force)]

@@ -131,7 +131,7 @@ def test_an_analyst_reads_it_with_what_is_left_out(tmp_path: Path) -> None:
     assert told["left_out"] == {"streaming": 2, "no-partner": 1_400}
     # A service that runs has the tables for itself, and is asked.
     (tmp_path / FILE_NAME).unlink()
-    with serve_socket(tmp_path, ours.tables, pages_of(ours)):
+    with serve_socket(tmp_path, ours.tables, pages_of(ours, tmp_path)):
         assert json.loads(CliRunner().invoke(app, [*arguments, "--json"]).stdout) == told
     assert told["balances"]["ours"][0]["owed_to_us"] == f"-{balance.they_charge}"
     assert sum(Decimal(line["ours"]["amount"]) for line in told["lines"]).quantize(Decimal("0.01")) == Decimal(
