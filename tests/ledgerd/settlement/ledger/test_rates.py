@@ -50,8 +50,7 @@ def test_both_carriers_bill_the_new_rate_from_its_day_also_after_a_rebuild(carri
     send_notice(beta.client, draft(carriers, tmp_path / "rates.csv", "44,2.00,1/1,EUR\n44207,4.00,1/1,EUR"))
     carriers.sync()
     details = describe_notice(alpha.tables, *list_notices(read_agreements(alpha.client)))
-    assert (details.notice.increases, details.impact.before, details.impact.after) == (2, "1.00", "2.00")
-    assert "longer than the digits stored" in details.notes[0]
+    assert (details.notice.increases, details.impact.before, details.impact.after) == (2, "1.00", "4.00")
 
     carriers.chain.now_ms = at(12)
     carriers.call("last second of the old rate", at(9, 86_399), 60)
