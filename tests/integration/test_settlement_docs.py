@@ -90,6 +90,8 @@ class Reader:
                 self.known["c79746760f8c3461"] = said.split()[-1]
             case ["dispute", "open"]:
                 self.known["dcf5228d"] = self.type_in(words).split()[1]
+            case ["note", "debit"]:
+                self.known["5c1f09aa"] = self.type_in(words).split()[-1]
             case ["dispute", "refer"]:
                 self.type_in(["dispute", "reject", "dcf5228d", "--words", "said by alpha's partner"], self.beta)
                 self.type_in(words)
@@ -125,10 +127,16 @@ def test_the_page_leads_from_two_files_to_a_signed_balance(reader: Reader) -> No
         "dispute",
         "arbiter",
         "balance",
+        "account",
+        "correction",
+        "note",
     }
     balance = json.loads(reader.type_in(["balance", "show", "beta", "2027-01", "--json"]))
     assert (balance["pays"], balance["to"]) == ("alpha", "beta")
     assert [each["to"] for each in balance["credited"]] == ["beta"]
+    account = json.loads(reader.type_in(["account", "alpha", "--json"]))
+    assert [(line["causes"], line["charged_by"]) for line in account["adjustments"]] == [(["note"], "alpha")]
+    assert [(one["made_by"], len(one["records"])) for one in account["corrections"]] == [("alpha", 1)]
     assert (reader.folder / "balance.pdf").read_bytes().startswith(b"%PDF")
 
 
@@ -146,6 +154,7 @@ def _reader(tmp_path: Path) -> Iterator[Reader]:
     for name, calls in zip(("ours", "theirs"), some_calls(), strict=True):
         write_calls(folder / f"{name}.csv", calls)
     (folder / "invoice.csv").write_text("Prefix,Calls,Minutes,Amount\n4477,40,53.0,1.20\n")
+    (folder / "corrected.csv").write_text("call_id,seconds\n3@alpha.example,20\n")
     (folder / "genesis.json").write_bytes((network / "genesis.json").read_bytes())
     (folder / "arbiter.pem").write_bytes(ARBITER.to_pem())
     (folder / "arbiter.pem").chmod(0o600)
