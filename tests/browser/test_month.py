@@ -93,7 +93,10 @@ async def withdraw_by_file(gamma, folder):
     form = gamma.page.get_by_role("form", name="Correct your records")
     await form.get_by_label("Change").select_option("withdraw")
     await form.get_by_label("Reason").fill("Test call")
-    for rows, outcome in (("number\n1", "calls.csv"), (f"Call-ID\n{TEST_CALL.number}@alpha.example", "Withdrawn: 1")):
+    for rows, outcome in (
+        ("number\n1", "calls.csv"),
+        (f"Call-ID,seconds\n{TEST_CALL.number}@alpha.example,175", "Withdrawn: 1"),
+    ):
         (folder / "calls.csv").write_text(f"{rows}\n")
         await form.get_by_label("File of calls").set_input_files(folder / "calls.csv")
         await gamma.press("Send the corrections")
