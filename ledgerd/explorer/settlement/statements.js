@@ -18,8 +18,8 @@ export const showStatements = settlementPage("Statements", async (page, { query,
 
 function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, gaps }, own) {
   return section(`Account with ${partner}`, muted(`Billing cycle: ${cycle}, ${zone}`),
-    listing(`Periods with ${partner}`, [["Period"], ["State"], ["Amount", "long"], ["Digest"]], periods.map((row) => [
-      link(statementPath(partner, row.period), periodName(row.period)), periodTag(row.state),
+    listing(`Periods with ${partner}`, [["Period"], ["Last day"], ["State"], ["Amount", "long"], ["Digest"]], periods.map((row) => [
+      link(statementPath(partner, row.period), periodName(row.period)), row.last_day, periodTag(row.state),
       [asSentence(paymentsText(row.payments, own)), row.digest ? null : muted(" by your records, before adjustments")],
       row.digest ? h("code", null, row.digest.slice(0, 12)) : emptyCell()]), "No calls yet."),
     adjustments.length ? [h("h3", null, "On the next statement"),
