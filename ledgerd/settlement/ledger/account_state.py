@@ -184,8 +184,9 @@ class AccountState:
 
     def _has_changed_since(self, sent: SentStatement, draft: Draft) -> bool:
         """Return whether anything that a statement depends on has changed since it was made."""
-        heights = [draft.height, self.history.last_agreed_height, *(case.height for case in self.notes)]
-        heights += [change.height for terms in self.terms for change in terms.changes]
+        heights = [draft.height, *(change.height for terms in self.terms for change in terms.changes)]
+        if sent.details is not None:
+            heights += [self.history.last_agreed_height, *(case.height for case in self.notes)]
         made_ms = sent.time_ms if sent.details is None else sent.details.time_ms
         ended_ms = [case.state.changed_ms for case in self.cases if is_over(case.state)]
         return max(heights) > sent.cut_off or max(ended_ms, default=0) > made_ms

@@ -23,7 +23,9 @@ def carriers(tmp_path_factory):
 
 def draft(carriers, path, rows, effective="", **options):
     path.write_text(f"prefix,rate,increment,currency\n{rows}\n")
-    return draft_notice(carriers.beta.client, "alpha", path, effective, **{"is_complete": False, "actor": "b"} | options)
+    return draft_notice(
+        carriers.beta.client, "alpha", path, effective, **{"is_complete": False, "actor": "b"} | options
+    )
 
 
 @pytest.mark.parametrize(
