@@ -40,6 +40,8 @@ from tests.ledgerd.settlement.accounts.steps import (
 )
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, RULES, Carriers, Cdr, at, deck
 
+pytestmark = pytest.mark.slow
+
 DAY, NEXT_DAY = "2027-01-30", "2027-01-31"
 
 

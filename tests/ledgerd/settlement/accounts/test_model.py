@@ -252,7 +252,7 @@ class WholeService(Settlement):
 
 @pytest.mark.parametrize(
     ("machine", "sequences"),
-    [(Settlement, 60), pytest.param(WholeService, 2, marks=pytest.mark.slow)],
+    [(Settlement, 60), pytest.param(WholeService, 1, marks=pytest.mark.slow)],
     ids=["core", "service"],
 )
 @pytest.mark.timeout(0 if "LEDGERD_SEQUENCES" in os.environ else 300)

@@ -29,6 +29,7 @@ from tests.ledgerd.settlement.carriers_kit import Carriers
 DATA = Path(__file__).with_name("release-1.0.0")
 
 
+@pytest.mark.slow
 def test_an_upgraded_and_a_rebuilt_database_continue_the_account(
     pair: Carriers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
