@@ -152,11 +152,7 @@ def _reader(tmp_path: Path) -> Iterator[Reader]:
         write_deck(folder / f"{name}.csv")
     for name, calls in zip(("ours", "theirs"), some_calls(), strict=True):
         write_calls(folder / f"{name}.csv", calls)
-<<<<<<< HEAD
-    (folder / "invoice.csv").write_text("Prefix,Calls,Minutes,Amount\n4477,40,53.0,1.20\n")
     (folder / "corrected.csv").write_text("call_id,seconds\n3@alpha.example,20\n")
-=======
->>>>>>> main
     (folder / "genesis.json").write_bytes((network / "genesis.json").read_bytes())
     (folder / "arbiter.pem").write_bytes(ARBITER.to_pem())
     (folder / "arbiter.pem").chmod(0o600)
