@@ -61,6 +61,21 @@ def carrier_code(certificate: x509.Certificate) -> str:
     return allowed[_CODE_AT : _CODE_AT + allowed[_CODE_AT - 1]].decode("ascii", "replace")
 
 
+def find_signer_problem(path: Sequence[x509.Certificate]) -> str:
+    """Return why the first certificate of a valid path may not sign calls; empty if it may."""
+    code = carrier_code(path[0])
+    if not code:
+        return "no valid service provider code (TNAuthorizationList)"
+    for usage in (extension.value for extension in path[0].extensions):
+        if isinstance(usage, x509.KeyUsage) and not usage.digital_signature:
+            return "its key usage does not include digital signatures"
+    # A carrier's own authority, which issues certificates to its customers, must not sign as another carrier.
+    for limit in filter(None, map(carrier_code, path[1:])):
+        if limit != code:
+            return f"its authority is limited to the service provider code {limit}"
+    return ""
+
+
 def is_signed_with(passport: Passport, certificate: x509.Certificate) -> bool:
     """Return whether a PASSporT, the signed statement about a call, was signed with the key of this certificate."""
     try:

@@ -104,6 +104,16 @@ async def test_a_certificate_is_fetched_once(tmp_path):
         assert not await verifier.are_genuine(parse_passports(header(make_root(), f"{site.url}/a.pem")))
 
 
+async def test_list_of_an_authority_needs_no_download_of_its_signer(tmp_path):
+    root = make_root()
+    async with serving(tmp_path) as site, verifying(tmp_path, root, site.web) as verifier:
+        carrier = root.issue("carrier", code="1234", lists=[list_at(f"{site.url}/a.crl")])
+        crl = root.revoke([carrier.certificate], signer_url=f"{site.url}/missing.pem")
+        site.files |= {"/a.pem": carrier.pem, "/a.crl": crl.public_bytes(Encoding.DER)}
+        assert not await verifier.are_genuine(parse_passports(header(carrier, f"{site.url}/a.pem")))
+        assert site.asked == ["/a.pem", "/a.crl"]
+
+
 async def test_who_was_revoked_signs_no_more(tmp_path, monkeypatch):
     root = make_root()
     async with serving(tmp_path) as site, verifying(tmp_path, root, site.web) as verifier:

@@ -263,7 +263,8 @@ async def test_every_answered_call_has_a_record_of_its_own(tmp_path: Path) -> No
             good = call_from(CALLER, BUSY)
             for bad in (
                 replace(good, local=f"<sip:{CALLER}@lab.test>"),
-                *(replace(good, call_id=text) for text in ("<null>", "NON-UTF8", "caf\u00e9", "x" * 4000)),
+                *(replace(good, call_id=text) for text in ("<null>", "NON-UTF8", "caf\u00e9", "a\0b", "x" * 4000)),
+                replace(good, target=f"{good.target};a=\0b"),
             ):
                 assert (await send(customer, "INVITE", bad)).status == 400
             dialog = call_from(CALLER, f"%2B1-{BUSY[2:]}", to="sip:999@lab.test")
@@ -273,6 +274,28 @@ async def test_every_answered_call_has_a_record_of_its_own(tmp_path: Path) -> No
             assert not proxy.far.invites[dialog.call_id].all("P-Asserted-Identity")
         finally:
             customer.close()
+
+
+async def test_invalid_utf8_removes_nothing_from_the_record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    invalid = [b"\xff", b"\xc3", b"\xc0\xaf", b"\xe0\x80\x80", b"\xed\xa0\x80", b"\xf4\x90\x80\x80"]
+    valid = "\u00e9\u0800\u20ac\ud7ff\U0001f4de"
+    encode, parse = Message.encode, Message.parse
+
+    def in_ascii(data: bytes) -> Message:
+        return parse(re.sub(rb"[\x80-\xff]", b"x", data))
+
+    monkeypatch.setattr(Message, "parse", in_ascii)
+    async with proxy_with(tmp_path) as proxy:
+        proxy.far.ring_s = 0
+        for text in (*invalid, valid.encode()):
+            monkeypatch.setattr(Message, "encode", lambda message, text=text: encode(message).replace(b"TEXT", text))
+            dialog = call_from(CALLER, BUSY, to=f"sip:{BUSY}@lab.test;a=TEXT")
+            dialog.local = f"<sip:{CALLER}@lab.test;a=TEXT>;tag=t"
+            await send(proxy.near, "INVITE", dialog, [("Privacy", "id"), ("Diversion", '"TEXT" <sip:1@lab.test>')])
+            assert await parties(proxy, dialog) == (CALLER, BUSY)
+            cdr, recorded = proxy.sink.cdrs[-1], "?" * len(text) if text in invalid else valid
+            assert cdr["headers"] == f'Privacy: id\nDiversion: "{recorded}" <sip:1@lab.test>\n'
+            assert cdr["to"] == f"sip:{BUSY}@lab.test;a={recorded}"
 
 
 async def test_replaces_does_not_change_the_number_of_a_call(tmp_path: Path) -> None:
@@ -310,6 +333,37 @@ async def test_withheld_number_reaches_no_browser(tmp_path: Path) -> None:
         for dialog in (own, other):
             assert ANNA.encode() not in ben.invites[dialog.call_id].encode()
         assert [asked["privacy"] for path, asked in node.asked if path == "verdict"] == ["critical;id"]
+
+
+async def test_withheld_number_is_in_no_contact(tmp_path: Path) -> None:
+    async with browsers(tmp_path, 1) as (proxy, node, (ben,)):
+        node.answer = {"verdict": "unknown"}
+        assert await ben.register(BEN, *credentials(BEN)) == 200
+        gateway, at_gateway, at_ben = phone_at(STRANGER, proxy), [], []
+        await gateway.open()
+        target = f"sip:{ANNA}@{STRANGER}:{gateway.port}"
+        contact, asserted = f'"{ANNA}" <{target}>', ("P-Asserted-Identity", f"<sip:{ANNA}@lab.test>")
+
+        def answer(request: Message, address: tuple[str, int]) -> None:
+            at_gateway.append(request.start)
+            response = reply(request, 200, "OK", contact=contact)
+            response.headers.append(asserted)
+            if request.method != "ACK":
+                gateway.send(response, address)
+
+        gateway.handle_request, receive = answer, ben.datagram_received
+        ben.datagram_received = lambda data, address: (at_ben.append(data), receive(data, address))
+        try:
+            call, headers = call_from(ANNA, BEN), [("Contact", contact), ("Privacy", "id"), asserted]
+            assert (await send(gateway, "INVITE", call, headers, sdp(9))).status == 200
+            assert (await send(gateway, "UPDATE", replace(call, cseq=2), headers)).status == 200
+            for cseq, method in enumerate(("UPDATE", "BYE"), 5):
+                assert (await send(ben, method, replace(ben.dialogs[call.call_id], cseq=cseq))).status == 200
+        finally:
+            gateway.close()
+        assert at_gateway == [f"{method} {target} SIP/2.0" for method in ("UPDATE", "BYE")]
+        assert [data for data in at_ben if ANNA.encode() in data] == []
+        assert await parties(proxy, call) == (ANNA, BEN)
 
 
 async def test_signed_call_has_the_date_of_its_signature(tmp_path: Path) -> None:

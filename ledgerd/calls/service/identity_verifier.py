@@ -26,7 +26,7 @@ from ledgerd.calls.stir_certificates import (
     Revoked,
     TrustedAuthorities,
     UntrustedCertificate,
-    carrier_code,
+    find_signer_problem,
     is_signed_with,
     revocation_list_urls,
     revoked_certificates,
@@ -116,7 +116,7 @@ class IdentityVerifier:
             return False
         try:
             path = self._authorities.find_certificate_path(certificates, now_s)
-            problem = "" if carrier_code(path[0]) else "no valid service provider code (TNAuthorizationList)"
+            problem = find_signer_problem(path)
         except UntrustedCertificate as error:
             path, problem = (), str(error)
         if not problem and not is_signed_with(passport, path[0]):
@@ -145,11 +145,14 @@ class IdentityVerifier:
     async def _fetch_revocations(self, url: str, path: Chain) -> Revoked:
         """Return the certificates in a revocation list. HTTP is enough for it, because its signature is checked."""
         revocations = load_revocation_list(await self._web.fetch(url, LIST_BYTES_MAX, ("https", "http")))
-        address = signer_certificate_url(revocations)
-        signer = (
-            load_certificates(await self._web.fetch(address, CHAIN_BYTES_MAX, ("https", "http"))) if address else []
-        )
-        self._authorities.check_revocation_list(revocations, path, signer, time.time())
+        try:
+            self._authorities.check_revocation_list(revocations, path, [], time.time())
+        except UntrustedCertificate:
+            address = signer_certificate_url(revocations)
+            if not address:
+                raise
+            signer = load_certificates(await self._web.fetch(address, CHAIN_BYTES_MAX, ("https", "http")))
+            self._authorities.check_revocation_list(revocations, path, signer, time.time())
         return await asyncio.to_thread(revoked_certificates, revocations)
 
 

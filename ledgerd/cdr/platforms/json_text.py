@@ -17,6 +17,7 @@ from ledgerd.cdr.platforms.base import DOCUMENT_BYTES_MAX, decode_or_none
 NESTING_MAX: Final = 20
 """The deepest nesting of an object. A call has far less, and the search for an object's end restarts at each
 bracket."""
+INDENT_MAX: Final = 99
 LINES_TRIED: Final = 16
 """The number of lines in which the first object is searched, because a torn line or zeros from a crash may precede
 it."""
@@ -114,14 +115,15 @@ def split_json_objects(text: bytes, line: int = 1, *, by_lines: bool) -> Iterato
 
     line: number of the first line. by_lines: no object continues on the next line.
     """
-    at = counted = 0
+    at = counted = opened = 0
+    until, last_line = 0 if by_lines else len(text), text.rfind(b"\n") + 1
     while (at := _skip_separators(text, at)) < len(text):
         line += text.count(b"\n", counted, at)
         counted = at
-        until = text.find(b"\n", at) if by_lines else -1
-        until = len(text) if until < 0 else until
+        if at >= until:
+            until = text.find(b"\n", at) if at < last_line else len(text)
         # Most calls contain no nested objects, so the first closing brace is their end.
-        end = text.find(b"}", at, until) + 1 if text.startswith(b"{", at) else 0
+        end = text.find(b"}", at, min(until, at + DOCUMENT_BYTES_MAX)) + 1 if text.startswith(b"{", at) else 0
         element = text[at:end]
         if not end or text.find(b"{", at + 1, end) >= 0 or not is_json(element):
             end = find_object_end(text, at, until)
@@ -130,18 +132,18 @@ def split_json_objects(text: bytes, line: int = 1, *, by_lines: bool) -> Iterato
                 element = repair_json_syntax(element)
                 end = end if is_json(element) else 0
         if not end:
-            begin_of_list = None if by_lines else _BEGIN_OF_LIST.match(text, at)
+            begin_of_list = None if by_lines or opened >= NESTING_MAX else _BEGIN_OF_LIST.match(text, at)
             if begin_of_list is not None:
-                at = begin_of_list.end()
+                at, opened = begin_of_list.end(), opened + 1
                 continue
             end = _end_of_scalar(text, at) or (
-                _find_next_in_line(text, at, until) if by_lines else _skip_damage(text, at)
+                _find_next_in_line(text, at, until) if by_lines else _skip_damage(text, at, last_line)
             )
             element = text[at:end].strip()
             logged = _object_in_log_line(element) if by_lines else b""
             element = logged if is_json(logged) else _object_in_string(element) or element
         yield JsonFragment(element, line)
-        at = end
+        at, opened = end, 0
 
 
 def _skip_separators(text: bytes, at: int) -> int:
@@ -189,12 +191,13 @@ def _find_next_in_line(text: bytes, at: int, until: int) -> int:
     return begin if begin >= 0 and find_object_end(text, begin, until) else until
 
 
-def _skip_damage(text: bytes, at: int) -> int:
-    """Return the start of the next object after damaged text."""
-    indent = min(at - text.rfind(b"\n", 0, at) - 1, 99)
-    found = re.compile(rb"\n[ \t]{0,%d}(?:,[ \t]*)?(?=\{)" % indent).search(text, at + 1)
-    if found is None and text.find(b"\n", at) < 0:
+def _skip_damage(text: bytes, at: int, last_line: int) -> int:
+    """Return the start of the next object after damaged text. last_line: where the last line of the text starts."""
+    if at >= last_line:
         found = _NEXT_OBJECT.search(text, at + 1)
+    else:
+        indent = min(at - text.rfind(b"\n", max(at - INDENT_MAX, 0), at) - 1, INDENT_MAX)
+        found = re.compile(rb"\n[ \t]{0,%d}(?:,[ \t]*)?(?=\{)" % indent).search(text, at + 1)
     return found.start() if found is not None else len(text)
 
 

@@ -19,6 +19,7 @@ from ledgerd.calls.stir_certificates import (
     TrustedAuthorities,
     UntrustedCertificate,
     carrier_code,
+    find_signer_problem,
     is_signed_with,
     revocation_list_urls,
     revoked_certificates,
@@ -102,13 +103,27 @@ def test_authority_that_may_only_sign_lists_issues_no_certificates():
         TrustedAuthorities([root.certificate]).find_certificate_path(lister.issue("carrier").chain, time.time())
 
 
+def test_signer_is_limited_by_its_key_usage_and_its_authority():
+    root = make_root()
+    delegated = root.issue("carrier's CA", code="1234", uses=["key_cert_sign"])
+    for holder, problem in (
+        (delegated.issue("same carrier", code="1234"), ""),
+        (delegated.issue("other carrier", code="5678"), "its authority is limited to the service provider code 1234"),
+        (delegated, "its key usage does not include digital signatures"),
+        (root.issue("no carrier"), "no valid service provider code (TNAuthorizationList)"),
+    ):
+        path = TrustedAuthorities([root.certificate]).find_certificate_path(holder.chain, time.time())
+        assert find_signer_problem(path) == problem
+
+
 def test_damaged_certificate_is_never_trusted():
     root = make_root()
     trusted, carrier = TrustedAuthorities([root.certificate]), root.issue("carrier", code="1234").certificate
     (der,) = split_certificates(with_null_parameter(carrier, root))
     assert trusted.find_certificate_path([load_certificate(der)], time.time())
     for at in range(len(der)):
-        for damaged in (der[:at], der[:at] + bytes([der[at] ^ 0x10]) + der[at + 1 :]):
+        # The second value turns a string into a bit string.
+        for damaged in (der[:at], *(der[:at] + bytes([der[at] ^ bits]) + der[at + 1 :] for bits in (0x10, 0x0F))):
             with pytest.raises(FAULTS):
                 trusted.find_certificate_path([load_certificate(damaged)], time.time())
 

@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ledgerd.cdr.platforms.json_text import (
+    NESTING_MAX,
     JsonFragment,
     find_inner_objects,
     has_object_per_line,
@@ -188,3 +189,31 @@ def test_a_line_may_be_an_object_encoded_as_a_string():
     assert has_object_per_line(line)
     assert [one.text for one in split_json_objects(line + b"\n" + line, by_lines=True)] == [b'{"call_id": "a"}'] * 2
     assert not has_object_per_line(b'{\n"inner":\n' + line + b"\n}")
+
+
+class CountingText(bytes):
+    """A text that counts the bytes which searches in it pass over."""
+
+    searched = 0
+
+    def find(self, wanted, start=0, end=None):
+        found = super().find(wanted, start, end)
+        self.searched += (found if found >= 0 else len(self) if end is None else end) - start
+        return found
+
+    def rfind(self, wanted, start=0, end=None):
+        found = super().rfind(wanted, start, end)
+        self.searched += (len(self) if end is None else end) - max(found, start)
+        return found
+
+
+@pytest.mark.parametrize(("unit", "by_lines"), [(b"{a},", False), (b'{"a":1}', True), (b"1,", True)])
+def test_long_line_is_not_searched_again_for_each_element(unit: bytes, by_lines: bool) -> None:
+    text = CountingText(unit * 1000)
+    assert len(list(split_json_objects(text, by_lines=by_lines))) == 1000
+    assert text.searched < 5 * len(text)
+
+
+def test_lists_that_never_end_are_entered_to_a_limited_depth() -> None:
+    (element,) = split_json_objects(b'{"a":[' * 100, by_lines=False)
+    assert element.text == b'{"a":[' * (100 - NESTING_MAX)
