@@ -18,6 +18,10 @@ NESTING_MAX: Final = 20
 """The deepest nesting of an object. A call has far less, and the search for an object's end restarts at each
 bracket."""
 INDENT_MAX: Final = 99
+TINY_BYTES_MAX: Final = 16
+TINY_ELEMENTS_MAX: Final = 20_000
+"""After so many elements in a row that are too short to be a call, the rest of the line or text is one damaged element.
+A megabyte could otherwise have half a million."""
 LINES_TRIED: Final = 16
 """The number of lines in which the first object is searched, because a torn line or zeros from a crash may precede
 it."""
@@ -115,13 +119,17 @@ def split_json_objects(text: bytes, line: int = 1, *, by_lines: bool) -> Iterato
 
     line: number of the first line. by_lines: no object continues on the next line.
     """
-    at = counted = opened = 0
+    at = counted = opened = tiny = 0
     until, last_line = 0 if by_lines else len(text), text.rfind(b"\n") + 1
     while (at := _skip_separators(text, at)) < len(text):
         line += text.count(b"\n", counted, at)
         counted = at
         if at >= until:
             until = text.find(b"\n", at) if at < last_line else len(text)
+        if tiny >= TINY_ELEMENTS_MAX:
+            yield JsonFragment(text[at:until].strip(), line)
+            at, tiny = until, 0
+            continue
         # Most calls contain no nested objects, so the first closing brace is their end.
         end = text.find(b"}", at, min(until, at + DOCUMENT_BYTES_MAX)) + 1 if text.startswith(b"{", at) else 0
         element = text[at:end]
@@ -143,7 +151,7 @@ def split_json_objects(text: bytes, line: int = 1, *, by_lines: bool) -> Iterato
             logged = _object_in_log_line(element) if by_lines else b""
             element = logged if is_json(logged) else _object_in_string(element) or element
         yield JsonFragment(element, line)
-        at, opened = end, 0
+        at, opened, tiny = end, 0, tiny + 1 if len(element) <= TINY_BYTES_MAX else 0
 
 
 def _skip_separators(text: bytes, at: int) -> int:

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from ledgerd.cdr.platforms.json_text import (
     NESTING_MAX,
+    TINY_ELEMENTS_MAX,
     JsonFragment,
     find_inner_objects,
     has_object_per_line,
@@ -217,3 +218,8 @@ def test_long_line_is_not_searched_again_for_each_element(unit: bytes, by_lines:
 def test_lists_that_never_end_are_entered_to_a_limited_depth() -> None:
     (element,) = split_json_objects(b'{"a":[' * 100, by_lines=False)
     assert element.text == b'{"a":[' * (100 - NESTING_MAX)
+
+
+def test_flood_of_tiny_elements_ends_with_its_line() -> None:
+    text = b"1," * (TINY_ELEMENTS_MAX + 3) + b'\n{"a":1}'
+    assert list(split_json_objects(text, by_lines=True))[TINY_ELEMENTS_MAX:] == [(b"1,1,1,", 1), (b'{"a":1}', 2)]
