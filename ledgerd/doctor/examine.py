@@ -129,11 +129,12 @@ def _check_ports(agent: AgentAnswers) -> Iterator[Finding]:
 def _check_tables(agent: AgentAnswers) -> Iterator[Finding]:
     """Yield the result of the last reconciliation of each database table."""
     about = f"agent {agent.url}"
-    for watch in agent.health.watches.values():
+    for source, watch in agent.health.watches.items():
         for name, counts in watch.tables.items():
             outcomes = ("recorded", "skipped", "refused", "waiting", "known", "removed")
             figures = ", ".join(f"{counts[outcome]:,} {outcome}" for outcome in outcomes if counts.get(outcome))
-            what = f"table {name}: {format_count(counts.get('rows', 0), 'row')}" + (f", {figures}" if figures else "")
+            what = f"table {name} of watch.{source}: {format_count(counts.get('rows', 0), 'row')}"
+            what += f", {figures}" if figures else ""
             what += f"; {counts['late']:,} arrived late" if counts.get("late") else ""
             if counts.get("refused") and agent.health.dead_letters:
                 yield warn("agent", about, what, "Refused rows became dead letters: ledger-agent dead list says why")

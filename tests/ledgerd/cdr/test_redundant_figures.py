@@ -71,6 +71,6 @@ def test_the_doctor_shows_doubts_and_reconciliations() -> None:
     }
     health = HealthAnswer("ok", 0, 0, 0, 0, "1", 10**12, **more)
     findings = {each.what: bool(each.todo) for each in findings_of_agent(AgentAnswers("http://agent", health))}
-    assert findings["table cdr: 7 rows, 4 recorded, 3 skipped; 2 arrived late"] is False
-    assert findings["table cdrs: 5 rows, 5 skipped"] is True
+    assert findings["table cdr of watch.db: 7 rows, 4 recorded, 3 skipped; 2 arrived late"] is False
+    assert findings["table cdrs of watch.db: 5 rows, 5 skipped"] is True
     assert findings["source pbx: times and durations disagree in 97 of the last 100 answered calls"] is True
