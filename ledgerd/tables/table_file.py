@@ -24,7 +24,7 @@ HEADERLESS_ROWS: Final = 20
 CELLS_MAX: Final = 1024
 """Largest number of columns."""
 NAMES_MIN: Final = 2
-"""A line with fewer known column names than this may be a title."""
+"""A line with fewer known column names than this may be a title, unless the table needs only one column."""
 
 _LONG_LINE: Final = re.compile(r" on Line: (\d+)\n.*Maximum line size of (\d+) bytes .*\n  file = ([^\n]+)", re.DOTALL)
 """Matches DuckDB's error for a line that is too long."""
@@ -233,9 +233,10 @@ def _find_header(
     # Some price lists have the names in a comment.
     lines = [line.lstrip("# ") for line in lines]
     layout = find_layout(lines)
+    names_min = NAMES_MIN if vocabulary.by_content else min(NAMES_MIN, len(vocabulary.needed))
     # A title such as "From, To" is narrower than the table.
-    width_min = layout.rows[0].count_filled() // 2 + 1 if layout and vocabulary.by_content else NAMES_MIN
-    best: tuple[int, str, HeadRow] = (NAMES_MIN - 1, "", HeadRow(0, 0, []))
+    width_min = layout.rows[0].count_filled() // 2 + 1 if layout and vocabulary.by_content else names_min
+    best: tuple[int, str, HeadRow] = (names_min - 1, "", HeadRow(0, 0, []))
     for delimiter, row in rows_by_delimiter(lines):
         if row.count_filled() >= width_min and row.count_values() < max(NAMES_MIN, row.count_filled() // 4):
             cells = [cell.strip() for cell in row.cells[:CELLS_MAX]]
