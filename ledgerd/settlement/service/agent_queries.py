@@ -6,32 +6,40 @@ Source: docs/agent.md, "Where calls went".
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
 from ledger.errors import LedgerError
 from ledgerd.remote import ApiFault, Client
-from ledgerd.settlement.live.live_matching import UNKNOWN_NUMBER, HashedCalledNumber, PartnerTerms
+from ledgerd.runtime.logs import get_log
+from ledgerd.settlement.live.live_matching import UNKNOWN_NUMBER, HashedCalledNumber
 from ledgerd.settlement.live.partner_records import TOKEN_BYTES, RecordToMatch, short_token
+from ledgerd.settlement.live.partner_terms import PartnerTerms
 from ledgerd.vault.call_destinations import (
     CALLS_MAX,
     CLOCK_OFFSET_MS_MAX,
     CallDestination,
     CallDestinations,
+    CallParties,
     DestinationQuery,
+    PartiesQuery,
 )
+
+BAD_REQUEST: Final = 400
 
 
 class AgentQueries:
     """Queries all agents of a member, because each agent knows only the calls that it recorded."""
 
-    def __init__(self, agents: Sequence[Client]) -> None:
-        self._agents = agents
+    def __init__(self, agents: Sequence[Client], *, recognise: bool = False) -> None:
+        """recognise: also ask whether the agents now recognise each call as one with the partner."""
+        self._agents, self._recognise = agents, recognise
 
     def look_up_numbers(self, terms: PartnerTerms, records: Sequence[RecordToMatch]) -> list[HashedCalledNumber]:
         """Return the called numbers of some records, in their order; UNKNOWN_NUMBER if no agent has the call.
 
+        records: their partner references must have been made with the keys of the same agreement.
         Raises LedgerError if an agent does not answer.
         """
         found: list[HashedCalledNumber] = [UNKNOWN_NUMBER] * len(records)
@@ -42,9 +50,10 @@ class AgentQueries:
             for at in range(0, len(left), CALLS_MAX):
                 places = left[at : at + CALLS_MAX]
                 calls = [(records[place].record_key.hex(), records[place].start_ms) for place in places]
-                asked = DestinationQuery(terms.partner, calls, terms.digits, -apart_ms, apart_ms)
-                body = msgspec.json.encode(asked)
-                sent = _query_agent(agent, body)
+                asked = DestinationQuery(
+                    terms.partner, calls, terms.digits, -apart_ms, apart_ms, records[0].key_number, self._recognise
+                )
+                sent = _query_agent(agent, asked)
                 for place, called in zip(places, msgspec.convert(sent, CallDestinations).calls, strict=True):
                     if called is None:
                         unknown.append(place)
@@ -53,16 +62,32 @@ class AgentQueries:
             left = unknown
         return found
 
+    def look_up_parties(self, record_key: str) -> CallParties | None:
+        """Return the numbers and Call-ID of one of our records; None if no agent has it. Raises LedgerError."""
+        body = msgspec.json.encode(PartiesQuery(record_key))
+        for agent in self._agents:
+            try:
+                parties = agent.post("/v1/records/parties", body, content_type="application/json")
+            except ApiFault as error:
+                get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
+                raise LedgerError("an agent did not return the numbers", hint="Retry later") from None
+            if parties is not None:
+                return msgspec.convert(parties, CallParties)
+        return None
 
-def _query_agent(agent: Client, body: bytes) -> Any:
+
+def _query_agent(agent: Client, query: DestinationQuery) -> Any:
     """Send a query to an agent, and return its response. Raises LedgerError."""
     try:
-        return agent.post("/v1/records/called", body, content_type="application/json")
+        return agent.post("/v1/records/called", msgspec.json.encode(query), content_type="application/json")
     except ApiFault as error:
         if error.status == 0:
             what, hint = "this agent does not answer", "Start it; calls wait until it says where they went"
         elif error.status in {401, 403}:
             what, hint = f"this agent refuses the token: {error.what}", "Give it one with the role private"
+        elif error.status == BAD_REQUEST and query.agreement:
+            # An agent of release 1.0.0 does not know this field.
+            return _query_agent(agent, msgspec.structs.replace(query, agreement=0))
         else:
             raise
         raise LedgerError(what, where=agent.url, hint=hint) from None
@@ -74,5 +99,11 @@ def _make_hashed_called_number(called: CallDestination) -> HashedCalledNumber:
     minutes = [short_token(data[at : at + TOKEN_BYTES]) or 0 for at in range(0, len(data), TOKEN_BYTES)]
     number = short_token(bytes.fromhex(called.number)) if called.number else None
     return HashedCalledNumber(
-        called.prefix, number, called.first_minute, minutes, called.source == "partner", called.trunk
+        called.prefix,
+        number,
+        called.first_minute,
+        minutes,
+        called.source == "partner",
+        called.trunk,
+        called.is_recognised,
     )
