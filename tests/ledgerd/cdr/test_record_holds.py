@@ -188,6 +188,7 @@ def test_every_fixture_and_every_adapter_is_tried() -> None:
         "database-pbx.toml",
         "hep/kamailio-5.6.3.hep",
         "hep/asterisk-22.10.hep",
+        "hep/journal-1.0.0",
         "packed-kamailio-cdr.json",
         "stir_identity.json",
     }
