@@ -11,18 +11,25 @@ from typing import Final, Literal
 from ledgerd.settlement.accounts.views import CorrectionView
 from ledgerd.settlement.documents.account_messages import Correction, CorrectionKind
 from ledgerd.settlement.documents.comments import comment_text
-from ledgerd.settlement.ledger.settlement_client import Correspondence
+from ledgerd.settlement.ledger.settlement_client import Correspondence, ReceivedMessage
 from ledgerd.settlement.live.partner_records import Assignment
 from ledgerd.settlement.live.partner_terms import Amendment, TermsChange
 from ledgerd.settlement.periods import format_day
 
 TALK_MS_MAX: Final = 7 * 86_400_000
 """Longest duration to which a call can be corrected."""
+CORRECTION_DAYS_MAX: Final = 35
+"""The longest period, and some days for clocks and time zones."""
 _KIND_NAMES: Final[dict[CorrectionKind, Literal["withdraw", "correct", "reassign"]]] = {
     CorrectionKind.WITHDRAW: "withdraw",
     CorrectionKind.CORRECT: "correct",
     CorrectionKind.REASSIGN: "reassign",
 }
+
+
+def _corrections(mail: Correspondence) -> Iterator[tuple[bytes, ReceivedMessage, Correction]]:
+    """Yield the valid corrections. The limit keeps a partner from making us read all calls again."""
+    return (each for each in mail.account_messages(Correction) if 0 < len(_days_of(each[2])) <= CORRECTION_DAYS_MAX)
 
 
 def _days_of(correction: Correction) -> range:
@@ -32,7 +39,7 @@ def _days_of(correction: Correction) -> range:
 def find_amendments(own: str, mail: Correspondence) -> dict[tuple[bool, str], Amendment]:
     """Return the last correction of each record, by whether the record is ours, and its place."""
     amendments = {}
-    for _, message, correction in mail.account_messages(Correction):
+    for _, message, correction in _corrections(mail):
         for record in correction.records:
             talk_ms = {
                 CorrectionKind.WITHDRAW: 0,
@@ -46,7 +53,7 @@ def find_amendments(own: str, mail: Correspondence) -> dict[tuple[bool, str], Am
 
 def find_assignments(partner: str, mail: Correspondence) -> Iterator[tuple[str, int, Assignment]]:
     """Yield the transaction id, index and assignment of each record that was reassigned to this account."""
-    for _, message, correction in mail.account_messages(Correction):
+    for _, message, correction in _corrections(mail):
         for record in correction.records if correction.kind is CorrectionKind.REASSIGN else ():
             yield record.tx_id.hex(), record.index, (message.sender, partner, _days_of(correction), record.value)
 
@@ -55,7 +62,7 @@ def find_correction_changes(mail: Correspondence) -> list[TermsChange]:
     """Return the days whose calls each correction changes."""
     return [
         TermsChange(tx_id.hex(), correction.first_day, correction.last_day, message.height, is_rate=False)
-        for tx_id, message, correction in mail.account_messages(Correction)
+        for tx_id, message, correction in _corrections(mail)
     ]
 
 
@@ -75,5 +82,5 @@ def list_corrections(partner: str, mail: Correspondence) -> list[CorrectionView]
             records=[record.record_place for record in correction.records],
             time_ms=message.time_ms,
         )
-        for tx_id, message, correction in mail.account_messages(Correction)
+        for tx_id, message, correction in _corrections(mail)
     ]

@@ -7,9 +7,12 @@ Source: docs/settlement-service.md, "Keys".
 
 from __future__ import annotations
 
+import fcntl
+import os
 import secrets
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
-from threading import Lock
 from typing import Final
 
 import msgspec
@@ -46,6 +49,20 @@ class _StoredKeys(msgspec.Struct, array_like=True, frozen=True):
     pending: list[_PendingAgreementKey]
 
 
+@contextmanager
+def lock_directory(path: Path) -> Iterator[None]:
+    """Keep other threads and processes waiting that lock the same directory. Raises ConfigError."""
+    try:
+        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    except OSError as error:
+        raise ConfigError(f"cannot be used: {error.strerror}", where=str(path)) from None
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
+
+
 class KeyStore:
     """Stores private keys in a folder: for messages in the file ``keys``, for partner references in ``links``.
 
@@ -54,16 +71,19 @@ class KeyStore:
 
     Attributes:
         links: path of the file with the partner-reference keys, which agents need as well.
-        changing: lock to hold while changing the partner-reference keys, which several threads of ledger-settle do.
     """
 
     def __init__(self, folder: Path, member_secret: bytes) -> None:
         """Read the keys. Raises ConfigError for the wrong secret, StoreDamaged for a damaged file."""
         self._path, self.links = folder / "keys", folder / "links"
         self._secret = member_secret
-        self.changing = Lock()
         self._cipher = AESGCM(derive_key(member_secret, "settlement"))
         self._read()
+
+    @property
+    def changing(self) -> AbstractContextManager[None]:
+        """Return the lock to hold while changing keys: a command and the service may do so at the same time."""
+        return lock_directory(self._path.parent)
 
     @property
     def mailboxes(self) -> list[PrivateKey]:
@@ -73,15 +93,17 @@ class KeyStore:
     def create_mailbox_key(self) -> PrivateKey:
         """Create and store the private key that decrypts later messages from other members."""
         key = PrivateKey.generate()
-        stored = self._read()
-        self._write(_StoredKeys([*stored.mailboxes, key.to_pem()], stored.pending))
+        with self.changing:
+            stored = self._read()
+            self._write(_StoredKeys([*stored.mailboxes, key.to_pem()], stored.pending))
         return key
 
     def create_agreement_key(self, member_id: str) -> PrivateKey:
         """Create and store a private key for an agreement with a member."""
         key = PrivateKey.generate()
-        stored = self._read()
-        self._write(_StoredKeys(stored.mailboxes, [*stored.pending, _PendingAgreementKey(member_id, key.to_pem())]))
+        with self.changing:
+            stored = self._read()
+            self._write(_StoredKeys(stored.mailboxes, [*stored.pending, _PendingAgreementKey(member_id, key.to_pem())]))
         return key
 
     def update_reference_keys(self, own: str, other: str, entry: AgreementEntry, chain_id: bytes) -> bool:

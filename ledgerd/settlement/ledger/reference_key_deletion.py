@@ -72,12 +72,12 @@ def find_unsettled_calls(
     Calls that are more than STATED_DAYS_MAX days old count as settled: the chain accepts no more statements of them.
     """
     disputed = {state.statement for state in settlement.disputes_with(partner) if not is_over(state)}
-    settled = {
-        day
-        for period in settlement.statements_with(partner)
-        if period.agreed is not None and disputed.isdisjoint([period.agreed, *period.digests])
-        for day in range(period.first_day, period.last_day + 1)
-    }
+    statements, settled = settlement.correspondence(partner).statements, set[int]()
+    for entry in settlement.statements_with(partner):
+        if entry.agreed is not None and disputed.isdisjoint([entry.agreed, *entry.digests]):
+            # The chain has only the last day of a week or a range.
+            period = statements[entry.agreed].statement.period if entry.agreed in statements else entry
+            settled.update(range(period.first_day, period.last_day + 1))
     first = min(
         (link.day for link in settlement.key_store.read_reference_keys() if link.member_id == partner),
         default=before_day,

@@ -11,7 +11,6 @@ from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from threading import Lock
 from typing import Any, Final, NamedTuple, TypeVar
 
 from ledger.codec import decode, encode
@@ -59,7 +58,7 @@ from ledgerd.settlement.documents.terms import (
     price_list_digest,
     terms_digest,
 )
-from ledgerd.settlement.ledger.key_store import KeyStore
+from ledgerd.settlement.ledger.key_store import KeyStore, lock_directory
 from ledgerd.settlement.periods import DAYS_MAX
 
 LIFETIME_MS: Final = 3_600_000
@@ -150,7 +149,6 @@ class SettlementClient:
         self.signer, self.submit_signer = signer, submit_signer
         self.key_store = KeyStore(folder, member_secret)
         self._letters = folder / "letters"
-        self._storing = Lock()
         self._decrypted: dict[str, MessageContents] = {}
 
     @property
@@ -364,8 +362,8 @@ class SettlementClient:
         if path.exists():
             return decode(path.read_bytes(), EncryptedMessage)
         letter = from_readable(self.signer.get(f"/v1/transactions/{tx_id}")["payload"], EncryptedMessage)
-        # Several threads of ledger-settle may download the same new message.
-        with self._storing:
+        # Commands and threads of the service may download the same new message.
+        with lock_directory(self._letters):
             replace_file(path, encode(letter))
         return letter
 

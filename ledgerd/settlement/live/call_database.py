@@ -82,7 +82,7 @@ ALTER TABLE settled ADD COLUMN transit_key BIGINT;
 ALTER TABLE about ADD COLUMN synced_height BIGINT;
 ALTER TABLE about ADD COLUMN reread_height BIGINT;
 CREATE TABLE seen (partner VARCHAR, is_ours BOOLEAN, place VARCHAR, call_key BIGINT, number_key BIGINT,
-    start_ms BIGINT, answer_ms BIGINT, talk_ms BIGINT, origin BIGINT);
+    start_ms BIGINT, answer_ms BIGINT, talk_ms BIGINT, origin BIGINT, is_duplicate BOOLEAN);
 CREATE TABLE event (partner VARCHAR, height BIGINT, position BIGINT, sender VARCHAR, kind BIGINT, payload BLOB,
     PRIMARY KEY (height, position));
 CREATE TABLE calendar (partner VARCHAR, agreement BIGINT, first_day BIGINT, zone VARCHAR);
@@ -343,14 +343,18 @@ class CallDatabase(DatabaseReader):
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
-        """Write all changes of a ``with`` block, or none."""
+        """Write all changes of a ``with`` block, or none. Raises StoreError."""
+        import duckdb
+
         self.db.execute("BEGIN")
         try:
             yield
             self.db.execute("COMMIT")
-        except BaseException:
+        except BaseException as error:
             with suppress(Exception):
                 self.db.execute("ROLLBACK")
+            if isinstance(error, duckdb.Error):
+                raise StoreError(f"the tables of calls cannot be written: {_first_line(error)}") from None
             raise
 
     def partner_record_due_ms(self) -> int | None:

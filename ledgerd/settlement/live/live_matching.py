@@ -24,7 +24,7 @@ from ledgerd.settlement.live.call_database import RECORD_COLUMNS, CallDatabase
 from ledgerd.settlement.live.call_quality import ADD_QUALITY_SQL
 from ledgerd.settlement.live.partner_records import ChainEvent, RecordToMatch
 from ledgerd.settlement.live.partner_terms import Amendment, PartnerTerms
-from ledgerd.settlement.live.rereading import find_known_numbers, select_for_rereading
+from ledgerd.settlement.live.rereading import find_known_numbers, reread_height, select_for_rereading
 from ledgerd.settlement.prices.increments import CallRounding
 from ledgerd.settlement.prices.price_conditions import PriceListConditions, condition_name_sql
 from ledgerd.settlement.prices.price_list import PriceList
@@ -362,8 +362,15 @@ class LiveMatcher:
 
     def _remove_duplicates(self, partner: str) -> None:
         """Move new records that repeat an earlier one of the same carrier from the table ``fresh`` to ``done``."""
-        span = "SELECT min(start_ms), max(start_ms) FROM fresh WHERE partner = ?"
-        ((first_ms, last_ms),) = self._db.execute(span, [partner]).fetchall()
+        # A record that is read again must not be taken for a duplicate of its own duplicate.
+        originals = "" if reread_height(self._tables) is None else "AND NOT is_duplicate"
+        # One range for each day, so that a single late record does not make DuckDB scan all records since then.
+        spans = f"SELECT min(start_ms), max(start_ms) FROM fresh WHERE partner = ? GROUP BY start_ms // {DAY_MS}"
+        seen = " UNION ALL ".join(
+            f"""SELECT 0, is_ours, call_key, number_key, start_ms, answer_ms, talk_ms FROM book.seen
+                WHERE partner = $1 AND start_ms BETWEEN {first_ms - DUPLICATE_MS} AND {last_ms + DUPLICATE_MS} {originals}"""
+            for first_ms, last_ms in self._db.execute(spans, [partner]).fetchall()
+        )
         # Records are compared as they were made, so that the duplicate of a withdrawn call does not take its place.
         same = """JOIN earlier e ON e.is_ours = f.is_ours AND e.id < f.id
             AND e.call_key IS NOT DISTINCT FROM f.call_key"""
@@ -371,15 +378,13 @@ class LiveMatcher:
             f"""CREATE OR REPLACE TABLE twice AS
             WITH names AS (SELECT id, is_ours, call_key, number_key, start_ms, recorded_answer_ms AS answer_ms,
                     recorded_talk_ms AS talk_ms FROM fresh_read WHERE partner = $1),
-                earlier AS (FROM names UNION ALL
-                    SELECT 0, is_ours, call_key, number_key, start_ms, answer_ms, talk_ms FROM book.seen
-                    WHERE partner = $1 AND start_ms BETWEEN $2 AND $3)
+                earlier AS (FROM names UNION ALL {seen})
             SELECT f.id FROM names f {same} AND e.number_key = f.number_key AND e.start_ms = f.start_ms
                 AND e.answer_ms IS NOT DISTINCT FROM f.answer_ms AND e.talk_ms = f.talk_ms
             UNION SELECT f.id FROM names f {same} AND f.call_key IS NOT NULL
                 AND abs(e.start_ms - f.start_ms) <= {DUPLICATE_MS}
                 AND e.answer_ms IS NOT NULL AND f.answer_ms IS NOT NULL""",
-            [partner, first_ms - DUPLICATE_MS, last_ms + DUPLICATE_MS],
+            [partner],
         )
         self._db.execute("""INSERT INTO done SELECT partner, 'duplicate', NULL, direction, start_ms, prefix,
             destination, CASE WHEN is_ours THEN talk_ms END, CASE WHEN NOT is_ours THEN talk_ms END,
@@ -423,7 +428,7 @@ class LiveMatcher:
             UPDATE book.record SET is_open = FALSE WHERE is_open AND id IN (FROM paired);
             INSERT INTO book.settled FROM done;
             INSERT INTO book.seen SELECT partner, is_ours, place, call_key, number_key, start_ms, recorded_answer_ms,
-                recorded_talk_ms, origin FROM fresh_read;
+                recorded_talk_ms, origin, id NOT IN (SELECT id FROM fresh) FROM fresh_read;
             {ADD_QUALITY_SQL}""")
         self._add_reported_prices_to_unmatched()
         if abs(time_ms - self._purged_ms) >= PURGE_MS:

@@ -80,6 +80,16 @@ def test_a_correction_of_a_closed_period_is_an_adjustment_that_the_partner_can_d
             correct(pair, pair.alpha, DAY, change)
 
 
+def test_a_call_at_midnight_keeps_its_record_when_the_next_day_is_read_again(pair: Carriers) -> None:
+    pair.start(deck("1.00"))
+    for _ in range(2):
+        pair.alpha.record(Cdr("midnight", at(30, 86_399), 60, False))
+    pair.beta.record(Cdr("midnight", at(31, 1), 60, True))
+    pair.sync()
+    pair.agree_terms(deck("2.00"), FIRST_DAY + 30)
+    assert drafts(pair, NEXT_DAY) == {"alpha pays beta 2.00 EUR."}
+
+
 def test_calls_recorded_before_their_trunk_was_configured_are_reassigned(pair: Carriers) -> None:
     pair.start(deck("1.00"))
     pair.alpha.record(Cdr("a", at(30), 600, False))
