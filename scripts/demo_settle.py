@@ -89,6 +89,10 @@ class Carrier:
         said = self._run("ledgerd.cli.settle.settle", "differences", "--last", "0", "--json")
         return [json.loads(line) for line in said.splitlines()]
 
+    def review(self, partner: str, period: str) -> Any:
+        """Return the statement of a period, with everything that stops this carrier from signing it."""
+        return json.loads(self._run("ledgerd.cli.settle.settle", "balance", "review", partner, period, "--json"))
+
     def fetch_links(self, partner: str) -> None:
         """Look at what became of an offer: that also gets the one who made it the file for its agents."""
         self._run("ledgerd.cli.settle.settle", "agreement", "show", partner)
@@ -243,7 +247,10 @@ class Settlement:
         ours, theirs = self.carriers
         theirs.settle("balance", "send", ours.name, self.date)
         self.screen.say("the other differences are worth less than another dispute: alpha lets them go")
-        ours.settle("balance", "agree", theirs.name, self.date, "--force")
+        review = ours.review(theirs.name, self.date)
+        (difference,) = review["differences"]
+        accepted = ("--accept-difference", difference["amount"], "--digest", review["digest"][:16])
+        ours.settle("balance", "agree", theirs.name, self.date, *accepted)
         page = ours.home / "balance.pdf"
         ours.settle("balance", "show", theirs.name, self.date, "--pdf", page)
         held("the balance is there as a page to pay by", page.read_bytes().startswith(b"%PDF"))

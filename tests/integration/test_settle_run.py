@@ -16,9 +16,10 @@ import msgspec
 import pytest
 
 from ledgerd.runtime.keyfile import new_token, read_tokens
+from ledgerd.settlement.periods import format_day
 from ledgerd.setup.cluster import Cluster, ClusterAgent, add_agent
 from ledgerd.setup.local_processes import LocalProcess, LocalSettlement, stop_all
-from tests.integration.cluster_kit import Warm, running_cluster, wait_until, wall_ms
+from tests.integration.cluster_kit import Warm, WarmAgent, get, running_cluster, wait_until, wall_ms
 from tests.integration.test_agreements import Carrier
 from tests.integration.warm_start import run_program
 from tests.ledgerd.settlement.days import DAY_MS, Call, Day, as_yesterday, date_of, make_day, write_deck
@@ -168,6 +169,35 @@ def test_a_caller_from_elsewhere_for_one_side_only(tmp_path: Path) -> None:
         (line,) = sides[0].said("differences", "--last", 0, "--json").splitlines()
         found = json.loads(line)
         assert (found["why"], found["price_ours"], found["price_theirs"]) == ("origin", "0.0200", "0.2500")
+
+
+@pytest.mark.slow
+def test_calls_before_the_trunk_was_configured_are_reassigned(tmp_path: Path) -> None:
+    """With billing terms, and an agent that at first knows no partner."""
+    deck = tmp_path / "deck.csv"
+    deck.write_text("prefix,rate,currency\n4477,1.00,EUR\n")
+    start_ms = wall_ms() // DAY_MS * DAY_MS - DAY_MS - DAY_MS // 2
+    call, day = Call(start_ms, start_ms, start_ms + 61_000, "447700900001", "early@sbc"), format_day(start_ms // DAY_MS)
+    terms = ("--cycle", "week", "--billing-timezone", "Europe/Vienna", "--call-rounding", "1-up")
+    with two_carriers(tmp_path / "network") as (ours, theirs):
+        unconfigured = WarmAgent(ours.agent)
+        try:
+            unconfigured.start()
+            unconfigured.wait_ready()
+            post_calls(ours.agent, [call])
+            wait_until("the record", lambda: (get(ours.node, "/v1/records") or {}).get("records"))
+        finally:
+            stop_all([unconfigured])
+        with settling(ours, theirs, deck, *terms) as sides:
+            assert "week, time zone Europe/Vienna" in theirs.said("show", ours.name)
+            post_calls(theirs.agent, [call])
+            wait_until("the missing record", lambda: sides[1].outcomes() == {"only-ours": 1})
+            agent = ("--agent", ours.agent.url, "--agent-token-file", ours.home / "agent-token")
+            done = ours.settle("correction", "reassign", theirs.name, day, "--reason", "New trunk", *agent)
+            assert done.returncode == 0, done.stderr
+            assert f"{ours.name} pays {theirs.name} 1.10 EUR" in ours.settle("balance", "send", theirs.name, day).stdout
+            agreed = theirs.settle("balance", "agree", ours.name, day)
+            assert agreed.returncode == 0, agreed.stderr
 
 
 def _check_money(side: Settling, day: Day, path: Path) -> None:

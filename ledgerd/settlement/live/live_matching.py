@@ -368,7 +368,8 @@ class LiveMatcher:
         spans = f"SELECT min(start_ms), max(start_ms) FROM fresh WHERE partner = ? GROUP BY start_ms // {DAY_MS}"
         seen = " UNION ALL ".join(
             f"""SELECT 0, is_ours, call_key, number_key, start_ms, answer_ms, talk_ms FROM book.seen
-                WHERE partner = $1 AND start_ms BETWEEN {first_ms - DUPLICATE_MS} AND {last_ms + DUPLICATE_MS} {originals}"""
+                WHERE partner = $1 {originals}
+                    AND start_ms BETWEEN {first_ms - DUPLICATE_MS} AND {last_ms + DUPLICATE_MS}"""
             for first_ms, last_ms in self._db.execute(spans, [partner]).fetchall()
         )
         # Records are compared as they were made, so that the duplicate of a withdrawn call does not take its place.
