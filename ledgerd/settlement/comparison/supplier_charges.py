@@ -97,8 +97,8 @@ class SupplierCharges:
         sign = -1 if sum(amounts) < 0 else 1
         digits = f"replace(regexp_replace({column.sql}, '[^-0-9{separator}]', '', 'g'), ',', '.')"
         plain = f"try_cast({column.sql} AS DECIMAL(18, 8))" if separator == "." else "NULL"
-        amount = f"coalesce({plain}, try_cast({digits} AS DECIMAL(18, 8)))::DECIMAL(28, 8)"
-        self.columns["charge"] = f"CAST({amount} * {sign * 10**RATE_PLACES} AS BIGINT)"
+        value = f"coalesce({plain}, try_cast({digits} AS DECIMAL(18, 8)))::DECIMAL(28, 8)"
+        self.columns["charge"] = f"CAST({value} * {sign * 10**RATE_PLACES} AS BIGINT)"
 
     def check(self) -> None:
         """Create the view ``charged``, after their calls were priced with details."""
