@@ -21,7 +21,7 @@ warnings.warn("node.client is now ledgerd.remote; ledgerd.Client does more", Dep
 class Client(remote.Client):
     """``ledgerd.remote.Client``, with the names that its methods and arguments had in earlier releases."""
 
-    def submit(
+    def submit(  # type: ignore[override]  # the first argument has two names
         self,
         documents: Iterable[Any] | None = None,
         *,
