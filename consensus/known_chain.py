@@ -60,7 +60,7 @@ class KnownChain:
         self.head: BlockNode = self.tree.root
         self.final: BlockNode = self.tree.root
         self.chain_id = self.tree.root.chain.chain_id
-        self.index = RecordIndex(store)
+        self.index = RecordIndex(store, self.final.height)
         self.guard = VoteGuard()
         self._store = store
         self._keys = keys

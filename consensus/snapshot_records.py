@@ -18,7 +18,7 @@ from consensus.rows import JOINING_DAY_PREFIX
 from ledger.codec import encode
 from ledger.errors import InvalidProof
 from ledger.state.daily_record_digests import DAY_MINUTES, NOTHING_COUNTED, update_counted_days
-from ledger.state.record_index import KEY_BYTES
+from ledger.state.record_pages import KEY_BYTES
 from ledger.state.state import State
 from ledger.state_entries import DailyRecordDigest
 from ledger.storage.store import KeySpace, Store, WriteBatch, record_keys_key

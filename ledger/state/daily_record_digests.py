@@ -16,7 +16,8 @@ from typing import Any, Final
 from ledger.codec import ZERO32
 from ledger.crypto import hash_of
 from ledger.genesis import Genesis
-from ledger.state.record_index import KEY_BYTES, Overlay
+from ledger.state.record_index import Overlay
+from ledger.state.record_pages import KEY_BYTES
 from ledger.state.state import State, StateKey
 from ledger.state_entries import DailyRecordDigest, RetentionEntry, UsedTransactionsEntry
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from itertools import islice
 from typing import Final
@@ -384,9 +383,9 @@ class _RecordKeysToCheck:
         """
         return (
             sum(map(len, self.by_minute.values())) == count
-            and not any(seen.has_any(minute, keys) for minute, keys in self.by_minute.items())
+            and not any(seen.find(minute, keys) for minute, keys in self.by_minute.items())
             and not any(
-                seen.has_any(minute, keys) or not keys.isdisjoint(self.by_minute.get(minute, ()))
+                seen.find(minute, keys) or not keys.isdisjoint(self.by_minute.get(minute, ()))
                 for minute, keys in self._near.items()
             )
         )
@@ -402,9 +401,9 @@ def _certainly_has_no_duplicate(tx: CheckedTransaction, seen: RecordsOnBranch) -
     for group in tx.minutes:
         minute = group.minute
         if (
-            seen.has_any(minute, group.keys)
-            or (group.near_previous and seen.has_any(minute - 1, group.near_previous))
-            or (group.near_next and seen.has_any(minute + 1, group.near_next))
+            seen.find(minute, group.keys)
+            or (group.near_previous and seen.find(minute - 1, group.near_previous))
+            or (group.near_next and seen.find(minute + 1, group.near_next))
         ):
             return False
     return True
@@ -413,10 +412,10 @@ def _certainly_has_no_duplicate(tx: CheckedTransaction, seen: RecordsOnBranch) -
 def has_only_duplicates(tx: CheckedTransaction, seen: RecordsOnBranch, read_records: ReadRecords) -> bool:
     """Return whether every record of a transaction is a duplicate of one in ``seen``; False if it has no records."""
     for group in tx.minutes:
-        new = seen.unknown_keys(group.minute, group.keys)
+        new = group.keys - seen.find(group.minute, group.keys)
         for minute, near in ((group.minute - 1, group.near_previous), (group.minute + 1, group.near_next)):
             if near_and_new := near & new:
-                new -= near_and_new - seen.unknown_keys(minute, near_and_new)
+                new -= seen.find(minute, near_and_new)
         if new:
             return False
     if not tx.has_repeats:
@@ -434,33 +433,30 @@ def find_duplicate_records(
     A record is a duplicate (void) if a record with the same key, whose call was set up in the same minute, has already
     counted. If the setup was within EDGE_MS of the minute before or after, that minute is searched as well.
     """
+    keys = list(record_keys(member_id, records))
+    minutes = [_minutes_to_search(record.setup_ms) for record in records]
+    asked: defaultdict[int, set[bytes]] = defaultdict(set)
+    for key, searched in zip(keys, minutes, strict=True):
+        for minute in searched:
+            asked[minute].add(key)
+    known = {minute: set(seen.find(minute, some)) for minute, some in asked.items()}
     voids: set[int] = set()
     counted: dict[int, set[bytes]] = {}
-    layers: dict[int, list[AbstractSet[bytes]]] = {}
-    for index, (key, record) in enumerate(zip(record_keys(member_id, records), records, strict=True)):
-        minute, offset = divmod(record.setup_ms, MINUTE_MS)
-        minutes = [minute]
-        if offset < EDGE_MS and minute:
-            minutes.append(minute - 1)
-        elif offset >= MINUTE_MS - EDGE_MS:
-            minutes.append(minute + 1)
-        if any(_has_counted(key, m, counted, layers, seen) for m in minutes):
+    for index, (key, searched) in enumerate(zip(keys, minutes, strict=True)):
+        if any(key in known[minute] for minute in searched):
             voids.add(index)
         else:
-            counted.setdefault(minute, set()).add(key)
+            known[searched[0]].add(key)
+            counted.setdefault(searched[0], set()).add(key)
     return voids, counted
 
 
-def _has_counted(
-    key: bytes,
-    minute: int,
-    counted: dict[int, set[bytes]],
-    layers: dict[int, list[AbstractSet[bytes]]],
-    seen: RecordsOnBranch,
-) -> bool:
-    if minute not in layers:
-        layers[minute] = seen.key_sets(minute)
-    return key in counted.get(minute, ()) or any(key in layer for layer in layers[minute])
+def _minutes_to_search(setup_ms: int) -> tuple[int, ...]:
+    """Return the minute of a setup time, and the neighbouring one if the time is within EDGE_MS of it."""
+    minute, offset = divmod(setup_ms, MINUTE_MS)
+    if offset < EDGE_MS and minute:
+        return minute, minute - 1
+    return (minute, minute + 1) if offset >= MINUTE_MS - EDGE_MS else (minute,)
 
 
 def _with_void(totals: Totals, void: int) -> Totals:

@@ -54,6 +54,8 @@ class KeySpace(bytes, Enum):
     """tx id (32) -> nothing: the row only marks a transaction as stored and not yet final."""
     RECORD = b"\x30"
     """setup minute (4), height (8) -> the 16-byte record keys that the block counted in that minute."""
+    RECORD_PAGE = b"\x31"
+    """setup minute (4), part -> the record keys of a busy minute, arranged for lookups; derived from ``RECORD``."""
     STATE = b"\x40"
     """state key -> entry of the state at the last final block."""
     VOTE = b"\x50"

@@ -133,7 +133,9 @@ def _is_still_valid(raw: bytes, engine: Engine, now_ms: int) -> bool:
     if decode(raw, Transaction).envelope.expires_ms <= now_ms:
         return False
     tx = engine.check_block_transaction(raw)
-    return tx.payload is not None or any(group.keys - engine.index.keys_of_minute(group.minute) for group in tx.minutes)
+    return tx.payload is not None or any(
+        group.keys - engine.index.find(group.minute, group.keys) for group in tx.minutes
+    )
 
 
 def write_preserved_rows(
@@ -146,7 +148,6 @@ def write_preserved_rows(
     waiting = pending_transaction_rows(store, engine, now_ms)
     while portion := [*islice(waiting, ROWS_PER_BATCH)]:
         store.write(WriteBatch([*portion]))
-        engine.index.trim()
     # Written last: without these rows the index is incomplete.
     store.write(WriteBatch([*preserved.others, *signing_guard_rows(preserved, key_ids)]))
 

@@ -1,68 +1,58 @@
 """Remembers which records and transactions an audit has seen, so that it recognises duplicates.
 
-The memory for this is bounded, and no index of a node is used. Record keys are grouped by the minute in which the call
-was set up; minutes that have not been used for long are moved to a file. Transaction ids are kept until the
-transactions expire.
+The memory for this is bounded, and no index of a node is used. Record keys go to a file, and the pages of busy minutes
+to a temporary store. Transaction ids are kept until the transactions expire.
 """
 
 from __future__ import annotations
 
 import struct
 import tempfile
-from collections import OrderedDict
 from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
+from contextlib import ExitStack
 from enum import IntEnum
 from typing import BinaryIO, Final, cast
 
 from ledger.errors import StoreError
-from ledger.state.record_index import Overlay, RecordIndex, split_keys
+from ledger.state.final_keys import FinalKeys
+from ledger.state.record_index import Overlay
+from ledger.state.record_pages import Row
 from ledger.state.validation import MINUTE_MS
-from ledger.storage.store import MemoryStore
+from ledger.storage.store import MemoryStore, Store, WriteBatch
 from ledgerd.audit.frames import HEADER_BYTES, FrameHeader, make_frame
 
-RESIDENT_KEYS_MAX: Final = 1_000_000
-"""Maximum number of record keys in memory, which take about 100 MB."""
-RESIDENT_MINUTES_MAX: Final = 50_000
-"""Maximum number of setup minutes whose record keys are in memory.
+UNWRITTEN_KEYS_MAX: Final = 100_000
+UNWRITTEN_PAGES_MAX: Final = 20_000
+"""Record keys, and rows of pages, that are collected before they are written."""
 
-It is reached before RESIDENT_KEYS_MAX if the chain has few calls in each minute."""
-RESIDENT_MINUTES_MIN: Final = 3
-"""Number of setup minutes, the last used ones, whose record keys always stay in memory."""
-
-_NONE: Final[frozenset[bytes]] = frozenset()
 _MINUTE: Final = struct.Struct(">IQ")
 _LATEST: Final = struct.Struct(">Q")
 _ID: Final = struct.Struct(">32sQQ")
 
 
-class SeenRecords(RecordIndex):
-    """The records and transactions that an audit has seen, by which it recognises duplicates.
-
-    The record keys of recently used setup minutes are in memory, all others in a file.
-    """
+class SeenRecords:
+    """The records and transactions that an audit has seen, by which it recognises duplicates."""
 
     def __init__(self, spill: SpillFile | None = None) -> None:
-        """spill: the file for record keys that do not fit into memory; None: a temporary file, created when needed."""
-        super().__init__(MemoryStore())
-        self._keys_by_minute: OrderedDict[int, set[bytes]] = OrderedDict()
-        self._resident_keys = 0
-        self._unwritten_keys: dict[int, bytearray] = {}
-        """Record keys that are not in the file yet, by setup minute, for minutes of which the file has earlier keys."""
+        """spill: the file for the record keys; None: a temporary file, created when needed."""
+        self._spill = spill
+        self._pages: Store = MemoryStore()
+        """Empty until there are pages; then a store in a temporary directory."""
+        self._temporary = ExitStack()
+        self._keys = FinalKeys(self._rows_of, self._page_row)
+        self._unwritten_keys: dict[int, list[bytes]] = {}
+        self._unwritten_pages: list[Row] = []
+        self._unwritten_count = 0
         self._unwritten_ids: list[tuple[bytes, int, int]] | None = None if spill is None else []
         self._last_frames: dict[int, int] = {}
         """The offset in the file at which the last keys of each setup minute were written."""
-        self._spill = spill
         self._heights: dict[bytes, int] = {}
         self._expiring: dict[int, list[bytes]] = {}
 
-    def keys_of_minute(self, minute: int) -> AbstractSet[bytes]:
-        """Return the keys of the records of calls set up in ``minute`` (minutes since 1970). Raises StoreError."""
-        keys = self._keys_by_minute.get(minute)
-        if keys is not None:
-            self._keys_by_minute.move_to_end(minute)
-            return keys
-        return self._read_minute(minute) if minute in self._last_frames else _NONE
+    def find(self, minute: int, keys: AbstractSet[bytes]) -> AbstractSet[bytes]:
+        """Return those of ``keys`` that have counted for a call set up in ``minute``. Raises StoreError."""
+        return self._keys.find(minute, keys)
 
     def height_of(self, tx_id: bytes) -> int | None:
         """Return the height of the block that contains a transaction, None if the transaction is unknown or expired."""
@@ -74,19 +64,10 @@ class SeenRecords(RecordIndex):
         overlay: the block's record keys; the caller must not use it afterwards. expiries_ms: the time at which each
         transaction expires, by its id. time_ms: time of the block.
         """
+        self._unwritten_pages += self._keys.add(overlay.minutes)
         for minute, keys in overlay.minutes.items():
-            if minute not in self._last_frames and minute not in self._keys_by_minute:
-                self._keys_by_minute[minute] = keys
-                self._resident_keys += len(keys)
-                continue
-            known = self._keys_by_minute.get(minute)
-            if known is None:
-                known = self._read_minute(minute)
-            count_before = len(known)
-            known |= keys
-            self._resident_keys += len(known) - count_before
-            if minute in self._last_frames:
-                self._unwritten_keys.setdefault(minute, bytearray()).extend(b"".join(keys))
+            self._unwritten_keys.setdefault(minute, []).append(b"".join(keys))
+            self._unwritten_count += len(keys)
         for tx_id, expires_ms in expiries_ms.items():
             self._add_transaction(tx_id, expires_ms, height)
             if self._unwritten_ids is not None:
@@ -94,12 +75,12 @@ class SeenRecords(RecordIndex):
         for past in [minute for minute in self._expiring if _is_minute_over(minute, time_ms)]:
             for tx_id in self._expiring.pop(past):
                 del self._heights[tx_id]
-        self._evict_minutes()
+        if self._unwritten_count > UNWRITTEN_KEYS_MAX or len(self._unwritten_pages) > UNWRITTEN_PAGES_MAX:
+            self._write_keys()
 
     def save(self, spill: SpillFile) -> None:
         """Append all record keys and transactions that the file lacks. Raises OSError."""
-        for minute in sorted(self._unwritten_keys.keys() | self._keys_by_minute.keys() - self._last_frames.keys()):
-            self._write_minute(minute, self._keys_by_minute[minute])
+        self._write_keys()
         if self._unwritten_ids:
             latest_ms = max(expires_ms for _, expires_ms, _ in self._unwritten_ids)
             ids = b"".join(_ID.pack(*row) for row in self._unwritten_ids)
@@ -129,38 +110,39 @@ class SeenRecords(RecordIndex):
         self._heights[tx_id] = height
         self._expiring.setdefault(expires_ms // MINUTE_MS, []).append(tx_id)
 
-    def _evict_minutes(self) -> None:
-        """Move record keys from memory to the file while there are too many, those of long unused minutes first."""
-        while len(self._keys_by_minute) > RESIDENT_MINUTES_MIN and (
-            self._resident_keys > RESIDENT_KEYS_MAX or len(self._keys_by_minute) > RESIDENT_MINUTES_MAX
-        ):
-            minute, keys = self._keys_by_minute.popitem(last=False)
-            self._resident_keys -= len(keys)
-            self._write_minute(minute, keys)
-
-    def _write_minute(self, minute: int, all_keys: set[bytes]) -> None:
-        """Append the record keys of a setup minute to the file, except for those that the file already has."""
-        keys = self._unwritten_keys.pop(minute, b"") if minute in self._last_frames else b"".join(all_keys)
-        if keys:
-            if self._spill is None:
-                self._spill = SpillFile()
-            payload = _MINUTE.pack(minute, self._last_frames.get(minute, 0)) + keys
+    def _write_keys(self) -> None:
+        """Append the collected record keys to the file, and write their pages."""
+        if self._spill is None:
+            self._spill = SpillFile()
+        for minute, rows in self._unwritten_keys.items():
+            payload = b"".join([_MINUTE.pack(minute, self._last_frames.get(minute, 0)), *rows])
             self._last_frames[minute] = self._spill.append(SpillFrameType.KEYS, payload)
+        if self._unwritten_pages:
+            if isinstance(self._pages, MemoryStore):
+                from ledger.storage.leveldb import LevelStore
 
-    def _read_minute(self, minute: int) -> set[bytes]:
-        assert self._spill is not None
-        keys = self._keys_by_minute[minute] = set()
-        offset = self._last_frames[minute]
+                self._pages = LevelStore(
+                    self._temporary.enter_context(tempfile.TemporaryDirectory(prefix="ledger-verify-"))
+                )
+            self._pages.write(WriteBatch(self._unwritten_pages))
+        self._unwritten_keys, self._unwritten_pages, self._unwritten_count = {}, [], 0
+        self._keys.written()
+
+    def _page_row(self, row_key: bytes) -> bytes | None:
+        return self._pages.get(row_key)
+
+    def _rows_of(self, minute: int) -> Iterator[bytes]:
+        offset = self._last_frames.get(minute, 0)
         while offset:
+            assert self._spill is not None
             payload = self._spill.read(offset, SpillFrameType.KEYS)
             offset = _MINUTE.unpack_from(payload)[1]
-            keys.update(split_keys(payload[_MINUTE.size :]))
-        # A minute that was not in memory has no unwritten keys: they were written when it left.
-        self._resident_keys += len(keys)
-        return keys
+            yield payload[_MINUTE.size :]
 
     def close(self) -> None:
-        """Close the file; a temporary one is deleted."""
+        """Close the files; temporary ones are deleted."""
+        self._pages.close()
+        self._temporary.close()
         if self._spill is not None:
             self._spill.close()
 

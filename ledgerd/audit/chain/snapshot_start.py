@@ -20,7 +20,8 @@ from ledger import merkle
 from ledger.block import Height, SealedHeader, Slot, block_id_of
 from ledger.errors import InvalidProof, StoreDamaged
 from ledger.state.daily_record_digests import DAY_MINUTES
-from ledger.state.record_index import Overlay, split_keys
+from ledger.state.record_index import Overlay
+from ledger.state.record_pages import split_keys
 from ledger.state.state import State, state_from_rows
 from ledger.state.transition import ChainState, block_time_ms
 from ledger.storage.store import KeySpace, Store, space_range

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ledger.batch_crypto import sorted_row
 from ledger.errors import StoreDamaged
-from ledger.state import record_index
-from ledger.state.record_index import Overlay, RecordIndex, RecordsOnBranch, split_keys
-from ledger.storage.store import KeySpace, MemoryStore, WriteBatch, record_keys_key
+from ledger.state import final_keys
+from ledger.state.record_index import Overlay, RecordIndex, RecordsOnBranch
+from ledger.state.record_pages import has_key, split_keys
+from ledger.storage.store import KeySpace, MemoryStore, WriteBatch, record_keys_key, space_range
+from tests.ledger.state.index_kit import shrink_limits
 
 
 def key(number: int) -> bytes:
     return number.to_bytes(16, "big")
+
+
+EVERY_KEY = frozenset(map(key, range(31)))
 
 
 def overlay(minutes: dict[int, set[int]], tx_ids: set[int] = frozenset()) -> Overlay:  # type: ignore[assignment]
@@ -61,8 +64,8 @@ def test_an_empty_set_makes_no_row() -> None:
 def test_what_was_added_is_there_before_it_is_written() -> None:
     index = RecordIndex(MemoryStore())
     index.add(7, overlay({5: {1}}, {4}))
-    assert index.keys_of_minute(5) == {key(1)}
-    assert index.keys_of_minute(6) == set()
+    assert index.find(5, EVERY_KEY) == {key(1)}
+    assert index.find(6, EVERY_KEY) == set()
     assert index.height_of((4).to_bytes(32, "big")) == 7
     assert index.height_of(bytes(32)) is None
 
@@ -71,100 +74,110 @@ def test_a_row_that_is_cut_is_named() -> None:
     store = MemoryStore()
     store.write(WriteBatch([(record_keys_key(5, bytes(8)), bytes(17))]))
     with pytest.raises(StoreDamaged) as caught:
-        RecordIndex(store).keys_of_minute(5)
+        RecordIndex(store).find(5, EVERY_KEY)
     assert (caught.value.where, caught.value.actual) == ("minute 5", "17")
 
 
 def test_the_last_minute_there_is_has_a_neighbour() -> None:
     index = RecordIndex(MemoryStore())
-    assert index.keys_of_minute(4_102_444_800_000 // 60_000 + 1) == set()
+    assert index.find(4_102_444_800_000 // 60_000 + 1, EVERY_KEY) == set()
 
 
-def test_memory_is_bounded_but_for_the_minutes_used_last(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(record_index, "RESIDENT_KEYS_MAX", 10)
-    store = MemoryStore()
-    index = RecordIndex(store)
-    for height in range(1, 21):
-        rows = index.add(height, overlay({height: set(range(height * 100, height * 100 + 5))}))
-        store.write(WriteBatch(rows))
-        index.trim()
-        assert len(index._minutes) <= record_index.RESIDENT_MINUTES_MIN
-        assert index._resident == sum(map(len, index._minutes.values())) <= 15
-    assert index.keys_of_minute(1) == {key(n) for n in range(100, 105)}
-    assert index.keys_of_minute(20) == {key(n) for n in range(2000, 2005)}
-
-
-def test_empty_minutes_are_bounded_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(record_index, "RESIDENT_MINUTES_MAX", 4)
-    index = RecordIndex(MemoryStore())
-    for minute in range(100):
-        index.keys_of_minute(minute)
-    assert len(index._minutes) == 100
-    index.trim()
-    assert sorted(index._minutes) == [96, 97, 98, 99]
-
-
-def test_the_minute_used_last_stays(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(record_index, "RESIDENT_MINUTES_MAX", 3)
-    index = RecordIndex(MemoryStore())
-    for minute in (1, 2, 3, 4, 1):
-        index.keys_of_minute(minute)
-    index.trim()
-    assert sorted(index._minutes) == [1, 3, 4]
+def test_a_key_that_straddles_two_others_is_not_found():
+    first, second = bytes(range(16)), bytes(range(16, 32))
+    straddling = bytes(range(8, 24))
+    assert [has_key(first + second, one) for one in (first, straddling, second)] == [True, False, True]
+    assert has_key(first + second + straddling, straddling)
 
 
 class CountingStore(MemoryStore):
-    """Counts how often a minute is read back."""
+    """Counts the scans, and the bytes that are read."""
 
-    def __init__(self) -> None:
-        super().__init__()
-        self.scans = 0
+    scans = bytes_read = 0
 
-    def scan(self, start: bytes, stop: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
+    def get(self, row_key):
+        row = super().get(row_key)
+        self.bytes_read += len(row or b"")
+        return row
+
+    def scan(self, start, stop, *, reverse=False):
         self.scans += 1
-        return super().scan(start, stop, reverse=reverse)
+        for row in super().scan(start, stop, reverse=reverse):
+            self.bytes_read += len(row[1])
+            yield row
 
 
-def finalise(index: RecordIndex, store: MemoryStore, height: int, minutes: range) -> None:
-    """Ask for ``minutes`` as a block does, and make it final with two keys in each."""
-    for minute in minutes:
-        index.keys_of_minute(minute)
-    keys = {minute: {height * 1000 + minute * 2, height * 1000 + minute * 2 + 1} for minute in minutes}
-    store.write(WriteBatch(index.add(height, overlay(keys))))
+def finalise(index, store, height, minutes):
+    """Look up the keys of a block, and make it final."""
+    block = overlay(minutes)
+    assert not any(index.find(minute, keys) for minute, keys in block.minutes.items())
+    store.write(WriteBatch(index.add(height, block)))
     index.trim()
 
 
-def test_minutes_that_every_block_asks_for_are_read_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(record_index, "RESIDENT_KEYS_MAX", 10)
+def two_keys_in_each(height, minutes):
+    return {minute: {height * 2, height * 2 + 1} for minute in minutes}
+
+
+def test_minutes_that_every_block_uses_are_read_once(monkeypatch):
+    monkeypatch.setattr(final_keys, "IDLE_KEYS_MAX", 10)
     store = CountingStore()
     index = RecordIndex(store)
     for height in range(1, 11):
-        finalise(index, store, height, range(15))
-    assert (store.scans, index._resident) == (15, 300)
+        finalise(index, store, height, two_keys_in_each(height, range(15)))
+    assert store.scans == 15
 
 
-def test_minutes_out_of_use_go_after_some_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(record_index, "RESIDENT_KEYS_MAX", 10)
+def test_idle_minutes_leave_memory_after_some_blocks(monkeypatch):
+    monkeypatch.setattr(final_keys, "IDLE_KEYS_MAX", 10)
     store = MemoryStore()
     index = RecordIndex(store)
-    finalise(index, store, 1, range(15))
-    held = [len(index._minutes)]
-    for height in range(2, 3 + record_index.IN_USE_BLOCKS):
-        finalise(index, store, height, range(100, 101))
-        held.append(len(index._minutes))
-    # The old ones stay for as long as there is room beside the one in use.
-    assert held == [15, 16, 4, 3]
-    assert set(index._asked_at) == set(index._minutes)
+    held = []
+    for height in range(1, 3 + final_keys.IDLE_BLOCKS):
+        finalise(index, store, height, two_keys_in_each(height, range(15) if height == 1 else [100]))
+        held.append(len(index._keys._sets))
+    assert held == [15, 16, 16, 3]
 
 
-def test_minutes_in_use_are_bounded_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(record_index, "RESIDENT_KEYS_MAX", 10)
-    monkeypatch.setattr(record_index, "IN_USE_KEYS_MAX", 20)
+def test_the_number_of_empty_minutes_in_memory_is_bounded(monkeypatch):
+    monkeypatch.setattr(final_keys, "MINUTES_MAX", 3)
+    index = RecordIndex(MemoryStore())
+    for minute in (1, 2, 3, 4, 5, 1):
+        index.find(minute, EVERY_KEY)
+    index.add(1, Overlay())
+    assert sorted(index._keys._sets) == [1, 4, 5]
+
+
+@pytest.mark.parametrize("others", [5_000, 50_000])
+def test_a_late_record_reads_one_page_however_busy_its_minute_was(monkeypatch, others):
+    monkeypatch.setattr(final_keys, "KEYS_MAX", 1_000)
+    store = CountingStore()
+    finalise(RecordIndex(store), store, 1, {7: set(range(0, 2 * others, 2))})
+    store.bytes_read = store.scans = 0
+    assert RecordIndex(store, 1).find(7, {key(1_000), key(1_001)}) == {key(1_000)}
+    assert store.scans == 0
+    assert store.bytes_read <= 4_096 + others // 10
+
+
+def test_lookups_in_the_history_of_an_earlier_release_stay_within_the_memory_limits(monkeypatch):
+    shrink_limits(monkeypatch, keys_max=6, paged_keys_min=4, new_pages_keys_max=20)
     store = MemoryStore()
+    sizes = {minute: 3 if minute % 2 else 10 for minute in range(40)}
+    store.write(WriteBatch([(record_keys_key(m, bytes(8)), b"".join(map(key, range(n)))) for m, n in sizes.items()]))
     index = RecordIndex(store)
-    for height in range(1, 6):
-        finalise(index, store, height, range(15))
-        assert index._resident == sum(map(len, index._minutes.values())) <= 20 + 10
+    assert {minute: len(index.find(minute, EVERY_KEY)) for minute in sizes} == sizes
+    assert all(index.find(minute, {key(2), key(20)}) == {key(2)} for minute in sizes)
+    assert (sum(map(len, index._keys._sets.values())), len(index._keys._new_pages)) == (6, 2)
+
+
+def test_a_lost_page_is_damage_and_not_a_missing_key(monkeypatch):
+    shrink_limits(monkeypatch)
+    store = MemoryStore()
+    finalise(RecordIndex(store), store, 1, {7: set(range(6))})
+    first_page = [row_key for row_key, _ in store.scan(*space_range(KeySpace.RECORD_PAGE))][1]
+    store.write(WriteBatch([(first_page, None)]))
+    with pytest.raises(StoreDamaged, match="minute 7"):
+        RecordIndex(store, 1).find(7, {key(0)})
 
 
 def test_a_branch_sees_its_own_overlays_and_the_final_chain() -> None:
@@ -172,48 +185,53 @@ def test_a_branch_sees_its_own_overlays_and_the_final_chain() -> None:
     index.add(1, overlay({5: {1}}, {1}))
     left, right = overlay({5: {2}}, {2}), overlay({5: {3}, 6: {4}}, {3})
     seen = RecordsOnBranch(index, [left])
-    assert set().union(*seen.key_sets(5)) == {key(1), key(2)}
-    assert [set(layer) for layer in RecordsOnBranch(index, [right]).key_sets(6)] == [{key(4)}, set()]
+    assert seen.find(5, EVERY_KEY) == {key(1), key(2)}
+    assert RecordsOnBranch(index, [right]).find(6, EVERY_KEY) == {key(4)}
     seen.overlay.add(5, {key(9)})
-    assert set().union(*seen.key_sets(5)) == {key(1), key(2), key(9)}
-    assert set().union(*RecordsOnBranch(index, [left]).key_sets(5)) == {key(1), key(2)}
+    assert seen.find(5, EVERY_KEY) == {key(1), key(2), key(9)}
+    assert RecordsOnBranch(index, [left]).find(5, EVERY_KEY) == {key(1), key(2)}
     ids = [n.to_bytes(32, "big") for n in (1, 2, 3)]
     assert [seen.has_transaction(tx_id) for tx_id in ids] == [True, True, False]
 
 
+NUMBERS = st.sets(st.integers(0, 30), min_size=1, max_size=12)
 STEPS = st.lists(
     st.tuples(
-        st.dictionaries(st.integers(0, 6), st.sets(st.integers(0, 30), min_size=1, max_size=4), max_size=3),
-        st.sampled_from(["keep", "write", "restart"]),
-        st.integers(0, 6),
+        st.dictionaries(st.integers(0, 4), NUMBERS, max_size=3),
+        st.sampled_from(["keep", "write", "write", "restart", "earlier release"]),
+        st.dictionaries(st.integers(0, 4), NUMBERS, max_size=3),
     ),
-    max_size=12,
+    max_size=14,
 )
 
 
-@settings(deadline=None)
-@given(STEPS)
-def test_it_is_a_set_of_keys_by_minute_whatever_is_evicted_or_restarted(
-    steps: list[tuple[dict[int, set[int]], str, int]],
-) -> None:
+@settings(max_examples=150)
+@given(STEPS, st.integers(0, 30), st.integers(1, 8), st.integers(0, 20))
+def test_it_is_a_set_of_keys_by_minute_whatever_is_paged_or_restarted(steps, keys_max, paged_keys_min, new_pages):
     store, unwritten = MemoryStore(), []
     index = RecordIndex(store)
-    model: dict[int, set[bytes]] = {}
+    model: dict[int, set[bytes]] = {minute: set() for minute in range(5)}
     heights: dict[bytes, int] = {}
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(record_index, "RESIDENT_KEYS_MAX", 3)
-        patch.setattr(record_index, "RESIDENT_MINUTES_MIN", 1)
+        shrink_limits(patch, keys_max=keys_max, paged_keys_min=paged_keys_min, new_pages_keys_max=new_pages)
         for height, (minutes, then, asked) in enumerate(steps, start=1):
-            unwritten += index.add(height, overlay(minutes, {height}))
+            rows = index.add(height, overlay(minutes, {height}))
+            if then == "earlier release":
+                # It writes the rows of blocks, and knows nothing of pages.
+                rows = [row for row in rows if not row[0].startswith(KeySpace.RECORD_PAGE.value)]
+            unwritten += rows
+            assert sum(map(len, index._keys._sets.values())) <= keys_max
             heights[height.to_bytes(32, "big")] = height
             for minute, numbers in minutes.items():
-                model.setdefault(minute, set()).update(key(n) for n in numbers)
+                model[minute].update(map(key, numbers))
             if then != "keep":
                 store.write(WriteBatch(unwritten))
                 unwritten = []
                 index.trim()
-            if then == "restart":
-                index = RecordIndex(store)
-            assert index.keys_of_minute(asked) == model.get(asked, set())
+            if then in {"restart", "earlier release"}:
+                index = RecordIndex(store, height)
+            for minute, numbers in asked.items():
+                keys = set(map(key, numbers))
+                assert index.find(minute, keys) == model[minute] & keys
             assert {tx_id: index.height_of(tx_id) for tx_id in heights} == heights
-        assert {minute: set(index.keys_of_minute(minute)) for minute in model} == model
+        assert {minute: index.find(minute, EVERY_KEY) for minute in model} == model

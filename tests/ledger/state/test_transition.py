@@ -31,7 +31,7 @@ from ledger.cdr import CallRecord, record_key_of
 from ledger.codec import decode_each, encode
 from ledger.errors import InvalidBlock, UnusableTransaction
 from ledger.genesis import Genesis, GenesisMember, MemberKey, Role, chain_id_of
-from ledger.state import record_index, transition
+from ledger.state import transition
 from ledger.state.record_index import Overlay, RecordIndex, RecordsOnBranch
 from ledger.state.state import State, genesis_state
 from ledger.state.transition import (
@@ -62,6 +62,7 @@ from tests.ledger.ledger_samples import (
     make_record,
     sign_records,
 )
+from tests.ledger.state.index_kit import shrink_limits
 
 replace = msgspec.structs.replace
 SLOT = (NOW_MS - GENESIS_MS) // PARAMETERS.slot_ms
@@ -266,8 +267,7 @@ def test_whole_sets_and_single_records_give_the_same(
     twins = [Twin(set())]
     """The twin after the final chain and after each overlay."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(record_index, "RESIDENT_KEYS_MAX", 2)
-        patch.setattr(record_index, "RESIDENT_MINUTES_MIN", 1)
+        shrink_limits(patch, keys_max=2)
         for height, (transactions, then, may_join) in enumerate(steps, start=1):
             if then == "fork" and overlays:
                 overlays, twins = overlays[:-1], twins[:-1]

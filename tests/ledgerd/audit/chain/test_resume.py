@@ -17,13 +17,13 @@ from ledger.errors import ConfigError, StoreError
 from ledger.genesis import Genesis
 from ledger.state.record_index import Overlay
 from ledgerd.audit.chain import resume as resume_module
-from ledgerd.audit.chain import seen_records as index_module
 from ledgerd.audit.chain.raw_blocks import FinalBlockRange, RawBlock, RawFinality
 from ledgerd.audit.chain.report import AuditReport
 from ledgerd.audit.chain.resume import MAGIC, ResumeFile
 from ledgerd.audit.chain.seen_records import SeenRecords, SpillFile, SpillFrameType
 from ledgerd.audit.chain.source import ChainSource, DirectorySource, ExportSource
 from ledgerd.audit.chain.verify import KnownBlock, verify_chain
+from tests.ledger.state.index_kit import shrink_limits
 from tests.ledgerd.audit.chain.test_verify import CONTENTS, END, H
 from tests.ledgerd.audit.chains import FIVE, Cluster, govern, make_genesis, rules_of
 from tests.ledgerd.audit.tamper import Parts, take_apart
@@ -254,7 +254,8 @@ blocks = st.lists(st.dictionaries(st.integers(0, 6), st.sets(st.sampled_from(KEY
 @settings(deadline=None)
 def test_the_index_is_found_again(chain: list[dict[int, set[bytes]]], resident_max: int, saves: set[int]) -> None:
     expected: dict[int, set[bytes]] = {}
-    before, index_module.RESIDENT_KEYS_MAX = index_module.RESIDENT_KEYS_MAX, resident_max
+    patch = pytest.MonkeyPatch()
+    shrink_limits(patch, keys_max=resident_max)
     spill = SpillFile()
     index = SeenRecords(spill)
     try:
@@ -262,6 +263,7 @@ def test_the_index_is_found_again(chain: list[dict[int, set[bytes]]], resident_m
             overlay = Overlay()
             for minute, keys in minutes.items():
                 new = keys - expected.get(minute, set())
+                assert index.find(minute, keys) == keys - new
                 overlay.add(minute, new)
                 expected.setdefault(minute, set()).update(new)
             index.add_block_contents(height, overlay, {bytes([height]) * 32: 60_000 * height}, 60_000 * (height - 2))
@@ -269,16 +271,18 @@ def test_the_index_is_found_again(chain: list[dict[int, set[bytes]]], resident_m
                 index.save(spill)
                 end = spill.append(SpillFrameType.STATE, b"")
                 spill.flush()
+                index._spill = None  # the file stays open
+                index.close()
                 index = SeenRecords(spill)
                 index.restore(spill, end, 60_000 * (height - 2))
-        assert {minute: set(index.keys_of_minute(minute)) for minute in range(8)} == {
+        assert {minute: index.find(minute, set(KEYS)) for minute in range(8)} == {
             minute: expected.get(minute, set()) for minute in range(8)
         }
         known = {height for height in range(1, 9) if index.height_of(bytes([height]) * 32) is not None}
         assert known == {height for height in range(1, len(chain) + 1) if height + 1 > len(chain) - 2}
     finally:
-        index_module.RESIDENT_KEYS_MAX = before
-        spill.close()
+        patch.undo()
+        index.close()
 
 
 def test_an_export_is_read_past(parts: Parts, tmp_path: Path) -> None:

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import tempfile
+from contextlib import closing
+
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from ledger.state.record_index import Overlay
 from ledgerd.audit.chain import seen_records as index_module
 from ledgerd.audit.chain.seen_records import SeenRecords
+from tests.ledger.state.index_kit import shrink_limits
 
 KEYS = [bytes([n]) * 16 for n in range(12)]
 
@@ -21,34 +26,33 @@ def overlay_of(minutes: dict[int, set[bytes]]) -> Overlay:
     return overlay
 
 
-@given(blocks, st.integers(0, 20))
-def test_it_knows_what_a_dict_knows(chain: list[dict[int, set[bytes]]], resident_max: int) -> None:
-    expected: dict[int, set[bytes]] = {}
-    index, before = SeenRecords(), index_module.RESIDENT_KEYS_MAX
-    index_module.RESIDENT_KEYS_MAX = resident_max
-    try:
+@given(blocks, st.integers(0, 20), st.integers(0, 8))
+def test_it_knows_what_a_dict_knows(chain: list[dict[int, set[bytes]]], keys_max: int, unwritten_max: int) -> None:
+    expected: dict[int, set[bytes]] = {minute: set() for minute in range(8)}
+    with closing(SeenRecords()) as index, pytest.MonkeyPatch.context() as patch:
+        shrink_limits(patch, keys_max=keys_max)
+        patch.setattr(index_module, "UNWRITTEN_KEYS_MAX", unwritten_max)
         for height, minutes in enumerate(chain, start=1):
-            for minute in minutes:
-                assert set(index.keys_of_minute(minute)) == expected.get(minute, set())
+            assert {minute: index.find(minute, set(KEYS)) for minute in minutes} == {m: expected[m] for m in minutes}
             index.add_block_contents(height, overlay_of(minutes), {}, 0)
             for minute, keys in minutes.items():
-                expected.setdefault(minute, set()).update(keys)
-        assert {minute: set(index.keys_of_minute(minute)) for minute in range(8)} == {
-            minute: expected.get(minute, set()) for minute in range(8)
-        }
-    finally:
-        index_module.RESIDENT_KEYS_MAX = before
-        index.close()
+                expected[minute].update(keys)
+        assert {minute: index.find(minute, set(KEYS)) for minute in expected} == expected
 
 
-def test_keys_leave_memory(monkeypatch) -> None:
-    monkeypatch.setattr(index_module, "RESIDENT_KEYS_MAX", 4)
+def test_keys_leave_memory_and_temporary_files_are_deleted(monkeypatch, tmp_path) -> None:
+    shrink_limits(monkeypatch, keys_max=4)
+    monkeypatch.setattr(index_module, "UNWRITTEN_KEYS_MAX", 0)
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     index = SeenRecords()
     for minute in range(6):
+        assert not index.find(minute, set(KEYS))
         index.add_block_contents(minute + 1, overlay_of({minute: set(KEYS[:3])}), {}, 0)
-    assert (len(index._keys_by_minute), index._resident_keys) == (3, 9)
-    assert all(set(index.keys_of_minute(minute)) == set(KEYS[:3]) for minute in range(6))
+    assert list(index._keys._sets) == [5]
+    assert all(index.find(minute, set(KEYS)) == set(KEYS[:3]) for minute in range(6))
+    assert len(list(tmp_path.iterdir())) == 1
     index.close()
+    assert list(tmp_path.iterdir()) == []
 
 
 def test_transactions_are_known_until_they_expire() -> None:
