@@ -8,16 +8,16 @@ from typing import Final
 
 import msgspec
 
-from ledgerd.sip.calls import Call
-from ledgerd.sip.joining import are_simultaneous, distance_ms, is_one_host, share_id, share_numbers
-from ledgerd.sip.legs import Leg
+from ledgerd.sip.calls import BRIEF_MS, Call
+from ledgerd.sip.joining import Link, are_simultaneous, distance_ms, find_link, is_one_host
+from ledgerd.sip.legs import DIALOGS_MAX, INVITES_MAX, Leg
 from ledgerd.sip.messages import Message, digest
 from ledgerd.sip.outcomes import Outcome, decide
 
 CANDIDATES_MAX: Final = 16
 """How many of the latest legs with the same identifier or number are considered for a join."""
 NEIGHBOURS_MAX: Final = 64
-TAGS_MAX: Final = 8
+NEAREST_MAX: Final = 2
 CHAIN_MAX: Final = 8
 """The maximum number of legs in a row that are joined."""
 
@@ -33,6 +33,8 @@ class OpenLeg(msgspec.Struct, eq=False, gc=False):
     messages: int = 0
     check_ms: int = 0
     """When the tracker next checks whether it is over."""
+    ending_since_ms: int = 0
+    """Since when it only waits for late messages; 0 if it does not."""
     callee_tags: tuple[str, ...] = ()
     links: tuple[int, ...] = ()
     neighbours: tuple[int, ...] = ()
@@ -46,6 +48,14 @@ class OpenLeg(msgspec.Struct, eq=False, gc=False):
         if self.cached is None:
             self.cached = decide(self.leg)
         return self.cached
+
+    @property
+    def is_full(self) -> bool:
+        """Return whether another INVITE could displace the evidence of an answered call."""
+        invites = self.leg.invites
+        return len(self.callee_tags) >= DIALOGS_MAX or (
+            len(invites) >= INVITES_MAX and all(hop.answers for hop in invites)
+        )
 
     @property
     def joinable_call(self) -> Call | None:
@@ -101,7 +111,7 @@ class OpenLegs:
     def mark_answered(self, entry: OpenLeg, tag: str) -> bool:
         """Note an answer with this callee's tag; return whether it is new."""
         self._stop_ringing(entry)
-        if tag in entry.callee_tags or len(entry.callee_tags) >= TAGS_MAX:
+        if tag in entry.callee_tags or len(entry.callee_tags) >= DIALOGS_MAX:
             return False
         entry.callee_tags += (tag,)
         self._by_callee.setdefault((entry.leg.call_id, tag), entry)
@@ -110,14 +120,15 @@ class OpenLegs:
     def update_links(self, entry: OpenLeg) -> None:
         """Index a leg by its identifiers and numbers, and introduce it to the legs that share one."""
         leg = entry.leg
-        for link in (*leg.ids, *map(hash, leg.numbers), *(hash(callee) for _, callee in leg.numbers)):
+        parties = [hash((role, key)) for pair in leg.numbers for role, key in enumerate(pair) if key]
+        for link in (*leg.ids, *map(hash, leg.numbers), *parties):
             if link in entry.links:
                 continue
             entry.links += (link,)
             others = self._by_link.get(link, ())
             self._by_link[link] = (*others[1 - CANDIDATES_MAX :], entry)
             for other in others:
-                if other.number not in entry.neighbours and _may_be_one_call(other.leg, leg):
+                if other.number not in entry.neighbours and _may_be_one_call(other, entry):
                     self._introduce(entry, other)
                     self._introduce(other, entry)
 
@@ -147,9 +158,12 @@ class OpenLegs:
         """Return the legs that a server began for this one."""
         fits = [(fit, other) for other in self._neighbours(inbound) if (fit := _fit(inbound, other)) is not None]
         fits.sort(key=lambda pair: pair[0])
+        # Of many answered calls between the same parties, only the nearest in time are worth a closer look.
+        talks = [other for (link, _), other in fits if link is not Link.IDENTIFIER and _is_conversation(other)]
+        fits = [(fit, other) for fit, other in fits if other not in talks[NEAREST_MAX:]]
         own = [(fit, other) for fit, other in fits if self._inbound_leg(other) is inbound]
         # Numbers alone never join two conversations to one inbound leg.
-        talks = [other for fit, other in own if fit[0] and _is_conversation(other)]
+        talks = [other for fit, other in own if fit[0] is not Link.IDENTIFIER and _is_conversation(other)]
         legs = [other for _, other in own if other not in talks[1:]]
         call = inbound.joinable_call
         if call is not None and not any(
@@ -159,11 +173,16 @@ class OpenLegs:
             legs += [
                 other
                 for fit, other in fits
-                if fit[0] and other not in legs and are_simultaneous(call, other.outcome.calls[0])
+                if fit[0] is not Link.IDENTIFIER
+                and other not in legs
+                and are_simultaneous(call, other.outcome.calls[0])
             ][:1]
         return legs
 
     def _inbound_leg(self, outbound: OpenLeg) -> OpenLeg | None:
+        call = outbound.joinable_call
+        if call is None or call.is_received:
+            return None
         fits = [(fit, other) for other in self._neighbours(outbound) if (fit := _fit(other, outbound)) is not None]
         return min(fits, key=lambda pair: pair[0])[1] if fits else None
 
@@ -184,16 +203,19 @@ class OpenLegs:
                 del self.ringing[address]
 
 
-def _may_be_one_call(first: Leg, second: Leg) -> bool:
+def _may_be_one_call(first: OpenLeg, second: OpenLeg) -> bool:
     """Return whether two legs are worth comparing when they end. This is a cheap test of their first INVITEs."""
-    one, other = first.invites[0], second.invites[0]
+    one, other = first.leg.invites[0], second.leg.invites[0]
     if not (one.from_server or other.from_server) or one.client == other.client:
         return False
-    return share_id(first, second) or share_numbers(first, second)
+    link = find_link(first.leg, second.leg)
+    if link is Link.ONE_PARTY:
+        return first.ringing_from is not None or abs(one.time_ms - other.time_ms) <= BRIEF_MS
+    return link is not None
 
 
-def _fit(inbound: OpenLeg, outbound: OpenLeg) -> tuple[bool, int] | None:
-    """Return whether two legs only share numbers, and how far their times are apart; None if they are not one call."""
+def _fit(inbound: OpenLeg, outbound: OpenLeg) -> tuple[Link, int] | None:
+    """Return what two legs share, and how far their times are apart; None if they are not one call."""
     first, second = inbound.joinable_call, outbound.joinable_call
     if first is None or second is None:
         return None
@@ -203,9 +225,9 @@ def _fit(inbound: OpenLeg, outbound: OpenLeg) -> tuple[bool, int] | None:
         is_later = (first.setup_ms, inbound.number) > (second.setup_ms, outbound.number)
         if is_later if is_forward == is_backward else is_backward:
             return None
-    by_id = share_id(inbound.leg, outbound.leg)
-    distance = distance_ms(first, second, by_id=by_id)
-    return None if distance is None else (not by_id, distance)
+    link = find_link(inbound.leg, outbound.leg)
+    distance = None if link is None else distance_ms(first, second, link)
+    return None if link is None or distance is None else (link, distance)
 
 
 def _is_conversation(entry: OpenLeg) -> bool:

@@ -164,9 +164,10 @@ def test_answer_after_the_record_of_a_failure_gets_its_own_key() -> None:
     (failed,) = mirror.ended(10)
     mirror.send(f"INVITE {CALLED}", 20, (PHONE, PROXY))
     mirror.send("SIP/2.0 200 OK", 21, (PROXY, PHONE), tags=("near", "far"))
-    exchange(mirror, "2 BYE", 81)
-    (paid,) = mirror.ended(90)
-    assert (seconds(paid), paid.released_by) == ((20, 21, 81), ReleasedBy.CALLER)
+    assert mirror.ended(400) + mirror.ended(800) == []
+    exchange(mirror, "2 BYE", 981)
+    (paid,) = mirror.ended(990)
+    assert (seconds(paid), paid.released_by) == ((20, 21, 981), ReleasedBy.CALLER)
     assert (paid.call_id, paid.invite_cseq) == (failed.call_id, failed.invite_cseq)
     assert paid.from_tag != failed.from_tag
 
@@ -209,26 +210,158 @@ def test_messages_of_a_call_that_began_earlier_are_unmatched() -> None:
     assert (counts.messages, counts.unmatched, counts.outside_calls, len(mirror.calls)) == (5, 4, 1, 0)
 
 
-def bridge(mirror: Mirror, **headers: str) -> Mirror:
+def bridge(mirror: Mirror, ring_s: float = 3, **headers: str) -> Mirror:
     """Answer a call to an extension on both sides of a PBX; return the outbound leg."""
     mirror.send(f"INVITE {CALLED}", 0, (PHONE, PROXY), **headers)
     behind = Mirror(mirror.calls, "behind")
-    behind.send("INVITE sip:200@pbx", 0.1, (PROXY, DESK), To="<sip:200@pbx>", **headers)
+    behind.send("INVITE sip:200@pbx", ring_s, (PROXY, DESK), To="<sip:200@pbx>", **headers)
     behind.send("SIP/2.0 200 OK", 4, (DESK, PROXY), tags=("near", "far"), To="<sip:200@pbx>;tag=far")
     mirror.send("SIP/2.0 200 OK", 4, (PROXY, PHONE), tags=("near", "far"))
     return behind
 
 
-@pytest.mark.parametrize(("configured", "expected"), [(["X-Ref"], [""]), ([], ["", "twin"])])
-def test_legs_are_joined_by_the_configured_header_or_counted_as_twins(
-    configured: list[str], expected: list[str]
-) -> None:
+@pytest.mark.parametrize(("configured", "records"), [(["X-Ref"], 1), ([], 2)])
+def test_legs_are_joined_by_the_configured_header(configured: list[str], records: int) -> None:
     mirror = Mirror(CallTracker(is_server=PROXY.__eq__, correlation_headers=configured))
     behind = bridge(mirror, x_ref="17")
     exchange(mirror, "2 BYE", 64)
-    behind.send("BYE sip:200@pbx", 64, (PROXY, DESK), tags=("near", "far"), cseq="2 BYE")
-    assert [doubts(call) for call in mirror.ended(100)] == expected
-    assert mirror.calls.counts.twins == expected.count("twin")
+    behind.send("BYE sip:200@pbx", 65.5, (PROXY, DESK), tags=("near", "far"), cseq="2 BYE")
+    assert len(mirror.ended(100)) == records
+
+
+def test_legs_around_an_unlisted_server_are_counted_as_twins() -> None:
+    mirror = Mirror()
+    for call_id, source in (("in", PHONE), ("out", DESK)):
+        leg = Mirror(mirror.calls, call_id)
+        leg.send(f"INVITE {CALLED}", 0, (source, PROXY))
+        leg.send("SIP/2.0 200 OK", 4, (PROXY, source), tags=("near", "far"))
+        leg.send("BYE sip:b", 64, (source, PROXY), tags=("near", "far"), cseq="2 BYE")
+    assert [doubts(call) for call in mirror.ended(100)] == ["", "twin"]
+    assert mirror.calls.counts.twins == 1
+
+
+@pytest.mark.parametrize("is_backlog", [False, True])
+def test_calls_that_reuse_all_identifiers_stay_apart(is_backlog: bool) -> None:
+    """The records do not depend on whether the first call ends before the next one arrives."""
+    mirror, calls = Mirror(), []
+    for number, code in enumerate([486, 200, 200]):
+        at_s, branch = 100 * number, f"z9hG4bK-{number}"
+        mirror.send(f"INVITE {CALLED}", at_s, (PHONE, PROXY), branch=branch)
+        mirror.send(f"SIP/2.0 {code} X", at_s + 1, (PROXY, PHONE), tags=("near", "far"), branch=branch)
+        if code == 200:
+            exchange(mirror, f"{number + 1} BYE", at_s + 61)
+        calls += [] if is_backlog else mirror.ended(at_s + 99)
+    calls += mirror.ended(1000)
+    assert sorted(map(seconds, calls)) == [(0, 0, 1), (100, 101, 161), (200, 201, 261)]
+    assert len({call.from_tag for call in calls}) == 3
+
+
+def test_call_without_bye_ends_before_its_identifiers_are_reused() -> None:
+    mirror = Mirror()
+    for at_s in (0, 100):
+        mirror.send(f"INVITE {CALLED}", at_s, (PHONE, PROXY), branch=f"b{at_s}")
+        mirror.send("SIP/2.0 200 OK", at_s + 1, (PROXY, PHONE), tags=("near", "far"), branch=f"b{at_s}")
+    exchange(mirror, "2 BYE", 161)
+    assert {seconds(call): doubts(call) for call in mirror.ended(200)} == {(0, 1, 100): "no_bye", (100, 101, 161): ""}
+
+
+def test_many_simultaneous_calls_with_one_call_id_all_get_records() -> None:
+    mirror = Mirror()
+    for number in range(50):
+        mirror.send(f"INVITE {CALLED}", 3 * number, (PHONE, PROXY), branch=f"b{number}")
+        mirror.send("SIP/2.0 200 OK", 3 * number + 1, (PROXY, PHONE), tags=("near", f"t{number}"), branch=f"b{number}")
+        mirror.send("ACK sip:b", 3 * number + 1, (PHONE, PROXY), tags=("near", f"t{number}"), cseq="1 ACK", branch="a")
+    assert len({call.from_tag for call in mirror.ended(100_000)}) == 50
+
+
+def test_retransmitted_bye_does_not_delay_the_record() -> None:
+    mirror = Mirror()
+    begin(mirror)
+    mirror.answer(5)
+    for at_s in (65, 65.5, 66.5):
+        mirror.send("BYE sip:b", at_s, (PHONE, PROXY), tags=("near", "far"), cseq="2 BYE")
+    assert [seconds(call) for call in mirror.ended(67.1)] == [(0, 5.001, 65)]
+
+
+def test_record_cannot_be_put_off_for_ever() -> None:
+    mirror, calls = Mirror(), []
+    begin(mirror)
+    mirror.answer(5)
+    exchange(mirror, "2 BYE", 65)
+    for at_s in range(66, 400):
+        exchange(mirror, "3 INFO", at_s, 481)
+        calls += mirror.ended(at_s)
+    assert [seconds(call) for call in calls] == [(0, 5.001, 65)]
+
+
+def test_duration_is_measured_by_one_clock() -> None:
+    """The clock of the second proxy is five seconds slow."""
+    mirror = Mirror(CallTracker(is_server=lambda endpoint: endpoint in {PROXY, MOBILE}))
+    mirror.send(f"INVITE {CALLED}", 10, (PHONE, PROXY))
+    mirror.send("SIP/2.0 200 OK", 15, (PROXY, PHONE), tags=("near", "far"))
+    exchange(mirror, "2 BYE", 75)
+    mirror.send("BYE sip:b", 70, (MOBILE, DESK), tags=("near", "far"), cseq="2 BYE", branch="z9hG4bK-d")
+    assert [seconds(call) for call in mirror.ended(100)] == [(10, 15, 75)]
+
+
+@pytest.mark.parametrize(("mirrors_both_ways", "answered"), [(False, [(0, 5, 65)]), (True, [])])
+def test_via_suffices_only_if_the_proxy_mirrors_nothing_that_it_sends(mirrors_both_ways: bool, answered: list) -> None:
+    mirror = Mirror()
+    if mirrors_both_ways:
+        Mirror(mirror.calls, "ping").send("SIP/2.0 200 OK", 0, (PROXY, PHONE), cseq="1 OPTIONS")
+    mirror.send(f"INVITE {CALLED}", 0, (PHONE, PROXY))
+    via = f"SIP/2.0/UDP proxy;branch=z9hG4bK-x, SIP/2.0/UDP phone;branch=z9hG4bK-a-{mirror.call_id}"
+    mirror.send("SIP/2.0 200 OK", 5, (DESK, PROXY), tags=("near", "far"), Via=via)
+    mirror.send("BYE sip:b", 65, (PHONE, PROXY), tags=("near", "far"), cseq="2 BYE")
+    assert [seconds(call) for call in mirror.ended(1000) if call.answer_ms] == answered
+
+
+def test_refresh_of_a_forgotten_dialog_ends_the_call() -> None:
+    mirror = Mirror()
+    begin(mirror)
+    mirror.answer(5)
+    exchange(mirror, "2 INVITE", 900, 481)
+    assert [(seconds(call)[2], doubts(call)) for call in mirror.ended(930)] == [(900, "no_bye")]
+
+
+def test_answer_that_the_proxy_hangs_up_after_refusing_the_caller_is_no_call() -> None:
+    mirror = Mirror()
+    begin(mirror)
+    mirror.send("SIP/2.0 408 Timeout", 30, (PROXY, PHONE), tags=("near", "p"))
+    mirror.send("SIP/2.0 200 OK", 30.1, (DESK, PROXY), tags=("near", "far"), branch="z9hG4bK-b")
+    mirror.send("BYE sip:b", 30.2, (PROXY, DESK), tags=("near", "far"), cseq="2 BYE", branch="z9hG4bK-d")
+    assert [(call.sip_code, doubts(call)) for call in mirror.ended(100)] == [(408, "")]
+
+
+@pytest.mark.parametrize(("end_s", "records"), [(64.2, 1), (70, 2)])
+def test_legs_that_share_only_the_caller_are_joined_if_all_times_agree(end_s: float, records: int) -> None:
+    mirror = Mirror()
+    behind = bridge(mirror, ring_s=0.1)
+    exchange(mirror, "2 BYE", 64)
+    behind.send("BYE sip:200@pbx", end_s, (PROXY, DESK), tags=("near", "far"), cseq="2 BYE")
+    assert len(mirror.ended(100)) == records
+
+
+def test_call_ends_with_a_failed_bye_if_the_other_party_hangs_up_soon_after() -> None:
+    mirror = Mirror()
+    begin(mirror)
+    mirror.answer(5)
+    exchange(mirror, "2 BYE", 60, 503)
+    mirror.send("BYE sip:a", 65, (DESK, PROXY), tags=("far", "near"), cseq="1 BYE")
+    (call,) = mirror.ended(100)
+    assert (seconds(call)[2], call.released_by, doubts(call)) == (60, ReleasedBy.CALLER, "unconfirmed_bye")
+
+
+@pytest.mark.parametrize("is_ringing", [True, False], ids=["its 200 was lost", "it is down"])
+def test_callee_is_the_branch_that_rang(is_ringing: bool) -> None:
+    mirror, mobile = Mirror(), "sip:+12025550199@mobile.example"
+    mirror.send(f"INVITE {CALLED}", 0, (PHONE, PROXY))
+    mirror.invite(0.01, uri=mobile)
+    if is_ringing:
+        mirror.send("SIP/2.0 180 Ringing", 1, (DESK, PROXY), tags=("near", "far"), branch="z9hG4bK-b")
+    mirror.send("SIP/2.0 200 OK", 5, (PROXY, PHONE), tags=("near", "far"))
+    exchange(mirror, "2 BYE", 60)
+    assert [call.request_uri for call in mirror.ended(100)] == [mobile if is_ringing else CALLED]
 
 
 @pytest.mark.parametrize("goes_on", [False, True], ids=["BYE lost", "transferred"])
@@ -365,7 +498,7 @@ def test_flood_of_one_sender_leaves_room_for_others(monkeypatch: pytest.MonkeyPa
     assert len(calls) == 0
 
 
-@pytest.mark.parametrize(("invites", "bytes_max"), [(1, 12_000), (300, 100_000)])
+@pytest.mark.parametrize(("invites", "bytes_max"), [(1, 12_000), (80, 100_000)])
 def test_memory_of_a_call_is_bounded(invites: int, bytes_max: int) -> None:
     mirror, long = Mirror(call_id="c" * 50_000), "x" * 3_000
     Mirror(mirror.calls, "warm-up").send(f"INVITE {CALLED}", 0, (PHONE, PROXY))
