@@ -17,6 +17,7 @@ import typer
 from ledgerd.cli.command_groups import CommandGroup
 from ledgerd.cli.file_owner import keep_owner
 from ledgerd.cli.options import Json, Nodes, Token, TokenFile, expand_option_classes
+from ledgerd.cli.settle.billing_options import BillingOptions, describe_billing
 from ledgerd.settlement.periods import EPOCH, format_day
 from ledgerd.settlement.reading.choices import parse_holiday
 
@@ -121,6 +122,7 @@ def mailbox(at: SettlementOptionsWithJson) -> None:
 def propose(
     member: Partner,
     at: SettlementOptionsWithJson,
+    billing: BillingOptions,
     prices: Annotated[Path | None, typer.Option(help="Price list of what you charge: CSV or Excel.")] = None,
     their_prices: Annotated[Path | None, typer.Option(help="Price list of what the other carrier charges you.")] = None,
     currency: Annotated[str, typer.Option(help="Such as EUR, if the price lists do not name it.")] = "",
@@ -146,38 +148,37 @@ def propose(
 
     from ledger.readable_json import to_readable
     from ledger.state_entries import DisputeRules, OverdueOutcome
+    from ledgerd.settlement.documents.account_messages import billing_digest
     from ledgerd.settlement.documents.terms import Rounding, Terms, price_list_digest
     from ledgerd.setup.founding import parse_public_key
 
     first_day = _parse_day(first, "--from") if first else _today() + 1
+    holidays = tuple(map(parse_holiday, holiday or ()))
     ours, theirs, money = _read_price_lists(
-        prices, their_prices, currency, timezone, tuple(map(parse_holiday, holiday or ()))
+        prices, their_prices, (currency, billing.their_currency), timezone, holidays
     )
     settlement = at.open(signs=True)
-    pins = [price_list_digest(*each) if each[0] else None for each in (ours, theirs)]
+    order = 1 if settlement.member_id < member else -1
+    stated = billing.to_terms(money[::order])
     terms = Terms(
-        1,
-        secrets.token_bytes(32),
-        money,
-        pins if settlement.member_id < member else pins[::-1],
+        1 if stated is None else 2,
+        secrets.token_bytes(32) if stated is None else billing_digest(stated),
+        money[::order][0],
+        [price_list_digest(*each) if each[0] else None for each in (ours, theirs)][::order],
         talk_tolerance * 1000,
         clock_tolerance * 1000,
-        4,
+        billing.call_places(),
         2,
         Rounding.HALF_UP,
         dispute_days,
     )
+    judge = parse_public_key(arbiter, where="--arbiter") if arbiter else None
+    rules, decks = (
+        DisputeRules(answer_days, OverdueOutcome[unanswered.upper()], judge),
+        [one for one in (ours, theirs) if one[0]],
+    )
     offer = settlement.offer_agreement(
-        member,
-        terms,
-        [each for each in (ours, theirs) if each[0]],
-        first_day=first_day,
-        days=valid_days,
-        disputes=DisputeRules(
-            answer_days,
-            OverdueOutcome[unanswered.upper()],
-            parse_public_key(arbiter, where="--arbiter") if arbiter else None,
-        ),
+        member, terms, decks, first_day=first_day, days=valid_days, disputes=rules, billing=stated
     )
     name = offer.terms.hex()[:16]
     _print_result(
@@ -362,19 +363,32 @@ _Prices = tuple["list[PriceRow]", "PriceConditions | None"]
 
 
 def _read_price_lists(
-    prices: Path | None, their_prices: Path | None, currency: str, timezone: str, holidays: tuple[str, ...]
-) -> tuple[_Prices, _Prices, str]:
+    prices: Path | None,
+    their_prices: Path | None,
+    currencies: tuple[str, str],
+    timezone: str,
+    holidays: tuple[str, ...],
+) -> tuple[_Prices, _Prices, list[str]]:
+    """Return our prices, the partner's, and the currency of each. currencies: as the user gave them, or empty."""
     from ledger.errors import ConfigError
 
     if prices is None and their_prices is None:
         raise ConfigError("no prices", where="--prices", expected="a price list, or one with --their-prices")
-    ours, first = _read_price_list(prices, currency, timezone, holidays)
-    theirs, second = _read_price_list(their_prices, currency, timezone, holidays)
-    found = {each for each in (first, second) if each}
-    if len(found) != 1 or not re.fullmatch(r"[A-Z]{3}", next(iter(found))):
-        actual = " and ".join(sorted(found)) or "none"
-        raise ConfigError("not one currency", where="--currency", expected="as EUR", actual=actual)
-    return ours, theirs, found.pop()
+    ours, first = _read_price_list(prices, currencies[0], timezone, holidays)
+    theirs, second = _read_price_list(their_prices, currencies[1] or currencies[0], timezone, holidays)
+    found = [
+        first or (currencies[0].upper() if currencies[1] else "") or second,
+        second or currencies[1].upper() or first,
+    ]
+    if not all(re.fullmatch(r"[A-Z]{3}", name) for name in found):
+        actual = " and ".join(sorted(set(found) - {""})) or "none"
+        raise ConfigError("a currency is required", where="--currency", expected="e.g. EUR", actual=actual)
+    if found[0] != found[1] and not currencies[1]:
+        hint = f"If each of you charges in its own currency, add --their-currency {found[1]}"
+        raise ConfigError(
+            "the price lists have different currencies", "--currency", actual=" and ".join(found), hint=hint
+        )
+    return ours, theirs, found
 
 
 def _read_price_list(path: Path | None, currency: str, timezone: str, holidays: tuple[str, ...]) -> tuple[_Prices, str]:
@@ -413,7 +427,7 @@ def _save_prices(folder: Path, own: str, other: str, mail: Correspondence) -> No
     folder.mkdir(parents=True, exist_ok=True)
     for found in mail.offers:
         terms = found.offered.terms
-        for name, pin in zip(sorted((own, other)), terms.decks, strict=True):
+        for name, pin, currency in zip(sorted((own, other)), terms.decks, mail.currencies_of(terms), strict=True):
             rows = mail.prices.get(pin.digest) if pin is not None else None
             if pin is None or rows is None:
                 continue
@@ -421,7 +435,7 @@ def _save_prices(folder: Path, own: str, other: str, mail: Correspondence) -> No
             writer = csv.writer(text)
             more = _CONDITION_COLUMNS if pin.digest in mail.conditions else ()
             writer.writerow([*_PRICE_COLUMNS, *more])
-            writer.writerows(_price_cells(row, terms.currency) for row in rows)
+            writer.writerows(_price_cells(row, currency) for row in rows)
             path = folder / f"{name}-{found.offered.offer.terms.hex()[:16]}.csv"
             write_new_file(str(path), text.getvalue().encode(), force=True)
             typer.echo(f"{path}: {len(rows):,} prices")
@@ -491,7 +505,9 @@ def _print_offer(
     from ledgerd.cli.output import print_facts
 
     offer, terms = received.offered.offer, received.offered.terms
-    rules = offer.disputes
+    rules, billing, currencies = offer.disputes, mail.billing_of(terms), mail.currencies_of(terms)
+    each_currency = ", ".join(f"{name} {one}" for name, one in zip(sorted((own, member)), currencies, strict=True))
+    rounding = "calls rounded up" if billing is not None and billing.rounding == "up" else "rounded half up"
     by, to = ("you", member) if received.sender == own else (member, "you")
     typer.echo("")
     typer.echo(f"Offered by {by} to {to}, terms {offer.terms.hex()[:16]}{describe_offer_state(offer, entry)}")
@@ -506,10 +522,11 @@ def _print_offer(
                 "from": format_day(offer.first_day),
                 "can be accepted until": format_time(offer.expires_ms),
                 **prices,
-                "currency": terms.currency,
+                "currency": terms.currency if len(set(currencies)) == 1 else each_currency,
+                **({} if billing is None else describe_billing(billing)),
                 "talk may differ by": f"{terms.talk_tolerance_ms / 1000:g} s",
                 "clocks may be apart": f"{terms.clock_tolerance_ms / 1000:g} s",
-                "decimals of a call, a total": f"{terms.call_places}, {terms.total_places}, rounded half up",
+                "decimals of a call, a total": f"{terms.call_places}, {terms.total_places}, {rounding}",
                 "to object to a statement": f"{terms.dispute_days} days",
                 "to answer in a dispute": f"{rules.answer_days} days, else the claim is {rules.silence.name.lower()}",
                 "arbiter": rules.arbiter.hex() if rules.arbiter is not None else "none",
@@ -545,7 +562,9 @@ def _agreement_to_json(own: str, member: str, entry: AgreementEntry | None, mail
     return {
         **_entry_to_json(own, member, entry),
         "offers": [
-            {"sender": found.sender, "height": found.height, **to_readable(found.offered)} for found in mail.offers
+            {"sender": found.sender, "height": found.height, **to_readable(found.offered)}
+            | {"billing": to_readable(mail.billing_of(found.offered.terms))}
+            for found in mail.offers
         ],
         "price_lists": [digest.hex() for digest in sorted(mail.prices)],
         "unread_letters": mail.unread,
