@@ -1,0 +1,106 @@
+"""``ledger-settle web``: serves a page on which to check an invoice or compare two call files.
+
+Source: docs/browser-check.md.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from ledger.errors import ConfigError
+from ledgerd.runtime.structlog_import import import_structlog
+
+if TYPE_CHECKING:
+    from ssl import SSLContext
+
+    from aiohttp.web import Application
+
+    from ledgerd.setup.config import Address
+
+TOKEN_CHARACTERS_MIN: Final = 16
+SHUTDOWN_S: Final = 1.0
+
+
+def web(
+    *,
+    listen: Annotated[str, typer.Option(metavar="HOST:PORT", help="Address to listen on.")] = "127.0.0.1:8070",
+    token_file: Annotated[
+        Path | None,
+        typer.Option(
+            help="File with the token that users sign in with. [default: none on loopback, otherwise a new one]",
+            show_default=False,
+        ),
+    ] = None,
+    tls_certificate: Annotated[Path | None, typer.Option(help="PEM certificate, to serve HTTPS.")] = None,
+    tls_key: Annotated[Path | None, typer.Option(help="PEM key of that certificate.")] = None,
+    upload_mib: Annotated[int, typer.Option(min=1, help="Limit for all files of one check.")] = 1024,
+    memory_mib: Annotated[int, typer.Option(min=64, help="Memory for each check; the rest goes to disk.")] = 1000,
+) -> None:
+    """Serve a web page that checks an invoice or compares two call files. Needs no node, and keeps no files."""
+    import asyncio
+
+    import_structlog()
+    from ledgerd.runtime.keyfile import new_token, read_token
+    from ledgerd.runtime.logs import set_up_logs
+    from ledgerd.settlement.web.server import create_app
+    from ledgerd.setup.config import parse_address
+
+    set_up_logs("warning", "auto")
+    address, tls = parse_address(listen, where="--listen"), _tls_context(tls_certificate, tls_key)
+    token, notices = read_token(token_file) if token_file else "", []
+    if token_file and len(token) < TOKEN_CHARACTERS_MIN:
+        raise ConfigError("the token is too short", "--token-file", f"at least {TOKEN_CHARACTERS_MIN} characters")
+    if not (token or address.is_loopback):
+        token, _ = new_token("team", [])
+        notices.append(f"Access token, valid until this program stops: {token}")
+    if not (tls or address.is_loopback):
+        notices.append("Warning: files and the token cross the network unencrypted. Use --tls-certificate.")
+    app = create_app(token=token, bytes_max=upload_mib << 20, memory_mib=memory_mib)
+    asyncio.run(_serve(app, address, tls, notices))
+
+
+def _tls_context(certificate: Path | None, key: Path | None) -> SSLContext | None:
+    if certificate is None and key is None:
+        return None
+    if certificate is None or key is None:
+        raise ConfigError("--tls-certificate and --tls-key must be given together")
+    import ssl
+
+    from ledgerd.http.certificates import read_certificate
+
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    read_certificate(certificate, key).load_into(context)
+    return context
+
+
+async def _serve(app: Application, address: Address, tls: SSLContext | None, notices: list[str]) -> None:
+    """Serve until a signal arrives, then delete all checks."""
+    import asyncio
+    import signal
+    import socket
+    from dataclasses import replace
+
+    from aiohttp.web import AppRunner, TCPSite
+
+    from ledgerd.http.http_server import listen_error
+
+    stop = asyncio.Event()
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) is not signal.SIG_IGN:
+            asyncio.get_running_loop().add_signal_handler(number, stop.set)
+    runner = AppRunner(app, access_log=None, shutdown_timeout=SHUTDOWN_S)
+    await runner.setup()
+    try:
+        try:
+            await TCPSite(runner, address.host, address.port, ssl_context=tls).start()
+        except OSError as error:
+            raise listen_error(error, f"--listen {address}") from None
+        host = socket.gethostname() if address.host in {"0.0.0.0", "::"} else address.host  # noqa: S104 - only compared
+        url = f"http{'s' if tls else ''}://{replace(address, host=host, port=runner.addresses[0][1])}/"
+        typer.echo("\n".join([f"Open {url} in a browser. Press Ctrl-C to stop.", *notices]))
+        await stop.wait()
+    finally:
+        await runner.cleanup()
