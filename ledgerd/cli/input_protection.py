@@ -15,12 +15,24 @@ from ledger.errors import ConfigError
 from ledgerd.cli.options import set_parameters, typer_parameters
 
 OUTPUT_PARAMETERS: Final = frozenset(
-    {"out", "destination", "json", "json_file", "differences", "html", "xlsx", "pdf", "save_checkpoint", "resume"}
+    {
+        "out",
+        "destination",
+        "json",
+        "json_file",
+        "differences",
+        "html",
+        "xlsx",
+        "pdf",
+        "save_checkpoint",
+        "resume",
+        "save_profile",
+    }
 )
 """Names of parameters with a file that the command may replace. Any other file on a command line is an input."""
 COMMAND_OUTPUTS: Final = {"connect": {"config"}}
 """Further outputs of single commands, whose names stand for inputs elsewhere."""
-UPDATED_IN_PLACE: Final = frozenset({("save_checkpoint", "since")})
+UPDATED_IN_PLACE: Final = frozenset({("save_checkpoint", "since"), ("save_profile", "profile")})
 """Outputs that are meant to replace an input, each with that input."""
 DEFAULT_INPUTS: Final = {"genesis": "genesis.json"}
 """The file that a command reads if such a parameter is not given."""

@@ -15,6 +15,7 @@ from ledger.errors import ConfigError, EncodingError
 
 if TYPE_CHECKING:
     from ledgerd.cdr.databases.address import DatabaseAddress
+    from ledgerd.settlement.profiles import Profile
     from ledgerd.settlement.reading.choices import Choices
     from ledgerd.settlement.reading.report import Report
 
@@ -28,17 +29,26 @@ def column_names_option(file: str) -> Any:
 class FileOptions:
     """Options that say how to read files of calls, and how much two records of the same call may differ."""
 
+    profile: Annotated[
+        Path | None, typer.Option(help="Read the choices for this supplier from a TOML file. Options override them.")
+    ] = None
+    save_profile: Annotated[
+        Path | None, typer.Option(help="After a successful check, save the choices to this file for --profile.")
+    ] = None
     talk_tolerance: Annotated[
-        float, typer.Option(metavar="SECONDS", help="Talk times that differ by no more than this match.")
-    ] = 2.0
+        float | None,
+        typer.Option(
+            metavar="SECONDS", help="Durations that differ by no more than this match. [default: 2]", show_default=False
+        ),
+    ] = None
     time_tolerance: Annotated[
-        float,
+        float | None,
         typer.Option(
             metavar="SECONDS",
             help="How far apart the two times of a call may be. [default: chosen from the calls]",
             show_default=False,
         ),
-    ] = 0.0
+    ] = None
     columns: Annotated[list[str] | None, column_names_option("both files of calls")] = None
     ours_columns: Annotated[list[str] | None, column_names_option("our file")] = None
     theirs_columns: Annotated[list[str] | None, column_names_option("their file")] = None
@@ -87,14 +97,29 @@ class FileOptions:
 
     def to_choices(self, **more: Any) -> Choices:
         """Return the options as choices. more: the fields for a command's own options. Raises ConfigError."""
-        from ledgerd.settlement.reading.choices import Choices, option_name
+        from ledgerd.settlement.reading.choices import option_name
 
-        values = {name: value for name, value in vars(self).items() if value is not None}
+        given = {name: value for name, value in (vars(self) | more).items() if not name.endswith("profile")}
+        values = {name: value for name, value in given.items() if value not in (None, "", ())}
         for name, value in values.items():
             if isinstance(value, list):
                 is_columns = name.endswith("columns")
                 values[name] = parse_column_names(value, option_name(name)) if is_columns else tuple(value)
-        return Choices(**values, **more).checked()
+        return self._read_profile().with_options(values).checked()
+
+    def write_profile(self, choices: Choices) -> None:
+        """Save the choices if ``--save-profile`` was given. Raises ConfigError."""
+        from ledgerd.settlement.profiles import format_profile
+
+        if self.save_profile is not None:
+            text = format_profile(self._read_profile()._replace(choices=choices))
+            with _open_for_replacement(self.save_profile) as file:
+                file.write(text)
+
+    def _read_profile(self) -> Profile:
+        from ledgerd.settlement.profiles import Profile, read_profile
+
+        return Profile() if self.profile is None else read_profile(self.profile)
 
 
 def prepare_call_files(sources: Sequence[str], period: str, folder: Path, option: str) -> list[Path]:

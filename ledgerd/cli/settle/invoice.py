@@ -74,3 +74,4 @@ def invoice(
             write_workbook=lambda path: write_invoice_workbook(check, path),
         )
         print_report(invoice_report(check))
+    at.write_profile(choices)

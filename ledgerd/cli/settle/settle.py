@@ -13,7 +13,7 @@ import typer
 from ledgerd.cli.command_groups import CommandGroup, Version, accept_old_options, run_program
 from ledgerd.cli.input_protection import protect_input_files
 from ledgerd.cli.options import expand_option_classes, warn_unused_options
-from ledgerd.cli.settle import agreement, arbiter, balance, dispute, invoice, run, statement
+from ledgerd.cli.settle import agreement, arbiter, balance, dispute, invoice, run, statement, web
 from ledgerd.cli.settle.file_options import FileOptions, ReportOptions, prepare_call_files, print_report
 
 app = typer.Typer(
@@ -40,6 +40,7 @@ app.add_typer(balance.app, name="balance")
 app.add_typer(dispute.app, name="dispute")
 run.add_commands(app)
 app.command("invoice")(invoice.invoice)
+app.command("web")(web.web)
 app.command("statement")(statement.statement)
 app.command("arbiter")(arbiter.arbiter)
 
@@ -97,6 +98,7 @@ def files(
                 write_workbook=lambda path: write_comparison_workbook(result, path),
             )
             print_report(result.to_report())
+    at.write_profile(choices)
 
 
 protect_input_files(app)

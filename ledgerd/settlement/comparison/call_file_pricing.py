@@ -31,6 +31,7 @@ from ledgerd.settlement.prices.price_list_reader import DeckTerms
 from ledgerd.settlement.prices.rating import price_calls
 from ledgerd.settlement.reading.assumptions import SECONDS, Alternative, Guess, Totals
 from ledgerd.settlement.reading.choices import Choices
+from ledgerd.settlement.reading.progress import report_progress
 from ledgerd.settlement.reading.reconciliation import (
     CALL_KINDS,
     NOT_ANSWERED,
@@ -101,6 +102,7 @@ class PricedFiles:
         choices = self.choices
         self.db.execute(f"""SET memory_limit = '{choices.memory_mib or _default_memory_mib()}MiB'; SET TimeZone = 'UTC';
             SET threads = {os.cpu_count() or 1}; SET temp_directory = '{self._folder}/spill'""")
+        report_progress("Recognising the columns")
         opened = {}
         for name, paths in files.items():
             with name_option_in_hints(f"--{name}-columns"):
@@ -113,11 +115,13 @@ class PricedFiles:
         self.has_callers = not set(self.price_list.conditions) <= set(HOURS)
         for name, condition in selection_sql(list(opened.values()), choices.where).items():
             extras[name]["is_selected"] = condition
+        report_progress("Reading the calls")
         self.sides: dict[str, CallTable] = {}
         for name, file in opened.items():
             with name_option_in_hints(f"--{name}-columns"):
                 has_callers = self.has_callers or self._has_details
                 self.sides[name] = load_call_table(self.db, file, extras[name], has_callers=has_callers)
+        report_progress("Matching and rating the calls" if len(opened) > 1 else "Rating the calls")
         self._prepare_calls()
         self._price()
 

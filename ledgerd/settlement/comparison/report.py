@@ -160,7 +160,8 @@ def _compare(
     ours: Files, theirs: Files, price_list: Files | None, choices: Choices, *, has_details: bool = False
 ) -> Comparison:
     """Return the comparison of the calls in ``choices.period``, whose days are those of the user's time zone."""
-    days = parse_period(choices.period, "--period") if choices.period else None
+    ends = [parse_period(end, "--period") for end in choices.period.split("..", 1)] if choices.period else None
+    days = (ends[0][0], ends[-1][1]) if ends else None
     comparison = Comparison(ours, theirs, price_list, choices, has_details=has_details)
     if days is not None:
         zone = ZoneInfo(choices.timezone or "UTC")

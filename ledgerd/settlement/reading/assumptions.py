@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 from ledger.errors import ConfigError
 from ledgerd.settlement.money import format_total
 from ledgerd.settlement.reading.choices import Choices, OptionValue, add_options, format_options
+from ledgerd.settlement.reading.progress import listen_to_progress, report_progress
 
 MATERIAL_SHARE: Final = Fraction(5, 1000)
 """A result is provisional if another plausible reading moves it by more than this share."""
@@ -127,8 +128,10 @@ def _price_guess(guess: Guess, choices: Choices, totals: Totals, evaluate: Calla
         return Assumption(guess, is_provisional=not guess.evidence)
     moves: list[tuple[Fraction, str, Alternative, Totals]] = []
     for alternative in guess.alternatives:
+        report_progress(f"Pricing an alternative reading: {guess.subject}")
         try:
-            other = evaluate(alternative.apply(choices))
+            with listen_to_progress(None):
+                other = evaluate(alternative.apply(choices))
         except ConfigError:
             continue
         for label, amount in totals.amounts.items():

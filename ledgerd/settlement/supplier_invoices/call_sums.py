@@ -66,35 +66,25 @@ class CallGroup(NamedTuple):
     """Identifies the group in the table ``SIDE_group``."""
 
 
-class RatedCall(NamedTuple):
-    """One of our calls. The rate is per minute in 10^-8 of the currency, and the price in 10^-4."""
-
-    row: int
-    """Position in our call file, from 0."""
-    answer_ms: int
-    caller: str
-    called: str
-    destination: str
-    seconds: int
-    billed: int | None
-    rate: int | None
-    price: int | None
-
-
 def party_key(text: str) -> str:
     """Return the digits by which a telephone number on an invoice is compared."""
     return "".join(filter(str.isdecimal, text))[-PARTY_DIGITS:].lstrip("0")
 
 
-def day_sql(milliseconds: str, zone: tzinfo) -> str:
-    """Return the SQL of the day of a time in a time zone."""
+def local_timestamp_sql(milliseconds: str, zone: tzinfo) -> str:
+    """Return the SQL of a time as a timestamp in a time zone."""
     offset = zone.utcoffset(None)
     local = (
         local_time_sql(milliseconds, str(zone))
         if offset is None
         else f"{milliseconds} + {round(offset.total_seconds() * 1000)}"
     )
-    return f"CAST(make_timestamp(({local}) * 1000) AS DATE)"
+    return f"make_timestamp(({local}) * 1000)"
+
+
+def day_sql(milliseconds: str, zone: tzinfo) -> str:
+    """Return the SQL of the day of a time in a time zone."""
+    return f"CAST({local_timestamp_sql(milliseconds, zone)} AS DATE)"
 
 
 _KEYS: Final = "prefixes, destination, rate, day, outcome, party, country_code"
@@ -138,18 +128,19 @@ def sum_calls(files: PricedFiles, lines: Sequence[InvoiceLine], zone: tzinfo, wh
     return groups
 
 
-def calls_of_groups(files: PricedFiles, keys: Sequence[int]) -> list[RatedCall]:
-    """Return our calls in the groups with these keys, in the order of time."""
+def create_line_calls(files: PricedFiles, keys_by_line: Sequence[Sequence[tuple[str, int]]]) -> None:
+    """Create the table ``line_call(line, side, row)``. keys_by_line: the side and key of each line's groups."""
     same = " AND ".join(f"call.{key} IS NOT DISTINCT FROM chosen.{key}" for key in _KEYS.split(", "))
-    rows = files.db.execute(
-        f"""SELECT row, answer_ms, CASE WHEN caller_number > 0 THEN CAST(caller_number AS VARCHAR) ELSE '' END,
-            '+' || digits, destination, seconds, billed, rate, price
-        FROM ours_invoiced call SEMI JOIN
-            (FROM ours_group WHERE rowid IN (SELECT try_cast(unnest(string_split(?, ',')) AS BIGINT))) chosen ON {same}
-        ORDER BY answer_ms, row""",
-        [",".join(map(str, keys))],
-    ).fetchall()
-    return list(map(RatedCall._make, rows))
+    files.db.execute("CREATE OR REPLACE TEMP TABLE line_call (line BIGINT, side VARCHAR, row BIGINT)")
+    for side in files.sides:
+        pairs = [(line, key) for line, keys in enumerate(keys_by_line) for whose, key in keys if whose == side]
+        files.db.execute(
+            f"""INSERT INTO line_call SELECT line, '{side}', row FROM {side}_group chosen
+            JOIN (SELECT try_cast(unnest(string_split($1, ',')) AS BIGINT) AS line,
+                try_cast(unnest(string_split($2, ',')) AS BIGINT) AS key) ON key = chosen.rowid
+            JOIN {side}_invoiced call ON {same}""",
+            [",".join(str(pair[at]) for pair in pairs) for at in (0, 1)],
+        )
 
 
 def _party_sql(files: PricedFiles, lines: Sequence[InvoiceLine]) -> str:

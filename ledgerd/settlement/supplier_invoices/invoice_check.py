@@ -8,11 +8,10 @@ Source: docs/invoices.md.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import date, tzinfo
 from pathlib import Path
-from typing import Final, NamedTuple, Self
+from typing import Final, Self
 
 import msgspec
 
@@ -23,8 +22,9 @@ from ledgerd.settlement.prices.deck_guesses import INCREMENT
 from ledgerd.settlement.reading.assumptions import MATERIAL_SHARE, Alternative, Assumption, Guess, Totals, price_guesses
 from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.reading.file_reading import FileReading
+from ledgerd.settlement.reading.progress import listen_to_progress, report_progress
 from ledgerd.settlement.reading.reconciliation import Reconciliation
-from ledgerd.settlement.supplier_invoices.call_sums import RatedCall, calls_of_groups, day_sql
+from ledgerd.settlement.supplier_invoices.call_sums import create_line_calls
 from ledgerd.settlement.supplier_invoices.document import read_document
 from ledgerd.settlement.supplier_invoices.evidence import Fit, may_adopt, measure_fit, settle_increment, unit_guesses
 from ledgerd.settlement.supplier_invoices.invoice_table import InvoiceLine
@@ -35,15 +35,6 @@ from ledgerd.tables.table_file import Files
 
 ADOPTIONS_MAX: Final = 4
 """Number of guesses that the invoice may overturn, one after the other."""
-
-
-class DayTotal(NamedTuple):
-    """The totals of our answered calls on one day. The price is in 10^-4 of the currency."""
-
-    day: date
-    calls: int
-    billed: int
-    price: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,15 +97,9 @@ class InvoiceCheck:
         first, last = self.period or self.days
         return f"{self.readings[0].file} checked against {calls}, {first} to {last}"
 
-    def calls_of(self, line: CheckedLines) -> list[RatedCall]:
-        """Return our calls behind one of ``lines``, in the order of time."""
-        return calls_of_groups(self.files, line.call_keys)
-
-    def totals_by_day(self) -> list[DayTotal]:
-        """Return the totals of our answered calls for each day."""
-        query = f"""SELECT {day_sql("answer_ms", self.zone)}, count(*), sum(coalesce(billed, seconds)),
-            coalesce(sum(price), 0) FROM ours_invoiced GROUP BY 1 ORDER BY 1"""
-        return list(map(DayTotal._make, self.files.db.execute(query).fetchall()))
+    def create_line_calls(self) -> None:
+        """Create the table ``line_call(line, side, row)`` with both sides' calls; ``line`` is an index in ``lines``."""
+        create_line_calls(self.files, [line.call_keys for line in self.lines])
 
     def close(self) -> None:
         """Delete the temporary files."""
@@ -130,18 +115,17 @@ class InvoiceCheck:
 class _Trials:
     """Runs the check with other choices, once for each."""
 
-    def __init__(self, inputs: InvoiceFiles, on_progress: Callable[[str], object] | None) -> None:
-        self._inputs, self._on_progress = inputs, on_progress
+    def __init__(self, inputs: InvoiceFiles) -> None:
+        self._inputs = inputs
         self._results: dict[bytes, tuple[Totals, Fit] | ConfigError] = {}
 
     def run(self, choices: Choices) -> tuple[Totals, Fit]:
         """Return the totals, and how well the calls agree with the invoice. Raises ConfigError."""
         key = msgspec.json.encode(choices)
         if key not in self._results:
-            if self._on_progress is not None:
-                self._on_progress("Trying another reading of the files")
+            report_progress(f"Trying alternative reading {len(self._results) + 1}")
             try:
-                with LineCheck(self._inputs, choices) as check:
+                with listen_to_progress(None), LineCheck(self._inputs, choices) as check:
                     self._results[key] = check.totals(), measure_fit(check.pairs, check.style)
             except ConfigError as error:
                 self._results[key] = error
@@ -172,7 +156,6 @@ def check_invoice(
     choices: Choices,
     *,
     theirs: Files | None = None,
-    on_progress: Callable[[str], object] | None = None,
 ) -> InvoiceCheck:
     """Check an invoice, and return the result, which the caller closes.
 
@@ -182,14 +165,14 @@ def check_invoice(
         decks: the supplier's rate deck, and its amendments.
         choices: how to read the files.
         theirs: the supplier's calls.
-        on_progress: called with a description before each further pass over the files.
 
     Raises:
         ConfigError: a file cannot be read; the error names it, and the column or line.
     """
     choices = choices.checked()
+    report_progress("Reading the invoice")
     inputs = InvoiceFiles(read_document(invoice), ours, decks, theirs)
-    trials, adopted = _Trials(inputs, on_progress), list[Guess]()
+    trials, adopted = _Trials(inputs), list[Guess]()
     check = LineCheck(inputs, choices)
     try:
         while len(adopted) < ADOPTIONS_MAX and (better := _find_better_reading(check, trials)):

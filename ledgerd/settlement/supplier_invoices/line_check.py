@@ -44,7 +44,7 @@ CLEARER: Final = 3
 """Another reading of the invoice's durations replaces the likeliest one if it is this many times closer."""
 _DOLLARS: Final = frozenset({"AUD", "CAD", "NZD", "SGD", "HKD", "MXN"})
 
-_CALL_REASONS: Final = {
+CALL_REASONS: Final = {
     "only_theirs": ("calls you do not have", "{} that only the supplier has"),
     "only_ours": ("calls only you have", "{} that only you have"),
     "answered": ("answered", "{} that only one side recorded as answered"),
@@ -81,8 +81,8 @@ class CheckedLines(NamedTuple):
     amount_ours: int
     reasons: tuple[Reason, ...]
     """The reasons for the difference; their amounts add up to it."""
-    call_keys: tuple[int, ...] = ()
-    """Identifies our calls, for ``InvoiceCheck.calls_of``."""
+    call_keys: tuple[tuple[str, int], ...] = ()
+    """The side and key of each of its groups of calls."""
 
     @property
     def difference(self) -> int:
@@ -264,7 +264,7 @@ class LineCheck:
             amount=amount,
             amount_ours=price,
             reasons=tuple(round_reasons(reasons, amount - price, places)),
-            call_keys=tuple(call.key for call in group.calls if call.side == "ours"),
+            call_keys=tuple((call.side, call.key) for call in group.calls),
         )
 
     def __enter__(self) -> Self:
@@ -295,7 +295,7 @@ def _explain_calls(group: LineGroup) -> list[Reason]:
     for outcome in dict.fromkeys(call.outcome for call in group.calls):
         ours, theirs = group.sums("ours", outcome), group.sums("theirs", outcome)
         if theirs.price != ours.price:
-            kind, text = _CALL_REASONS.get(outcome, ("unexplained", "{} that the two files record differently"))
+            kind, text = CALL_REASONS.get(outcome, ("unexplained", "{} that the two files record differently"))
             reasons.append(
                 Reason(
                     kind, theirs.price - ours.price, text.format(format_count(max(ours.calls, theirs.calls), "call"))

@@ -162,7 +162,10 @@ def _from_comparison(result: ComparisonReport) -> CheckedFiles:
     _group_by_destination(files)
     create_call_table(files, zone)
     lines = _destination_lines(files)
-    rest = [total - sum(getattr(line, side).amount for line in lines) for side, total in (("theirs", theirs), ("ours", ours))]
+    rest = [
+        total - sum(getattr(line, side).amount for line in lines)
+        for side, total in (("theirs", theirs), ("ours", ours))
+    ]
     if any(rest):
         reasons = round_reasons([], rest[0] - rest[1], TOTAL_PLACES)
         lines.append(Line("Rounding", (), Usage(None, None, rest[0]), Usage(None, None, rest[1]), tuple(reasons)))
@@ -194,7 +197,9 @@ def _group_by_destination(files: PricedFiles) -> None:
         WHERE answer_ms IS NOT NULL{charged if side == "theirs" else ""}"""
         for side in files.sides
     )
-    files.db.execute(f"CREATE TEMP TABLE line_call AS SELECT dense_rank() OVER (ORDER BY name) - 1 AS line, * FROM ({calls})")
+    files.db.execute(
+        f"CREATE TEMP TABLE line_call AS SELECT dense_rank() OVER (ORDER BY name) - 1 AS line, * FROM ({calls})"
+    )
 
 
 def _destination_lines(files: PricedFiles) -> list[Line]:
@@ -231,9 +236,13 @@ def _destination_reasons(files: PricedFiles) -> defaultdict[int, list[Reason]]:
         FROM page_call GROUP BY ALL ORDER BY ALL""").fetchall()
     for line, outcome, calls, amount in rows:
         kind, text = CALL_REASONS[outcome]
-        reasons[line].append(Reason(ROUNDING if outcome == "matched" else kind, amount, text.format(format_count(calls, "call"))))
+        reasons[line].append(
+            Reason(ROUNDING if outcome == "matched" else kind, amount, text.format(format_count(calls, "call")))
+        )
     rows = files.db.execute("""SELECT line, count(*), round(sum(coalesce(their_amount, 0) - coalesce(their_price, 0)))::BIGINT
         FROM page_call WHERE is_mischarged GROUP BY line""").fetchall()
     for line, calls, amount in rows:
-        reasons[line].append(Reason("charge", amount, f"{format_count(calls, 'call')} not charged as the rate deck says"))
+        reasons[line].append(
+            Reason("charge", amount, f"{format_count(calls, 'call')} not charged as the rate deck says")
+        )
     return reasons

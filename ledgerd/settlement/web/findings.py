@@ -152,8 +152,12 @@ def _destination_chart(checked: CheckedFiles) -> Chart:
     for line in checked.lines:
         if line.numbers or line.ours.calls or line.theirs.calls:
             sides = zip(totals.get(line.name, (Usage(0, 0, 0),) * 2), (line.ours, line.theirs), strict=True)
-            totals[line.name] = tuple(Usage(None, (a.seconds or 0) + (b.seconds or 0), a.amount + b.amount) for a, b in sides)
-    names = sorted(totals, key=lambda name: max((side.amount, side.seconds or 0) for side in totals[name]), reverse=True)
+            totals[line.name] = tuple(
+                Usage(None, (a.seconds or 0) + (b.seconds or 0), a.amount + b.amount) for a, b in sides
+            )
+    names = sorted(
+        totals, key=lambda name: max((side.amount, side.seconds or 0) for side in totals[name]), reverse=True
+    )
     labels = names[:CHART_DESTINATIONS]
     return Chart(
         title="By destination",
@@ -200,7 +204,9 @@ def describe_reasons(line: Line, decimals: int) -> list[str]:
 
 
 def _package_note(checked: CheckedFiles) -> str:
-    differing = format_count(sum(line.differs for line in checked.lines), "line" if checked.has_invoice else "destination")
+    differing = format_count(
+        sum(line.differs for line in checked.lines), "line" if checked.has_invoice else "destination"
+    )
     if checked.has_claim:
         amount = f"{format_amount(checked.difference)} {checked.currency}".strip()
         note = f"The letter disputes {amount}, the net difference. The package includes the calls of {differing}."

@@ -107,7 +107,11 @@ def _table_rows(checked: CheckedFiles) -> list[list[str]]:
         if not checked.has_rates:
             return [format_minutes(theirs), format_minutes(ours), format_minutes(theirs - ours, has_sign=True)]
         places = checked.decimals
-        return [format_amount(theirs, places), format_amount(ours, places), format_amount(theirs - ours, places, has_sign=True)]
+        return [
+            format_amount(theirs, places),
+            format_amount(ours, places),
+            format_amount(theirs - ours, places, has_sign=True),
+        ]
 
     shown = [index for index, line in enumerate(checked.lines) if line.differs][:LINES_MAX]
     unit = checked.currency if checked.has_rates else "minutes"
@@ -163,7 +167,9 @@ def _choose_font(page: FPDF, text: str) -> str:
         fonts = find_fonts(text)
     except ConfigError as error:
         hint = "Remove them, or ask the administrator to install a font that has them"
-        raise ConfigError("the server has no font for some characters in the letter", actual=error.actual, hint=hint) from None
+        raise ConfigError(
+            "the server has no font for some characters in the letter", actual=error.actual, hint=hint
+        ) from None
     if not fonts:
         return "helvetica"
     for number, font in enumerate(fonts):

@@ -155,5 +155,3 @@ class Outcome(Struct, kw_only=True):
     settings: list[str] = []
     """The fields of ``Choices`` that the refusal points to."""
     files: dict[str, FileColumns] = {}
-
-

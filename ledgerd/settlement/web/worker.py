@@ -51,7 +51,7 @@ class Worker:
         files = {role: list(map(Path, names)) for role, names in request.files.items()}
         try:
             checked = self._open.enter_context(check_files(files, request.choices))
-        except ConfigError as error:
+        except LedgerError as error:
             text = error.sentence()
             return Outcome(refusal=without_options(text), settings=settings_in(text), files=unread_column_lists(files))
         report_progress("Preparing the results")

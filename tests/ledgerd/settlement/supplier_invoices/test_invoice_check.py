@@ -266,10 +266,13 @@ def test_an_itemised_invoice_is_checked_call_by_call(folder):
 
 def test_the_calls_behind_each_line(folder):
     with check_of(folder, write(folder / "invoice.csv", next(invoices())[2])) as check:
-        calls = {line.name: check.calls_of(line) for line in check.lines}
-        assert sorted(call.row for each in calls.values() for call in each) == list(range(80))
-        assert {(call.called[:4], call.price) for call in calls["United Kingdom - Mobile"]} == {("+447", 3_000)}
-        assert sum(day.price for day in check.totals_by_day()) == check.amount_ours
+        check.create_line_calls()
+        calls = check.files.db.execute("""SELECT line, row, left(number::VARCHAR, 3), price
+            FROM line_call JOIN ours USING (row) JOIN ours_price USING (row)""").fetchall()
+        assert sorted(call[1] for call in calls) == list(range(80))
+        assert {call[2:] for call in calls if check.lines[call[0]].name == "United Kingdom - Mobile"} == {
+            ("447", 3_000)
+        }
 
 
 def test_whole_minutes_on_the_invoice_are_offered_and_not_assumed(folder):
