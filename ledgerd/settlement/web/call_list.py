@@ -50,7 +50,7 @@ def _columns(checked: CheckedFiles) -> tuple[dict[str, str], dict[str, str]]:
     finding = f"concat_ws('; ', CASE outcome {findings} END, CASE WHEN is_mischarged THEN 'Charge differs' END)"
     texts = {
         f"Time ({checked.zone})": "strftime(time, '%Y-%m-%d %H:%M:%S')",
-        "Caller": "caller",
+        "Caller": any("caller" in side.file.columns for side in checked.files.sides.values()) and "caller",
         "Called": "called",
         "Destination": has_rates and "destination",
         "Finding": has_theirs and finding,
@@ -61,7 +61,7 @@ def _columns(checked: CheckedFiles) -> tuple[dict[str, str], dict[str, str]]:
         "Billed seconds": has_rates and "billed",
         "Rate per minute": has_rates and _decimal_sql("rate", RATE_PLACES),
         "Amount": has_rates and _decimal_sql("amount", CALL_PLACES),
-        "Supplier's charge" if has_charges(checked.files) else "Supplier's amount": (
+        "Supplier's charge" if has_charges(checked.files) else "Amount for supplier's seconds": (
             has_rates and has_theirs and _decimal_sql("their_amount", CALL_PLACES)
         ),
     }

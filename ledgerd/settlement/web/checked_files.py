@@ -235,11 +235,12 @@ def _destination_reasons(files: PricedFiles) -> defaultdict[int, list[Reason]]:
     rows = files.db.execute("""SELECT line, outcome, count(*), sum(coalesce(their_price, 0) - coalesce(amount, 0))
         FROM page_call GROUP BY ALL ORDER BY ALL""").fetchall()
     for line, outcome, calls, amount in rows:
-        kind, text = CALL_REASONS[outcome]
+        kind, text = CALL_REASONS.get(outcome, ("unexplained", "{} that the two files record differently"))
         reasons[line].append(
             Reason(ROUNDING if outcome == "matched" else kind, amount, text.format(format_count(calls, "call")))
         )
-    rows = files.db.execute("""SELECT line, count(*), round(sum(coalesce(their_amount, 0) - coalesce(their_price, 0)))::BIGINT
+    rows = files.db.execute("""SELECT line, count(*),
+            round(sum(coalesce(their_amount, 0) - coalesce(their_price, 0)))::BIGINT
         FROM page_call WHERE is_mischarged GROUP BY line""").fetchall()
     for line, calls, amount in rows:
         reasons[line].append(

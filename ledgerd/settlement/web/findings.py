@@ -15,6 +15,7 @@ from ledgerd.settlement.reading.choices import Choices, add_options
 from ledgerd.settlement.reading.report import Table
 from ledgerd.settlement.supplier_invoices.explanation import round_amount
 from ledgerd.settlement.supplier_invoices.line_check import shorten_list
+from ledgerd.settlement.web.call_table import has_charges
 from ledgerd.settlement.web.checked_files import CheckedFiles, Line, Usage
 from ledgerd.settlement.web.messages import Answer, Chart, Figure, Findings, PageLine, PageTable, Question
 from ledgerd.settlement.web.settings import as_sentence, capitalise, without_options
@@ -138,10 +139,16 @@ def _chart_unit(checked: CheckedFiles) -> str:
     return (checked.currency or "amount") if checked.has_rates else "minutes"
 
 
+def _their_series(checked: CheckedFiles) -> str:
+    if has_charges(checked.files):
+        return "Supplier's charges"
+    return "Supplier's calls by the rate deck" if checked.has_rates else "Supplier's calls"
+
+
 def _day_chart(checked: CheckedFiles) -> Chart:
     days, series = totals_by_day(checked), {"ours": "Your calls"}
     if "theirs" in checked.files.sides:
-        series["theirs"] = "Supplier's calls"
+        series["theirs"] = _their_series(checked)
     values = [[_chart_value(checked, getattr(day, side)) for side in series] for day in days]
     labels, note = [day.day.isoformat() for day in days], f"Days are in {checked.zone}."
     return Chart("By day", _chart_unit(checked), list(series.values()), labels, values, note)
@@ -162,7 +169,7 @@ def _destination_chart(checked: CheckedFiles) -> Chart:
     return Chart(
         title="By destination",
         unit=_chart_unit(checked),
-        series=["Your calls", "Invoice" if checked.has_invoice else "Supplier's calls"],
+        series=["Your calls", "Invoice" if checked.has_invoice else _their_series(checked)],
         labels=labels,
         values=[[_chart_value(checked, side) for side in totals[name]] for name in labels],
         note=f"The {len(labels)} largest of {len(names):,}." if len(names) > len(labels) else "",

@@ -14,13 +14,17 @@ from ledgerd.settlement.documents.fonts import find_fonts
 from ledgerd.settlement.web.checked_files import CheckedFiles, Line
 from ledgerd.settlement.web.findings import describe_reasons, format_amount, format_minutes, total_seconds
 from ledgerd.settlement.web.messages import WritePackage
+from ledgerd.settlement.web.settings import capitalise
 
 LINES_MAX: Final = 8
 """Number of lines in the letter; the workbook has all."""
 CELL_CHARACTERS_MAX: Final = 400
 LINE_MM: Final = 5.0
 _PLAIN: Final = str.maketrans({"\u2018": "'", "\u2019": "'", "“": '"', "”": '"', "\u2013": "-", "—": "-", "\t": " "})
-_PRONOUNS: Final = {"you": "we", "You": "We", "your": "our", "Your": "Our", "yours": "ours"}
+_PRONOUNS: Final = {
+    "the supplier has": "you have", "the supplier's": "your", "the supplier": "you", "yours": "ours", "your": "our",
+    "you": "we",
+}  # fmt: skip
 
 
 class Letter(NamedTuple):
@@ -38,7 +42,7 @@ class Letter(NamedTuple):
 
 def for_supplier(reason: str) -> str:
     """Return a reason, which addresses the user, as the user would write it to the supplier."""
-    return re.sub(r"\b[Yy]ou(?:rs?)?\b", lambda match: _PRONOUNS.get(match[0], match[0]), reason)
+    return capitalise(re.sub(rf"(?ai)\b(?:{'|'.join(_PRONOUNS)})\b", lambda match: _PRONOUNS[match[0].lower()], reason))
 
 
 def _format_day(day: date) -> str:
@@ -46,8 +50,12 @@ def _format_day(day: date) -> str:
 
 
 def describe_period(checked: CheckedFiles) -> str:
-    """Return the period, such as ``1 December 2026 to 31 December 2026``; empty if there is none."""
-    return " to ".join(dict.fromkeys(map(_format_day, checked.days or ())))
+    """Return the period, such as ``1 to 31 December 2026``; empty if there is none."""
+    if checked.days is None:
+        return ""
+    first, last = checked.days
+    start = str(first.day) if first.replace(day=1) == last.replace(day=1) else _format_day(first)
+    return _format_day(last) if first == last else f"{start} to {_format_day(last)}"
 
 
 def compose_letter(checked: CheckedFiles, details: WritePackage, calls: int, today: date) -> Letter:
@@ -56,7 +64,7 @@ def compose_letter(checked: CheckedFiles, details: WritePackage, calls: int, tod
     what = f"invoice {details.reference}".strip() if checked.has_invoice else "call records"
     what += f" (reference {details.reference})" if details.reference and not checked.has_invoice else ""
     period = f" for {describe_period(checked)}" if checked.days else ""
-    basis = ", rated at your rate deck" if checked.has_rates else ""
+    basis = ", priced according to your rate deck" if checked.has_rates else ""
     opening = [
         "Dear Sir or Madam,",
         f"We have checked your {what}{period} against our own call records{basis}. {_compare(checked)}",
