@@ -83,6 +83,7 @@ async def download(page, name):
 
 
 async def test_from_an_invoice_to_a_dispute_package(page, server):
+    await page.clock.install()
     await page.goto(server.url)
     await add_samples(page, invoice="invoice.pdf", price="rates.csv")
     await expect(page.get_by_role("button", name="Check invoice")).to_be_disabled()
@@ -97,6 +98,12 @@ async def test_from_an_invoice_to_a_dispute_package(page, server):
     await expect(page.locator("dialog tbody tr")).to_have_count(54)
     await page.keyboard.press("Escape")
 
+    async with page.expect_response("**/keep") as kept:
+        await page.clock.fast_forward("00:30")
+    assert (await kept.value).ok
+    # After a long break the files are gone, and the page uploads them again.
+    await page.clock.fast_forward("31:00")
+    await server.wait_for_deletion()
     await page.get_by_label("Invoice number").fill("1042")
     package = await download(page, "Download dispute package")
     assert package.suggested_filename == "dispute-1042.zip"
@@ -105,7 +112,7 @@ async def test_from_an_invoice_to_a_dispute_package(page, server):
 
     await page.set_viewport_size({"width": 390, "height": 800})
     assert await page.evaluate("document.documentElement.scrollWidth") <= 390
-    await page.goto("about:blank")
+    await page.reload()
     await server.wait_for_deletion()
 
 
@@ -120,12 +127,12 @@ async def test_corrections_are_saved_for_next_month(page, server, tmp_path):
     await add_files()
     await press(page, "Compare calls")
     await expect(page.locator(".verdict")).to_contain_text("Provisional")
-    amount = page.locator(".figures .value").nth(1)
-    await expect(amount).to_have_text("171.68")
+    amount = page.locator(".figures .value").first
+    await expect(amount).to_have_text("172.84")
     question = await page.locator(".question", has_text="increments").inner_text()
     await press(page, "They are billed per minute")
     by_minute = await amount.inner_text()
-    assert f"{by_minute} EUR instead of 171.68" in question
+    assert f"{by_minute} EUR instead of 172.84" in question
 
     settings = page.get_by_role("region", name="Settings: Rate deck")
     await expect(settings.get_by_label("Default increment")).to_have_value("60/60")
@@ -148,7 +155,7 @@ async def test_corrections_are_saved_for_next_month(page, server, tmp_path):
     await add_files()
     await press(page, "Compare calls")
     await expect(amount).to_have_text(doubled)
-    await page.goto("about:blank")
+    await page.reload()
 
 
 async def test_unsuitable_files_are_refused_and_a_check_can_be_cancelled(page, server):
@@ -165,7 +172,7 @@ async def test_unsuitable_files_are_refused_and_a_check_can_be_cancelled(page, s
     await expect(page.get_by_role("alert")).to_contain_text("menu.csv")
     settings = page.get_by_role("region", name="Settings: Supplier's calls")
     await expect(settings.get_by_label("Called number").locator("option")).to_contain_text(["Dish", "Colour"])
-    await page.goto("about:blank")
+    await page.reload()
 
 
 async def test_a_team_signs_in_and_a_crash_leaves_no_files(page, faults, tmp_path):

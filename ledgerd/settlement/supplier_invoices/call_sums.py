@@ -128,18 +128,18 @@ def sum_calls(files: PricedFiles, lines: Sequence[InvoiceLine], zone: tzinfo, wh
     return groups
 
 
-def create_line_calls(files: PricedFiles, keys_by_line: Sequence[Sequence[tuple[str, int]]]) -> None:
-    """Create the table ``line_call(line, side, row)``. keys_by_line: the side and key of each line's groups."""
-    same = " AND ".join(f"call.{key} IS NOT DISTINCT FROM chosen.{key}" for key in _KEYS.split(", "))
+def create_line_calls(files: PricedFiles, keys: Sequence[Sequence[tuple[str, int]]]) -> None:
+    """Create the table ``line_call``. keys: for each line, the side and the key of its groups of calls."""
+    same = " AND ".join(f"call.{key} IS NOT DISTINCT FROM alike.{key}" for key in _KEYS.split(", "))
     files.db.execute("CREATE OR REPLACE TEMP TABLE line_call (line BIGINT, side VARCHAR, row BIGINT)")
     for side in files.sides:
-        pairs = [(line, key) for line, keys in enumerate(keys_by_line) for whose, key in keys if whose == side]
+        lines = {key: line for line, groups in enumerate(keys) for own, key in groups if own == side}
         files.db.execute(
-            f"""INSERT INTO line_call SELECT line, '{side}', row FROM {side}_group chosen
-            JOIN (SELECT try_cast(unnest(string_split($1, ',')) AS BIGINT) AS line,
-                try_cast(unnest(string_split($2, ',')) AS BIGINT) AS key) ON key = chosen.rowid
-            JOIN {side}_invoiced call ON {same}""",
-            [",".join(str(pair[at]) for pair in pairs) for at in (0, 1)],
+            f"""INSERT INTO line_call SELECT line, '{side}', row FROM {side}_invoiced call
+            JOIN {side}_group alike ON {same}
+            JOIN (SELECT unnest(CAST($1 AS BIGINT[])) AS key, unnest(CAST($2 AS BIGINT[])) AS line)
+                ON key = alike.rowid""",
+            [str(list(lines)), str(list(lines.values()))],
         )
 
 

@@ -98,7 +98,11 @@ class InvoiceCheck:
         return f"{self.readings[0].file} checked against {calls}, {first} to {last}"
 
     def create_line_calls(self) -> None:
-        """Create the table ``line_call(line, side, row)`` with both sides' calls; ``line`` is an index in ``lines``."""
+        """Create the table ``line_call`` in ``files.db``, with the calls behind each line.
+
+        Its columns are ``line``, an index in ``lines``; ``side``, ``ours`` or ``theirs``; and the call's ``row``, by
+        which the views ``ours_invoiced`` and ``theirs_invoiced`` have its time, number, duration and price.
+        """
         create_line_calls(self.files, [line.call_keys for line in self.lines])
 
     def close(self) -> None:

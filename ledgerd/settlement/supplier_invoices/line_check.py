@@ -82,7 +82,7 @@ class CheckedLines(NamedTuple):
     reasons: tuple[Reason, ...]
     """The reasons for the difference; their amounts add up to it."""
     call_keys: tuple[tuple[str, int], ...] = ()
-    """The side and key of each of its groups of calls."""
+    """The side and key of each ``CallGroup``, for ``InvoiceCheck.create_line_calls``."""
 
     @property
     def difference(self) -> int:

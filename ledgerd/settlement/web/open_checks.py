@@ -28,8 +28,11 @@ RUNNING_MAX: Final = 2
 """Further checks wait for their turn."""
 FILES_MAX: Final = 100
 NAME_BYTES_MAX: Final = 200
-IDLE_MINUTES: Final = 30
-"""A check is deleted after this long without a request, in case its page could not say that it was closed."""
+IDLE_MINUTES: Final = 3
+"""A check is deleted after this long without a request, in case its page could not say that it was closed.
+
+An open page sends a request every 30 seconds; in a background tab, browsers reduce that to one a minute.
+"""
 RUN_MINUTES_MAX: Final = 30
 FILES_DIRECTORY: Final = "files"
 PACKAGE_FILE: Final = "dispute.zip"

@@ -68,6 +68,7 @@ def create_app(*, token: str, bytes_max: int, memory_mib: int) -> web.Applicatio
             web.get("/api/checks/{id}", _get_state),
             web.delete("/api/checks/{id}", _delete_check),
             web.post(f"/api/checks/{{id}}/files/{{role:{'|'.join(ROLES)}}}", _upload_file),
+            web.post("/api/checks/{id}/keep", _keep_check),
             web.post("/api/checks/{id}/run", _run_check),
             web.post("/api/checks/{id}/calls", _list_calls),
             web.post("/api/checks/{id}/package", _download_package),
@@ -79,7 +80,7 @@ def create_app(*, token: str, bytes_max: int, memory_mib: int) -> web.Applicatio
 
 
 def _describe_form(bytes_max: int) -> dict[str, object]:
-    limits = {"bytes_max": bytes_max, "files_max": FILES_MAX, "idle_minutes": IDLE_MINUTES}
+    limits = {"bytes_max": bytes_max, "files_max": FILES_MAX}
     return {**limits, "profile_bytes_max": PROFILE_BYTES_MAX, "roles": ROLE_NAMES, "settings": page_settings()}
 
 
@@ -166,6 +167,11 @@ async def _open_check(request: web.Request) -> web.Response:
 async def _get_state(request: web.Request) -> web.Response:
     check = request.app[CHECKS].find(request.match_info["id"])
     return json_response({"step": check.step} if check.step else {"outcome": check.outcome})
+
+
+async def _keep_check(request: web.Request) -> web.Response:
+    request.app[CHECKS].find(request.match_info["id"])
+    return json_response({})
 
 
 async def _delete_check(request: web.Request) -> web.Response:

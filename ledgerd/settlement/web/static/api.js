@@ -1,6 +1,8 @@
 // Requests to the server. It keeps a check's files only while this page needs them.
 
 const POLL_MS = 250;
+const HEARTBEAT_MS = 30_000;
+export const UNUSED_MINUTES = 30;
 const TOKEN_KEY = "ledger-settle-token";
 const UNREACHABLE = "The server cannot be reached. Check that it is still running, and try again.";
 
@@ -92,11 +94,16 @@ export class Check {
   #path = "";
   #choices = {};
   #closed = new AbortController();
+  #usedAt = Date.now();
+  #heartbeat = setInterval(() => this.#keepOrRelease(), HEARTBEAT_MS);
 
   /** @param {Files} files @param {Progress} onProgress */
   constructor(files, onProgress) {
     this.#files = Object.entries(files).flatMap(([role, list]) => list.map((file) => ({ role, file })));
-    this.#onProgress = onProgress;
+    this.#onProgress = (step, share) => {
+      this.#usedAt = Date.now();
+      if (!this.isClosed) onProgress(step, share);
+    };
   }
 
   /** @param {Choices} choices @returns {Promise<import("./findings.js").Outcome>} */
@@ -118,9 +125,11 @@ export class Check {
 
   /** @param {"calls" | "package"} what @param {object} body @returns {Promise<Response>} */
   ask(what, body) {
+    this.#usedAt = Date.now();
     return this.#retryIfExpired(() => send("POST", `${this.#path}/${what}`, body), async () => {
       this.release();
-      await this.run(this.#choices);
+      const { refusal } = await this.run(this.#choices);
+      if (refusal) throw new RequestError(refusal, 0);
     });
   }
 
@@ -134,12 +143,19 @@ export class Check {
   /** Cancel whatever is in progress, and have the server delete the files. */
   close() {
     this.#closed.abort();
+    clearInterval(this.#heartbeat);
     this.release();
   }
 
   /** @returns {boolean} */
   get isClosed() {
     return this.#closed.signal.aborted;
+  }
+
+  /** The server deletes a check whose page has gone silent, as after a crash of the browser. */
+  #keepOrRelease() {
+    if (Date.now() - this.#usedAt > UNUSED_MINUTES * 60_000) this.release();
+    else if (this.#path) send("POST", `${this.#path}/keep`).catch(() => {});
   }
 
   /** @param {() => Promise<Response>} request @param {() => Promise<void>} restore */

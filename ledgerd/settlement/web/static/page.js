@@ -1,6 +1,6 @@
 // Connects the parts of the page: files, choices, the running check and its outcome.
 
-import { Check, hasToken, send, sendForJson, setToken } from "./api.js";
+import { Check, UNUSED_MINUTES, hasToken, send, sendForJson, setToken } from "./api.js";
 import { h, setContent } from "./explorer/dom.js";
 import { fileBox, formatSize } from "./file_boxes.js";
 import { findingPanels, sentenceList } from "./findings.js";
@@ -214,7 +214,7 @@ async function start() {
   element("start").hidden = element("restart").hidden = false;
   setContent(element("limits"), `Up to ${form.files_max} files and ${formatSize(form.bytes_max)} per check. Call files and rate decks `
     + "can be CSV or Excel, and can be compressed. The server deletes your files when you close this page or start again, "
-    + `and after ${form.idle_minutes} minutes without activity.`);
+    + `and after ${UNUSED_MINUTES} minutes without activity.`);
   showProblem("");
   if (isFirst) restart();
 }
