@@ -210,8 +210,9 @@ def _destination_lines(files: PricedFiles) -> list[Line]:
             coalesce(sum(amount), 0)
         FROM page_call JOIN (SELECT DISTINCT line, name FROM line_call) USING (line) GROUP BY line ORDER BY line""")
     lines = []
-    for index, name, *figures in rows.fetchall():
-        theirs, ours = (Usage(*figures[at : at + 2], round_amount(figures[at + 2], TOTAL_PLACES)) for at in (0, 3))
+    for index, name, their_calls, their_seconds, their_amount, calls, seconds, amount in rows.fetchall():
+        theirs = Usage(their_calls, their_seconds, round_amount(their_amount, TOTAL_PLACES))
+        ours = Usage(calls, seconds, round_amount(amount, TOTAL_PLACES))
         # A reason that costs less than a cent, as all do without a deck, still shows which calls differ.
         rounded = round_reasons(reasons[index], theirs.amount - ours.amount, TOTAL_PLACES)
         texts = {reason.text for reason in rounded}

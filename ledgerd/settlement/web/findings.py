@@ -70,7 +70,7 @@ def totals_by_day(checked: CheckedFiles) -> list[DayTotals]:
 def describe_findings(checked: CheckedFiles) -> Findings:
     """Return what the page shows."""
     report, provisional = checked.report, [each for each in checked.assumptions if each.is_provisional]
-    shown = {each.sentence() for each in (*provisional, *checked.readings)}
+    shown = {each.sentence() for each in provisional} | {reading.sentence() for reading in checked.readings}
     tables = [table for table in report.tables if table.rows]
     reconciliations = 2 if checked.has_invoice else 1
     differs = any(line.differs for line in checked.lines)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 from pathlib import Path
 
@@ -11,7 +12,7 @@ from typer.testing import CliRunner
 
 from ledger.errors import ConfigError
 from ledgerd.cli.settle.settle import app
-from ledgerd.settlement.profiles import read_profile
+from ledgerd.settlement.profiles import parse_profile, read_profile
 
 SAMPLES = Path(__file__).parents[3] / "examples" / "settlement"
 FILES = "files --ours ours.csv --theirs theirs.csv --prices rates.csv"
@@ -33,6 +34,15 @@ def test_one_command_saves_what_the_other_uses():
     rounded = our_amount(f"{FILES} --call-rounding 2-up --period 2026-11 --save-profile a.toml")
     assert rounded != "106.09"
     assert our_amount(f"{INVOICE} --profile a.toml") == rounded
+
+
+def test_the_manual_s_commands_and_profile_work():
+    manual = (SAMPLES.parents[1] / "docs" / "browser-check.md").read_text().replace("\\\n", "")
+    commands = re.findall(r"^ledger-settle (.*profile.*)", manual.replace("examples/settlement/", ""), re.MULTILINE)
+    assert list(map(our_amount, commands)) == ["106.09", "106.09"]
+    assert read_profile(Path("carrier.toml")).choices.timezone == "Europe/London"
+    example = re.search(r"```toml\n(.*?)```", manual, re.DOTALL)[1]
+    assert parse_profile(example.encode(), "example").choices.ours_columns == {"called": "B Number"}
 
 
 def test_options_update_a_profile_and_keep_the_rest():

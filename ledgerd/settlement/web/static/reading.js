@@ -67,9 +67,10 @@ function settingControl(setting, value, onChange, names) {
 
 /** @param {ColumnChoice} choice @param {FileColumns} file @param {string | undefined} chosen @param {OnChange} onChange */
 function columnControl({ label, column, format }, { names, allows_none: allowsNone }, chosen, onChange) {
-  const automatic = !chosen && column ? `${column} (automatic)` : "Automatic";
+  const automatic = !chosen && column ? `${column} (auto)` : "Automatic";
   const values = [["", automatic], ...names.map((name) => [name, name]), ...(allowsNone ? [[NO_COLUMN, "No such column"]] : [])];
-  return h("label", null, label, select(values, chosen ?? "", { oninput: ({ target }) => onChange(target.value || undefined) }),
+  const oninput = ({ target }) => onChange(target.value || undefined);
+  return h("label", null, label, select(values, chosen ?? "", { oninput, "aria-label": label }),
     format && h("span", { class: "note" }, format));
 }
 
