@@ -163,7 +163,7 @@ async def test_unsuitable_files_are_refused_and_a_check_can_be_cancelled(page, s
     await add_samples(page, ours="ours.csv")
     await drop(page, "Supplier's calls", "large.csv", "x" * (1 << 20))
     await expect(page.get_by_role("alert")).to_contain_text("the limit is 1 MB")
-    await drop(page, "Supplier's calls", "menu.csv", "Dish,Colour\nsoup,red\nsalad,green\n")
+    await drop(page, "Supplier's calls", "menu.csv", "Dish,Price\nsoup,4.50\nsalad,6.20\n")
     await page.get_by_role("button", name="Compare calls").click()
     await page.get_by_role("button", name="Cancel").click()
     await server.wait_for_deletion()
@@ -171,7 +171,7 @@ async def test_unsuitable_files_are_refused_and_a_check_can_be_cancelled(page, s
     await press(page, "Compare calls")
     await expect(page.get_by_role("alert")).to_contain_text("menu.csv")
     settings = page.get_by_role("region", name="Settings: Supplier's calls")
-    await expect(settings.get_by_label("Called number").locator("option")).to_contain_text(["Dish", "Colour"])
+    await expect(settings.get_by_label("Called number").locator("option")).to_contain_text(["Dish", "Price"])
     await page.reload()
 
 
