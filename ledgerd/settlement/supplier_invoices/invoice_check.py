@@ -8,7 +8,6 @@ Source: docs/invoices.md.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import date, tzinfo
 from pathlib import Path
@@ -23,6 +22,7 @@ from ledgerd.settlement.prices.deck_guesses import INCREMENT
 from ledgerd.settlement.reading.assumptions import MATERIAL_SHARE, Alternative, Assumption, Guess, Totals, price_guesses
 from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.reading.file_reading import FileReading
+from ledgerd.settlement.reading.progress import listen_to_progress, report_progress
 from ledgerd.settlement.reading.reconciliation import Reconciliation
 from ledgerd.settlement.supplier_invoices.call_sums import create_line_calls
 from ledgerd.settlement.supplier_invoices.document import read_document
@@ -119,18 +119,17 @@ class InvoiceCheck:
 class _Trials:
     """Runs the check with other choices, once for each."""
 
-    def __init__(self, inputs: InvoiceFiles, on_progress: Callable[[str], object] | None) -> None:
-        self._inputs, self._on_progress = inputs, on_progress
+    def __init__(self, inputs: InvoiceFiles) -> None:
+        self._inputs = inputs
         self._results: dict[bytes, tuple[Totals, Fit] | ConfigError] = {}
 
     def run(self, choices: Choices) -> tuple[Totals, Fit]:
         """Return the totals, and how well the calls agree with the invoice. Raises ConfigError."""
         key = msgspec.json.encode(choices)
         if key not in self._results:
-            if self._on_progress is not None:
-                self._on_progress("Trying another reading of the files")
+            report_progress(f"Trying alternative reading {len(self._results) + 1}")
             try:
-                with LineCheck(self._inputs, choices) as check:
+                with listen_to_progress(None), LineCheck(self._inputs, choices) as check:
                     self._results[key] = check.totals(), measure_fit(check.pairs, check.style)
             except ConfigError as error:
                 self._results[key] = error
@@ -161,7 +160,6 @@ def check_invoice(
     choices: Choices,
     *,
     theirs: Files | None = None,
-    on_progress: Callable[[str], object] | None = None,
 ) -> InvoiceCheck:
     """Check an invoice, and return the result, which the caller closes.
 
@@ -171,14 +169,14 @@ def check_invoice(
         decks: the supplier's rate deck, and its amendments.
         choices: how to read the files.
         theirs: the supplier's calls.
-        on_progress: called with a description before each further pass over the files.
 
     Raises:
         ConfigError: a file cannot be read; the error names it, and the column or line.
     """
     choices = choices.checked()
+    report_progress("Reading the invoice")
     inputs = InvoiceFiles(read_document(invoice), ours, decks, theirs)
-    trials, adopted = _Trials(inputs, on_progress), list[Guess]()
+    trials, adopted = _Trials(inputs), list[Guess]()
     check = LineCheck(inputs, choices)
     try:
         while len(adopted) < ADOPTIONS_MAX and (better := _find_better_reading(check, trials)):
