@@ -13,6 +13,7 @@ import time
 from collections import deque
 from collections.abc import Sequence
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -120,9 +121,11 @@ class Chain:
 
     def pass_slot(self, records_by_member: Sequence[list[bytes]] = ()) -> None:
         """Store a transaction of each member, and seal the next block."""
-        common = {"chain_id": self.engine.chain_id, "created_ms": self.time_ms, "expires_ms": self.time_ms + 600_000}
+        sign = partial(
+            make_transaction, chain_id=self.engine.chain_id, created_ms=self.time_ms, expires_ms=self.time_ms + 600_000
+        )
         raws = [
-            encode(make_transaction(records, key=self._keys[number], member_id=f"m{number:02}", **common))
+            encode(sign(records, key=self._keys[number], member_id=f"m{number:02}"))
             for number, records in enumerate(records_by_member)
         ]
         began_s = time.process_time()
