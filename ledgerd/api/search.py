@@ -1,4 +1,4 @@
-"""Finds blocks, transactions, records, members and keys by their ids, or by the first digits.
+"""Finds blocks, transactions, records, members, keys and statements by their ids, or by the first digits.
 
 Four digits are enough for blocks and transactions, whose ids are sorted in the store. For record keys there is no
 index, so only those of the last minutes are searched.
@@ -24,6 +24,7 @@ from ledger.storage.store import KeySpace, Store, record_keys_key
 from ledger.transaction import Kind
 from ledgerd.api.backend import Backend
 from ledgerd.api.views import find_transaction
+from ledgerd.settlement.periods import format_day
 
 RESULTS_MAX: Final = 20
 PREFIX_DIGITS_MIN: Final = 4
@@ -35,7 +36,7 @@ _HIGHEST_MINUTE: Final = (1 << 32) - 1
 
 
 def search(node: Backend, text: str) -> list[dict[str, Any]]:
-    """Return blocks, transactions, records, members and keys to which ``text`` may refer, the most likely first.
+    """Return blocks, transactions, records, members, keys and statements to which ``text`` may refer, best first.
 
     There are at most RESULTS_MAX. Raises StoreError.
 
@@ -44,7 +45,7 @@ def search(node: Backend, text: str) -> list[dict[str, Any]]:
     word = text.strip().lower().removeprefix("0x")
     finders: tuple[Callable[[Backend, str], Iterator[dict[str, Any]]], ...] = (
         _find_by_height, _find_by_position, _find_members, _find_blocks,
-        _find_transactions, _find_keys, _find_by_record_key,
+        _find_transactions, _find_keys, _find_statements, _find_by_record_key,
     )  # fmt: skip
     results: list[dict[str, Any]] = []
     for finder in finders:
@@ -111,6 +112,18 @@ def _find_keys(node: Backend, word: str) -> Iterator[dict[str, Any]]:
     for key_id in sorted(keys):
         if key_id.hex().startswith(prefix):
             yield {"kind": "key", "id": key_id.hex(), "member_id": keys[key_id].member_id}
+
+
+def _find_statements(node: Backend, word: str) -> Iterator[dict[str, Any]]:
+    """Find statements by their digest, as long as the chain's state has them. Their amounts are not on the chain."""
+    if not PREFIX_DIGITS_MIN <= len(word) <= 64 or set(word) - HEX:
+        return
+    for members, entry in node.engine.head.chain.state.entries_of("statement").items():
+        for period in entry.periods:
+            for digest in (*period.digests, period.agreed):
+                if digest is not None and digest.hex().startswith(word):
+                    facts = {"members": list(members), "last_day": format_day(period.last_day)}
+                    yield {"kind": "statement", "id": digest.hex(), **facts, "is_agreed": digest == period.agreed}
 
 
 def _find_by_record_key(node: Backend, word: str) -> Iterator[dict[str, Any]]:

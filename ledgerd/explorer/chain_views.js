@@ -208,11 +208,12 @@ export async function showKey(main, { key }, signal) {
 
 const VIEW_PATHS = {
   block: (r) => `block/${r.id}`, transaction: (r) => `tx/${r.id}`, record: (r) => `record/${r.id}`,
-  member: (r) => `member/${r.id}`, key: (r) => `key/${r.id}`,
+  member: (r) => `member/${r.id}`, key: (r) => `key/${r.id}`, statement: () => "settlement/statements",
 };
 const about = {
   block: (r) => `height ${f.count(r.height)}`, transaction: (r) => `${r.holds} of ${r.member_id}`,
   record: (r) => `of ${r.member_id}`, member: () => "", key: (r) => `of ${r.member_id}`,
+  statement: (r) => `${r.is_agreed ? "agreed" : "not agreed"} between ${r.members.join(" and ")}, for a period ending ${r.last_day}`,
 };
 
 /** Search the settlement pages as well, if the user is signed in there. */
@@ -243,8 +244,9 @@ export async function showSearch(main, { text }, signal) {
   }
   const [{ q, results: onChain }, settled] = await Promise.all([
     fetchJson(`v1/search?q=${encodeURIComponent(text)}`, { signal }), searchSettlement(text.trim().toLowerCase(), signal)]);
-  const results = [...settled, ...onChain];
-  if (results.length === 1) {
+  const results = [...settled, ...onChain.filter((r) => r.kind !== "statement" || !settled.some(({ id }) => id === r.id))];
+  // Only the two carriers have a page for a statement: others see what the chain says of it.
+  if (results.length === 1 && (results[0].path || results[0].kind !== "statement")) {
     location.replace(`#/${pathOf(results[0])}`);
     return "Search";
   }
@@ -254,6 +256,6 @@ export async function showSearch(main, { text }, signal) {
       r.kind, h("a", { href: `#/${pathOf(r)}` }, fullId(r.id)), r.about ?? about[r.kind](r)]), { hidden: true }))
       : h("p", { class: "note" }, "Heights, ids of blocks, transactions, members and keys are known, of ids the first four digits "
         + "or more; records as transaction/place, or by record key for some time. Numbers and Call-IDs are not on the chain. "
-        + "To find a statement by its digest, sign in under Settlement first."));
+        + "To find older statements by their digest, sign in under Settlement first."));
   return "Search";
 }

@@ -95,7 +95,7 @@ async def withdraw_by_file(gamma, folder):
     await form.get_by_label("Reason").fill("Test call")
     for rows, outcome in (
         ("number\n1", "calls.csv"),
-        (f"Call-ID,seconds\n{TEST_CALL.number}@alpha.example,175", "Withdrawn: 1"),
+        (f"Call-ID\n{TEST_CALL.number}@alpha.example", "Withdrawn: 1"),
     ):
         (folder / "calls.csv").write_text(f"{rows}\n")
         await form.get_by_label("File of calls").set_input_files(folder / "calls.csv")
@@ -234,6 +234,10 @@ async def audit(alpha, token, digest):
     """A read-only user finds the statement by its digest, but sees no numbers and can sign nothing."""
     await alpha.press("Sign out")
     await expect(alpha.page.get_by_role("button", name="Sign in")).to_be_visible()
+    await alpha.page.get_by_role("searchbox").fill(digest)
+    await alpha.page.keyboard.press("Enter")
+    await alpha.sees("agreed between alpha and beta")
+    await alpha.page.get_by_role("link", name=digest).click()
     await alpha.sign_in(token)
     await alpha.page.get_by_role("searchbox").fill(f"0x{digest[:12]}")
     await alpha.page.keyboard.press("Enter")

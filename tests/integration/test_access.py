@@ -30,7 +30,7 @@ CREDENTIALS = {"none": "", "unknown": "lt_unknown", **{role: text for role, (tex
 VALUES = {
     "block": "1", "dispute_id": "ab" * 32, "file": "app.js", "id": "ab" * 16, "index": "0", "level": "0",
     "member_id": MEMBER, "name": "kamailio-1", "number": "0", "partner": "beta", "period": "2026-12", "task_id": "1",
-    "tile": "000", "tx_id": "ab" * 32,
+    "tile": "000", "tx_id": "ab" * 32, "correction_id": "ab" * 32, "note_id": "ab" * 32, "notice_id": "ab" * 32,
 }  # fmt: skip
 
 Route = tuple[str, str]
@@ -38,6 +38,12 @@ Route = tuple[str, str]
 
 def routes_in(text: str) -> list[Route]:
     return re.findall(r"`(GET|POST) (/\S*)`", text)
+
+
+def roles_in(needs: str) -> list[str]:
+    """Return the roles that a token must have, all of them."""
+    roles = [role.strip("`") for role in needs.split(" and ")]
+    return roles if set(roles) <= set(ROLES) else []
 
 
 def table() -> dict[Route, str]:
@@ -94,22 +100,21 @@ def test_the_document_names_the_role_that_the_table_names() -> None:
     document = msgspec.json.decode(openapi_document())["paths"]
     for (method, path), needs in TABLE.items():
         security = document[path][method.lower()].get("security", [{}])
-        role = needs.strip("`")
-        assert security[0] == ({"token": [role]} if role in ROLES else {}), path
+        assert security[0] == ({"token": roles_in(needs)} if roles_in(needs) else {}), path
 
 
 @pytest.mark.parametrize("who", CREDENTIALS)
 async def test_each_route_answers_whom_the_table_names(apps: tuple[web.Application, web.Application], who: str) -> None:
     async with TestClient(TestServer(apps[0])) as client:
         for route, needs in TABLE.items():
-            role = needs.strip("`")
+            roles = set(roles_in(needs))
             async with await ask(client, route, CREDENTIALS[who]) as response:
-                if role not in ROLES:
+                if not roles:
                     # Where a token shows more, an unknown one is refused.
                     assert response.status != 403, route
                     assert response.status != 401 or who == "unknown", route
                 elif who in ROLES:
-                    assert (response.status == 403) == (role not in with_included_roles([who])), (
+                    assert (response.status == 403) == (not roles <= with_included_roles([who])), (
                         route,
                         response.status,
                     )

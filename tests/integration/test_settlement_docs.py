@@ -24,7 +24,7 @@ from tests.ledgerd.settlement.days import DAY_MS, Call, write_calls, write_deck
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("carriers"), pytest.mark.timeout(600)]
 
 DOCS = Path(__file__).parents[2] / "docs"
-PAGES = ("settlement", "partners", "disputes", "balances", "settlement-service")
+PAGES = ("settlement", "partners", "disputes", "balances", "settlement-service", "rates", "transit")
 TEXT = "\n".join((DOCS / f"{page}.md").read_text() for page in PAGES)
 YESTERDAY_MS = wall_ms() // DAY_MS * DAY_MS - DAY_MS
 DATE = datetime.fromtimestamp(YESTERDAY_MS / 1000, UTC).date().isoformat()
@@ -86,10 +86,15 @@ class Reader:
                 # It does not come to an end.
                 pass
             case ["agreement", "propose"]:
-                said = self.type_in([*words, "--arbiter", ARBITER.public_key.hex()])
+                said = self.type_in([*words, "--arbiter", ARBITER.public_key.hex(), "--notice-days", "7"])
                 self.known["c79746760f8c3461"] = said.split()[-1]
             case ["dispute", "open"]:
                 self.known["dcf5228d"] = self.type_in(words).split()[1]
+            case ["rates", "send"]:
+                (self.folder / "new-prices.csv").write_text("prefix,rate\n4477,0.25\n")
+                said = self.type_in(words)
+                assert "increase" in said
+                self.known["5c1e07a2"] = said.split()[2]
             case ["note", "debit"]:
                 self.known["5c1f09aa"] = self.type_in(words).split()[-1]
             case ["dispute", "refer"]:
@@ -129,6 +134,8 @@ def test_the_page_leads_from_two_files_to_a_signed_balance(reader: Reader) -> No
         "account",
         "correction",
         "note",
+        "rates",
+        "transit",
     }
     balance = json.loads(reader.type_in(["balance", "show", "beta", "2027-01", "--json"]))
     assert (balance["pays"], balance["to"]) == ("alpha", "beta")
