@@ -30,7 +30,7 @@ ROLES: Final = {
     "registrations": "say at which SIP address a customer can be called",
     "private": "read phone numbers, Call-IDs and other private fields of your own calls",
     "settle-read": "see what you and your partners owe each other",
-    "settle": "the same, and open, answer and concede disputes about it, send statements and agree to balances",
+    "settle": "the same, and sign statements, dispute steps, corrections, notes and rate notices",
     "submit": "cdr, transactions, calls and registrations together",
 }
 """Each role of a token with a description; those with few rights first."""
