@@ -85,6 +85,12 @@ def test_its_modules_are_those_that_run(run: Run, installed: Path) -> None:
     assert done.stdout.strip() == str(installed / "ledgerd" / "remote" / "__init__.py")
 
 
+def test_it_has_the_page_of_the_invoice_check(installed: Path) -> None:
+    page = Path("ledgerd/settlement/web/static")
+    names = [{file.name for file in (root / page).iterdir()} for root in (installed, Path(__file__).parents[2])]
+    assert names[0] == names[1]
+
+
 def test_a_node_of_it_answers_and_has_its_explorer(installed: Path, tmp_path: Path) -> None:
     command = [installed / "bin" / "ledgerd", "--dev", "--data", tmp_path / "data"]
     command += ["--api", "127.0.0.1:0", "--listen", "127.0.0.1:0"]
