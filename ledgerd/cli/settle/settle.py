@@ -25,6 +25,7 @@ from ledgerd.cli.settle import (
     run,
     statement,
     transit,
+    web,
 )
 from ledgerd.cli.settle.file_options import FileOptions, ReportOptions, prepare_call_files, print_report
 
@@ -57,6 +58,7 @@ app.command("account")(agreement.add_settlement_options(balance.account))
 run.add_commands(app)
 app.command("transit")(transit.transit)
 app.command("invoice")(invoice.invoice)
+app.command("web")(web.web)
 app.command("statement")(statement.statement)
 app.command("arbiter")(arbiter.arbiter)
 
@@ -114,6 +116,7 @@ def files(
                 write_workbook=lambda path: write_comparison_workbook(result, path),
             )
             print_report(result.to_report())
+    at.write_profile(choices)
 
 
 protect_input_files(app)

@@ -71,15 +71,20 @@ def party_key(text: str) -> str:
     return "".join(filter(str.isdecimal, text))[-PARTY_DIGITS:].lstrip("0")
 
 
-def day_sql(milliseconds: str, zone: tzinfo) -> str:
-    """Return the SQL of the day of a time in a time zone."""
+def local_timestamp_sql(milliseconds: str, zone: tzinfo) -> str:
+    """Return the SQL of a time as a timestamp in a time zone."""
     offset = zone.utcoffset(None)
     local = (
         local_time_sql(milliseconds, str(zone))
         if offset is None
         else f"{milliseconds} + {round(offset.total_seconds() * 1000)}"
     )
-    return f"CAST(make_timestamp(({local}) * 1000) AS DATE)"
+    return f"make_timestamp(({local}) * 1000)"
+
+
+def day_sql(milliseconds: str, zone: tzinfo) -> str:
+    """Return the SQL of the day of a time in a time zone."""
+    return f"CAST({local_timestamp_sql(milliseconds, zone)} AS DATE)"
 
 
 _KEYS: Final = "prefixes, destination, rate, day, outcome, party, country_code"
