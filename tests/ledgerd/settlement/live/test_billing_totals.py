@@ -13,17 +13,17 @@ from typer.testing import CliRunner
 from ledger.cdr import Leg
 from ledger.errors import ConfigError, StoreError
 from ledgerd.cli.settle.settle import app
+from ledgerd.settlement.accounts.books import Basis, Sums
+from ledgerd.settlement.live.account_calls import read_call_groups, read_priced_calls
 from ledgerd.settlement.live.billing_totals import (
     Balance,
     balances_by_currency,
     read_destination_lines,
-    read_priced_calls,
-    sum_partner_records_by_direction,
 )
 from ledgerd.settlement.live.call_database import FILE_NAME
 from ledgerd.settlement.live.overview import count_ignored_records
 from ledgerd.settlement.live.partner_records import RecordToMatch
-from ledgerd.settlement.periods import parse_period
+from ledgerd.settlement.periods import format_period, parse_period, parse_period_days
 from ledgerd.settlement.service.database_socket import DatabaseRequest, DatabaseResponse, answer_request, serve_socket
 from tests.integration.settle_pages_kit import pages_of
 from tests.ledgerd.settlement.days import DAY_MS, MIDNIGHT_MS, make_day
@@ -72,10 +72,14 @@ def test_an_answered_call_of_no_length_costs_its_fee_in_every_sum() -> None:
             WHERE record_ours = (SELECT min(record_ours) FROM book.settled)""")
     (line,) = read_destination_lines(ours.tables, "bravo", TODAY - 1, TODAY + 1)
     assert (line.ours.calls, line.ours.seconds, line.ours.units) == (1, 0, 5_000)
-    calls = [call for day in range(TODAY - 1, TODAY + 2) for call in read_priced_calls(ours.tables, "bravo", day, 0)]
+    calls = [
+        call
+        for day in range(TODAY - 1, TODAY + 2)
+        for call in read_priced_calls(ours.tables, "bravo", day, 0, Basis(0))
+    ]
     assert [(call.seconds, call.amount) for call in calls] == [(0, 5_000)]
-    their_sums = sum_partner_records_by_direction(ours.tables, "bravo", (TODAY - 1) * DAY_MS, (TODAY + 2) * DAY_MS)
-    assert their_sums == {"incoming": (0, 0, 0), "outgoing": (1, 0, 5_000)}
+    (group,) = read_call_groups(ours.tables, "bravo", 0, cut_offs=[], named=[], today=TODAY)
+    assert (group.charged_by, group.counted(Basis(1))) == (1, Sums(1, 0, 5_000))
 
 
 def test_the_service_tells_it(tmp_path: Path) -> None:
@@ -93,7 +97,12 @@ def test_periods() -> None:
     assert parse_period("2027-12") == (date(2027, 12, 1), date(2027, 12, 31))
     assert parse_period("9999-12") == (date(9999, 12, 1), date(9999, 12, 31))
     assert parse_period("2027-12-05") == (date(2027, 12, 5), date(2027, 12, 5))
-    for wrong in ("2027-13", "2027", "January", "2027-02-30", "2027-W01", "20270104"):
+    assert parse_period("2026-W53") == (date(2026, 12, 28), date(2027, 1, 3))
+    assert parse_period("2028-02-H2") == (date(2028, 2, 16), date(2028, 2, 29))
+    for name in ("2027-01", "2027-01-04", "2026-W53", "2027-02-H1", "2027-02-H2", "2027-01-05..2027-02-01"):
+        assert format_period(parse_period_days(name)) == name
+    too_long = ("2027-01-05..2027-01-04", "2027-01-01..2027-02-01")
+    for wrong in ("2027-13", "2027", "January", "2027-02-30", "2027-W53", "2027-01-H3", "20270104", *too_long):
         with pytest.raises(ConfigError, match="no such period"):
             parse_period(wrong)
 
@@ -106,7 +115,7 @@ def test_an_analyst_reads_it_with_what_is_left_out(tmp_path: Path) -> None:
         days = [TODAY] * 701 + [TODAY - 40] * 9
         nameless = [
             RecordToMatch(
-                "", 0, True, "", b"", Leg.TERMINATING, day * DAY_MS, None, 0, None, None, is_stream=place >= 700
+                "", 0, True, "", b"", Leg.TERMINATING, day * DAY_MS, None, 6_000, None, None, is_stream=place >= 700
             )
             for place, day in enumerate(days)
         ]
@@ -114,15 +123,15 @@ def test_an_analyst_reads_it_with_what_is_left_out(tmp_path: Path) -> None:
     ours.tables.copy_to(tmp_path / FILE_NAME)
     arguments = ["statement", "bravo", "2026-12", "--folder", str(tmp_path)]
     output = CliRunner().invoke(app, arguments).stdout
-    assert "Left out: 2 records of streaming sessions, which name no partner.\n" in output
-    assert "Left out: 1,400 records of calls with carriers that you have no agreement with.\n" in output
+    assert "left out because they are streaming sessions: 2 calls, 0.2 minutes.\n" in output
+    assert "left out because they name no partner: 1,400 calls, 140.0 minutes.\n" in output
     (balance,) = balances_by_currency(read_destination_lines(ours.tables, "bravo", TODAY - 9, TODAY + 9), "ours")
     assert f"By our records, you owe bravo {balance.they_charge} EUR." in CliRunner().invoke(app, arguments).stdout
     told = json.loads(CliRunner().invoke(app, [*arguments, "--json"]).stdout)
     assert told["left_out"] == {"streaming": 2, "no-partner": 1_400}
     # A service that runs has the tables for itself, and is asked.
     (tmp_path / FILE_NAME).unlink()
-    with serve_socket(tmp_path, ours.tables, pages_of(ours)):
+    with serve_socket(tmp_path, ours.tables, pages_of(ours, tmp_path)):
         assert json.loads(CliRunner().invoke(app, [*arguments, "--json"]).stdout) == told
     assert told["balances"]["ours"][0]["owed_to_us"] == f"-{balance.they_charge}"
     assert sum(Decimal(line["ours"]["amount"]) for line in told["lines"]).quantize(Decimal("0.01")) == Decimal(
