@@ -141,12 +141,13 @@ class DeckColumns:
         if len(columns) > 1 and self._agreement(columns[0]) < 1 / 2 and not self._has_seconds(columns[1]):
             self._doubt(columns[0], "has the prefixes", {"prefix": self._names[columns[1]]})
 
+    def _is_counter(self, column: int) -> bool:
+        numbers = [int(cell) for cell in self._cells[column] if cell.isdecimal()]
+        return len(numbers) > 2 and numbers[0] <= 1 and all(b == a + 1 for a, b in pairwise(numbers))
+
     def _may_have_prefixes(self, column: int) -> bool:
-        cells = self._cells[column]
-        numbers = [int(cell) for cell in cells if cell.isdecimal()]
-        is_counter = len(numbers) > 2 and numbers[0] <= 1 and all(b == a + 1 for a, b in pairwise(numbers))
         is_other = self._share(column, re.compile(rf"0?[.,][0-9]+|{_DATE.pattern}").fullmatch) > 0
-        return not is_counter and not is_other
+        return not self._is_counter(column) and not is_other
 
     def _agreement(self, column: int) -> float:
         """Return the share of rows in which the column begins with the code of a country that the row names."""
@@ -214,7 +215,7 @@ class DeckColumns:
                 self._doubt(column, "is not charged", {"fee": self._names[column]})
 
     def _has_seconds(self, column: int) -> bool:
-        return self._share(column, _is_usual_seconds) == 1
+        return self._share(column, _is_usual_seconds) == 1 and not self._is_counter(column)
 
     def _choose_increments(self) -> None:
         if not self._given.isdisjoint({"minimum", "increment"}):
