@@ -27,6 +27,12 @@ from ledgerd.settlement.supplier_invoices.report import invoice_report
 from ledgerd.settlement.web.call_table import create_call_table, has_charges
 
 ROUNDING: Final = "rounding"
+_REASONS: Final = CALL_REASONS | {
+    "mischarged": ("price", "{} billed differently from the rate deck"),
+    "unrated": ("no price", "{} without a rate in the deck"),
+    "rounded": (ROUNDING, "rounding of each call's charge"),
+}
+"""The kind and the text of the reason for a difference, by the outcome of the calls."""
 
 
 class Usage(NamedTuple):
@@ -216,7 +222,7 @@ def _destination_lines(files: PricedFiles) -> list[Line]:
         # A reason that costs less than a cent, as all do without a deck, still shows which calls differ.
         rounded = round_reasons(reasons[index], theirs.amount - ours.amount, TOTAL_PLACES)
         texts = {reason.text for reason in rounded}
-        small = [why._replace(amount=0) for why in reasons[index] if why.text not in texts and why.kind != ROUNDING]
+        small = [why._replace(amount=0) for why in reasons[index] if why.text not in texts]
         lines.append(Line(name, (), theirs, ours, (*rounded, *small)))
     order = sorted(range(len(lines)), key=lambda index: _rank(lines[index]), reverse=True)
     files.db.execute(
@@ -232,19 +238,18 @@ def _rank(line: Line) -> tuple[int, int, int]:
 
 
 def _destination_reasons(files: PricedFiles) -> defaultdict[int, list[Reason]]:
+    """Return the reasons by line: how the records differ, and how the supplier's charges differ from the deck."""
+    rows = files.db.execute("""
+        SELECT line, outcome, count(*), sum(coalesce(their_price, 0) - coalesce(amount, 0))::BIGINT FROM page_call
+        GROUP BY ALL
+        UNION ALL SELECT line,
+            CASE WHEN is_mischarged THEN 'mischarged' WHEN their_price IS NULL THEN 'unrated' ELSE 'rounded' END,
+            count(*), round(sum(coalesce(their_amount, 0) - coalesce(their_price, 0)))::BIGINT
+        FROM page_call WHERE is_mischarged OR coalesce(their_amount, 0) <> coalesce(their_price, 0) GROUP BY ALL
+        ORDER BY ALL""").fetchall()
     reasons: defaultdict[int, list[Reason]] = defaultdict(list)
-    rows = files.db.execute("""SELECT line, outcome, count(*), sum(coalesce(their_price, 0) - coalesce(amount, 0))
-        FROM page_call GROUP BY ALL ORDER BY ALL""").fetchall()
     for line, outcome, calls, amount in rows:
-        kind, text = CALL_REASONS.get(outcome, ("unexplained", "{} that the two files record differently"))
-        reasons[line].append(
-            Reason(ROUNDING if outcome == "matched" else kind, amount, text.format(format_count(calls, "call")))
-        )
-    rows = files.db.execute("""SELECT line, count(*),
-            round(sum(coalesce(their_amount, 0) - coalesce(their_price, 0)))::BIGINT
-        FROM page_call WHERE is_mischarged GROUP BY line""").fetchall()
-    for line, calls, amount in rows:
-        reasons[line].append(
-            Reason("charge", amount, f"{format_count(calls, 'call')} not charged as the rate deck says")
-        )
+        kind, text = _REASONS.get(outcome, ("unexplained", "{} that the two files record differently"))
+        if outcome not in {"matched", "rounded"} or round_amount(amount, TOTAL_PLACES):
+            reasons[line].append(Reason(kind, amount, text.format(format_count(calls, "call"))))
     return reasons

@@ -220,5 +220,5 @@ def _package_note(checked: CheckedFiles) -> str:
     elif any(line.differs for line in checked.lines):
         note = f"The letter claims no amount, and asks the supplier to review {differing}."
     else:
-        note = "There is nothing to dispute. The letter confirms that the records agree."
+        note = f"There is nothing to dispute: the records agree{', apart from rounding' * bool(checked.difference)}."
     return note + (" It states that the figures are provisional." if checked.open_subjects else "")

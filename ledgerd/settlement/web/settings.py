@@ -106,7 +106,9 @@ def without_options(message: str) -> str:
         if words in seen:
             return "\0"
         seen.add(words)
-        return words if match[0].startswith("--") else f" in {words}"
+        if not match[0].startswith("--"):
+            return f" in {words}"
+        return f"use {words}" if message.endswith(": ", 0, match.start()) else words
 
     text = re.sub(r"(?:,? (?:or|and)|,)? ?\0", "", _OPTION.sub(replace, message)).strip()
     return as_sentence(text)

@@ -3,7 +3,7 @@
 import { h, setContent } from "./explorer/dom.js";
 
 const HINTS = {
-  invoice: "PDF, Excel or CSV",
+  invoice: "The supplier's invoice, as PDF, Excel or CSV",
   ours: "The call export from your switch or PBX",
   price: "The supplier's rates, followed by any amendments",
   theirs: "Optional with an invoice. Shows which calls differ",

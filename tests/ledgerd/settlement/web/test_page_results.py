@@ -80,9 +80,8 @@ def write_calls(seed, *, has_increments=True):
     return cost, charged
 
 
-@pytest.mark.parametrize("seed", range(2))
-def test_lines_days_and_calls_of_a_comparison_add_up_to_the_known_amounts(worker, seed):
-    cost, charged = write_calls(seed)
+def test_lines_days_and_calls_of_a_comparison_add_up_to_the_known_amounts(worker):
+    cost, charged = write_calls(1)
     findings = worker.answer(RunCheck(FILES, Choices())).findings
     theirs, ours, difference = (number(figure.value) for figure in findings.figures[:3])
     assert max(abs(theirs - charged), abs(ours - cost)) <= Decimal("0.005")
@@ -98,6 +97,15 @@ def test_lines_days_and_calls_of_a_comparison_add_up_to_the_known_amounts(worker
     assert sum(Decimal(str(row[1])) for row in sheets["Reasons"][1:]) == difference
     assert {call["Line"] for call in calls} == {"'=London", "Mobile", "Berlin"}
     assert "=London" in [row[0] for row in sheets["Lines"]]
+
+
+def test_a_second_added_to_every_call_is_disputed_although_the_calls_match(worker):
+    write_calls(0)
+    header, *rows = csv.reader(Path("ours.csv").read_text().splitlines())
+    write("theirs.csv", [header, *([*row[:2], int(row[2]) + 1] for row in rows)])
+    findings = worker.answer(RunCheck(FILES, Choices())).findings
+    assert findings.lines[0].reasons == ["Durations that differ within the tolerance"]
+    assert findings.package_note.startswith(f"The letter disputes {findings.figures[2].value[1:]} EUR")
 
 
 def test_the_package_of_an_invoice_has_the_disputed_lines_only(worker):

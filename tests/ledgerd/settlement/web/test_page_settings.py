@@ -47,6 +47,7 @@ def test_every_column_list_is_for_a_known_field() -> None:
         ),
         ("name it, as --country 44", "Name it in the “Country of national numbers” setting."),
         ("use --ours-columns 'called=B Number' instead", "Use the columns under “Your calls” instead."),
+        ("Name the right one: --price-columns rate=NAME", "Name the right one: use the columns under “Rate deck”."),
         ("name it with --theirs", "Name it with the “Supplier's calls” box."),
         ("calls--dates.csv has 3 rows", "calls--dates.csv has 3 rows."),
         ("my calls.csv: no rows", "my calls.csv: no rows."),
