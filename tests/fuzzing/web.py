@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl
 from ledger.cdr import QualityMethod
 from ledger.codec import encode
 from ledger.commitment import PRIVATE_FIELDS
-from ledger.errors import EncodingError, FieldError
+from ledger.errors import ConfigError, EncodingError, FieldError
 from ledger.readable_json import parse_json, to_readable
 from ledgerd.api.record_parsing import _parts_of_json
 from ledgerd.api.records.filters import read_filters
@@ -22,6 +22,7 @@ from ledgerd.client.node_requests import Answer, is_temporary, json_of_success
 from ledgerd.http.errors import ApiError
 from ledgerd.http.form_fields import parse_form
 from ledgerd.http.messages import TokenCheck, check_query
+from ledgerd.settlement.profiles import format_profile, parse_profile
 from tests.fuzzing.target import Target
 from tests.ledger.record_samples import good_record
 from tests.ledgerd.http.test_http_server import Peer, post
@@ -112,6 +113,15 @@ def check_events(data: bytes) -> None:
         reader.read(line)
 
 
+PROFILE = b'country = "44"\nwhere = ["trunk=a"]\nincrement = "60/1"\ntimezone = "UTC"\n[columns]\ncalled = "B"\n'
+
+
+def check_profile(data: bytes) -> None:
+    """Read a supplier profile, which must stay the same when it is saved and read again."""
+    profile = parse_profile(data, "profile")
+    assert parse_profile(format_profile(profile).encode(), "profile") == profile
+
+
 TARGETS: Final = (
     Target("http-server", lambda: [GET, CHUNKED, post(b"x=1") + post(b""), post(b"x", "/forbidden")], check_server),
     Target("http-form", lambda: [b"caller=%2b44&call_id=1%40a+b&id=", b"caller=\xc3\xa9"], check_form),
@@ -122,4 +132,5 @@ TARGETS: Final = (
     Target("json-record", records, check_record, (EncodingError,)),
     Target("client-answer", lambda: [json.dumps(PROBLEM).encode(), b'{"final":{"height":1}}'], check_answer),
     Target("client-events", lambda: [EVENTS], check_events),
+    Target("supplier-profile", lambda: [PROFILE], check_profile, (ConfigError,)),
 )
