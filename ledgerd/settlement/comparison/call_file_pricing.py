@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from ledger.errors import ConfigError
+from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.call_matching import remove_duplicates
 from ledgerd.settlement.comparison.call_file import CallFile
 from ledgerd.settlement.comparison.call_selection import exclude_calls, select_own_calls, selection_sql
@@ -29,7 +30,7 @@ from ledgerd.settlement.prices.price_conditions import (
 from ledgerd.settlement.prices.price_list import PriceList, load_price_list
 from ledgerd.settlement.prices.price_list_reader import DeckTerms
 from ledgerd.settlement.prices.rating import price_calls
-from ledgerd.settlement.reading.assumptions import SECONDS, Alternative, Guess, Totals
+from ledgerd.settlement.reading.assumptions import MATERIAL_SHARE, SECONDS, Alternative, Guess, Totals
 from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.reading.progress import report_progress
 from ledgerd.settlement.reading.reconciliation import (
@@ -51,6 +52,8 @@ if TYPE_CHECKING:
     from ledgerd.settlement.reading.file_reading import FileReading
 
 RATING_BY_LRN: Final = "rating by LRN"
+PORTED_RATE_FACTOR: Final = 20
+"""A ported number may cost this many times the average rate."""
 MEMORY_MIB: Final = 3_000
 """Default memory limit of DuckDB; half of the machine's memory if that is less."""
 
@@ -183,11 +186,21 @@ class PricedFiles:
         if not having or not (choice == "lrn" if choice else is_stated):
             return False
         for name in self.sides.keys() - having:
-            self.db.execute(f"""ALTER TABLE {name} ADD COLUMN lrn BIGINT;
-                UPDATE {name} SET lrn = ported.lrn
-                FROM (SELECT number, mode(lrn) AS lrn FROM {having[0]} GROUP BY number) ported
-                WHERE ported.number = {name}.number""")
+            self._copy_routing_numbers(having[0], name)
         return True
+
+    def _copy_routing_numbers(self, source: str, name: str) -> None:
+        """Give the calls of a file without LRNs those that the other file has for the same numbers."""
+        self.db.execute(f"""ALTER TABLE {name} ADD COLUMN lrn BIGINT;
+            UPDATE {name} SET lrn = ported.lrn
+            FROM (SELECT number, mode(lrn) AS lrn FROM {source} GROUP BY number) ported
+            WHERE ported.number = {name}.number""")
+        is_unknown = f"number // 10000000000 = 1 AND number NOT IN (SELECT number FROM {source})"
+        count, talk_ms, total_ms = self.first_row(f"""SELECT count(*) FILTER ({is_unknown}),
+            sum(talk_ms) FILTER ({is_unknown}), sum(talk_ms) FROM {name} WHERE talk_ms > 0""")
+        if count and talk_ms * PORTED_RATE_FACTOR > MATERIAL_SHARE * total_ms:
+            calls = f"{format_count(count, 'call')} that only {self.sides[name].file.file} has"
+            self._guesses.append(Guess(RATING_BY_LRN, f"the LRN is unknown for {calls}, so the dialled number is used"))
 
     # -- results -----------------------------------------------------------------------------------------------------
 

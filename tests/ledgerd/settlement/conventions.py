@@ -119,7 +119,7 @@ class Month:
         talk_s = min(1 + int(random.expovariate(1 / self.mean_s)), 3000) if random.random() < 0.8 else 0
         extensions = (str(random.randrange(1100, 6200)), str(random.randrange(1100, 6200)))
         caller, called = {"inbound": (other, own), "internal": extensions}.get(kind, (own, other))
-        lrn = (PORTED_TO if random.random() < 0.3 else called) if called[0] == "1" and len(called) == 11 else ""
+        lrn = (PORTED_TO if int(called) % 3 == 0 else called) if called[0] == "1" and len(called) == 11 else ""
         start = self.first + timedelta(seconds=random.randrange(self.span_s))
         return Call(start, random.randrange(2, 15), talk_s, caller, called, kind, lrn)
 
@@ -289,6 +289,9 @@ def judge(seed, folder):
         return "right" if not is_exact or rated == [count["rated"] for count in counts] else f"rated {rated}: {counts}"
     if not any(assumption.is_provisional for assumption in price_guesses(guesses, Choices(), totals, evaluate)):
         return f"silently wrong: {totals} instead of {expected}"
+    if any("LRN is unknown" in guess.reading for guess in guesses):
+        # No option can supply what neither file has.
+        return "flagged"
     options = {name: value for export in exports for name, value in export.options().items()}
     orders = {export.date_order() for export in exports} - {None}
     answered = evaluate(Choices(**options, dates=orders.pop() if len(orders) == 1 else ""))

@@ -131,3 +131,10 @@ def test_an_answer_time_that_the_duration_contradicts_is_doubted(tmp_path):
     with rate_calls(*write(tmp_path, ours=["connect,end,called,seconds", *rows], deck=DECK), Choices()) as files:
         (guess,) = files.guesses()
     assert guess.alternatives[0].options == {"ours_columns": {"talk": "seconds"}}
+
+
+def test_the_lrn_of_one_file_serves_both_and_an_unknown_one_is_doubted(tmp_path):
+    numbers, deck = [f"+1212555010{at}" for at in range(4)], "LRN prefix,rate,increment\n1212,0.01,1/1\n1605,0.20,1/1\n"
+    result = report(tmp_path, [f"{HEADER},lrn", *calls(numbers[:3], ",6055550100")], [HEADER, *calls(numbers)], deck)
+    assert (result["amount_ours"], result["amount_theirs"], result["provisional"]) == ("0.60", "0.61", True)
+    assert result["notes"][0].startswith("the LRN is unknown for 1 call that only theirs.csv has")
