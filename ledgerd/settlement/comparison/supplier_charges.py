@@ -174,12 +174,14 @@ def _find_charge_columns(file: CallFile) -> list[Column]:
         return named
     talks = file.sample_durations_ms()
     # A price may be that of the call or of a minute.
-    named = [column for column in named if not _MAY_BE_RATE.search(column.name) or _grows_with(column, talks)]
+    named = [column for column in named if not _MAY_BE_RATE.search(column.name) or _follows_duration(column, talks)]
     unnamed = (
         column for column in file.roles.free() if not file.roles.is_suggested(column) and column not in durations
     )
     decimals = (column for column in unnamed if any(re.search(r"[0-9][.,][0-9]{2}", cell) for cell in column.filled))
-    return named or [c for c in decimals if _has_amounts(c) and _grows_with(c, talks) and not _is_duration(c, talks)]
+    return named or [
+        c for c in decimals if _has_amounts(c) and _follows_duration(c, talks) and not _is_duration(c, talks)
+    ]
 
 
 def _amounts(column: Column) -> list[float | None]:
@@ -192,10 +194,16 @@ def _has_amounts(column: Column) -> bool:
     return any(amounts) and len(amounts) >= FITTING_SHARE * len(column.filled) and not column.is_counted_time
 
 
-def _grows_with(column: Column, talks: list[int | None]) -> bool:
-    pairs = [(talk, amount) for talk, amount in zip(talks, _amounts(column), strict=True) if talk and amount]
+def _follows_duration(column: Column, talks: list[int | None]) -> bool:
+    """Return whether a column's values grow with the duration, or are zero for exactly the unanswered calls."""
+    rows = list(zip(talks, _amounts(column), strict=True))
+    pairs = [(talk, amount) for talk, amount in rows if talk and amount]
     if len(pairs) < CALLS_MIN:
         return False
+    # If short calls are billed as whole minutes, their charges do not grow.
+    unanswered = [amount for talk, amount in rows if not talk]
+    if set(unanswered) == {0} and len(pairs) + len(unanswered) == len(rows):
+        return True
     ranks = [list(map(partial(bisect_left, sorted(values)), values)) for values in zip(*pairs, strict=True)]
     try:
         return correlation(ranks[0], ranks[1]) >= CORRELATION_MIN

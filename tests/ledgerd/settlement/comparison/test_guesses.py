@@ -138,3 +138,9 @@ def test_the_lrn_of_one_file_serves_both_and_an_unknown_one_is_doubted(tmp_path)
     result = report(tmp_path, [f"{HEADER},lrn", *calls(numbers[:3], ",6055550100")], [HEADER, *calls(numbers)], deck)
     assert (result["amount_ours"], result["amount_theirs"], result["provisional"]) == ("0.60", "0.61", True)
     assert result["notes"][0].startswith("the LRN is unknown for 1 call that only theirs.csv has")
+
+
+def test_a_charge_without_a_known_name_is_zero_for_unanswered_calls(tmp_path):
+    unanswered = calls(LONDON[:1], ",0.00", "2026-11-10 12:{:02}:00", seconds=0)
+    result = report(tmp_path, [HEADER, *calls(LONDON)], [f"{HEADER},hinta", *calls(LONDON, ",0.12"), *unanswered])
+    assert (result["amount_theirs"], result["amount_charged"]) == ("0.36", "0.72")
