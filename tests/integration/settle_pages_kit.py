@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import cast
 
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
+from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.page_service import PageService
 from tests.ledgerd.settlement.live_days import Carrier
 
@@ -20,6 +21,8 @@ class Alone:
         self.signer = self
 
     def get(self, path: str) -> dict[str, object]:
+        if path.startswith("/v1/records/"):
+            return {"record_key": "ab" * 16}
         assert path == "/v1/members"
         return {"members": [{"member_id": "alfa"}, {"member_id": "bravo"}]}
 
@@ -30,6 +33,13 @@ class Alone:
         return None
 
 
+class Agent:
+    """An agent that has erased the caller of every call."""
+
+    def post(self, _path: str, _body: bytes, **_: str) -> dict[str, object]:
+        return {"caller": None, "callee": "+33123456789", "call_id": "1@alfa.example"}
+
+
 def pages_of(carrier: Carrier, folder: Path) -> PageService:
     """Return what answers for a carrier."""
-    return PageService(carrier.tables, cast("SettlementClient", Alone()), folder)
+    return PageService(carrier.tables, cast("SettlementClient", Alone()), folder, AgentQueries([Agent()]))
