@@ -301,7 +301,7 @@ class CallFile:
             pairs = [(span, talk or 0) for span, talk in zip(spans, source.durations_ms, strict=True) if span]
             shorter = sum(talk < span - 2000 for span, talk in pairs)
             is_named = source.evidence and "talk" not in self.roles.by_content
-            is_duration = is_named or sum(abs(talk - span) <= 1000 for span, talk in pairs) > len(pairs) / 4
+            is_duration = is_named or sum(abs(talk - span) <= 1000 for span, talk in pairs) > len(pairs) / 2
             if source.column is not None and is_duration and shorter > len(pairs) // 50:
                 other = Alternative(f"they are in {source.column.name}", self.column_option("talk", source.column))
                 reading = f"durations in {self.file} are taken from the times of answer and end"
