@@ -70,6 +70,13 @@ def find_hangup(
         has_guess = session_s or expects_reports
         wait_ms = min(session_s * 1000 + timers.GUESS_MS, timers.LOST_MS) if has_guess else timers.LOST_MS
         return Hangup(alive_ms, Side.UNKNOWN, wait_ms, Doubt.NO_BYE)
+    # A rejected BYE did end the call if a party no longer knows the dialog, or if the reports stopped with it.
+    byes = [
+        bye._replace(wait_ms=min(bye.wait_ms, timers.UNCONFIRMED_MS))
+        if gone_ms >= bye.time_ms or (expects_reports and report_ms + SILENT_MEDIA_MS >= bye.time_ms)
+        else bye
+        for bye in byes
+    ]
     # A certain end counts before a doubtful one; a BYE without a response only if no other was accepted much later.
     accepted_ms = min((bye.time_ms for bye in byes if bye.is_accepted), default=0)
     byes = [bye for bye in byes if bye.is_accepted or bye.time_ms + timers.RETRY_MS >= accepted_ms]

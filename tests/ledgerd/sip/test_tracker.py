@@ -527,3 +527,22 @@ def test_cdr_of_a_call_with_strange_text_can_be_read() -> None:
     (call,) = calls = mirror.calls.pop_ended(START_MS + 400_000) or mirror.calls.pop_ended(START_MS + 400_000)
     assert len(make_cdr(call)) < 4000
     assert len(calls) == 1
+
+
+@pytest.mark.parametrize(
+    ("last_report_s", "update_code", "is_over"),
+    [(0, 0, False), (20, 0, False), (60, 0, True), (90, 0, False), (0, 481, True), (0, 200, False)],
+)
+def test_rejected_bye_ends_the_call_if_other_evidence_agrees(
+    last_report_s: int, update_code: int, is_over: bool
+) -> None:
+    mirror = Mirror()
+    begin(mirror)
+    mirror.answer(5)
+    for at_s in range(10, last_report_s + 1, 5):
+        mirror.report(at_s, DESK, REPORT)
+    exchange(mirror, "2 BYE", 62, 403)
+    if update_code:
+        exchange(mirror, "3 UPDATE", 70, update_code)
+    ended = [(seconds(call)[2], doubts(call)) for call in mirror.ended(120)]
+    assert ended == ([(62, "unconfirmed_bye")] if is_over else [])
