@@ -122,39 +122,41 @@ class FileOptions:
         return Profile() if self.profile is None else read_profile(self.profile)
 
 
-def prepare_call_files(sources: Sequence[str], period: str, folder: Path, option: str) -> list[Path]:
-    """Return the paths of call files. Calls of a database or capture are written to a file in ``folder``.
+def prepare_call_files(sources: Sequence[str], period: str, folder: Path, option: str) -> tuple[list[Path], list[str]]:
+    """Return the paths of call files, and notes on calls that are missing from them or uncertain.
 
+    Calls of a database or capture are written to a file in ``folder``.
     Raises ConfigError, or EncodingError for a capture that cannot be read.
     """
     from ledgerd.cdr.databases.address import is_database_address, parse_database_address
 
-    return [
+    prepared = [
         _export_database(parse_database_address(place, where=option), period, folder, option)
         if is_database_address(place)
         else _export_if_capture(Path(place), folder / f"{option.strip('-')}-{number}")
         for number, place in enumerate(sources)
     ]
+    return [path for path, _ in prepared], [note for _, notes in prepared for note in notes]
 
 
-def _export_if_capture(path: Path, folder: Path) -> Path:
+def _export_if_capture(path: Path, folder: Path) -> tuple[Path, list[str]]:
     from ledgerd.cli.reading_progress import reading_progress
     from ledgerd.settlement.file_formats.capture_calls import export_capture_calls, is_capture_file
 
     if not is_capture_file(path):
-        return path
+        return path, []
     folder.mkdir()
     with path.open("rb") as stream, reading_progress(stream, path.name) as read:
         try:
             exported = export_capture_calls(read, folder / f"{path.name}.csv")
         except EncodingError as error:
             raise EncodingError(error.sentence().removeprefix("file: "), where=str(path)) from None
-    for note in exported.notes:
-        typer.echo(f"{path.name}: {note}", err=True)
-    return exported.file
+    summary, *doubts = (f"{path.name}: {note}" for note in exported.notes)
+    typer.echo(summary, err=True)
+    return exported.file, doubts
 
 
-def _export_database(address: DatabaseAddress, period: str, folder: Path, option: str) -> Path:
+def _export_database(address: DatabaseAddress, period: str, folder: Path, option: str) -> tuple[Path, list[str]]:
     from ledgerd.settlement.file_formats.database_calls import export_database_calls
     from ledgerd.settlement.periods import parse_period
 
@@ -164,9 +166,7 @@ def _export_database(address: DatabaseAddress, period: str, folder: Path, option
     place = folder / option.strip("-")
     place.mkdir(exist_ok=True)
     exported = export_database_calls(address, parse_period(period, "--period"), place)
-    for note in exported.notes:
-        typer.echo(f"{exported.file.name}: {note}", err=True)
-    return exported.file
+    return exported.file, [f"{exported.file.name}: {note}" for note in exported.notes]
 
 
 def parse_column_names(texts: list[str] | None, option: str) -> dict[str, str]:

@@ -106,9 +106,10 @@ def files(
     # A database has its own time zone, in which the period was already applied.
     choices = at.to_choices(period="" if any(map(is_database_address, (*ours, *theirs))) else period)
     with TemporaryDirectory(prefix="ledger-settle-") as folder:
-        our_files = prepare_call_files(ours, period, Path(folder), "--ours")
-        their_files = prepare_call_files(theirs, period, Path(folder), "--theirs")
-        with closing(ComparisonReport(our_files, their_files, prices or None, choices)) as result:
+        our_files, our_notes = prepare_call_files(ours, period, Path(folder), "--ours")
+        their_files, their_notes = prepare_call_files(theirs, period, Path(folder), "--theirs")
+        notes = [*our_notes, *their_notes]
+        with closing(ComparisonReport(our_files, their_files, prices or None, choices, source_notes=notes)) as result:
             reports.write(
                 figures=result.to_json,
                 write_differences=lambda file: write_differences_csv(result.comparison, file),

@@ -76,9 +76,20 @@ class ComparisonReport:
     """
 
     def __init__(
-        self, ours: Files, theirs: Files, price_list: Files | None, choices: Choices, *, has_details: bool = False
+        self,
+        ours: Files,
+        theirs: Files,
+        price_list: Files | None,
+        choices: Choices,
+        *,
+        has_details: bool = False,
+        source_notes: Sequence[str] = (),
     ) -> None:
-        """Compare the files, and again for each guess that they leave open. Raises ConfigError."""
+        """Compare the files, and again for each guess that they leave open. Raises ConfigError.
+
+        source_notes: what is missing or uncertain in files that were made from a capture or a database.
+        """
+        self._source_notes = source_notes
 
         def evaluate(other: Choices) -> Totals:
             with _compare(ours, theirs, price_list, other) as comparison:
@@ -130,7 +141,8 @@ class ComparisonReport:
     @cached_property
     def notes(self) -> list[str]:
         """Return the open assumptions, and what else is unusual."""
-        return [*assumption_sentences(self.assumptions, is_provisional=True), *comparison_notes(self.comparison)]
+        provisional = assumption_sentences(self.assumptions, is_provisional=True)
+        return [*provisional, *self._source_notes, *comparison_notes(self.comparison)]
 
     def to_report(self, rows: int = SHOWN_ROWS) -> Report:
         """Return the report, with at most ``rows`` destinations and calls in each table."""

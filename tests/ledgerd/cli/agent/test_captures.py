@@ -83,3 +83,15 @@ def test_a_capture_is_compared_with_a_partners_file(capture: Path) -> None:
         70,
     )
     assert figures["seconds_ours"] in {10, 11}
+
+
+@pytest.mark.parametrize("has_bye", [True, False])
+def test_uncertain_calls_are_in_the_notes_of_a_comparison(has_bye: bool, capture: Path) -> None:
+    sip, *audio = call_with_audio(START_MS)
+    capture.write_bytes(capture_of(sip if has_bye else sip[:-2], *audio))
+    summary = capture.with_name("summary.json")
+    words = ["files", "--ours", str(capture), "--theirs", str(capture), "--json", str(summary)]
+    done = CliRunner().invoke(settle.app, words)
+    assert done.exit_code == 0, done.output
+    for text in (done.stdout, " ".join(json.loads(summary.read_text())["notes"])):
+        assert ("calls.pcap: calls whose record is uncertain" in text) is not has_bye
