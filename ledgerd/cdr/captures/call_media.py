@@ -24,7 +24,9 @@ from ledgerd.sip.calls import Call, Doubt
 from ledgerd.sip.messages import Audio
 
 MARGIN_MS: Final = 5_000
-"""How long audio may go on after a BYE, or take to begin after the last message of a call that has none."""
+"""How long audio may go on after a BYE."""
+LATE_AUDIO_MS: Final = 60_000
+"""How long audio may take to begin after the last message of a call without a BYE."""
 RTP_HEADER_BYTES: Final = 12
 
 
@@ -79,7 +81,7 @@ def _overlap(one: RtpStream, other: RtpStream) -> bool:
 def _during(call: Call, streams: Iterable[RtpStream]) -> list[RtpStream]:
     """Return the streams that began during a call and ended with it. Ports are reused by other calls."""
     is_open = Doubt.NO_BYE in call.doubts
-    last_begin_ms = call.end_ms + MARGIN_MS * is_open
+    last_begin_ms = call.end_ms + LATE_AUDIO_MS * is_open
     return [
         stream
         for stream in streams

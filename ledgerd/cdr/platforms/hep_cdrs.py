@@ -21,6 +21,7 @@ from ledger.errors import FieldError
 from ledger.models.delay import total_us
 from ledger.models.quality_rating import Network, delay_budget
 from ledger.models.rounding import divide_half_up
+from ledger.rules.mos_method_rules import EMODELS
 from ledgerd.cdr.platforms.base import U32_MAX, Adapter, DocumentKind
 from ledgerd.cdr.platforms.codec_names import find_codecs
 from ledgerd.cdr.platforms.fields import Fields, Values, check_options, parse_pairs
@@ -147,8 +148,9 @@ def _quality(observer: Observer, text: str) -> SourceQuality | None:
 
 
 def _measured_qualities(values: Values, codec: str) -> list[SourceQuality]:
-    """Return what the caller and the callee heard, by the fields ``rtp_a`` and ``rtp_b``, to be rated by G.107."""
-    qualities = []
+    """Return what the caller and the callee heard, by the fields ``rtp_a`` and ``rtp_b``, to be rated later."""
+    qualities, codecs = [], find_codecs(codec)
+    is_ratable = any(row.row in model.impairments for row in codecs for model in EMODELS)
     for observer, name in ((Observer.CALLER, "rtp_a"), (Observer.CALLEE, "rtp_b")):
         figures = Values(parse_pairs(values.text(name)), values.notes)
         expected, lost, events, jitter_us, rtt_us = (
@@ -157,12 +159,12 @@ def _measured_qualities(values: Values, codec: str) -> list[SourceQuality]:
         )
         if lost >= expected:
             continue
-        loss_ppm, codecs = divide_half_up(PPM * lost, expected), find_codecs(codec)
+        loss_ppm = divide_half_up(PPM * lost, expected)
         quality = SourceQuality(
             observer,
             samples=1,
             average=SourceQualityReading(0, rtt_us or None, jitter_us, loss_ppm),
-            method=QualityMethod.G107,
+            method=QualityMethod.G107 if is_ratable else QualityMethod.SIMPLIFIED,
             one_way_us=total_us(delay_budget(codecs[0], Network(rtt_us, jitter_us, loss_ppm))) if codecs else None,
             packets_expected=expected,
             packets_lost=lost,

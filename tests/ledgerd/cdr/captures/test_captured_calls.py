@@ -170,3 +170,25 @@ def test_a_call_without_a_bye_lasts_as_long_as_its_audio() -> None:
     sip, *both_ways = call_with_audio()
     (call,), _ = read_capture(capture_of(sip[:-2], *both_ways))
     assert (call.end_ms - call.answer_ms, "uncertain record: no_bye" in call.notes) == (9980, True)
+
+
+def test_a_call_without_a_bye_ends_with_audio_that_began_late() -> None:
+    sip = call_with_audio()[0][:-2]
+    begin_ms = sip[-1].time_ms + 22_000
+    (call,), _ = read_capture(capture_of(sip, audio(GATEWAYS[0], CUSTOMER, begin_ms, 501)))
+    assert call.end_ms == begin_ms + 10_000
+
+
+@pytest.mark.parametrize("payload_type", [9, 18], ids=["G.722", "G.729"])
+def test_a_codec_without_confirmed_values_is_rated_by_the_simplified_formula(payload_type: int) -> None:
+    sip, to_caller, _ = call_with_audio()
+    size = 12 + (160 if payload_type == 9 else 20)
+    packets = [each._replace(payload=bytes([0x80, payload_type]) + each.payload[2:size]) for each in to_caller]
+    (whole,), _ = read_capture(capture_of(sip, packets))
+    (lossy,), _ = read_capture(capture_of(sip, [each for number, each in enumerate(packets) if number % 20 != 7]))
+    good, bad = (
+        build_record(call, CarrierProfile(bytes(32)), [bytes(32)] * 7).record.quality for call in (whole, lossy)
+    )
+    assert (good.method, bad.method) == (QualityMethod.SIMPLIFIED,) * 2
+    assert good.mean.mos_milli > 4300
+    assert bad.mean.mos_milli < 4100
