@@ -56,7 +56,7 @@ _KAMAILIO: Final = _columns("cdr_id src_username dst_username call_start_time du
 _ASTERISK: Final = _columns("calldate src dst channel dstchannel duration billsec disposition uniqueid")
 _FUSIONPBX: Final = _columns("xml_cdr_uuid caller_id_number start_epoch start_stamp billmsec hangup_cause")
 _CGRATES: Final = _columns("cgrid run_id origin_id tor setup_time answer_time usage")
-_A2BILLING: Final = _columns("uniqueid sessionid starttime stoptime sessiontime calledstation src terminatecauseid")
+_A2BILLING: Final = _columns("uniqueid sessionid starttime sessiontime calledstation src terminatecauseid")
 _ASTPP: Final = _columns("uniqueid accountid callerid callednum billseconds disposition callstart")
 KNOWN_TABLES: Final = (
     KnownTable("OpenSIPS", "acc", "opensips", _OPENSIPS, "time", is_local=True, failures_table="missed_calls"),

@@ -58,6 +58,7 @@ from ledgerd.cdr.platforms.kamailio_tolerant import (
 from ledgerd.cdr.platforms.leg_by_trunk import parse_leg
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, SourceQuality, SourceQualityReading
 from ledgerd.cdr.platforms.rtpengine_formulas import method_of_options
+from ledgerd.cdr.redundant_figures import compare_durations
 
 try:
     from ledgerd.cdr._usual_records import CdrChecker
@@ -234,7 +235,7 @@ def _make_call(
         qualities=_qualities(values, method),
         raw=raw.decode(),
         leg=parse_leg(text("leg", "")),
-        notes=tuple(notes),
+        notes=(*notes, *_compare_duration(values, (setup_ms, answer_ms, end_ms))),
         request_uri=text("ruri", ""),
         is_mistyped=is_mistyped,
     )
@@ -322,6 +323,14 @@ def _times(values: Mapping[str, str]) -> tuple[int, int, int, int]:
         expected = f"at most {limit_ms} ms, and not a day before"
         raise FieldError("not the beginning of this call", where=name, expected=expected, actual=f"{setup_ms} ms")
     return min(setup_ms, limit_ms), start_ms if answered else 0, end_ms, sip_code
+
+
+def _compare_duration(values: Mapping[str, str], times: tuple[int, int, int]) -> list[str]:
+    """Return a note if ``duration`` contradicts the times. Without a BYE, it lasts until the dialog's timeout."""
+    seconds = values.get("duration", "").partition(".")[0]
+    if not seconds.isdecimal() or len(seconds) > 10 or _is_without_bye(values, times[1]):
+        return []
+    return compare_durations(times, talk_ms=1000 * int(seconds))
 
 
 def _is_without_bye(values: Mapping[str, str], answer_ms: int) -> bool:

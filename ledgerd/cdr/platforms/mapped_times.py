@@ -65,7 +65,9 @@ def find_times(mapping: CdrMapping, values: RowValues, order: DateOrder = "") ->
         name: _read_time(clock, values, order, order_by_id, is_optional=name in optional)
         for name, clock in mapping.clocks.items()
     }
-    durations = _Durations(*(_duration_ms(mapping, name, values, is_optional=name in optional) for name in SPANS))
+    if written.get("end") and "setup" in written and mapping.clocks["setup"].is_fallback:
+        written["setup"] = None
+    durations, stated_talk_ms = _read_durations(mapping, values, optional)
     if answered == _RESPONSE_OK:
         answered = "true" if durations.talk == 0 else ""
     is_missed = answered == "false" or (not answered and durations.talk == 0)
@@ -98,8 +100,17 @@ def find_times(mapping: CdrMapping, values: RowValues, order: DateOrder = "") ->
     # end.
     times = times._replace(answer_ms=times.end_ms) if answered == "true" and not times.answer_ms else times
     times = refine_times(times, durations.duration, durations.talk, step_ms)
-    values.notes += compare_durations(times, talk_ms=durations.talk, duration_ms=durations.duration, step_ms=step_ms)
+    talk_ms = durations.talk if stated_talk_ms is None else stated_talk_ms
+    values.notes += compare_durations(times, talk_ms=talk_ms, duration_ms=durations.duration, step_ms=step_ms)
     return RowTimes(times, step_ms)
+
+
+def _read_durations(mapping: CdrMapping, values: RowValues, optional: frozenset[str]) -> tuple[_Durations, int | None]:
+    """Return the durations from which times may be calculated, and the talk time if it is only to be compared."""
+    is_check_only = "talk" in mapping.durations and mapping.durations["talk"].is_check_only
+    optional = optional | {"talk"} if is_check_only else optional
+    durations = _Durations(*(_duration_ms(mapping, name, values, is_optional=name in optional) for name in SPANS))
+    return (durations._replace(talk=None), durations.talk) if is_check_only else (durations, None)
 
 
 def _check_talk_time(mapping: CdrMapping, durations: _Durations, step_ms: int) -> None:

@@ -131,6 +131,8 @@ class TimeSource:
     the next day."""
     epoch_in: ColumnSource | None
     """An identifier that contains the start of the call: see the module ``identifier_times``."""
+    is_fallback: bool = False
+    """The setup time is only read in rows without an end time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,6 +148,8 @@ class QuantitySource:
     """The quantity is a duration, whose text may show its own unit, as in ``0:05:36``."""
     parts: tuple[QuantitySource, ...] = ()
     """The quantities that have to be added to get this one; empty if it has a column of its own."""
+    is_check_only: bool = False
+    """The duration is compared with the times, and never used to calculate one."""
 
     @property
     def is_clock(self) -> bool:
@@ -290,7 +294,8 @@ class _MappingParser(TomlTables):
             raise self.error("call.call_id", "missing", expected="the column that identifies the call")
         if {"group", "variant"} <= mapping.sources.keys():
             raise self.error("call", "group and variant are mutually exclusive", expected="one of them")
-        times, durations = set(mapping.clocks), set(mapping.durations)
+        times = set(mapping.clocks)
+        durations = {name for name, span in mapping.durations.items() if not span.is_check_only}
         known = times | durations | ({"duration"} if {"ringing", "talk"} <= durations else set())
         has_end = "end" in times or {"setup", "duration"} <= known or {"answer", "talk"} <= known
         has_setup = "setup" in times or "answer" in times or {"end", "duration"} <= known
@@ -360,7 +365,7 @@ class _MappingParser(TomlTables):
         if not isinstance(value, dict) or not isinstance(value.get("time"), str):
             expected = 'a table with column and time: "epoch", "epoch-ms", "epoch-us", "iso", or "%Y-%m-%d %H:%M:%S"'
             raise self.error(key, "no form of the time", expected=expected, actual=value)
-        source = self._source(field, value, key, ("time", "timezone", "next_day", "epoch_in"))
+        source = self._source(field, value, key, ("time", "timezone", "next_day", "epoch_in", "fallback"))
         form = value["time"]
         if form not in CLOCKS and form != "iso" and "%" not in form:
             expected = "epoch, epoch-ms, epoch-us, iso, or a format with %"
@@ -374,13 +379,20 @@ class _MappingParser(TomlTables):
             if field != "setup":
                 raise self.error(f"{key}.epoch_in", "an identifier tells when a call began", expected="on setup")
             epoch_in = self._source("epoch_in", {"column": value["epoch_in"], "optional": True}, f"{key}.epoch_in")
-        return TimeSource(source, form, zone, next_day, epoch_in)
+        is_fallback = self.flag(value, "fallback", default=False, key=key)
+        if is_fallback and field != "setup":
+            raise self.error(f"{key}.fallback", "only the setup time can be a fallback", expected="on setup")
+        return TimeSource(source, form, zone, next_day, epoch_in, is_fallback=is_fallback)
 
     def _duration_source(self, field: str, value: Any) -> QuantitySource:
         key, table = f"call.{field}", value if isinstance(value, dict) else {}
         is_sum = self.flag(table, "sum", default=False, key=key)
-        value = {name: each for name, each in table.items() if name != "sum"} if table else value
-        span = replace(self._quantity_source(field, value, key, SPAN_UNITS, "s"), is_span=True)
+        is_check_only = self.flag(table, "check_only", default=False, key=key)
+        if is_check_only and field != "talk":
+            raise self.error(f"{key}.check_only", "only the talk time can be check-only", expected="on talk")
+        value = {name: each for name, each in table.items() if name not in {"sum", "check_only"}} if table else value
+        span = self._quantity_source(field, value, key, SPAN_UNITS, "s")
+        span = replace(span, is_span=True, is_check_only=is_check_only)
         if not is_sum:
             return span
         if len(span.source.columns) < 2 or span.source.join is not None:

@@ -26,6 +26,7 @@ from ledgerd.cdr.platforms.leg_by_trunk import parse_leg
 from ledgerd.cdr.platforms.local_times import CallTimes
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
 from ledgerd.cdr.platforms.row_documents import split_json_lines
+from ledgerd.cdr.redundant_figures import compare_durations
 
 NAME: Final = "opensips"
 
@@ -67,6 +68,8 @@ def read_event(method: QualityMethod, document: bytes) -> SourceCall:
     # BYE.
     is_missed = event == EVENT_MISSED or duration_ms is None or (not event and sip_code >= 300 and not bye_from)
     times = _missed_times(values, sip_code, duration_ms) if is_missed else _answered_times(values, duration_ms or 0)
+    if not is_missed and (stated_s := values.raw_text("duration") or "").isdecimal() and len(stated_s) <= 10:
+        notes += compare_durations(times, talk_ms=1000 * int(stated_s))
     # opensips.cfg saves the sender of each BYE, so an empty field means that there was none.
     is_without_bye = not is_missed and values.contains_field("bye_from") and not bye_from
     ended_by = released_by_code(sip_code) if is_missed else ReleasedBy.NETWORK if is_without_bye else None
