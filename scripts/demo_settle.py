@@ -107,9 +107,9 @@ class Carrier:
         token = self._run("ledgerd.cli.ledgerctl", "token", "new", "settle", "--role", "private", "--file", str(tokens))
         (self.home / "agent-token").write_text(token)
 
-    def page(self, date: str) -> str:
-        """Return where a billing analyst of this carrier sees a day."""
-        return f"{self.node.place.url}/#/settlement?period={date}"
+    def page(self) -> str:
+        """Return the address of this carrier's first settlement page."""
+        return f"{self.node.place.url}/#/settlement"
 
     def analyst_token(self) -> str:
         """Return a token for that page."""
@@ -264,7 +264,7 @@ class Settlement:
             self.screen.say(
                 f"{carrier.name:<5} {carrier.node.place.url}  to run ledger-settle as {carrier.name}: . {variables}"
             )
-            self.screen.say(f"      in a browser: {carrier.page(self.date)}  token: {carrier.analyst_token()}")
+            self.screen.say(f"      in a browser: {carrier.page()}  token: {carrier.analyst_token()}")
         pids = " ".join(str(one.process.pid) for one in self.nodes if one.process)
         self.screen.say(f"stop it with: kill {pids}; then remove {self.folder}")
 
