@@ -31,6 +31,12 @@ PastPeriod = Annotated[
 AcceptUnpriced = Annotated[
     int, typer.Option(metavar="COUNT", min=0, help="Sign although up to this many calls have no price.")
 ]
+AcceptDifference = Annotated[
+    str, typer.Option(metavar="AMOUNT", help="Sign although your records of some calls differ by up to this.")
+]
+AcceptUnexplained = Annotated[
+    str, typer.Option(metavar="AMOUNT", help="Sign although up to this amount does not follow from the records.")
+]
 
 
 def account(partner: Partner, at: SettlementOptionsWithJson) -> None:
@@ -87,16 +93,24 @@ def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) 
         typer.echo(f"Recorded differently: {one.calls:,} of the calls, by {one.amount} {one.currency} in total.")
 
 
-def send(partner: Partner, period: PastPeriod, at: SettlementOptions, accept_unpriced: AcceptUnpriced = 0) -> None:
+def send(
+    partner: Partner,
+    period: PastPeriod,
+    at: SettlementOptions,
+    accept_difference: AcceptDifference = "",
+    accept_unpriced: AcceptUnpriced = 0,
+    accept_unexplained: AcceptUnexplained = "",
+) -> None:
     """Send a partner your statement of a period, and record its digest on the chain."""
     from ledgerd.settlement.accounts.views import Approval
     from ledgerd.settlement.documents.balance import describe_balance, statement_gaps, statement_lines
     from ledgerd.settlement.ledger.statements import send_statement
     from ledgerd.settlement.live.account_calls import read_left_out
 
+    approval = Approval(current_user(), "", accept_difference, accept_unpriced, accept_unexplained)
     days, settlement = parse_period_days(period), at.open()
     with open_database_copy(at.folder, settlement) as tables, _naming_options():
-        sent = send_statement(settlement, tables, partner, days, Approval(current_user(), unpriced=accept_unpriced))
+        sent = send_statement(settlement, tables, partner, days, approval)
         gaps = [*statement_gaps(sent.details), *read_left_out(tables, days)]
     typer.echo(f"Sent to {partner}: {describe_balance(sent.statement, sent.details)}")
     _print_lines(statement_lines(sent.statement, sent.details))
@@ -109,14 +123,9 @@ def agree(
     partner: Partner,
     period: PastPeriod,
     at: SettlementOptions,
-    accept_difference: Annotated[
-        str, typer.Option(metavar="AMOUNT", help="Agree although your records of some calls differ by up to this.")
-    ] = "",
+    accept_difference: AcceptDifference = "",
     accept_unpriced: AcceptUnpriced = 0,
-    accept_unexplained: Annotated[
-        str,
-        typer.Option(metavar="AMOUNT", help="Agree although the statement deviates from its sender's records by this."),
-    ] = "",
+    accept_unexplained: AcceptUnexplained = "",
     digest: Annotated[str, typer.Option(help="Agree only to the statement whose digest begins with this.")] = "",
     force: Annotated[
         bool, typer.Option("--force", help="Like --accept-difference, for any amount. All other checks still apply.")

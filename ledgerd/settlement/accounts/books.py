@@ -123,6 +123,7 @@ class RateChange(NamedTuple):
 
     height: int
     first_day: int
+    is_notice: bool = False
 
 
 @dataclass(frozen=True)
@@ -177,10 +178,11 @@ class Books:
         """Return the statement that billed a call of a day, as it has been since block ``height``; None if none has."""
         return next((each for each in self.statements_for(day) if each.height >= height), None)
 
-    def has_new_rates(self, day: int, since_height: int) -> bool:
+    def has_new_rates(self, day: int, since_height: int, *, with_notices: bool = True) -> bool:
         """Return whether rates that may apply to a day have changed after a block."""
+        changes = (change for change in self.rate_changes if with_notices or not change.is_notice)
         # A billing day may reach into the next day in UTC, by which rates begin.
-        return any(change.height > since_height and change.first_day <= day + 1 for change in self.rate_changes)
+        return any(change.height > since_height and change.first_day <= day + 1 for change in changes)
 
     def open_parts(self, days: Days) -> list[Days]:
         """Return the runs of days in a period that no statement has closed."""

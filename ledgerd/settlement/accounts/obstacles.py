@@ -60,6 +60,20 @@ def find_gaps(draft: Draft) -> Iterator[Obstacle]:
         yield Obstacle("unpriced", text[0].lower() + text[1:], hint, "unpriced", str(draft.unpriced.calls))
 
 
+def find_unconfirmed(draft: Draft, threshold: Threshold) -> Iterator[Obstacle]:
+    """Yield the obstacles for amounts that rest on the partner's figures alone, whichever carrier sends."""
+    for currency, amount in sorted(draft.repriced.items()):
+        if round_total(amount) > round_total(threshold.limit(draft.entries, currency)):
+            value = format_total(amount)
+            text = f"new prices add {Decimal(value):,} {currency} to differences for which the partner's records count"
+            yield Obstacle("difference", text, "Dispute the calls, or accept this", "difference", value)
+    for currency, amount in sorted(draft.unconfirmed.items()):
+        if round_total(amount):
+            value = format_total(amount)
+            text = f"your records do not confirm {Decimal(value):,} {currency} in the calls of the partner's claims"
+            yield Obstacle("unexplained", text, "Check the calls of the disputes, or accept this", "unexplained", value)
+
+
 def known_differences(draft: Draft, threshold: Threshold) -> list[KnownDifference]:
     """Return the differences between the two carriers' records, in each currency."""
     return [

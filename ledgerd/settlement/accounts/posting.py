@@ -14,8 +14,8 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from ledgerd.settlement.accounts.books import NOTHING, Basis, Books, CallGroup, Sums
-from ledgerd.settlement.accounts.entries import ENTRIES_MAX, SIDES, Cause, Entry, Side
-from ledgerd.settlement.accounts.rulings import DecidedCall, decide_calls, lump_sum
+from ledgerd.settlement.accounts.entries import ENTRIES_MAX, SIDES, Cause, Entry, Side, other_side
+from ledgerd.settlement.accounts.rulings import DecidedCall, decide_calls, lump_sum, unnamed_gain
 from ledgerd.settlement.periods import Days
 
 
@@ -39,6 +39,12 @@ class Draft(NamedTuple):
     lacks_terms: bool
     height: int
     """The last block that changed a call of its period or of a closed one."""
+    billed_height: int
+    """The block by which each call that it charges for had a record."""
+    repriced: dict[str, int]
+    """By currency: how much more we lose by differences that we have accepted, because their prices have changed."""
+    unconfirmed: dict[str, int]
+    """By currency: what the partner gains by figures in its claims that our records cannot confirm."""
 
 
 class _Key(NamedTuple):
@@ -88,6 +94,8 @@ class _Poster:
         """What the other calls are worth now, less everything that was billed for calls."""
         self._disputes = Counter[tuple[bytes, _Key]]()
         """What disputes add to the calls, less what was billed for them."""
+        self._revalued = Counter[_Key]()
+        """By how much the adjustments change the amounts of calls that were billed before."""
         self._notes = {note.reference: note for note in books.notes}
         unreadable = {group.day for group in books.groups if not group.currency}
         self._final = {
@@ -141,9 +149,10 @@ class _Poster:
 
     def _post_disputes(self) -> None:
         """Post the difference between the decided cost of calls and the amount at which they are posted as calls."""
-        replaced = set[CallGroup]()
+        replaced, shares = set[CallGroup](), Counter[bytes]()
         for call in self._decided:
             ruling, group = call.ruling, call.group
+            shares[ruling.dispute_id] += call.share
             day = ruling.day if group is None else group.day
             days = self._period_of(day)
             if days is None:
@@ -157,7 +166,7 @@ class _Poster:
                 replaced.add(group)
         for ruling in self._books.rulings:
             if (days := self._period_of(ruling.day)) is not None:
-                amount = lump_sum(ruling, self._basis_of(ruling.day).sender)
+                amount = lump_sum(ruling, self._basis_of(ruling.day).sender, shares[ruling.dispute_id])
                 self._disputes[ruling.dispute_id, _Key(days, ruling.opener, ruling.currency)] += amount
 
     def _posted_amount(self, call: DecidedCall, day: int, days: Days) -> int:
@@ -200,10 +209,11 @@ class _Poster:
         """Yield the lines for the calls of one direction in a closed period."""
         last_height = max(each.height for each in self._books.statements_for(key.days[0]))
         has_new_rates = self._books.has_new_rates(key.days[1], last_height)
-        causes = self._causes[key]
+        causes, self._revalued[key] = self._causes[key], changed.amount
         if causes and (changed.calls or changed.seconds):
             # Calls that were billed before have changed: their old amount is taken back in the same line.
             new, changed = new.plus(changed), NOTHING
+            self._revalued[key] = new.amount
             causes |= Cause.RATE if has_new_rates else Cause(0)
         if new.calls or new.amount or new.unpriced > 0:
             yield _make_entry(key, causes, new)
@@ -243,4 +253,57 @@ class _Poster:
             unpriced = unpriced.plus(Sums(doubtful.unpriced, doubtful.unpriced_seconds))
         height = max((max(group.heights) for group in self._books.groups if self._period_of(group.day)), default=0)
         lacks_terms = any(not group.currency for group in new_groups)
-        return Draft(entries, dict(differences), unpriced, waiting, lacks_terms, height)
+        charged = (group for group in new_groups if group.counted(self._basis).amount)
+        billed_height = max((min(filter(None, group.heights)) for group in charged), default=0)
+        doubts = self._repriced(entries, new_groups), self._unconfirmed(entries)
+        return Draft(entries, dict(differences), unpriced, waiting, lacks_terms, height, billed_height, *doubts)
+
+    def _loss(self, charged_by: Side, amount: int) -> int:
+        """Return what a charge costs us; 0 if it is in our favour."""
+        return max(0, -amount if charged_by == self._books.own else amount)
+
+    def _repriced(self, entries: Sequence[Entry], new_groups: Sequence[CallGroup]) -> dict[str, int]:
+        """Return what new prices add to differences for which the partner's record counts already.
+
+        Accepting a difference, or giving up a claim, is a decision about an amount. The price of a call that only the
+        partner recorded is even the partner's word alone.
+        """
+        partner, totals = other_side(self._books.own), Counter[str]()
+        decided, posted = {call.group for call in self._decided}, {(one.days, one.charged_by) for one in entries}
+        accepted, revalued, new = Counter[_Key](), Counter[_Key](), set(new_groups)
+        for key, amount in self._revalued.items():
+            revalued[key] = self._loss(key.charged_by, amount)
+        for group in self._books.groups:
+            days = self._period_of(group.day)
+            if days is None or group.outcome != "differs" or group in decided:
+                continue
+            key = _Key(days, group.charged_by, group.currency)
+            if group in new:
+                revalued[key] -= group.apart
+            elif self._basis_of(group.day, max(group.heights)).sender == partner:
+                accepted[key] += group.apart
+        for key, amount in (accepted & revalued).items():
+            totals[key.currency] += amount
+        for call in self._decided:
+            conceded = call.group if call.ruling.outcome == "lapsed" and call.ruling.opener != partner else None
+            if conceded is not None and (self._period_of(conceded.day), call.charged_by) in posted:
+                more = self._loss(call.charged_by, call.cost - call.claimed.amounts[partner])
+                totals[conceded.currency] += min(more, conceded.apart)
+        return dict(+totals)
+
+    def _unconfirmed(self, entries: Sequence[Entry]) -> dict[str, int]:
+        """Return what the partner's settled claims on this statement give it beyond their result, on its word alone."""
+        own, totals = self._books.own, Counter[str]()
+        posted = {entry.reference for entry in entries}
+        theirs = {
+            ruling.dispute_id: ruling
+            for ruling in self._books.rulings
+            if ruling.outcome == "settled" and ruling.opener != own and ruling.dispute_id in posted
+        }
+        for ruling in theirs.values():
+            if self._basis_of(ruling.day).sender != own:
+                totals[ruling.currency] += max(0, -unnamed_gain(ruling))
+        for call in self._decided:
+            if call.ruling.dispute_id in theirs and call.group is not None and call.group.recorded[own].unpriced:
+                totals[call.ruling.currency] += self._loss(call.charged_by, call.claimed.amounts[own])
+        return dict(+totals)

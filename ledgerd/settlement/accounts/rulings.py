@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from ledgerd.settlement.accounts.books import Basis, Books, CallGroup, ClaimedCall, Ruling
 from ledgerd.settlement.accounts.entries import Side, other_side
+from ledgerd.settlement.periods import DAYS_MAX
 
 
 class DecidedCall(NamedTuple):
@@ -24,6 +25,8 @@ class DecidedCall(NamedTuple):
     group: CallGroup | None
     """The call in our books; None if they do not have it as an answered call."""
     cost: int
+    share: int = 0
+    """Its part of the dispute's result, in the opener's favour."""
 
     @property
     def charged_by(self) -> Side:
@@ -43,26 +46,36 @@ def decide_calls(books: Books) -> Iterator[DecidedCall]:
             records = [record for record in claimed.records if record is not None]
             if not taken.isdisjoint(records):
                 continue
-            taken.update(records)
             group = next((groups[record] for record in records if record in groups), None)
+            if _has_false_currency(books, ruling, group):
+                continue
+            taken.update(records)
             if ruling.outcome == "settled":
                 charged_by = (claimed if group is None else group).charged_by
                 price = _respondent_price(books, ruling, claimed, group)
-                yield DecidedCall(ruling, claimed, group, price + (share if charged_by == ruling.opener else -share))
+                cost = price + (share if charged_by == ruling.opener else -share)
+                yield DecidedCall(ruling, claimed, group, cost, share)
             elif ruling.outcome == "lapsed" and group is not None and _is_as_claimed(group, claimed):
                 yield DecidedCall(ruling, claimed, group, group.counted(Basis(other_side(ruling.opener))).amount)
 
 
-def lump_sum(ruling: Ruling, sender: Side) -> int:
+def lump_sum(ruling: Ruling, sender: Side, posted: int) -> int:
     """Return what a settled dispute gives the opener besides the cost of the calls that it names.
 
     That is the result of a claim about no calls. A claim by release 1.0.0 may also have more calls than it names:
     these are on the statement of ``sender`` by its own records.
+
+    posted: the shares of the calls that the dispute decides. If it names others, which an earlier dispute has decided,
+    the opener still gets no more than the result.
     """
     if ruling.outcome != "settled":
         return 0
-    unnamed = ruling.whole - sum(_gain(call, ruling.opener) for call in ruling.calls)
-    return ruling.result - sum(_shares(ruling)) - (unnamed if sender == ruling.opener else 0)
+    return ruling.result - max(sum(_shares(ruling)), posted) - (unnamed_gain(ruling) if sender == ruling.opener else 0)
+
+
+def unnamed_gain(ruling: Ruling) -> int:
+    """Return what the opener claims for calls that it does not name."""
+    return ruling.whole - sum(_gain(call, ruling.opener) for call in ruling.calls)
 
 
 def _gain(call: ClaimedCall, opener: Side) -> int:
@@ -88,12 +101,25 @@ def _respondent_price(books: Books, ruling: Ruling, claimed: ClaimedCall, group:
     """
     respondent = other_side(ruling.opener)
     if group is None:
-        return claimed.amounts[respondent]
+        is_forgotten = max(ruling.day - DAYS_MAX, 0) < books.final_before_day
+        return claimed.amounts[respondent] if is_forgotten else 0
     recorded = group.recorded[respondent]
     may_differ = recorded.unpriced or group.heights[respondent] > ruling.height
-    if may_differ or books.has_new_rates(group.day, ruling.height):
+    if may_differ or _has_new_agreement(books, ruling, group):
         return claimed.amounts[respondent]
     return recorded.amount
+
+
+def _has_new_agreement(books: Books, ruling: Ruling, group: CallGroup) -> bool:
+    """Return whether a call's price may have changed since a claim. A rate notice never changes the past."""
+    return books.has_new_rates(group.day, ruling.height, with_notices=False)
+
+
+def _has_false_currency(books: Books, ruling: Ruling, group: CallGroup | None) -> bool:
+    """Return whether a claim is in another currency than its call. It has the currency of the statement it names."""
+    if group is None or group.currency in {"", ruling.currency}:
+        return False
+    return not _has_new_agreement(books, ruling, group)
 
 
 def _is_as_claimed(group: CallGroup, claimed: ClaimedCall) -> bool:

@@ -18,7 +18,13 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis, Books, RateChange
 from ledgerd.settlement.accounts.entries import SIDES, Cause, Entry
 from ledgerd.settlement.accounts.lines import ID_DIGITS_SHOWN
-from ledgerd.settlement.accounts.obstacles import Threshold, find_disagreements, find_gaps, find_overlap
+from ledgerd.settlement.accounts.obstacles import (
+    Threshold,
+    find_disagreements,
+    find_gaps,
+    find_overlap,
+    find_unconfirmed,
+)
 from ledgerd.settlement.accounts.posting import Draft, draft_statement
 from ledgerd.settlement.accounts.views import Obstacle
 from ledgerd.settlement.documents.account_messages import BillingTerms, default_billing
@@ -104,6 +110,7 @@ class AccountState:
         named = {record for ruling in rulings for call in ruling.calls for record in call.records if record}
         cut_offs, today = {statement.height for statement in self.history.agreed}, now_ms() // DAY_MS
         changes = [change for terms in self.terms for change in terms.changes if change.is_rate]
+        notices = {sent.id for terms in self.terms for sent in terms.notices}
         return replace(
             self.closed,
             groups=read_call_groups(self.tables, self.partner, self.own, cut_offs=cut_offs, named=named, today=today)
@@ -111,7 +118,7 @@ class AccountState:
             else [],
             rulings=rulings,
             notes=[case.entry for case in self.notes if case.entry is not None],
-            rate_changes=[RateChange(change.height, change.first_day) for change in changes],
+            rate_changes=[RateChange(change.height, change.first_day, change.key in notices) for change in changes],
             final_before_day=self.final_before_day,
         )
 
@@ -165,13 +172,17 @@ class AccountState:
             return [overlap]
         if timing := list(self.find_timing_obstacles(days)):
             return timing
-        obstacles = [*self._find_missing_awards(), *find_gaps(draft)]
+        threshold = self.threshold_on(days[1])
+        obstacles = [*self._find_missing_awards(), *find_gaps(draft), *find_unconfirmed(draft, threshold)]
         if sum(entry.causes == Cause.CALLS for entry in draft.entries) > len(SIDES):
             hint = "Settle the days before and after the change separately"
             obstacles.append(Obstacle("terms", "the currency changes within this period", hint))
         if received is not None:
-            threshold, is_outdated = self.threshold_on(days[1]), self._has_changed_since(received, draft)
+            is_outdated = self._has_changed_since(received, draft)
             obstacles += find_disagreements(draft, received.entries, threshold, is_outdated=is_outdated)
+            if draft.billed_height > received.cut_off and all(obstacle.code != "stale" for obstacle in obstacles):
+                text = "the statement is out of date: some of its calls were recorded after it was made"
+                obstacles.append(Obstacle("stale", text, "Ask the partner for a new statement, or send yours"))
         elif len(draft.entries) == len(SIDES) and not any(days[0] <= one.day <= days[1] for one in self.books.groups):
             obstacles.append(Obstacle("empty", "this period has no calls, and there are no adjustments"))
         return sorted(obstacles, key=lambda obstacle: bool(obstacle.accept))

@@ -21,7 +21,7 @@ from ledger.state.statements import DAYS_KEPT, DAYS_KEPT_OF_MONTHS, StatementDig
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.accounts.entries import SIDES, other_side
-from ledgerd.settlement.accounts.obstacles import find_overlap, is_lifted
+from ledgerd.settlement.accounts.obstacles import find_overlap, find_unconfirmed, is_lifted
 from ledgerd.settlement.accounts.posting import Draft
 from ledgerd.settlement.accounts.views import Approval, Obstacle
 from ledgerd.settlement.documents.account_messages import (
@@ -127,6 +127,9 @@ def send_draft(
     """Send our statement of a period, even if it has gaps: they are stated on it. Raises LedgerError."""
     draft, partner = account.draft(days, Basis(account.own)), account.partner
     raise_first(each for each in account.find_obstacles(days, draft) if each.code in {"overlap", "terms"})
+    if not overrides:
+        # The partner could agree at once to a statement that is sent only for a dispute.
+        raise_first(find_unconfirmed(draft, account.threshold_on(days[1])))
     _check_age(days)
     details = StatementDetails(
         height=account.height,

@@ -177,7 +177,7 @@ class ServiceWorld:
 
     def send(self, side: int, days: Days) -> bool:
         try:
-            send_statement(*self._of(side), days)
+            send_statement(*self._of(side), days, ACCEPT_DIFFERENCES)
         except Obstructed as error:
             assert [obstacle.code for obstacle in error.obstacles] in (["overlap"], ["empty"])  # noqa: PT017
             return False
