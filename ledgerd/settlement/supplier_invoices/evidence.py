@@ -15,6 +15,7 @@ from ledgerd.settlement.prices.increments import COMMON_INCREMENTS, PER_MINUTE, 
 from ledgerd.settlement.reading.assumptions import Alternative, Guess
 from ledgerd.settlement.supplier_invoices.call_sums import CallSums
 from ledgerd.settlement.supplier_invoices.explanation import InvoiceStyle, LineSums, price_deviation
+from ledgerd.settlement.supplier_invoices.invoice_file import AMOUNT_COLUMN
 
 USAGE_GAP_MAX: Final = 0.15
 """A reading whose minutes are further from the invoice's than this share is never confirmed by it."""
@@ -157,4 +158,5 @@ def unit_guesses(fit: Fit, guesses: Sequence[Guess], *, is_unit_given: bool) -> 
 
 def may_adopt(guess: Guess, alternative: Alternative) -> bool:
     """Return whether the invoice may decide for an alternative. It may not if that could hide an overcharge."""
-    return guess.subject != INCREMENT and alternative.options.get("rate_unit") not in {"second", "increment"}
+    is_higher_rate = alternative.options.get("rate_unit") in {"second", "increment"}
+    return guess.subject not in {INCREMENT, AMOUNT_COLUMN} and not is_higher_rate

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ledger.errors import ConfigError
 from ledgerd.settlement.prices.destination_names import parse_destination_name
+from ledgerd.settlement.supplier_invoices.billing_period import find_dates
 from ledgerd.tables.amounts import CURRENCY, CURRENCY_SIGNS
 
 if TYPE_CHECKING:
@@ -176,7 +177,8 @@ def _join_words(words: Sequence[Word], space_ends: Sequence[float] | None, size:
     for index, (before, word) in enumerate(pairwise(words)):
         gap, last = (word.left - before.right) / size, phrases[-1]
         is_joined = gap < SPACE_MAX if space_ends is None else word.left - space_ends[index] < 0.15 * size
-        if last.is_number and word.is_number:
+        # "01 Nov" looks like a number with its unit, and is followed by its year.
+        if last.is_number and word.is_number and not find_dates(f"{last.text} {word.text}"):
             is_joined &= bool(_THOUSANDS.search(f"{before.text} {word.text}"))
         if is_joined:
             phrases[-1] = Word(f"{last.text} {word.text}", last.left, word.right)
