@@ -89,7 +89,11 @@ def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) 
     _print_review(found)
     if found.our_payments:
         typer.echo(f"By your records: {describe_payments(found.our_payments)}")
-    for one in found.differences:
+    _print_differences(found)
+
+
+def _print_differences(review: StatementReview) -> None:
+    for one in review.differences:
         typer.echo(f"Recorded differently: {one.calls:,} of the calls, by {one.amount} {one.currency} in total.")
 
 
@@ -104,6 +108,7 @@ def send(
     """Send a partner your statement of a period, and record its digest on the chain."""
     from ledgerd.settlement.accounts.views import Approval
     from ledgerd.settlement.documents.balance import describe_balance, statement_gaps, statement_lines
+    from ledgerd.settlement.ledger.account_views import review_statement
     from ledgerd.settlement.ledger.statements import send_statement
     from ledgerd.settlement.live.account_calls import read_left_out
 
@@ -111,11 +116,13 @@ def send(
     days, settlement = parse_period_days(period), at.open()
     with open_database_copy(at.folder, settlement) as tables, _naming_options():
         sent = send_statement(settlement, tables, partner, days, approval)
+        found = review_statement(settlement, tables, partner, days, ours=True)
         gaps = [*statement_gaps(sent.details), *read_left_out(tables, days)]
     typer.echo(f"Sent to {partner}: {describe_balance(sent.statement, sent.details)}")
     _print_lines(statement_lines(sent.statement, sent.details))
     for gap in gaps:
         typer.echo(f"{gap.text}.")
+    _print_differences(found)
     typer.echo(f"{partner} agrees with:\n  ledger-settle balance agree {settlement.member_id} {period}")
 
 

@@ -49,8 +49,12 @@ function reviewView(review, disputes, session, onSigned) {
   const related = disputes.filter((dispute) => dispute.partner === partner && (references.has(dispute.id) || (dispute.first_day <= review.last_day && review.first_day <= dispute.last_day)));
   const isSignable = state === "draft" || state === "received";
   const origin = state === "draft" ? "Not sent yet" : review.made_by === own ? "Sent by you" : `Sent by ${partner}`;
+  const heading = pageHeading(`Statement with ${partner}, ${periodName(period)}`);
+  // A draft of a period that is partly closed has no meaningful figures.
+  const overlap = state === "draft" && review.obstacles.find((obstacle) => obstacle.code === "overlap");
+  if (overlap) return [heading, h("p", { class: "banner warn" }, explanation(overlap))];
   return [
-    pageHeading(`Statement with ${partner}, ${periodName(period)}`),
+    heading,
     h("p", { class: "lead" }, periodTag(state), ` ${origin}. Calls from ${f.dayName(review.first_day)} to ${f.dayName(review.last_day)}, ${review.time_zone}.`),
     isSignable ? null : review.obstacles.map((obstacle) => h("p", { class: "banner warn" }, explanation(obstacle))),
     amountsPanel(review, own), linesPanel(review, own), doubtsPanel(review),
@@ -130,12 +134,16 @@ function linesPanel(review, own) {
     table("Lines of the statement", columns, rows, { hidden: true }));
 }
 
-function doubtsPanel({ partner, period, differences, gaps, state }) {
+function doubtsPanel({ partner, period, differences, gaps, state, lines, our_lines: ours }) {
+  // Late and corrected calls are listed and disputed in their own period.
+  const closed = new Set([...lines, ...ours].filter((line) => !line.reference && line.period !== period).map((line) => line.period));
   const differing = differences.filter((difference) => difference.calls);
   const items = differing.map(({ calls, amount, currency, threshold }) => h("li", null,
     `${f.plural(calls, "call")} recorded differently, worth ${money(amount, currency)}`, isZero(threshold) ? ". " : ` (the agreed threshold is ${amountText(threshold, currency)}). `,
     h("a", { href: viewUrl("settlement", { period, partner, order: "largest" }) }, "Show them"),
-    state === "agreed" ? null : [" · ", h("a", { href: viewUrl("settlement/open", { partner, period }) }, "Open a dispute")]));
+    state === "agreed" ? null : [" · ", h("a", { href: viewUrl("settlement/open", { partner, period }) }, "Open a dispute")],
+    [...closed].map((other) => [` · Calls of ${periodName(other)}: `, h("a", { href: viewUrl("settlement", { period: other, partner, order: "largest" }) }, "show"),
+      ", ", h("a", { href: viewUrl("settlement/open", { partner, period: other }) }, "dispute")])));
   return section("Differences and gaps", null, items.length ? h("ul", { class: "gaps" }, items) : null, gaps.length ? gapList(gaps, partner) : null,
     items.length + gaps.length ? null : h("p", { class: "empty-note" }, state === "agreed" ? "No calls were left out of this statement." : "None: both carriers' records agree, and every call has a price."));
 }

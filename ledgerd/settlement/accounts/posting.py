@@ -254,7 +254,7 @@ class _Poster:
         height = max((max(group.heights) for group in self._books.groups if self._period_of(group.day)), default=0)
         lacks_terms = any(not group.currency for group in new_groups)
         charged = (group for group in new_groups if group.counted(self._basis).amount)
-        billed_height = max((min(filter(None, group.heights)) for group in charged), default=0)
+        billed_height = max((min(filter(None, group.heights), default=0) for group in charged), default=0)
         doubts = self._repriced(entries, new_groups), self._unconfirmed(entries)
         return Draft(entries, dict(differences), unpriced, waiting, lacks_terms, height, billed_height, *doubts)
 

@@ -85,7 +85,17 @@ class Obstacle(msgspec.Struct, frozen=True):
     """A reason why a statement cannot be signed as it is."""
 
     code: Literal[
-        "not-over", "overlap", "empty", "terms", "unread", "waiting", "stale", "unpriced", "difference", "unexplained"
+        "not-over",
+        "overlap",
+        "supersedes",
+        "empty",
+        "terms",
+        "unread",
+        "waiting",
+        "stale",
+        "unpriced",
+        "difference",
+        "unexplained",
     ]
     text: str
     hint: str = ""
@@ -215,3 +225,5 @@ class PostedCall(NamedTuple):
     """By the record that counts. A dispute's line on the statement comes on top of it."""
     is_late: bool
     """It was recorded or corrected after the period's statement was made, and is billed by an adjustment."""
+    is_adjusted: bool = False
+    """Whether it belongs to a closed period, and is part of one of the statement's adjustments."""

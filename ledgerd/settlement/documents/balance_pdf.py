@@ -62,7 +62,8 @@ def render_balance_pdf(
     _write_row(page, [f"Calls from {review.first_day} to {review.last_day}, {review.time_zone}"], _FULL, colour=_SOFT)
     _write_row(page, [STATES[review.state]], _FULL, is_bold=True, colour=_GOOD if review.state == "agreed" else _WARN)
     for obstacle in review.obstacles if review.state == "agreed" else ():
-        _write_row(page, [f"Do not pay: {obstacle.text}."], _FULL, is_bold=True, colour=_WARN)
+        warning = obstacle.hint if obstacle.code == "supersedes" else "Do not pay"
+        _write_row(page, [f"{warning}: {obstacle.text}."], _FULL, is_bold=True, colour=_WARN)
     page.ln(3)
     _write_row(page, members, _PARTIES, size=11, is_bold=True, has_rule=True)
     if any(names[member] != member for member in members):

@@ -7,10 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import Final, Literal
+from itertools import chain, repeat
+from typing import Any, Final, Literal
 
 import msgspec
 
+from ledger.errors import ConfigError
 from ledger.state.agreements import pair_of
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis, Books, CallGroup
@@ -105,6 +107,8 @@ def review_statement(
         left_out = read_left_out(account.tables, days)
         if (agreed := _review_agreed(account.history, account.closed, partner, days, left_out)) is not None:
             return agreed
+        if not account.terms:
+            raise ConfigError("there is no agreement with this partner", where=partner)
         sent = None if ours else account.history.latest_pending().get(days)
         is_received = sent is not None and sent.basis.sender != account.own
         draft = account.draft(days, Basis(account.own) if sent is None else sent.basis)
@@ -170,7 +174,7 @@ def last_agreed(history: StatementHistory, days: Days) -> SentStatement | None:
 def _review_agreed(
     history: StatementHistory, closed: Books, partner: str, days: Days, left_out: Sequence[Gap]
 ) -> StatementReview | None:
-    """Return the agreed statement of a period. If another one supersedes it, that is its obstacle."""
+    """Return the agreed statement of a period. If it supersedes another, or the reverse, that is its obstacle."""
     sent = last_agreed(history, days)
     if sent is None:
         return None
@@ -178,6 +182,14 @@ def _review_agreed(
     wider = [each.days for each in closed.in_force if overlaps(each.days, days) and each.days != days]
     texts = [f"the agreed statement of {format_period(other)} supersedes this one" for other in wider]
     obstacles = [Obstacle("overlap", text, "Pay by that statement only") for text in texts]
+    replaced = [
+        each.days
+        for each in closed.statements
+        if not wider and overlaps(each.days, days) and each.digest != sent.digest and each not in closed.in_force
+    ]
+    if replaced:
+        text = f"this statement supersedes what was agreed for {', '.join(map(format_period, sorted(set(replaced))))}"
+        obstacles.append(Obstacle("supersedes", text, "Deduct earlier payments"))
     return msgspec.structs.replace(review, gaps=[*review.gaps, *left_out], obstacles=obstacles)
 
 
@@ -203,12 +215,18 @@ def find_agreed(
 def iter_posted_calls(
     settlement: SettlementClient, tables: DatabaseReader, partner: str, days: Days, *, ours: bool = False
 ) -> Iterator[PostedCall]:
-    """Yield the answered calls of a period, priced as on the statement that ``review_statement`` returns."""
+    """Yield the answered calls of a period, priced as on the statement that ``review_statement`` returns.
+
+    They are followed by the late and corrected calls of closed periods that the statement bills.
+    """
     history, own = read_history(settlement, partner, tables), member_index(settlement.member_id, partner)
     members = pair_of(settlement.member_id, partner)
     sent = last_agreed(history, days) or (None if ours else history.latest_pending().get(days))
     basis = Basis(own) if sent is None else sent.basis
-    for start_ms, is_incoming, destination, outcome, currency, height, *sides in iter_calls(tables, partner, days):
+    closed = Books(own, statements=history.agreed)
+    adjusted = _iter_adjusted(tables, partner, closed, days, sent)
+    for is_adjusted, row in chain(zip(repeat(False), iter_calls(tables, partner, days)), zip(repeat(True), adjusted)):
+        start_ms, is_incoming, destination, outcome, currency, height, *sides = row
         charged_by = own if is_incoming else other_side(own)
         record, seconds, price = sides[:3] if basis.counts(charged_by, outcome) == own else sides[3:]
         prices = [None if each is None else format_price(to_call_units(each)) for each in (sides[2], sides[5], price)]
@@ -227,4 +245,20 @@ def iter_posted_calls(
             seconds=seconds or 0,
             price=prices[2] if record and (seconds or price is not None) else format_price(0),
             is_late=sent is not None and height > sent.cut_off,
+            is_adjusted=is_adjusted,
         )
+
+
+def _iter_adjusted(
+    tables: DatabaseReader, partner: str, closed: Books, days: Days, sent: SentStatement | None
+) -> Iterator[tuple[Any, ...]]:
+    """Yield the late and corrected calls of closed periods that a statement bills. sent: None for a draft."""
+    digests = [each.digest for each in closed.in_force]
+    earlier = closed.in_force[: digests.index(sent.digest)] if sent and sent.digest in digests else closed.in_force
+    if sent is not None and sent.basis.is_legacy:
+        return
+    books = Books(closed.own, statements=earlier)
+    for period in (each.days for each in earlier if not overlaps(each.days, days)):
+        if sent is None or any(entry.days == period and entry.reference is None for entry in sent.entries):
+            billed_height = max(each.height for each in books.statements_for(period[0]))
+            yield from iter_calls(tables, partner, period, (billed_height, None if sent is None else sent.cut_off))

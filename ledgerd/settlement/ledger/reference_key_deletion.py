@@ -60,8 +60,13 @@ def request_reference_key_deletion(settlement: SettlementClient, partner: str, b
 
 def reference_keys_deleted_before(mail: Correspondence, member: str) -> int:
     """Return the day before which a member reported to have deleted all partner-reference keys; 0 without a report."""
-    said = [message.contents.forgotten for message in mail.others.values() if message.sender == member]
-    return max((each.before_day for each in said if each is not None), default=0)
+    # A report is never about later days: it would stop all adjustments of periods that have not even begun.
+    days = [
+        min(said.before_day, message.time_ms // DAY_MS + 1) if message.time_ms else said.before_day
+        for message in mail.others.values()
+        if message.sender == member and (said := message.contents.forgotten) is not None
+    ]
+    return max(days, default=0)
 
 
 def find_unsettled_calls(

@@ -80,6 +80,7 @@ def _csv_rows(review: StatementReview, calls: Iterable[PostedCall]) -> Iterator[
     for call in calls:
         payment, amount = payments.get(call.currency), Decimal(0)
         kind = "late call" if call.is_late else "unpriced call" if call.price is None else "call"
+        kind = "adjusted call" if call.is_adjusted else kind
         if kind == "call" and call.price is not None and payment is not None:
             amount = signed_amount(call.price, call.charged_by, payment)
             remaining[call.charged_by, call.currency] -= amount

@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from ledger.partner_references import DAY_MS
+from ledger.state.statements import StatementDigest
 from ledgerd.settlement.accounts.books import (
     Basis,
     BilledStatement,
@@ -19,8 +21,10 @@ from ledgerd.settlement.accounts.lines import balances
 from ledgerd.settlement.accounts.obstacles import Threshold, find_unconfirmed
 from ledgerd.settlement.accounts.posting import draft_statement
 from ledgerd.settlement.ledger import statements
+from ledgerd.settlement.ledger.reference_key_deletion import request_reference_key_deletion
 from ledgerd.settlement.ledger.statements import Obstructed
-from tests.ledgerd.settlement.accounts.steps import agree, claim, send, settle
+from ledgerd.settlement.periods import format_day
+from tests.ledgerd.settlement.accounts.steps import adjustments, agree, claim, review, send, settle
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, deck
 
 DAY, NEXT_DAY = "2027-01-30", "2027-01-31"
@@ -109,3 +113,28 @@ def test_a_statement_is_refused_if_its_calls_are_later_than_its_cut_off(pair: Ca
     send(pair, pair.beta, DAY)
     with pytest.raises(Obstructed, match="out of date"):
         agree(pair, pair.alpha, DAY, force=True)
+
+
+@pytest.mark.slow
+def test_a_report_of_deleted_keys_does_not_freeze_later_periods(pair: Carriers) -> None:
+    pair.start(deck("1.00"))
+    request_reference_key_deletion(pair.beta.client, "alpha", FIRST_DAY + 9_000)
+    pair.chain.now_ms += 10 * DAY_MS
+    day = pair.chain.now_ms // DAY_MS - 2
+    pair.call("a", day * DAY_MS, 600)
+    settle(pair, pair.beta, format_day(day))
+    pair.agree_terms(deck("0.50"), day)
+    assert adjustments(pair) == [(f"Rate changes of {format_day(day)}", "beta", "-5.00")]
+
+
+@pytest.mark.slow
+def test_overlapping_statements_that_were_agreed_at_once_mention_each_other(pair: Carriers) -> None:
+    pair.start(deck("1.00"))
+    pair.call("a", at(30), 60)
+    send(pair, pair.alpha, "2027-01")
+    digest = bytes.fromhex(review(pair, pair.beta, "2027-01").digest)
+    settle(pair, pair.beta, DAY)
+    pair.beta.client.submit_statement(StatementDigest("alpha", FIRST_DAY, FIRST_DAY + 30, digest))
+    for period, other in ((DAY, "2027-01 supersedes"), ("2027-01", f"supersedes what was agreed for {DAY}")):
+        (warning,) = review(pair, pair.alpha, period).obstacles
+        assert other in warning.text

@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 
 from ledger.errors import LedgerError
+from ledgerd.settlement.ledger.account_views import iter_posted_calls
 from ledgerd.settlement.ledger.statements import Obstructed
+from ledgerd.settlement.periods import parse_period_days
 from tests.ledgerd.settlement.accounts.steps import (
     account,
     adjustments,
@@ -93,6 +95,9 @@ def test_a_late_call_is_billed_once_on_the_next_statement(pair: Carriers) -> Non
     pair.call("b", at(32), 120)
     assert settle(pair, pair.alpha, "2027-02-01") == "alpha pays beta 52.00 EUR."
     assert adjustments(pair) == []
+    for period, expected in (("2027-02-01", [("2.0000", False), ("50.0000", True)]), ("2027-02-02", [])):
+        calls = iter_posted_calls(pair.beta.client, pair.beta.tables, "alpha", parse_period_days(period))
+        assert [(call.price, call.is_adjusted) for call in calls] == expected
 
 
 def test_agreed_periods_never_overlap(pair: Carriers) -> None:
