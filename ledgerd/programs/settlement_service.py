@@ -173,9 +173,16 @@ class SettlementFollower:
             self._log.warning("no agreement found", hint="The service takes one up as soon as it is accepted")
         self._matching.set_terms(agreed.terms)
         first_days = {link.member_id: link.day for link in sorted(links, key=lambda link: -link.day)}
-        start_rereading(self.tables, agreed.terms, first_days, partial(height_since, client))
+        start_rereading(
+            self.tables, agreed.terms, first_days, partial(height_since, client), partial(self._check_block, client)
+        )
         self._agreed, self._links = agreed, links
         self._is_stale, self.is_incomplete = False, bool(agreed.problems) or not links
+
+    def _check_block(self, client: Client, height: int) -> None:
+        """Raise LedgerError if a node has archived a block, or joined after it."""
+        with closing(self._open_blocks(client, height)) as blocks:
+            next(blocks, None)
 
     def _first_height(self, client: Client) -> int:
         """Return the first block that may have an agreement, a statement or a call with a partner."""

@@ -35,11 +35,13 @@ def start_rereading(
     terms: Sequence[PartnerTerms],
     first_key_days: Mapping[str, int],
     height_since: Callable[[int], int],
+    check_block: Callable[[int], None],
 ) -> None:
     """Remove the calls that new changes affect, and note that they have to be read again.
 
     first_key_days: for each partner, the first day whose records can be read. Earlier calls stay as they are.
     height_since: returns the first block at or after a time.
+    check_block: raises an error if the node does not have the blocks from a height on. Nothing is removed then.
     """
     changes, position = find_unapplied(tables, terms), tables.read_position()
     if not changes:
@@ -55,7 +57,7 @@ def start_rereading(
                 _remove_calls(tables, partner, first, last, floor)
                 heights.append(change.height)
         if heights:
-            _restart(tables, heights, height_since)
+            check_block(_restart(tables, heights, height_since))
 
 
 def _store_calendars(tables: CallDatabase, terms: Sequence[PartnerTerms]) -> None:
@@ -105,8 +107,8 @@ def _remove_calls(tables: CallDatabase, partner: str, first_day: int, last_day: 
         db.execute(query, named)
 
 
-def _restart(tables: CallDatabase, heights: Sequence[int], height_since: Callable[[int], int]) -> None:
-    """Begin with the first block that may have a removed record, or one of ``heights``.
+def _restart(tables: CallDatabase, heights: Sequence[int], height_since: Callable[[int], int]) -> int:
+    """Begin with the first block that may have a removed record, or one of ``heights``, and return its height.
 
     An agreement's own block is included, because the database of release 1.0.0 has none of the events since then.
     """
@@ -117,6 +119,7 @@ def _restart(tables: CallDatabase, heights: Sequence[int], height_since: Callabl
     ).fetchall()
     first_height = min(height_since(from_ms - EARLY_MS), *heights, pending or heights[0])
     tables.db.execute("UPDATE book.about SET reread_height = ?", [max(first_height, 1)])
+    return int(max(first_height, 1))
 
 
 def reread_height(tables: DatabaseReader) -> int | None:

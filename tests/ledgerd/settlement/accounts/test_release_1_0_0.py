@@ -17,22 +17,27 @@ import lzma
 from base64 import b64decode
 from itertools import count
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from ledger.crypto import PrivateKey
+from ledger.errors import StoreDamaged
 from ledgerd.settlement.documents.balance import balance_document
+from ledgerd.settlement.ledger.reference_key_deletion import delete_reference_keys
 from ledgerd.settlement.ledger.statements import Obstructed
 from tests.ledgerd.settlement.accounts.steps import account, adjustments, agree, review, settle
-from tests.ledgerd.settlement.carriers_kit import Carriers
+from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers
 
 DATA = Path(__file__).with_name("release-1.0.0")
 
 
-@pytest.mark.slow
-def test_an_upgraded_and_a_rebuilt_database_continue_the_account(
-    pair: Carriers, monkeypatch: pytest.MonkeyPatch
-) -> None:
+pytestmark = pytest.mark.slow
+CALLS = "SELECT start, seconds_ours, seconds_theirs, price_ours, price_theirs FROM book.call ORDER BY ALL"
+
+
+@pytest.fixture
+def written(pair: Carriers, monkeypatch: pytest.MonkeyPatch) -> dict:
     written, numbers = json.loads(lzma.decompress((DATA / "chain.json.xz").read_bytes())), count()
     monkeypatch.setattr(PrivateKey, "generate", lambda: PrivateKey.from_seed(b"test key %d" % next(numbers)))
     for one in (pair.beta, pair.alpha):
@@ -51,7 +56,27 @@ def test_an_upgraded_and_a_rebuilt_database_continue_the_account(
     (pair.beta.folder / "calls.duckdb").write_bytes(lzma.decompress((DATA / "beta.duckdb.xz").read_bytes()))
     pair.beta.restart()
     assert pair.beta.tables.fetch_rows("SELECT count(*) FROM book.call") == [(7,)]
+    return written
 
+
+def test_an_upgrade_keeps_calls_that_cannot_be_read_again(pair: Carriers, written: dict, monkeypatch) -> None:
+    calls = pair.beta.tables.fetch_rows(CALLS)
+    with monkeypatch.context() as patch:
+        patch.setattr(type(pair.beta.service), "_open_blocks", Mock(side_effect=StoreDamaged("archived")))
+        with pytest.raises(StoreDamaged):
+            pair.beta.service.catch_up()
+    assert pair.beta.tables.fetch_rows(CALLS) == calls
+    pair.beta.vault.clear()
+    delete_reference_keys(pair.beta.client.key_store, FIRST_DAY + 28)
+    (line,) = account(pair, pair.beta).adjustments
+    assert (line.period, line.amount) == ("2027-01-29", "-10.00")
+    # Without its number, the call at midnight cannot be matched again: that must be visible.
+    assert pair.beta.tables.fetch_rows(CALLS)[:6] == calls[:6]
+    assert [(one.calls, one.amount) for one in review(pair, pair.beta, "2027-02-01").differences] == [(1, "30.00")]
+    assert agree(pair, pair.beta, "2027-01-30") == "alpha pays beta 2.00 EUR."
+
+
+def test_an_upgraded_and_a_rebuilt_database_continue_the_account(pair: Carriers, written: dict) -> None:
     ours, theirs = (account(pair, one) for one in pair.both)
     assert [one.payments for one in ours.periods[1:]] == [one.payments for one in theirs.periods[1:]]
     assert {one.period: one.state for one in theirs.periods if "12" in one.period} == {
