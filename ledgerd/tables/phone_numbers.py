@@ -36,6 +36,8 @@ class DialPlan(NamedTuple):
     """Tech prefixes, or the digit for an outside line, which are removed first."""
     is_literal: bool = False
     """The user says that every number begins with its country code."""
+    has_plain_00: bool = False
+    """00 is followed by the country code, although the country's own prefixes begin with it, as 0019 in Australia."""
 
     def remove_prefix(self, digits: str) -> str:
         """Return a number without its tech prefix."""
@@ -72,6 +74,8 @@ class DialPlan(NamedTuple):
 def _rules(plan: DialPlan) -> tuple[tuple[str, str], ...]:
     """Return patterns, each with what is put before its group to make the number. The first that matches applies."""
     rules = [(r"\+([0-9]+)", "")]
+    if plan.has_plain_00:
+        rules.append(("00((?:1[2-9]|[2-9][0-9])[0-9]+)", ""))
     national = []
     if plan.country:
         from phonenumbers import PhoneMetadata, region_code_for_country_code

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property, lru_cache
+from itertools import islice
 from statistics import fmean
 from typing import Final, NamedTuple
 
@@ -26,6 +27,8 @@ CERTAIN_NUMBERS: Final = 5
 RIVAL_MARGIN: Final = 0.15
 """A reading whose average score is this close to the best is plausible too."""
 RIVALS_MAX: Final = 3
+RANGE_DIGITS: Final = 6
+"""National numbers that have this many first digits in common are of one range."""
 PREFIX_DIGITS_MAX: Final = 10
 PREFIXES_MAX: Final = 3
 NATIONAL_DIGITS_MAX: Final = 10
@@ -161,7 +164,16 @@ class NumberEvidence:
             abroad = self._fit(DialPlan(), same)
             if length > EXTENSION_DIGITS_MAX and (national >= abroad if is_short else national > abroad):
                 lengths.append(length)
-        return plan._replace(bare_lengths=tuple(lengths))
+        return plan._replace(bare_lengths=tuple(lengths), has_plain_00=self._has_plain_00(plan.country, bare))
+
+    def _has_plain_00(self, country: str, numbers: Sequence[str]) -> bool:
+        """Return whether numbers fit better with 00 as the international prefix than with the country's own ones."""
+        own, plain = DialPlan(country), DialPlan(country, has_plain_00=True)
+        abroad = (digits for digits in numbers if digits.startswith("00"))
+        differing = list(
+            islice((digits for digits in abroad if own.read(digits) != plain.read(digits)), SCORED_NUMBERS)
+        )
+        return self._fit(plain, differing) > self._fit(own, differing)
 
     def plan_for_callers(self, plan: DialPlan) -> DialPlan:
         """Return how to read the callers' numbers, given the plan for called numbers."""
@@ -205,12 +217,23 @@ class NumberEvidence:
         numbers += [digits for digits in callers if not complete_numbers([digits])][: len(numbers) // 4]
         fits = {country: fit(country) for country in dict.fromkeys(("", self.callers_country, *COUNTRIES))}
         rivals = [country for country, score in fits.items() if score >= max(fits.values()) - RIVAL_MARGIN]
+        rivals += [
+            country
+            for country in sorted(fits, key=lambda country: -fits[country])
+            if country and country not in rivals and self._fits_but_for_one_range(plans[country], numbers)
+        ]
         # If most numbers have a country code without a plus, the shorter ones are unlikely to lack it.
         is_international = not zero and 2 * len(complete_numbers(d for d in bare if d[0] != "1")) > len(bare)
         if max(fits.values()) < POSSIBLE + RIVAL_MARGIN or is_international:
             rivals = list(dict.fromkeys(("", *rivals)))
         guesses += self._country_guesses(rivals, numbers)
         return self._with_bare_lengths(plan._replace(country=rivals[0]))
+
+    def _fits_but_for_one_range(self, plan: DialPlan, numbers: Sequence[str]) -> bool:
+        """Return whether only one range speaks against a plan. It may be new, however many of its numbers are called."""
+        scores = self._scores(plan, numbers)
+        unassigned = {digits[:RANGE_DIGITS] for digits, score in zip(numbers, scores, strict=True) if score < VALID}
+        return min(scores) >= POSSIBLE and max(scores) >= VALID and len(unassigned) <= 1
 
     def _describe(self, country: str, example: str) -> str:
         reading = f"national numbers of country code {country}" if country else "written"

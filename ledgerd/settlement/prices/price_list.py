@@ -29,7 +29,7 @@ from ledgerd.settlement.prices.column_names import DECK_COLUMNS
 from ledgerd.settlement.prices.deck_columns import DeckColumns
 from ledgerd.settlement.prices.deck_guesses import column_guesses, is_rated_by_lrn, stated_currency, term_guesses
 from ledgerd.settlement.prices.increments import CallRounding, find_stated_rounding
-from ledgerd.settlement.prices.price_conditions import ORIGIN, find_eea_or_europe
+from ledgerd.settlement.prices.price_conditions import CALLERS_FROM, ORIGIN, find_eea_or_europe
 from ledgerd.settlement.prices.price_list_reader import NO_TERMS, DeckTerms, PriceListReader
 from ledgerd.settlement.reading.file_reading import FileReading
 from ledgerd.tables.column_names import split_column_name
@@ -127,6 +127,7 @@ def load_price_list(
     if terms is None:
         notes += [guess.reading for guess in guesses]
         notes += ["agreements have no grace period, so short calls are charged too"] if has_grace else []
+        notes += _note_shared_callers(db) if conditions else []
     elif terms.increment and not any(reader.uses_default_increment for reader in readers):
         notes.append("--increment is not used, because the rate deck states its own increments")
     return PriceList(
@@ -143,6 +144,19 @@ def load_price_list(
         rounding=(terms and terms.rounding) or stated or CallRounding(),
         readings=tuple(deck.reading for deck in decks),
     )
+
+
+def _note_shared_callers(db: DuckDBPyConnection) -> list[str]:
+    """Return a note if two rates of a prefix list the same callers: an agreement does not prefer the shorter list."""
+    shared = db.execute(f"""SELECT prefix, code FROM (
+            SELECT prefix, from_ms, condition, unnest(regexp_extract_all(condition, '[0-9]+')) AS code
+            FROM price_list WHERE starts_with(condition, '{CALLERS_FROM}'))
+        GROUP BY prefix, from_ms, code HAVING count(DISTINCT condition) > 1 ORDER BY ALL LIMIT 1""").fetchall()
+    return [
+        f"prefix {prefix} has several rates for callers from {code}, and an agreement may apply any of them; "
+        f"keep {code} in only one list of callers"
+        for prefix, code in shared
+    ]
 
 
 class _Deck(NamedTuple):

@@ -29,6 +29,8 @@ SAMPLE_ROWS: Final = 200
 """Number of rows, spread over the table, by which columns are recognised."""
 AGREEING_SHARE: Final = 0.6
 """Columns agree if they do in this share of the rows; the others may be wrong, which is what the check is for."""
+CLOSE_SHARE: Final = 0.05
+"""Columns of durations whose totals are this close may both seem to give the amounts."""
 NUMBER_COLUMNS_MAX: Final = 8
 """Number of unnamed columns that are tried as minutes, rate and amount."""
 UNITS_S: Final = {"minutes": 60, "seconds": 1, "hours": 3_600}
@@ -85,6 +87,7 @@ class InvoiceColumns:
         self.chosen = {field: self._named[field][0] for field in named if field != "talk"}
         self.numbers = cache(self._read_numbers)
         self.rate_factor, self.rival_amounts = Decimal(1), list[int]()
+        self._minutes_if_no_calls: list[MinutesReading] = []
         self._choose_texts()
         self._choose_prefix()
         self.minutes = self._choose_figures()
@@ -236,6 +239,7 @@ class InvoiceColumns:
         self._choose(
             "calls", self._candidates("calls", whole) or [c for c in others if _decimals(self._values(c)) <= 0]
         )
+        self._minutes_if_no_calls = [r for r in readings if r.column == self.chosen.get("calls") and not confirmed]
         readings = [reading for reading in readings if reading.column not in self.chosen.values()]
         if confirmed is None and "amount" not in self._given:
             self.rival_amounts = [column for column in amounts[1:3] if self._is_rival_amount(column)]
@@ -304,7 +308,11 @@ class InvoiceColumns:
         self, amounts: Sequence[int], rates: Sequence[int], readings: Sequence[MinutesReading]
     ) -> MinutesReading | None:
         """Choose the amount and the rate if they agree with some minutes, and return these minutes."""
-        for amount, rate, reading in product(amounts, rates, self._sort_minutes(readings)):
+        # Actual minutes that are nearly the billed ones give the amounts nearly as well.
+        ordered = sorted(
+            self._sort_minutes(readings), key=lambda one: self.find_rounded_up(one, readings, CLOSE_SHARE) is not None
+        )
+        for amount, rate, reading in product(amounts, rates, ordered):
             if len({amount, rate, reading.column}) < 3 or self._is_swapped(rate, reading):
                 continue
             for factor in self._rate_factors(rate):
@@ -389,6 +397,22 @@ class InvoiceColumns:
         ]:
             return billed
         return sorted(readings, key=lambda reading: bool(_ACTUAL.search(names[reading.column])))
+
+    def drop_calls(self) -> None:
+        """Stop reading a column as numbers of calls; it may then have the durations."""
+        del self.chosen["calls"]
+        self.minutes += self._minutes_if_no_calls
+
+    def find_rounded_up(
+        self, actual: MinutesReading, readings: Sequence[MinutesReading], share: float
+    ) -> MinutesReading | None:
+        """Return a reading whose durations are never shorter than ``actual``, and at most a share longer in total."""
+        for other in readings:
+            rows = [(a, b) for at in self._sample if (a := actual.seconds[at]) and (b := other.seconds[at])]
+            excess, total = float(sum(b - a for a, b in rows)), float(sum(a for a, _ in rows))
+            if other.unit == actual.unit and all(abs(b) >= abs(a) for a, b in rows) and 0 < excess <= share * total:
+                return other
+        return None
 
     def is_quantity(self, column: int) -> bool:
         """Return whether a column may count anything: minutes in one line, messages or numbers in the next."""

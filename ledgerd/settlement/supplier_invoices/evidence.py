@@ -40,6 +40,8 @@ class Fit(NamedTuple):
     """The same, for the lines that have calls."""
     matching: int
     """The number of lines that have exactly our minutes."""
+    counted: int
+    """The number of lines that have exactly our number of calls."""
     agreeing: float
     """The share of the lines whose amount is what their minutes cost by the deck."""
     price_ratio: float
@@ -53,6 +55,8 @@ class Fit(NamedTuple):
                 return "your calls then agree with the invoice's minutes"
             if self.matching >= max(self.lines / 2, other.matching + 2, FEW_LINES):
                 return "most lines of the invoice then have exactly your minutes"
+            if self.counted >= max(self.lines * 3 / 4, other.counted + FEW_LINES) and self.usage_gap <= other.usage_gap:
+                return "most lines of the invoice then have exactly your number of calls"
             if (
                 self.paired_gap is not None
                 and other.paired_gap is not None
@@ -87,6 +91,7 @@ def measure_fit(pairs: Pairs, style: InvoiceStyle) -> Fit:
             for billed, ours in priced
             if billed.seconds
         ),
+        counted=sum(billed.calls == ours.calls for billed, ours in priced),
         agreeing=agreeing / max(sum(bool(billed.lines) for billed, _ in pairs), 1),
         price_ratio=median(ratios) if ratios else 0.0,
     )

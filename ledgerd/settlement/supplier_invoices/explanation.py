@@ -83,6 +83,8 @@ class InvoiceStyle(NamedTuple):
     """Of its amounts."""
     increments: frozenset[Increment] = frozenset()
     """Increments that give the minutes of most lines that differ."""
+    has_other_minutes: bool = False
+    """Some lines have minutes that differ from ours, and that no increment gives."""
     has_talk_minutes: bool = False
     """Its minutes are the actual ones, before they are rounded up for billing."""
     call_rounding: int | None = None
@@ -112,7 +114,13 @@ def find_style(pairs: Sequence[tuple[LineSums, CallSums]], step_s: Fraction, dec
         increment for billed, _, ours in off for increment in _fitting_increments(billed, ours, step_s, CLOSER_TOGETHER)
     )
     style = style._replace(
-        increments=frozenset(increment for increment, count in votes.items() if _are_most(count, len(off)))
+        increments=frozenset(increment for increment, count in votes.items() if _are_most(count, len(off))),
+        has_other_minutes=any(
+            billed.calls in {None, ours.calls}
+            and not _fitting_increments(billed, ours, step_s, CLOSER_TOGETHER)
+            and abs(seconds - ours.billed) > ours.calls * TALK_NOISE_S + step_s * billed.lines * CLOSER_TOGETHER
+            for billed, seconds, ours in off
+        ),
     )
     # The amounts then follow the billed minutes, and not those that are printed.
     is_talk = [
@@ -265,9 +273,10 @@ def _explain_minutes(
     fitting = [
         one for one in _fitting_increments(billed, our_calls, style.step_s, CLOSER_TOGETHER) if one in style.increments
     ]
-    if not style.has_talk_minutes and (
-        fitting := fitting or _fitting_increments(billed, our_calls, style.step_s, CLOSER_ALONE)
-    ):
+    # If other lines simply have more minutes, this one may fit an increment by chance.
+    if not fitting and not style.has_other_minutes:
+        fitting = _fitting_increments(billed, our_calls, style.step_s, CLOSER_ALONE)
+    if fitting and not style.has_talk_minutes:
         seconds = our_calls.rounded[COMMON_INCREMENTS.index(fitting[0])]
         same = [str(one) for one in fitting if our_calls.rounded[COMMON_INCREMENTS.index(one)] == seconds]
         own = " or ".join(sorted({f"{price.minimum_s}/{price.increment_s}" for price in listed}))

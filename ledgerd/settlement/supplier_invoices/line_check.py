@@ -42,6 +42,8 @@ NAMES_MAX: Final = 3
 """Number of names or line numbers that are shown of a long list."""
 CLEARER: Final = 3
 """Another reading of the invoice's durations replaces the likeliest one if it is this many times closer."""
+ROUNDING_S_MAX: Final = 60
+"""Billing increments add at most this to a call."""
 _DOLLARS: Final = frozenset({"AUD", "CAD", "NZD", "SGD", "HKD", "MXN"})
 
 CALL_REASONS: Final = {
@@ -138,7 +140,7 @@ class LineCheck:
             raise ConfigError("no calls from the time of the invoice", our_file, period, span_of(hours), hint)
         calls, self._listed = sum_calls(files, lines, self.zone, document.name), self._read_listed_prices()
         self._groups = group_lines(lines, calls, filter(None, self._listed))
-        if self._choose_minutes(calls) | self._drop_unlikely_counts():
+        if self._drop_unlikely_counts() | self._choose_minutes(calls):
             self._groups = group_lines(self._read_lines(document.name), calls, filter(None, self._listed))
         self.pairs = [(LineSums.from_lines(usage_lines(group.lines)), group.sums(self._base)) for group in self._groups]
         table = self.invoice.table
@@ -192,6 +194,10 @@ class LineCheck:
         )
         # Figures that are nowhere near our minutes are probably something else.
         table.minutes = chosen if is_trusted or gaps[readings.index(chosen)] < 0.7 or not calls else None
+        if table.minutes and (seconds_ours := sum(sums.seconds for _, sums in paired)):
+            # If the supplier rounds up more than the deck says, its actual minutes are closer to ours than the billed.
+            share = ROUNDING_S_MAX * sum(sums.calls for _, sums in paired) / seconds_ours
+            table.minutes = table.columns.find_rounded_up(chosen, readings, share) or chosen
         return table.minutes is not first
 
     def _drop_unlikely_counts(self) -> bool:
@@ -204,7 +210,7 @@ class LineCheck:
         ours = sum(group.sums(self._base).calls for group in paired)
         if ours / 1.5 <= invoiced <= ours * 1.5:
             return False
-        del columns.chosen["calls"]
+        columns.drop_calls()
         return True
 
     def _read_listed_prices(self) -> dict[str, list[ListedPrice]]:

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta, tzinfo
 from itertools import accumulate
+from operator import add
 from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
@@ -128,34 +129,47 @@ def _busiest_months(hours: Sequence[HourSums]) -> list[Period]:
 
 
 def _guess_zone(period: Period, lines: Sequence[InvoiceLine], hours: Sequence[HourSums]) -> list[Guess]:
-    """Return a guess if we have calls just outside the period, which another time zone would bring in."""
-    start_ms, end_ms = period.bounds_ms(UTC)
+    """Return a guess if another time zone would bring calls into the period, or fits the days of the lines better."""
     times = [hour.hour_ms for hour in hours]
     running = [[0, *accumulate(hour[field] for hour in hours)] for field in (1, 2, 3)]
+    invoiced = _sum_by_days(period, lines)
+    has_calls, field = any(line.calls for line in lines), 1 if any(line.seconds for line in lines) else 2
 
-    def sums(offset_h: int) -> list[int]:
-        first, last = (bisect_left(times, bound - offset_h * HOUR_MS) for bound in (start_ms, end_ms))
+    def sums(days: Period, offset_h: int) -> list[int]:
+        first, last = (bisect_left(times, bound - offset_h * HOUR_MS) for bound in days.bounds_ms(UTC))
         return [totals[last] - totals[first] for totals in running]
 
-    if not any(start_ms - 14 * HOUR_MS <= time < start_ms or end_ms <= time < end_ms + 12 * HOUR_MS for time in times):
-        return []
-    field, invoiced = (
-        (1, sum(round(line.seconds or 0) for line in lines))
-        if any(line.seconds for line in lines)
-        else (2, sum(line.amount for line in lines))
+    def gap(offset_h: int) -> tuple[int, int]:
+        pairs = [(sums(days, offset_h), billed) for days, billed in invoiced.items()]
+        calls, usage = (sum(abs(ours[at] - billed[at]) for ours, billed in pairs) for at in (0, field))
+        return calls * has_calls, usage
+
+    start_ms, end_ms = period.bounds_ms(UTC)
+    is_near = any(
+        start_ms - 14 * HOUR_MS <= time < start_ms or end_ms <= time < end_ms + 12 * HOUR_MS for time in times
     )
-    offsets = sorted((offset for offset in OFFSETS_H if sums(offset) != sums(0)), key=abs)
-    calls = sum(line.calls or 0 for line in lines)
-    closest = min(
-        offsets,
-        key=lambda offset: (abs(sums(offset)[0] - calls) if calls else 0, abs(sums(offset)[field] - invoiced)),
-        default=0,
-    )
-    furthest = max(offsets, key=lambda offset: abs(sums(offset)[2] - sums(0)[2]), default=0)
+    by_distance = sorted(OFFSETS_H, key=abs)
+    moving = [offset for offset in by_distance if is_near and sums(period, offset) != sums(period, 0)]
+    offsets = [min(by_distance, key=gap)] if len(invoiced) > 1 else []
+    if moving:
+        offsets.append(min(moving, key=gap))
+        offsets.append(max(moving, key=lambda offset: abs(sums(period, offset)[2] - sums(period, 0)[2])))
     alternatives = tuple(
         # The sign in these names is the opposite of the usual one.
         Alternative(f"they are in UTC{offset:+}", {"invoice_timezone": f"Etc/GMT{-offset:+}"})
-        for offset in dict.fromkeys((closest, furthest))
+        for offset in dict.fromkeys(offsets)
+        if offset
     )
     reading = "the invoice names no time zone, so its days are taken to be in UTC"
-    return [Guess(INVOICE_ZONE, reading, alternatives, confirm={"invoice_timezone": "UTC"})] if offsets else []
+    return [Guess(INVOICE_ZONE, reading, alternatives, confirm={"invoice_timezone": "UTC"})] if alternatives else []
+
+
+def _sum_by_days(period: Period, lines: Sequence[InvoiceLine]) -> dict[Period, list[int]]:
+    """Return the invoice's calls, seconds and amount for each day; for the whole period unless all lines have one."""
+    is_daily = all(line.days and line.days[0] == line.days[1] for line in lines)
+    sums: dict[Period, list[int]] = {}
+    for line in lines:
+        days = Period.of_days(*line.days) if is_daily and line.days else period
+        own = (line.calls or 0, round(line.seconds or 0), line.amount)
+        sums[days] = list(map(add, sums.get(days, (0, 0, 0)), own))
+    return sums

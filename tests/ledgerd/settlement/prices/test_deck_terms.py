@@ -155,3 +155,6 @@ def test_the_narrowest_list_of_callers_wins(tmp_path):
     (tmp_path / "ours.csv").write_text("\n".join(["answer,billsec,called,caller", *calls]))
     with rate_calls(tmp_path / "ours.csv", tmp_path / "deck.csv", Choices()) as rated:
         assert rated.db.execute("SELECT price FROM ours_price ORDER BY row").fetchall() == [(100,), (200,)]
+    # An agreement has no such rule, so whoever offers the deck is told.
+    assert any("several rates for callers from 44" in note for note in load(tmp_path, deck).notes)
+    assert not any("several rates" in note for note in load(tmp_path, deck.replace("33, 44", "33, 49")).notes)
