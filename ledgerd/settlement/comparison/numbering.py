@@ -200,37 +200,40 @@ class NumberEvidence:
         known = [number for digits, number in pairs if str(number).endswith(digits)]
         other_country = _most_common_country(known) if 2 * len(known) >= len(numbers) else ""
         as_written = fit("")
+        callers = [
+            digits
+            for digits in self._callers[:SCORED_NUMBERS]
+            if len(digits.lstrip("0")) > EXTENSION_DIGITS_MAX + 1 and not complete_numbers([digits])
+        ]
+        suggested = []
         for country, least, evidence in (
             (other_country, VALID, "the other file has the same numbers with that code"),
             (self.callers_country, POSSIBLE - RIVAL_MARGIN, "they fit the numbering plan of the callers' country"),
         ):
             if country and fit(country) >= least and fit(country) > as_written + RIVAL_MARGIN:
-                guesses.append(Guess(COUNTRY, self._describe(country, numbers[0]), evidence=evidence))
-                return self._with_bare_lengths(plan._replace(country=country))
+                # Beside callers in national format, those with a country code may be the foreign ones.
+                if country == other_country or not callers:
+                    guesses.append(Guess(COUNTRY, self._describe(country, numbers[0]), evidence=evidence))
+                    return self._with_bare_lengths(plan._replace(country=country))
+                suggested.append(country)
         # Local numbers also lack their area code; matching completes them from the other file.
-        if other_country or (as_written >= VALID - RIVAL_MARGIN > fit("1")):
+        if not suggested and (other_country or (as_written >= VALID - RIVAL_MARGIN > fit("1"))):
             return plan
         # The callers are of the same country, and may rule out some that the called numbers fit.
-        callers = (
-            digits for digits in self._callers[:SCORED_NUMBERS] if len(digits.lstrip("0")) > EXTENSION_DIGITS_MAX + 1
-        )
-        numbers += [digits for digits in callers if not complete_numbers([digits])][: len(numbers) // 4]
+        numbers += callers[: len(numbers) // 4]
         fits = {country: fit(country) for country in dict.fromkeys(("", self.callers_country, *COUNTRIES))}
         rivals = [country for country, score in fits.items() if score >= max(fits.values()) - RIVAL_MARGIN]
-        rivals += [
-            country
-            for country in sorted(fits, key=lambda country: -fits[country])
-            if country and country not in rivals and self._fits_but_for_one_range(plans[country], numbers)
-        ]
+        near = (country for country in fits if country and self._fits_but_for_one_range(plans[country], numbers))
+        rivals = [rivals[0], *suggested, *rivals, *sorted(near, key=lambda country: -fits[country])]
         # If most numbers have a country code without a plus, the shorter ones are unlikely to lack it.
         is_international = not zero and 2 * len(complete_numbers(d for d in bare if d[0] != "1")) > len(bare)
         if max(fits.values()) < POSSIBLE + RIVAL_MARGIN or is_international:
-            rivals = list(dict.fromkeys(("", *rivals)))
-        guesses += self._country_guesses(rivals, numbers)
+            rivals = [*suggested, "", *rivals]
+        guesses += self._country_guesses(list(dict.fromkeys(rivals)), numbers)
         return self._with_bare_lengths(plan._replace(country=rivals[0]))
 
     def _fits_but_for_one_range(self, plan: DialPlan, numbers: Sequence[str]) -> bool:
-        """Return whether only one range speaks against a plan. It may be new, however many of its numbers are called."""
+        """Return whether only one range speaks against a plan. That range may be newer than our data."""
         scores = self._scores(plan, numbers)
         unassigned = {digits[:RANGE_DIGITS] for digits, score in zip(numbers, scores, strict=True) if score < VALID}
         return min(scores) >= POSSIBLE and max(scores) >= VALID and len(unassigned) <= 1

@@ -84,7 +84,7 @@ class InvoiceStyle(NamedTuple):
     increments: frozenset[Increment] = frozenset()
     """Increments that give the minutes of most lines that differ."""
     has_other_minutes: bool = False
-    """Some lines have minutes that differ from ours, and that no increment gives."""
+    """Most lines have minutes that differ from ours, and that no increment gives."""
     has_talk_minutes: bool = False
     """Its minutes are the actual ones, before they are rounded up for billing."""
     call_rounding: int | None = None
@@ -110,17 +110,11 @@ def find_style(pairs: Sequence[tuple[LineSums, CallSums]], step_s: Fraction, dec
     off = [
         (billed, seconds, ours) for billed, seconds, ours in timed if abs(seconds - ours.billed) > step_s * billed.lines
     ]
-    votes = Counter(
-        increment for billed, _, ours in off for increment in _fitting_increments(billed, ours, step_s, CLOSER_TOGETHER)
-    )
+    fitting = [_fitting_increments(billed, ours, step_s, CLOSER_TOGETHER) for billed, _, ours in off]
+    votes = Counter(increment for increments in fitting for increment in increments)
     style = style._replace(
         increments=frozenset(increment for increment, count in votes.items() if _are_most(count, len(off))),
-        has_other_minutes=any(
-            billed.calls in {None, ours.calls}
-            and not _fitting_increments(billed, ours, step_s, CLOSER_TOGETHER)
-            and abs(seconds - ours.billed) > ours.calls * TALK_NOISE_S + step_s * billed.lines * CLOSER_TOGETHER
-            for billed, seconds, ours in off
-        ),
+        has_other_minutes=_are_most(sum(not increments for increments in fitting), len(timed)),
     )
     # The amounts then follow the billed minutes, and not those that are printed.
     is_talk = [
@@ -273,7 +267,7 @@ def _explain_minutes(
     fitting = [
         one for one in _fitting_increments(billed, our_calls, style.step_s, CLOSER_TOGETHER) if one in style.increments
     ]
-    # If other lines simply have more minutes, this one may fit an increment by chance.
+    # If most lines simply have more minutes, this one may fit an increment by chance.
     if not fitting and not style.has_other_minutes:
         fitting = _fitting_increments(billed, our_calls, style.step_s, CLOSER_ALONE)
     if fitting and not style.has_talk_minutes:
