@@ -6,7 +6,9 @@ Unusual CDRs, transit calls, and CDRs that ``ledgerd.cdr.kamailio_records`` does
 
 from __future__ import annotations
 
+import re
 import secrets
+import struct
 from collections.abc import Sequence
 from typing import Final
 
@@ -18,18 +20,23 @@ from ledger.partner_references import ORIGIN_SINCE
 from ledger.rules.record_flags import flags_of
 from ledgerd.agent.building.build_results import BuiltRecord, content_hash_input, national_number_warning
 from ledgerd.cdr.builder import CarrierProfile
-from ledgerd.cdr.kamailio_records import DraftRecords, make_drafter
+from ledgerd.cdr.kamailio_records import DraftRecord, DraftRecords, make_drafter
 from ledgerd.cdr.partner_references import LINKS_SINCE_VERSION, PartnerReferences
 from ledgerd.cdr.platforms import kamailio
 from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.kamailio import KamailioAdapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.redundant_figures import TOLERANCE_MS
 from ledgerd.vault.compression import compress
 from ledgerd.vault.keyed_hashes import KeyedHashes
 from ledgerd.vault.record_rows import EncodedEntry
 
 _COMMITMENT: Final = b"\xc4\x10"
 """The MessagePack header that precedes the 16 bytes of a call's commitment in an encoded record."""
+_DURATION: Final = re.compile(rb'"duration":"([^".]{1,10})')
+_ANSWER_AT: Final = 9
+_ANSWER_AND_END: Final = struct.Struct(">xQxQ")
+"""The times in the tail of a draft follow the setup time, each after a type byte. An unanswered call has a 0."""
 
 
 class KamailioRecordBuilder:
@@ -62,6 +69,7 @@ class KamailioRecordBuilder:
         encoded record, and its result is None.
         """
         drafts = self._make(list(documents)) if self._make is not None else []
+        drafts = [None if draft is None or _may_contradict_duration(draft) else draft for draft in drafts]
         if self._linking is not None and len(self._linking.partners) > 1:
             drafts = [
                 None if draft is None or _has_two_partners(self._linking, draft[0]) else draft for draft in drafts
@@ -110,6 +118,16 @@ class KamailioRecordBuilder:
             for data, entry, draft in zip(datas, entries, found, strict=True)
         )
         return datas, [None if draft is None else next(made) for draft in drafts]
+
+
+def _may_contradict_duration(draft: DraftRecord) -> bool:
+    """Return whether a CDR's ``duration`` may need a warning, which only ``RecordBuilder`` gives."""
+    private, tail = draft[0], draft[5]
+    stated = _DURATION.search(private[6])
+    if stated is None or not tail[_ANSWER_AT]:
+        return False
+    answer_ms, end_ms = _ANSWER_AND_END.unpack_from(tail, _ANSWER_AT)
+    return not stated[1].isdigit() or abs(1000 * int(stated[1]) - (end_ms - answer_ms)) > TOLERANCE_MS
 
 
 def _has_two_partners(linking: PartnerReferences, private: list[bytes]) -> bool:

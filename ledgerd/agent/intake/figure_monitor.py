@@ -5,17 +5,23 @@ Source: docs/agent.md, "Times and durations that disagree".
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final
 
 import structlog
 
-from ledgerd.cdr.platforms.base import FoundDocument
-from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledger.errors import LedgerError
+from ledgerd.cdr.platforms.base import Adapter, FoundDocument
+from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall
 from ledgerd.cdr.redundant_figures import ADVICE, DisagreementWindow
 
 CALLS_MIN: Final = 3
 """The fewest answered calls from which a source can be in doubt."""
+SAMPLED_FIRST: Final = 10
+SAMPLE_INTERVAL: Final = 100
+"""Of the documents that are accepted without parsing, the first ten are parsed here, and then one in a hundred."""
 
 
 class FigureMonitor:
@@ -23,6 +29,7 @@ class FigureMonitor:
 
     def __init__(self) -> None:
         self._windows: dict[str, DisagreementWindow] = {}
+        self._unparsed: Counter[str] = Counter()
         self._warned: set[str] = set()
         self._log = structlog.get_logger().bind(part="intake")
 
@@ -35,9 +42,24 @@ class FigureMonitor:
             if window.calls >= CALLS_MIN and window.is_in_doubt
         }
 
-    def add(self, source: str, documents: Iterable[FoundDocument]) -> None:
-        """Add the parsed documents of a source; log a warning when it comes into doubt."""
-        calls = [one.source for one in documents if isinstance(one.source, SourceCall) and one.source.answer_ms]
+    def add(self, adapter: Adapter, documents: Iterable[FoundDocument]) -> None:
+        """Add valid documents of a source; log a warning when it comes into doubt."""
+        self._add_calls(adapter.name, [one.source or self._sample(adapter, one.document) for one in documents])
+
+    def add_ordinary(self, adapter: Adapter, document: bytes) -> None:
+        """Add a document that was accepted without parsing."""
+        if (parsed := self._sample(adapter, document)) is not None:
+            self._add_calls(adapter.name, [parsed])
+
+    def _sample(self, adapter: Adapter, document: bytes) -> Source | None:
+        count = self._unparsed[adapter.name] = self._unparsed[adapter.name] + 1
+        if (count <= SAMPLED_FIRST or count % SAMPLE_INTERVAL == 0) and adapter.is_ordinary(document):
+            with suppress(LedgerError):  # reported when its record is built
+                return adapter.parse(document)
+        return None
+
+    def _add_calls(self, source: str, parsed: Iterable[Source | None]) -> None:
+        calls = [call for call in parsed if isinstance(call, SourceCall) and call.answer_ms]
         if not calls:
             return
         window = self._windows.get(source) or self._windows.setdefault(source, DisagreementWindow())

@@ -204,6 +204,7 @@ class Intake:
         self.counters.posts += 1
         is_unmarked = not self._sensitive.may_occur_in(body)
         if is_unmarked and adapter.is_ordinary(body):
+            self.figures.add_ordinary(adapter, body)
             self._write_post(int(adapter.kind), [body], (), _ONE_STORED, answer)
             return
         post = self._split_usual_post(adapter, body) if is_unmarked else None
@@ -216,7 +217,7 @@ class Intake:
             task.add_done_callback(self._tasks.discard)
             return
         result = IntakeResult(post.is_array, len(found), warnings=missing_party_warnings(found))
-        self.figures.add(adapter.name, found)
+        self.figures.add(adapter, found)
         self._write_post(
             int(adapter.kind), [one.document for one in found], _encode_parsed_documents(found), result, answer
         )
@@ -344,7 +345,7 @@ class Intake:
             self.counters.refused += len(found)
             raise
         self.counters.spooled += len(good)
-        self.figures.add(adapter.name, good)
+        self.figures.add(adapter, good)
         self._on_stored(kind, [one.document for one in good])
         return [one.fault for one in validated]
 

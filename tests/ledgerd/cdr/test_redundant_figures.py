@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from structlog.testing import capture_logs
@@ -57,12 +58,12 @@ def test_the_agent_warns_once_and_recovers() -> None:
 
     with capture_logs() as logs:
         monitor = FigureMonitor()
-        monitor.add("pbx", calls(100) + calls(50, TALK_DIFFERS))
+        monitor.add(SimpleNamespace(name="pbx"), calls(100) + calls(50, TALK_DIFFERS))
         assert monitor.in_doubt == {}
         for _ in range(2):
-            monitor.add("pbx", calls(1, TALK_DIFFERS))
+            monitor.add(SimpleNamespace(name="pbx"), calls(1, TALK_DIFFERS))
         assert monitor.in_doubt == {"pbx": {"calls": 100, "disagreeing": 52}}
-        monitor.add("pbx", calls(60))
+        monitor.add(SimpleNamespace(name="pbx"), calls(60))
     assert (monitor.in_doubt, [entry["source"] for entry in logs]) == ({}, ["pbx"])
 
 

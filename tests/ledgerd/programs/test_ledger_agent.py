@@ -126,6 +126,7 @@ async def test_every_metric_is_in_the_document(tmp_path: Path) -> None:
     found |= {"ledger_agent_watch_waiting_messages", "ledger_agent_watch_partitions"}
     found |= {"ledger_agent_watch_waiting_rows", "ledger_agent_watch_waiting_calls"}
     found |= {"ledger_agent_watch_packets_total"}
+    found |= {"ledger_agent_watch_sip_messages_total", "ledger_agent_watch_sip_doubts_total"}
     await agent.stop()
     table = (DOCS / "metrics.md").read_text().partition("\n## ledger-agent\n")[2]
     rows = re.findall(r"^\| `(ledger_agent_\w+)(?:\{[^`]*)?` \| (gauge|counter|histogram) \|", table, re.MULTILINE)

@@ -16,6 +16,7 @@ from ledgerd.agent.building import kamailio_record_builder, record_builder
 from ledgerd.agent.building.build_results import BuildResult, BuiltRecord
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import ChainRules, RecordBuilder
+from ledgerd.agent.intake.figure_monitor import FigureMonitor
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.builder import CarrierProfile, EnergyProfile
 from ledgerd.cdr.kamailio_records import IS_NATIVE
@@ -212,3 +213,13 @@ def test_what_is_no_document_is_refused() -> None:
     with pytest.raises(TypeError, match="bytes"):
         make(["text"])  # type: ignore[list-item]
     assert make_drafter(PROFILES[0], QualityMethod.RTPENGINE_13) is None
+
+
+def test_ordinary_cdrs_whose_durations_contradict_their_times_put_the_source_in_doubt(documents):
+    adapter, monitor = Adapters().by_name["kamailio"], FigureMonitor()
+    for document in documents:
+        monitor.add_ordinary(adapter, document)
+    assert monitor.in_doubt == {}
+    for document in documents * 20:
+        monitor.add_ordinary(adapter, json.dumps(json.loads(document) | {"duration": "99999"}).encode())
+    assert list(monitor.in_doubt) == ["kamailio"]
