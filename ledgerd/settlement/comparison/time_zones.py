@@ -21,7 +21,7 @@ ZONE_STEP_MS: Final = HOUR_MS // 4
 ZONE_MS_MAX: Final = 14 * HOUR_MS
 CLOCK_ERROR_MS_MAX: Final = 300_000
 """An offset this close to whole or half hours is a time zone."""
-FAR_ZONES: Final = ("America/New_York", "Europe/Berlin")
+FAR_ZONES: Final = ("America/New_York", "Europe/Berlin", "Australia/Sydney")
 """Alternatives to UTC besides the callers' own time zone."""
 _OPTIONS: Final = {"ours": "timezone", "theirs": "theirs_timezone"}
 
