@@ -16,7 +16,11 @@ LONG_DIGITS: Final = 4
 _PLAIN: Final = re.compile(r"[0-9]+")
 DIGITS_MAX: Final = 15
 """Largest number of digits of an amount before the decimals. A longer number is an account number or a mistake."""
-CURRENCY_SIGNS: Final = {"€": "EUR", "US$": "USD", "$": "USD", "£": "GBP"}
+CURRENCY_SIGNS: Final = {
+    "€": "EUR", "US$": "USD", "R$": "BRL", "NZ$": "NZD", "HK$": "HKD", "MX$": "MXN", "CA$": "CAD", "AU$": "AUD",
+    "A$": "AUD", "C$": "CAD", "S$": "SGD", "$": "USD", "£": "GBP",
+}  # fmt: skip
+"""In the order in which they are looked for: a sign comes before those that it contains."""
 _BLANKS: Final = re.compile(r"(?<=[0-9])[\s'\u2019](?=[0-9]{3}(?![0-9]))")
 _NUMBER: Final = re.compile(r"([^0-9.,]*)([0-9]+(?:[.,][0-9]+)*|[.,][0-9]+)([^0-9]*)")
 _GROUPED: Final = re.compile(r"[0-9]{1,3}(?:([.,])[0-9]{2,3})??(?:([.,])[0-9]{3})+(?:(?!\2)[.,][0-9]+)?")

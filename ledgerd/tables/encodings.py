@@ -37,6 +37,9 @@ _OTHER_FORMATS: Final = (
 """First bytes of files that are not text, with the name of the format and a hint."""
 _HTML_PAGE: Final = re.compile(rb"\s*(?:<!doctype html|<html|<table|<head|<body)", re.IGNORECASE)
 _WORKBOOK: Final = re.compile(rb"\s*<\?xml[^>]*>\s*(?:<\?mso[^>]*>\s*)?<(?:\w+:)?Workbook\b")
+_HIGH_RUN: Final = re.compile(rb"[\x80-\xff]+")
+_CENTRAL_LETTER: Final = re.compile(rb"[A-Za-z][\xb3\xb9\xbe\xbf\x9d\x9f][a-z]")
+"""A Polish or Slovak letter that Windows-1252 would make a sign within a word."""
 _WINDOWS: Final = bytes(range(256)).decode("cp1252", "replace")
 """The character for each byte in Windows-1252; U+FFFD for the five bytes without a meaning."""
 
@@ -89,6 +92,24 @@ def _guess_utf16(begin: bytes) -> str:
     if odd > 0.5 and even < 0.1:
         return "utf-16-le"
     return "utf-16-be" if even > 0.5 and odd < 0.1 else "utf-8"
+
+
+def guess_code_page(data: bytes) -> str:
+    """Return the code page of a text that is not UTF-8: Western, Central European, Cyrillic, Japanese or Chinese.
+
+    In Latin scripts, bytes above 127 stand alone among letters. In the others, they form whole words.
+    """
+    high = b"".join(_HIGH_RUN.findall(data))
+    if 2 * sum(len(run) for run in _HIGH_RUN.findall(data) if len(run) > 2) < len(high):
+        return "cp1250" if _CENTRAL_LETTER.search(data) else "cp1252"
+    if sum(byte >= 0xC0 for byte in high) > 0.9 * len(high):
+        return "cp1251"
+    name = "cp932" if sum(byte < 0xA0 for byte in high) > len(high) / 4 else "gb18030"
+    try:
+        codecs.getincrementaldecoder(name)().decode(data)
+    except UnicodeDecodeError:
+        return "cp1252"
+    return name
 
 
 def decode_file(body: bytes) -> bytes:

@@ -24,7 +24,7 @@ from typing import IO, Final, cast
 
 from ledger.errors import ConfigError, EncodingError
 from ledgerd.tables.csv_rows import ROW_LINES_MAX, ParsedRow, RowFormat, join_row, read_row_at
-from ledgerd.tables.encodings import SAMPLE_BYTES, detect_encoding
+from ledgerd.tables.encodings import SAMPLE_BYTES, detect_encoding, guess_code_page
 from ledgerd.tables.sparse_sheets import CHUNK_BYTES, compact_workbook, read_chunks, refuse_repeated_strings
 
 HEAD_BYTES: Final = 256 * 1024
@@ -42,6 +42,7 @@ CONTROL_SHARE_MAX: Final = 0.03
 _CONTROL: Final = re.compile(rb"[\x01-\x08\x0e-\x1a\x1c-\x1f]")
 _BER: Final = re.compile(rb"[\x30\x31\x60-\x7f\xa0-\xbf]")
 """The first byte of a constructed value in ASN.1's Basic Encoding Rules, with which CDR and TAP files begin."""
+CODE_PAGE_SAMPLE_BYTES: Final = 1 << 16
 _ZIP: Final = b"PK\x03\x04"
 _GZIP: Final = b"\x1f\x8b"
 _OLD_EXCEL: Final = b"\xd0\xcf\x11\xe0"
@@ -180,7 +181,7 @@ def _to_utf8(path: Path, folder: Path) -> Path:
     encoding = detect_encoding(head)
     if encoding.name == "utf-8":
         _refuse_binary(head[:SAMPLE_BYTES])
-    name = encoding.name if encoding.name != "utf-8" or _is_utf8(path) else "cp1252"
+    name = encoding.name if encoding.name != "utf-8" or _is_utf8(path) else _code_page(path)
     if name == "utf-8" and not encoding.has_returns:
         return path
     written = folder / f"{path.name}.utf8"
@@ -200,6 +201,12 @@ def _refuse_binary(head: bytes) -> None:
     what = "this is a binary ASN.1 file" if _BER.match(head) else "this is a binary file, possibly ASN.1"
     hint = "Convert it to CSV with the decoder of the switch or mediation system that wrote it"
     raise EncodingError(what, expected="CSV or a spreadsheet", hint=hint)
+
+
+def _code_page(path: Path) -> str:
+    with path.open("rb") as stream:
+        sample = stream.read(CODE_PAGE_SAMPLE_BYTES)
+    return "cp1252" if sample.isascii() else guess_code_page(sample)
 
 
 def _is_utf8(path: Path) -> bool:

@@ -10,6 +10,7 @@ import tempfile
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
+from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
@@ -37,6 +38,8 @@ Files = Path | Sequence[Path]
 def as_file_list(files: Files) -> Sequence[Path]:
     """Return one or several paths as a list."""
     return [files] if isinstance(files, Path) else files
+FOOTNOTE_BYTES: Final = 8_192
+_FIGURE: Final = re.compile(r"\W{0,2}[0-9][0-9 .,;/+-]*\W?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +83,15 @@ class TableFile:
             places = [theirs.index(name) if name in theirs else place for place, name in enumerate(mine)]
             parts.append(f"SELECT {', '.join(f'c{place}' for place in places)} FROM {_read_csv_sql(other)}")
         return f"({' UNION ALL '.join(parts)})"
+
+    def read_footnotes(self) -> list[str]:
+        """Return the lines of text below the last row that has a number in a cell of its own."""
+        with self.path.open("rb") as stream:
+            start = stream.seek(max(self.path.stat().st_size - FOOTNOTE_BYTES, 0))
+            lines = stream.read().decode(errors="replace").splitlines()[1 if start else self.head_lines :]
+        rows = ([cell.strip('" ') for cell in line.split(self.delimiter)] for line in reversed(lines))
+        notes = takewhile(lambda cells: not any(map(_FIGURE.fullmatch, cells)), rows)
+        return [text for cells in notes if (text := self.delimiter.join(filter(None, cells)))][::-1]
 
     def describe_parts(self) -> list[str]:
         """Return texts for the user that name the sheets or files that were read, and those that were not."""

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
 TRUNK: Final = "trunk"
 DIRECTION: Final = "direction"
+DIRECTIONS_MAX: Final = 3
 TRUNKS_MAX: Final = 4
 """Number of trunks that are named, and priced, as alternatives."""
 ABSENT_CALLS_MIN: Final = 3
@@ -151,6 +152,11 @@ def _inbound_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[st
             other = Alternative("they are inbound", {"where": tuple(f"{name}!={group.value}" for group in inbound)})
             reading = f"calls in {file.file} with these values of {name} are rated ({_list_groups(inbound)})"
             yield Guess(DIRECTION, reading, (other,), confirm=confirm)
+        elif "caller" not in file.columns and 1 < len(groups) <= DIRECTIONS_MAX and not _is_named(side, name, "trunk"):
+            # A file with one number in each row has the other party there, whichever way the call went.
+            only = (Alternative(f"only {g.value} is outbound", {"where": (f"{name}={g.value}",)}) for g in groups)
+            reading = f"the calls of every {name} in {file.file} are rated ({_list_groups(groups)})"
+            yield Guess(DIRECTION, reading, tuple(only), confirm=confirm)
     called = file.columns["called"].name
     if not any(parse_condition(text).column == called for text in where) and (endings := _own_endings(db, file.name)):
         other = Alternative("they are inbound", {"where": tuple(f"{called}!=*{ending}" for ending in endings)})

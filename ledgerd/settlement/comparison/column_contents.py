@@ -41,6 +41,7 @@ SPAN_DAYS_MAX: Final = 400
 """Numbers are taken for times, without a name that says so, only if they are this close together."""
 _NOT_A_NUMBER: Final = re.compile(r"(?:[0-9]{1,3}\.){3}[0-9]{1,3}|[0-9]+[.,][0-9]*[1-9][0-9]*|.*[0-9]/[0-9]+/[0-9].*")
 """IP addresses, decimals and dates, which have only the characters of a telephone number."""
+_DECIMAL: Final = re.compile(r"[0-9]{1,3}[.,][0-9]*[1-9][0-9]*")
 
 
 class Sample:
@@ -174,7 +175,7 @@ class Column:
         """Return whether the cells may be telephone numbers or extensions."""
         # A PBX writes a letter or a service code for calls to its own menus, which may be most of its calls.
         cells = [cell for cell in self.filled if len(cell) > 1 and cell[0] not in "*#"]
-        return self.mostly(is_phone_number, cells) or self.long_number_share > 1 - FITTING_SHARE
+        return self.mostly(_may_be_dialled, cells) or self.long_number_share > 1 - FITTING_SHARE
 
     @cached_property
     def long_number_share(self) -> float:
@@ -199,3 +200,7 @@ class Column:
     def duration_formats(self) -> list[DurationFormat]:
         """Return the formats in which the cells may be durations, the most likely first."""
         return find_duration_formats(self.filled, self.name)
+
+
+def _may_be_dialled(cell: str) -> bool:
+    return is_phone_number(cell) and not _DECIMAL.fullmatch(cell)

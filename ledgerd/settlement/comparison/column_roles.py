@@ -195,7 +195,10 @@ class ColumnRoles:
         # usually written first.
         numbers.sort(key=lambda column: (not _is_row_number(column), _variety(column), self._columns.index(column)))
         numbers.reverse()
-        called = self.chosen.get("called")
+        called, caller = self.chosen.get("called"), self.chosen.get("caller")
+        if called is not None and caller is not None:
+            # A PBX writes the caller's number twice, the second time with a name.
+            numbers = [column for column in numbers if not have_same_numbers(column, caller)]
         if "called" in self._given:
             return
         if called is None or (numbers and not called.long_number_share):

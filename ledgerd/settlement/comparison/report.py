@@ -112,8 +112,13 @@ class ComparisonReport:
         comparison = self.comparison
         summary, (ours, theirs, *_) = comparison.summary, comparison.totals().amounts.values()
         odd = summary.differs + summary.only_ours + summary.only_theirs
-        calls = format_count(summary.matched + odd, "call")
-        matches = f"{odd:,} of {calls} {'does' if odd == 1 else 'do'} not match" if odd else "every call matches"
+        noun, outcomes = "call", comparison.outcomes()
+        attempts = [outcome.unanswered for outcome in outcomes if outcome.unanswered]
+        if len(attempts) == 1 and not any(outcome.unanswered for outcome in outcomes[:2]):
+            # One of the files lists only answered calls.
+            noun, odd = "answered call", odd - attempts[0]
+        calls = format_count(summary.matched + odd, noun)
+        matches = f"{odd:,} of {calls} {'does' if odd == 1 else 'do'} not match" if odd else f"every {noun} matches"
         if not comparison.price_list.lengths:
             gap = f"{abs(theirs - ours):,} s {'longer' if theirs > ours else 'shorter'} than"
             return mark_provisional(

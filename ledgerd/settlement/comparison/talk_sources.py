@@ -23,6 +23,7 @@ USUAL_MEAN_MS: Final = (2_000, 1_200_000)
 UNITS_IN_USE: Final = ("seconds", "minutes", "milliseconds", "minutes:seconds", "minutes:seconds:00", "hours:minutes")
 """The units that are considered without any evidence for them."""
 DISTINCT_DURATIONS_MIN: Final = 5
+_MONEY: Final = re.compile(r"cost|price|amount|tarif|preis|rate[ _]?per", re.IGNORECASE)
 _HUNDREDTHS: Final = re.compile(r"[0-9]+[.,][0-9]{1,2}")
 
 
@@ -135,7 +136,7 @@ def _may_have_durations(column: Column, roles: ColumnRoles) -> bool:
     is_code = len({len(cell) for cell in column.values}) == 1 and all(
         cell.isdecimal() and cell[0] != "0" for cell in column.values
     )
-    is_other = roles.is_suggested(column) and column not in roles.named("billed")
+    is_other = (roles.is_suggested(column) and column not in roles.named("billed")) or bool(_MONEY.search(column.name))
     # Only in a very small unit is a duration as long as a telephone number, and then it ends in zeros.
     is_other = is_other or (
         column.long_number_share > FITTING_SHARE and not column.mostly(lambda cell: cell.endswith("000"))

@@ -40,7 +40,8 @@ DECK_COLUMNS: Final = ColumnVocabulary(
             connectioncost connectcost connectionprice percall pricepercall costpercall ratepercall feepercall
             chargepercall fixedfee fixedcharge initialcharge verbindungsgebuehr verbindungspreis
             verbindungsentgelt fraisdeconnexion fraisdetablissement establecimiento costeestablecimiento
-            starttarief scatto scattoallarisposta costoallarisposta costoncall
+            starttarief scatto scattoallarisposta costoallarisposta costoncall taxadeconexao tarifadeconexao
+            öppningsavgift startavgift oppstartspris opkaldsafgift opłatazapołączenie establecimientodellamada
         minimum: minimums minimum minimumseconds minimumsec minimumduration minimumtime rateminimum minduration
             mintime initialincrement initialinterval initialperiod firstincrement firstinterval firstperiod
             interval1 intervalone intervalfirst initblock initialblock mininc mindur mcd minimumcallduration
@@ -49,7 +50,7 @@ DECK_COLUMNS: Final = ColumnVocabulary(
             interval2 intervaltwo intervaln subsequentincrement subsequentinterval additionalincrement
             billingincrement billingincrements billingunit billing interval intervals rounding roundrules step pulse
             billingblock inc incdur rateincrement recurringincrement chargeperiod billingcycle cycle takt
-            taktung incremento palier cadence тарификация
+            taktung incremento palier cadence тарификация 计费周期
         grace: grace gracetime graceperiod graceseconds ratenochargetime nochargetime
         unit: rateunit priceunit rateper priceper per unit units
         valid_from: effectivefrom effective effectivedate effectivedatetime effectivestart validfrom validity

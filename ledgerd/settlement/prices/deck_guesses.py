@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
     from ledgerd.settlement.prices.price_list_reader import DeckTerms, PriceListReader
+    from ledgerd.tables.table_file import TableFile
 
 INCREMENT: Final = "increment"
 STATED_INCREMENT: Final = "increment in the title"
@@ -28,6 +29,12 @@ USUAL_RATES: Final = (5 * 10 ** (RATE_PLACES - 4), 5 * 10 ** (RATE_PLACES - 1))
 _LARGE_CURRENCIES: Final = frozenset({"", "EUR", "USD", "GBP", "CHF", "AUD", "CAD", "NZD", "SGD"})
 _DOLLARS: Final = frozenset({"USD", "AUD", "CAD", "NZD", "SGD", "HKD", "MXN"})
 _PENCE: Final = re.compile(r"\b(?:pence|ppm|gbx|p ?/ ?min|p per min)|\(p\)|^[0-9.]+ ?p$", re.IGNORECASE)
+_STATED_FEE: Final = re.compile(
+    r"(?:connect\w*|set[ -]?up) (?:fee|charge)|flagfall|verbindungs(?:gebühr|entgelt)|établissement d|"
+    r"establecimiento de|alla risposta|starttarief",
+    re.IGNORECASE,
+)
+_BILLING_UNIT: Final = re.compile(r"cycle|unit|周期", re.IGNORECASE)
 _LRN: Final = re.compile(r"(?<!non[ -])(?<!not )(?<!no )(?<![a-z])lrn(?![a-z])|location routing number", re.IGNORECASE)
 
 
@@ -62,6 +69,16 @@ def column_guesses(reader: PriceListReader, doubts: Sequence[ColumnDoubt]) -> It
         yield Guess(DECK_COLUMN, f"{file}: assumed that {doubt.assumed}", alternatives, confirm=confirm)
 
 
+def stated_fee_guesses(sheet: TableFile) -> list[Guess]:
+    """Return a doubt if the text around a deck without a column of fees names a connection fee."""
+    advice = "add a column of fees to the deck, or confirm with --price-columns fee=none"
+    return [
+        Guess(DECK_COLUMN, f'{Path(sheet.name).name} says "{line[:120]}", but no fee is charged: {advice}')
+        for line in sheet.above
+        if _STATED_FEE.search(line) and re.search(r"[.,][0-9]*[1-9]|[1-9] ?(?:p|c|ct|cents?|pence)\b", line)
+    ][:1]
+
+
 def term_guesses(db: DuckDBPyConnection, reader: PriceListReader, terms: DeckTerms, currency: str) -> Iterator[Guess]:
     """Yield the guesses about increments and units in the table ``price_list_row``."""
     file = Path(reader.sheet.name).name
@@ -91,6 +108,15 @@ def term_guesses(db: DuckDBPyConnection, reader: PriceListReader, terms: DeckTer
     if reader.unit == RateUnit() and currency in _LARGE_CURRENCIES and not low <= median < high:
         text, unit = ("they are in cents", "cents") if median >= high else ("they are per second", "second")
         yield Guess(RATE_UNIT, reading, (Alternative(text, {"rate_unit": unit}),), confirm={"rate_unit": "minute"})
+    elif reader.unit == RateUnit() and _may_be_per_increment(reader):
+        other = Alternative(f"they are per {reader.column_name('increment')}", {"rate_unit": "increment"})
+        yield Guess(RATE_UNIT, reading, (other,), confirm={"rate_unit": "minute"})
     elif re.search(r"hour|stunde|heure|\b10+\b", reader.column_name("rate"), re.IGNORECASE):
         advice = "convert them if they are not, or confirm with --rate-unit minute"
         yield Guess(RATE_UNIT, f"{reading}, although their column is named {reader.column_name('rate')}: {advice}")
+
+
+def _may_be_per_increment(reader: PriceListReader) -> bool:
+    """Return whether a deck has a billing unit beside a rate that does not say for how long it pays."""
+    has_unit = _BILLING_UNIT.search(reader.column_name("increment"))
+    return bool(has_unit) and "min" not in reader.column_name("rate").lower()

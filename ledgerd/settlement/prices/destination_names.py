@@ -35,7 +35,7 @@ _IGNORED_WORD: Final = re.compile(
 for certain hours are recognised by their prices.
 """
 _ALIASES: Final = {
-    "GB": ("uk", "gb", "gbr", "great britain", "u k"),
+    "GB": ("uk", "gb", "gbr", "great britain", "u k", "großbritannien", "grossbritannien", "grande bretagne"),
     "US": ("us", "usa", "u s a", "u s", "united states of america", "united states usa"),
     "AE": ("uae", "u a e"),
     "KR": ("korea", "south korea", "korea south", "korea republic", "republic of korea", "korea rep"),

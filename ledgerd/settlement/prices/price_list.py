@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -27,7 +27,13 @@ from ledger.errors import ConfigError
 from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.prices.column_names import DECK_COLUMNS
 from ledgerd.settlement.prices.deck_columns import DeckColumns
-from ledgerd.settlement.prices.deck_guesses import column_guesses, is_rated_by_lrn, stated_currency, term_guesses
+from ledgerd.settlement.prices.deck_guesses import (
+    column_guesses,
+    is_rated_by_lrn,
+    stated_currency,
+    stated_fee_guesses,
+    term_guesses,
+)
 from ledgerd.settlement.prices.increments import CallRounding, find_stated_rounding
 from ledgerd.settlement.prices.price_conditions import ORIGIN, find_eea_or_europe
 from ledgerd.settlement.prices.price_list_reader import NO_TERMS, DeckTerms, PriceListReader
@@ -166,6 +172,8 @@ def _load_deck(
     rows = [[(cell or "").strip() for cell in row] for row in sample if any(row)]
     if not rows:
         raise ConfigError("no prices in it", where=sheet.name, expected="rows with a prefix and a price")
+    # Terms apply whether they stand above the table or below it.
+    sheet = replace(sheet, above=(*sheet.above, *sheet.read_footnotes()))
     columns = DeckColumns(sheet.names, rows, user_columns, sheet.name)
     used = sorted({column for candidates in columns.candidates.values() for column in candidates})
     cells = ", ".join(f"c{column}" for column in used)
@@ -177,7 +185,10 @@ def _load_deck(
     reading = FileReading("price", Path(sheet.name).name, sheet.names, reader.describe_columns(), remarks)
     db.execute("DROP TABLE price_list_text")
     notes += _notes_on_unused_columns(sheet, rows, reader.used_columns() | columns.doubted)
-    return _Deck(reader, reading, list(column_guesses(reader, columns.doubts)), notes)
+    guesses = list(column_guesses(reader, columns.doubts))
+    if "fee" not in columns.candidates and "fee" not in user_columns:
+        guesses += stated_fee_guesses(sheet)
+    return _Deck(reader, reading, guesses, notes)
 
 
 def _account_for_rows(

@@ -40,7 +40,7 @@ INVOICE_COLUMNS: Final = ColumnVocabulary(
             bedrag belopp kwota valor сумма стоимость 费用 金额
         rate: rate rateperminute ratemin ratepermin priceperminute pricepermin pricemin costperminute costpermin
             unitprice unitcost unitrate averagerate avgrate price cost tariff tarif minutenpreis preis
-            einzelpreis prixunitaire preciounitario prezzounitario цена 费率
+            einzelpreis preismin prixunitaire preciounitario prezzounitario цена 费率
         valid_from: date day calldate period datum from
             fromdate datefrom start startdate periodstart periodfrom begin validfrom
             ratefrom effectivefrom effective effectivedate von desde
@@ -60,7 +60,7 @@ INVOICE_COLUMNS: Final = ColumnVocabulary(
         "amount": name_patterns(
             r"(?:amount|charges?|cost|total|price|net)\b",
             r"incl\w*|gross|with vat|with tax|(?<!excl )(?<!ex )(?<!without )(?:vat|tax)|per|a|unit|rate|average|"
-            r"avg|\w*minutes?|mins?|seconds?|duration|time|calls?|previous|discount",
+            r"avg|\w*minutes?|mins?|seconds?|duration|time|calls?|previous|last|prior|discount",
         ),
         "rate": name_patterns(
             r"(?:rate|price|cost|charge|tariff)\b", r"total|date|plan|exchange|tax|vat|amount|id|group|call|from|to"

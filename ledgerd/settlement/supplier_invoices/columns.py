@@ -45,6 +45,8 @@ _BILLED: Final = re.compile(r"\b(?:bill|charg|rated|round|factur|fattur|abgerech
 _QUANTITY: Final = re.compile(r"\b(?:quantit\w*|qty|menge|anzahl|cantidad|aantal|units|count)\b")
 _COST: Final = re.compile(r"^(?!.*\b(?:per|unit|min)).*\b(?:cost|charge)")
 _TIME_BAND: Final = re.compile(r"peak|\bday|evening|night|weekend")
+_BAND_WORDS: Final = re.compile(r"(?:off ?)?peak|\bday(?:time)?|evening|night|weekend")
+_FEES: Final = re.compile(r"set[ -]?up|connect|flagfall|verbindungs(?:geb|entg)|tablissement|scatt", re.IGNORECASE)
 _NOT_NET: Final = re.compile(r"\b(?:in[ck]l\w*|gross|brutto\w*|ttc)\b")
 
 
@@ -69,6 +71,8 @@ class InvoiceColumns:
         minutes: the possible readings of the durations, the most likely first.
         labels: the other columns with words, which may name a line's country or kind.
         rival_amounts: other columns that may have the amounts.
+        added_amounts: columns that belong to the amount: those of other time bands, or the connection fees.
+        is_product: the amounts were chosen because they are minutes times rate.
         rate_factor: converts the rates to whole units of the currency per minute.
     """
 
@@ -84,14 +88,26 @@ class InvoiceColumns:
         self._sample = (items or list(range(len(rows))))[:: len(items) // SAMPLE_ROWS + 1]
         self.chosen = {field: self._named[field][0] for field in named if field != "talk"}
         self.numbers = cache(self._read_numbers)
-        self.rate_factor, self.rival_amounts = Decimal(1), list[int]()
+        self.rate_factor, self.rival_amounts, self.added_amounts = Decimal(1), list[int](), list[int]()
+        self.is_product = False
         self._choose_texts()
         self._choose_prefix()
         self.minutes = self._choose_figures()
         if "amount" not in self.chosen:
             hint = "Name it: --invoice-columns amount=NAME"
             raise ConfigError("no column with amounts", where=where, actual=", ".join(filter(None, names)), hint=hint)
+        self._add_band_amounts()
         self.labels = self._free(_has_words)
+
+    def amounts(self) -> list[Decimal | None]:
+        """Return the amount of each row."""
+        columns = [self.numbers(column) for column in (self.chosen["amount"], *self.added_amounts)]
+        rows = ([value for value in row if value is not None] for row in zip(*columns, strict=True))
+        return [sum(values, Decimal(0)) if values else None for values in rows]
+
+    def has_figures(self, column: int) -> bool:
+        """Return whether the items have amounts, counts or durations in a column."""
+        return self._is_numeric(column) or any(reading.column == column for reading in self.minutes)
 
     # -- cells ---------------------------------------------------------------------------------------------------------
 
@@ -121,9 +137,9 @@ class InvoiceColumns:
     def _is_numeric(self, column: int) -> bool:
         if self.names[column].endswith("%") and column not in self._named.get("amount", ()):
             return False
-        return len(self._values(column)) > len(self._cells(column)) / 2 and not self._share(
-            column, lambda cell: "%" in cell
-        )
+        # A label such as "VAT 20 %" may stand among the amounts.
+        is_percentage = self._share(column, lambda cell: "%" in cell) > 1 / 2
+        return len(self._values(column)) > len(self._cells(column)) / 2 and not is_percentage
 
     def _free(self, fits: Callable[[str], object] = bool) -> list[int]:
         """Return the columns that no field has, and most of whose cells fit."""
@@ -239,7 +255,28 @@ class InvoiceColumns:
         readings = [reading for reading in readings if reading.column not in self.chosen.values()]
         if confirmed is None and "amount" not in self._given:
             self.rival_amounts = [column for column in amounts[1:3] if self._is_rival_amount(column)]
+        elif confirmed and "amount" not in self._given:
+            self._consider_later_amounts(numeric, confirmed)
         return [confirmed._replace(is_certain=True)] if confirmed else self._sort_minutes(readings)
+
+    def _consider_later_amounts(self, numeric: Sequence[int], minutes: MinutesReading) -> None:
+        """Deal with the amounts to the right of minutes times rate: connection fees, or the amount after a discount."""
+        later = [c for c in numeric if c > self.chosen["amount"] and c != minutes.column and self._is_rival_amount(c)]
+        fees = [column for column in later if _FEES.search(self.names[column]) and self._grows_with_calls(column)]
+        self.added_amounts, self.is_product = fees[:1], True
+        self.rival_amounts = [
+            column
+            for column in self._candidates("amount", later)[:2]
+            if column not in fees and not (fees and self._is_sum(self.chosen["amount"], fees[0], column))
+        ]
+
+    def _grows_with_calls(self, column: int) -> bool:
+        """Return whether a column has the fees of all calls of a line, and not the fee of one."""
+        if "calls" not in self.chosen:
+            return False
+        pairs = [(self.numbers(column)[at], self.numbers(self.chosen["calls"])[at]) for at in self._sample]
+        each = {fee / calls for fee, calls in pairs if fee and calls}
+        return len(each) < len({fee for fee, calls in pairs if fee and calls})
 
     def _amount_candidates(self, numeric: Sequence[int], unnamed: Sequence[int]) -> list[int]:
         """Return the columns that may have the amounts without tax, the most likely first."""
@@ -378,6 +415,26 @@ class InvoiceColumns:
                 first._replace(seconds=seconds, step_s=2 * first.step_s, unit=f"{first.unit}, with the other hours")
             )
         return [*(reading for reading in readings if reading not in bands), *sums]
+
+    def _add_band_amounts(self) -> None:
+        """Add the amounts of the other time bands if the chosen column has only one, as ``Peak charge`` does."""
+
+        def without_band(column: int) -> list[str]:
+            return _BAND_WORDS.sub("", split_column_name(self.names[column])).split()
+
+        amount = self.chosen["amount"]
+        if "amount" in self._given or not _TIME_BAND.search(self.names[amount].lower()):
+            return
+        self.added_amounts = [
+            column
+            for column in self._free()
+            if _TIME_BAND.search(self.names[column].lower()) and without_band(column) == without_band(amount)
+        ]
+        if self.added_amounts:
+            self.rival_amounts = [column for column in self.rival_amounts if column not in self.added_amounts]
+            self.chosen.pop("rate", None)
+            if "calls" in self.chosen and _TIME_BAND.search(self.names[self.chosen["calls"]].lower()):
+                del self.chosen["calls"]
 
     def _sort_minutes(self, readings: Sequence[MinutesReading]) -> list[MinutesReading]:
         """Return the readings with the billed durations first, and without the actual ones if both are named."""

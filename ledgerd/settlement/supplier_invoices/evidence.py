@@ -15,12 +15,14 @@ from ledgerd.settlement.prices.increments import COMMON_INCREMENTS, PER_MINUTE, 
 from ledgerd.settlement.reading.assumptions import Alternative, Guess
 from ledgerd.settlement.supplier_invoices.call_sums import CallSums
 from ledgerd.settlement.supplier_invoices.explanation import InvoiceStyle, LineSums, price_deviation
-from ledgerd.settlement.supplier_invoices.invoice_file import AMOUNT_COLUMN
+from ledgerd.settlement.supplier_invoices.invoice_file import AMOUNT_COLUMN, FINAL_AMOUNT, UNKNOWN_LINE
 
 USAGE_GAP_MAX: Final = 0.15
 """A reading whose minutes are further from the invoice's than this share is never confirmed by it."""
 NOISE: Final = 0.003
 """Shares below this are within what two carriers' records usually differ by."""
+PLAUSIBLE_PRICE_RATIOS: Final = (1 / 4, 4)
+"""An invoice whose amounts are not within these multiples of the deck's prices may have been misread."""
 GROSS_GAP: Final = 0.9
 """A gap of this share means a factor of ten or more."""
 FEW_LINES: Final = 3
@@ -156,7 +158,16 @@ def unit_guesses(fit: Fit, guesses: Sequence[Guess], *, is_unit_given: bool) -> 
     yield Guess(RATE_UNIT, reading, alternatives, confirm={"rate_unit": "minute"})
 
 
+def amount_guesses(fit: Fit) -> Iterator[Guess]:
+    """Yield a doubt if the amounts are so far from what their minutes cost that they may have been misread."""
+    low, high = PLAUSIBLE_PRICE_RATIOS
+    if fit.price_ratio and not low <= fit.price_ratio <= high:
+        reading = f"most lines of the invoice charge {fit.price_ratio:.3g} times what their minutes cost by the deck"
+        advice = "check the currencies, and name the column of amounts with --invoice-columns amount=NAME"
+        yield Guess(AMOUNT_COLUMN, f"{reading}: {advice}")
+
+
 def may_adopt(guess: Guess, alternative: Alternative) -> bool:
     """Return whether the invoice may decide for an alternative. It may not if that could hide an overcharge."""
     is_higher_rate = alternative.options.get("rate_unit") in {"second", "increment"}
-    return guess.subject not in {INCREMENT, AMOUNT_COLUMN} and not is_higher_rate
+    return guess.subject not in {INCREMENT, AMOUNT_COLUMN, FINAL_AMOUNT, UNKNOWN_LINE} and not is_higher_rate

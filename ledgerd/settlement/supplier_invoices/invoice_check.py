@@ -26,7 +26,15 @@ from ledgerd.settlement.reading.progress import listen_to_progress, report_progr
 from ledgerd.settlement.reading.reconciliation import Reconciliation
 from ledgerd.settlement.supplier_invoices.call_sums import create_line_calls
 from ledgerd.settlement.supplier_invoices.document import read_document
-from ledgerd.settlement.supplier_invoices.evidence import Fit, may_adopt, measure_fit, settle_increment, unit_guesses
+from ledgerd.settlement.supplier_invoices.evidence import (
+    Fit,
+    amount_guesses,
+    may_adopt,
+    measure_fit,
+    settle_increment,
+    unit_guesses,
+)
+from ledgerd.settlement.supplier_invoices.invoice_file import FINAL_AMOUNT
 from ledgerd.settlement.supplier_invoices.invoice_table import InvoiceLine
 from ledgerd.settlement.supplier_invoices.line_check import CheckedLines, InvoiceFiles, LineCheck
 from ledgerd.settlement.supplier_invoices.line_kinds import CALLS, CHARGE_KINDS
@@ -195,7 +203,8 @@ def _open_guesses(check: LineCheck) -> list[Guess]:
     guesses = [
         settle_increment(guess, check.pairs, fit) if guess.subject == INCREMENT else guess for guess in check.guesses()
     ]
-    return [*guesses, *unit_guesses(fit, guesses, is_unit_given=bool(check.choices.rate_unit))]
+    guesses += list(unit_guesses(fit, guesses, is_unit_given=bool(check.choices.rate_unit)))
+    return [*guesses, *(() if "amount" in check.choices.invoice_columns else amount_guesses(fit))]
 
 
 def _find_better_reading(check: LineCheck, trials: _Trials) -> tuple[Alternative, Guess] | None:
@@ -217,7 +226,7 @@ def _find_better_reading(check: LineCheck, trials: _Trials) -> tuple[Alternative
 
 def _settle(guess: Guess, check: LineCheck, trials: _Trials) -> Guess:
     """Return a guess with the invoice as its evidence, or with the alternatives that the invoice does not rule out."""
-    if guess.subject == INCREMENT:
+    if guess.subject in {INCREMENT, FINAL_AMOUNT}:
         return guess
     fit = measure_fit(check.pairs, check.style)
     material = [

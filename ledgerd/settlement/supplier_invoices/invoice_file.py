@@ -40,7 +40,9 @@ from ledgerd.settlement.supplier_invoices.totals import (
 )
 
 LINE_KIND: Final = "invoice lines"
+UNKNOWN_LINE: Final = "unknown destinations"
 AMOUNT_COLUMN: Final = "invoice column"
+FINAL_AMOUNT: Final = "discounts and surcharges"
 PRINTED_TOTAL: Final = "invoice total"
 """The subjects of the guesses."""
 NAMED_MAX: Final = 5
@@ -153,9 +155,9 @@ class InvoiceFile:
         if rivals:
             others = [Alternative(f"they are in {name}", {"invoice_columns": {"amount": name}}) for name in rivals]
             confirm = {"invoice_columns": {"amount": amount}}
-            yield Guess(
-                AMOUNT_COLUMN, f"{self.name}: the amounts are read from {amount}", tuple(others), confirm=confirm
-            )
+            # That minutes times rate agrees with the deck does not show that nothing is added or taken off.
+            subject = FINAL_AMOUNT if columns.is_product else AMOUNT_COLUMN
+            yield Guess(subject, f"{self.name}: the amounts are read from {amount}", tuple(others), confirm=confirm)
         if self.table.is_negated:
             yield Guess(
                 AMOUNT_COLUMN, f"{self.name}: negative amounts are read as charges", evidence="most are negative"

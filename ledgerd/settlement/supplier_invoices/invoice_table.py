@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from datetime import date
 from decimal import ROUND_HALF_UP, Decimal
+from functools import cache
 from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
@@ -79,6 +80,7 @@ class InvoiceTable:
         self.names = tuple(name or f"column {number}" for number, name in enumerate(names, 1))
         self._cells = [[*row.cells, *[""] * (width - len(row.cells))] for row in self._rows]
         self.columns = InvoiceColumns(self.names, self._cells, choices.invoice_columns, where)
+        self._align_totals()
         self.minutes: MinutesReading | None = next(iter(self.columns.minutes), None)
         amounts = [amount.normalize() for amount in self._numbers("amount") if amount]
         # An account statement writes charges as negative amounts; a credit note says what it is.
@@ -102,7 +104,23 @@ class InvoiceTable:
         ]
         self._counts_outbound_only = choices.direction not in {"inbound", "all"}
 
+    def _align_totals(self) -> None:
+        """Move the amount of a total or a tax to the column of amounts if it stands under one without figures."""
+        amount, has_figures = self.columns.chosen["amount"], cache(self.columns.has_figures)
+        for row, cells in zip(self._rows, self._cells, strict=True):
+            filled = [at for at, cell in enumerate(cells) if cell]
+            if len(filled) != 2 or filled[1] <= amount or filled[1] not in row.numbers or has_figures(filled[1]):
+                continue
+            label, figure = (cells[at] for at in filled)
+            is_sum = line_kinds.is_total(label) or line_kinds.kind_by_words(label) == line_kinds.TAX
+            if is_sum and "%" not in figure and amount:
+                cells[:] = [""] * len(cells)
+                cells[self.columns.chosen.get("destination", 0)], cells[amount] = label, figure
+        self.columns.numbers.cache_clear()
+
     def _numbers(self, field: str) -> Sequence[Decimal | None]:
+        if field == "amount":
+            return self.columns.amounts()
         column = self.columns.chosen.get(field)
         return [None] * len(self._rows) if column is None else self.columns.numbers(column)
 
@@ -119,8 +137,11 @@ class InvoiceTable:
     def describe_columns(self) -> tuple[ColumnReading, ...]:
         """Return which columns were read."""
         rivals = {"amount": tuple(self.names[column] for column in self.columns.rival_amounts)}
+        added = {"amount": ", ".join(f"plus {self.names[column]}" for column in self.columns.added_amounts)}
         readings = [
-            ColumnReading(field, _LABELS.get(field, field), self.names[column], "", rivals.get(field, ()))
+            ColumnReading(
+                field, _LABELS.get(field, field), self.names[column], added.get(field, ""), rivals.get(field, ())
+            )
             for field, column in sorted(self.columns.chosen.items(), key=lambda pair: pair[1])
         ]
         if self.minutes:

@@ -13,7 +13,8 @@ from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.comparison.call_file_pricing import PricedFiles, rate_calls
 from ledgerd.settlement.comparison.comparison import Comparison
 from ledgerd.settlement.money import TOTAL_PLACES
-from ledgerd.settlement.reading.assumptions import Guess, Totals
+from ledgerd.settlement.prices.destination_names import parse_destination_name
+from ledgerd.settlement.reading.assumptions import Alternative, Guess, Totals
 from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.supplier_invoices.call_sums import CallGroup, day_sql, sum_calls
 from ledgerd.settlement.supplier_invoices.document import Document
@@ -28,7 +29,7 @@ from ledgerd.settlement.supplier_invoices.explanation import (
     round_reasons,
     usage_lines,
 )
-from ledgerd.settlement.supplier_invoices.invoice_file import InvoiceFile
+from ledgerd.settlement.supplier_invoices.invoice_file import NAMED_MAX, UNKNOWN_LINE, InvoiceFile
 from ledgerd.settlement.supplier_invoices.invoice_table import InvoiceLine
 from ledgerd.settlement.supplier_invoices.line_groups import LineGroup, group_lines
 from ledgerd.settlement.supplier_invoices.line_kinds import CALLS, CHARGE_KINDS, OTHER_CURRENCY
@@ -156,7 +157,7 @@ class LineCheck:
         named = sorted({line.currency for line in lines if line.kind == CALLS and line.currency})
         named = named or sorted({line.currency for line in lines if line.currency})[:1]
         if wanted and named and wanted not in named:
-            hint = "Use the deck in the invoice's currency; amounts are not converted"
+            hint = "Amounts are not converted. Use the deck in the invoice's currency, or --invoice-columns amount=NAME"
             raise ConfigError(
                 "the invoice is not in the currency of the rate deck", where, wanted, ", ".join(named), hint
             )
@@ -223,7 +224,26 @@ class LineCheck:
             *self.files.guesses(),
             *self._period_guesses,
             *self.invoice.guesses(self.invoice_lines, self.reconciliation),
+            *self._unplaced_line_guesses(),
         ]
+
+    def _unplaced_line_guesses(self) -> list[Guess]:
+        """Return a doubt about lines that name neither a country nor a destination of the deck, and have no calls."""
+        included = [text.lower() for text in self.choices.include_lines]
+        labels = dict.fromkeys(
+            line.label
+            for group in self._groups
+            if not (group.is_listed or group.calls)
+            for line in group.lines
+            if line.amount and line.name and not (line.is_doubtful or parse_destination_name(line.name).countries)
+        )
+        names = tuple(label for label in labels if not any(text in label.lower() for text in included))[:NAMED_MAX]
+        if not names:
+            return []
+        named = ", ".join(f'"{name}"' for name in names)
+        reading = f"{self.invoice.name}: {named} is counted as outbound calls, although it names no known destination"
+        other = Alternative("it is another charge", {"exclude_lines": names})
+        return [Guess(UNKNOWN_LINE, reading, (other,), confirm={"include_lines": names})]
 
     def totals(self) -> Totals:
         """Return the results that a guess may move."""

@@ -54,7 +54,8 @@ _KINDS: Final = (
         _words(
             r"inbound|incoming|(?<!eea )(?<!eu )origination|received|"
             r"(?:ein|an)(?:gehend|kommend)\w*|"
-            r"entrant\w*|in entrata|inkomend\w*|inkommande|przychodz\w+|входящ\w+"
+            r"entrant\w*|in entrata|"
+            r"inkomend\w*|inkommande|recebid\w+|recibid\w+|reçus?|ricevut\w+|przychodz\w+|входящ\w+"
         ),
     ),
     (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ledger.errors import EncodingError
-from ledgerd.tables.encodings import decode_file, decode_lenient, detect_encoding
+from ledgerd.tables.encodings import decode_file, decode_lenient, detect_encoding, guess_code_page
 
 TEXT = "Call;Name\r\nc-1;Jörg €\r\n"
 
@@ -59,3 +59,17 @@ def test_what_is_no_text_is_named_with_what_to_do(begin: bytes) -> None:
     with pytest.raises(EncodingError) as caught:
         detect_encoding(begin + b"...")
     assert caught.value.hint
+
+
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        ("Durée;Numéro appelé;Gebühr €;¿Año?", "cp1252"),
+        ("Połączenia przychodzące;Wartość", "cp1250"),
+        ("Дата;Номер;Длительность", "cp1251"),
+        ("通話開始日時,発信番号,料金", "cp932"),
+        ("地区前缀,地区名称,计费费率", "gb18030"),
+    ],
+)
+def test_the_code_page_of_a_text_that_is_not_utf8(text, name):
+    assert guess_code_page(text.encode(name)) == name

@@ -144,3 +144,9 @@ def test_a_charge_without_a_known_name_is_zero_for_unanswered_calls(tmp_path):
     unanswered = calls(LONDON[:1], ",0.00", "2026-11-10 12:{:02}:00", seconds=0)
     result = report(tmp_path, [HEADER, *calls(LONDON)], [f"{HEADER},hinta", *calls(LONDON, ",0.12"), *unanswered])
     assert (result["amount_theirs"], result["amount_charged"]) == ("0.36", "0.72")
+
+
+def test_attempts_are_no_difference_if_the_other_file_lists_only_answered_calls(tmp_path):
+    theirs = [HEADER, *calls(LONDON)]
+    ours = [*theirs, *calls(LONDON, time="2026-11-10 12:{:02}:00", seconds=0)]
+    assert report(tmp_path, ours, theirs)["verdict"].endswith("every answered call matches.")

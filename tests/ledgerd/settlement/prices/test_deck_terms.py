@@ -155,3 +155,8 @@ def test_the_narrowest_list_of_callers_wins(tmp_path):
     (tmp_path / "ours.csv").write_text("\n".join(["answer,billsec,called,caller", *calls]))
     with rate_calls(tmp_path / "ours.csv", tmp_path / "deck.csv", Choices()) as rated:
         assert rated.db.execute("SELECT price FROM ours_price ORDER BY row").fetchall() == [(100,), (200,)]
+
+
+@pytest.mark.parametrize(("sign", "currency"), [("R$", "BRL"), ("A$", "AUD"), ("CA$", "CAD"), ("US$", "USD")])
+def test_not_every_dollar_sign_is_american(sign, currency, tmp_path):
+    assert load(tmp_path, f"Prefix,Rate ({sign})\n44,0.06\n").currency == currency
