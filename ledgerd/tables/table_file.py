@@ -38,6 +38,8 @@ Files = Path | Sequence[Path]
 def as_file_list(files: Files) -> Sequence[Path]:
     """Return one or several paths as a list."""
     return [files] if isinstance(files, Path) else files
+
+
 FOOTNOTE_BYTES: Final = 8_192
 _FIGURE: Final = re.compile(r"\W{0,2}[0-9][0-9 .,;/+-]*\W?")
 

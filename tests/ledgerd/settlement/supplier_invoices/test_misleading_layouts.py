@@ -28,26 +28,34 @@ def check(folder, invoice=INVOICE, ours=OURS, deck=DECK, **choices):
     ("invoice", "amount", "doubts"),
     [
         (
-            ("Destination,Minutes,Unit price,Amount,VAT\nGermany,10,0.10,1.00,20 %\nFrance,20,0.20,4.00,20 %\n"
-            "Spain,30,0.30,9.00,20 %\n,,,VAT 20 %,2.80\nTotal,,,,16.80\n"),
+            (
+                "Destination,Minutes,Unit price,Amount,VAT\nGermany,10,0.10,1.00,20 %\nFrance,20,0.20,4.00,20 %\n"
+                "Spain,30,0.30,9.00,20 %\n,,,VAT 20 %,2.80\nTotal,,,,16.80\n"
+            ),
             1400,
             [],
         ),
         (
-            ("Destination,Peak minutes,Peak charge,Off-peak minutes,Off-peak charge\nGermany,4,0.40,6,0.60\n"
-            "France,20,4.00,,\nSpain,10,3.00,20,6.00\n"),
+            (
+                "Destination,Peak minutes,Peak charge,Off-peak minutes,Off-peak charge\nGermany,4,0.40,6,0.60\n"
+                "France,20,4.00,,\nSpain,10,3.00,20,6.00\n"
+            ),
             1400,
             [],
         ),
         (
-            ("Destination,Calls,Minutes,Rate,Usage charge,Setup charge\nGermany,1,10,0.10,1.00,0.05\n"
-            "France,2,20,0.20,4.00,0.10\nSpain,3,30,0.30,9.00,0.15\n"),
+            (
+                "Destination,Calls,Minutes,Rate,Usage charge,Setup charge\nGermany,1,10,0.10,1.00,0.05\n"
+                "France,2,20,0.20,4.00,0.10\nSpain,3,30,0.30,9.00,0.15\n"
+            ),
             1430,
             [],
         ),
         (
-            ("Destination,Minutes,Rate,Amount,Discount,Net amount\nGermany,10,0.10,1.00,0.10,0.90\n"
-            "France,20,0.20,4.00,0.40,3.60\nSpain,30,0.30,9.00,0.90,8.10\n"),
+            (
+                "Destination,Minutes,Rate,Amount,Discount,Net amount\nGermany,10,0.10,1.00,0.10,0.90\n"
+                "France,20,0.20,4.00,0.40,3.60\nSpain,30,0.30,9.00,0.90,8.10\n"
+            ),
             1400,
             ["discounts and surcharges"],
         ),
