@@ -158,3 +158,8 @@ def test_the_narrowest_list_of_callers_wins(tmp_path):
     # An agreement has no such rule, so whoever offers the deck is told.
     assert any("several rates for callers from 44" in note for note in load(tmp_path, deck).notes)
     assert not any("several rates" in note for note in load(tmp_path, deck.replace("33, 44", "33, 49")).notes)
+
+
+@pytest.mark.parametrize(("sign", "currency"), [("R$", "BRL"), ("A$", "AUD"), ("CA$", "CAD"), ("US$", "USD")])
+def test_not_every_dollar_sign_is_american(sign, currency, tmp_path):
+    assert load(tmp_path, f"Prefix,Rate ({sign})\n44,0.06\n").currency == currency
