@@ -26,6 +26,8 @@ CERTAIN_NUMBERS: Final = 5
 """Fewer numbers than this may fit a reading by accident."""
 RIVAL_MARGIN: Final = 0.15
 """A reading whose average score is this close to the best is plausible too."""
+LONG_MARGIN: Final = 0.3
+"""Long numbers are national only if they score this much better that way: in some plans nearly any number is valid."""
 RIVALS_MAX: Final = 3
 RANGE_DIGITS: Final = 6
 """National numbers that have this many first digits in common are of one range."""
@@ -141,7 +143,17 @@ class NumberEvidence:
                 guesses = [guess for guess in guesses if guess.subject != COUNTRY]
                 stripped = self._choose_country(DialPlan(prefixes=stripped.prefixes), guesses)
             plan = stripped
-        return Numbering(plan, tuple(guesses), bool(self._unmarked))
+        return Numbering(plan, (*guesses, *self._long_number_guesses(plan)), bool(self._unmarked))
+
+    def _long_number_guesses(self, plan: DialPlan) -> list[Guess]:
+        """Doubt that long numbers are national if the callers have their country code without a plus."""
+        lengths = {length for length in plan.bare_lengths if length > NATIONAL_DIGITS_MAX}
+        numbers = [digits for digits in self._unmarked if len(digits) in lengths and digits[0] != "0"][:SCORED_NUMBERS]
+        callers = (digits for digits in self._callers[:SCORED_NUMBERS] if digits.startswith(plan.country))
+        if self._fit(DialPlan(), numbers) < POSSIBLE or not complete_numbers(callers):
+            return []
+        complete = Alternative("they are complete", {"country": NONE})
+        return [Guess(COUNTRY, self._describe(plan.country, numbers[0]), (complete,))]
 
     def _has_prefix(self, plan: DialPlan, prefix: str) -> bool:
         """Return whether a prefix that the user gave is in this file, where 9 may as well begin India's 91."""
@@ -162,7 +174,7 @@ class NumberEvidence:
             national = self._fit(DialPlan(plan.country, (length,)), same)
             is_short = EXTENSION_DIGITS_MAX < length <= NATIONAL_DIGITS_MAX
             abroad = self._fit(DialPlan(), same)
-            if length > EXTENSION_DIGITS_MAX and (national >= abroad if is_short else national > abroad):
+            if length > EXTENSION_DIGITS_MAX and (national >= abroad if is_short else national > abroad + LONG_MARGIN):
                 lengths.append(length)
         return plan._replace(bare_lengths=tuple(lengths), has_plain_00=self._has_plain_00(plan.country, bare))
 

@@ -27,6 +27,8 @@ CLOSER_TOGETHER: Final = 8
 """Another increment than the deck's is given as a reason only if its minutes are this many times closer to those of a
 line: for a line alone, and if most lines that differ show the same increment.
 """
+ALONE_CALLS_MIN: Final = 10
+"""A line with fewer calls may fit an increment by chance, so it is not evidence on its own."""
 INVOICED_AMOUNTS: Final = frozenset({"credit", "charge", "no calls", "no price"})
 """Kinds of reasons whose amounts are on the invoice itself. Differences from rounding are not added to them."""
 PRICE_TOLERANCE: Final = Fraction(1, 200)
@@ -113,7 +115,10 @@ def find_style(pairs: Sequence[tuple[LineSums, CallSums]], step_s: Fraction, dec
     fitting = [_fitting_increments(billed, ours, step_s, CLOSER_TOGETHER) for billed, _, ours in off]
     votes = Counter(increment for increments in fitting for increment in increments)
     style = style._replace(
-        increments=frozenset(increment for increment, count in votes.items() if _are_most(count, len(off))),
+        # Two of three lines may fit by chance.
+        increments=frozenset(
+            increment for increment, count in votes.items() if _are_most(count, len(off)) and count >= min(len(off), 3)
+        ),
         has_other_minutes=_are_most(sum(not increments for increments in fitting), len(timed)),
     )
     # The amounts then follow the billed minutes, and not those that are printed.
@@ -268,7 +273,7 @@ def _explain_minutes(
         one for one in _fitting_increments(billed, our_calls, style.step_s, CLOSER_TOGETHER) if one in style.increments
     ]
     # If most lines simply have more minutes, this one may fit an increment by chance.
-    if not fitting and not style.has_other_minutes:
+    if not fitting and not style.has_other_minutes and our_calls.calls >= ALONE_CALLS_MIN:
         fitting = _fitting_increments(billed, our_calls, style.step_s, CLOSER_ALONE)
     if fitting and not style.has_talk_minutes:
         seconds = our_calls.rounded[COMMON_INCREMENTS.index(fitting[0])]
