@@ -184,6 +184,22 @@ class Books:
         # A billing day may reach into the next day in UTC, by which rates begin.
         return any(change.height > since_height and change.first_day <= day + 1 for change in changes)
 
+    def frozen_calls(self, reports: Sequence[tuple[int, int]]) -> Sums:
+        """Return the billed calls that a backdated agreement cannot price again, because their keys were deleted.
+
+        reports: for each report of deleted keys, its block and the first day that it is not about.
+        """
+        total, agreed = NOTHING, [change for change in self.rate_changes if not change.is_notice]
+        for closing in (each for each in self.in_force if each.days[0] < self.final_before_day):
+            (first, last), statements = closing.days, self.statements_for(closing.days[0])
+            frozen_at = min((height for height, before_day in reports if first < before_day), default=0)
+            priced_at = max([closing.height, *(each.height for each in statements if each.height < frozen_at)])
+            if any(change.height > priced_at and change.first_day <= last for change in agreed):
+                lines = (entry for each in statements for entry in each.entries if entry.days == closing.days)
+                for line in lines:
+                    total = total.plus(Sums(line.calls, line.seconds))
+        return total
+
     def open_parts(self, days: Days) -> list[Days]:
         """Return the runs of days in a period that no statement has closed."""
         parts: list[Days] = []

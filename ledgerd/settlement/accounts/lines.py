@@ -32,6 +32,7 @@ _GAP_WORDS: Final = {
     "waiting": "Calls that are waiting for the other carrier's record",
     "no-partner": "Records left out because they name no partner",
     "streaming": "Records left out because they are streaming sessions",
+    "frozen": "Backdated rates are not applied to calls whose keys you or the partner reported as deleted",
 }
 UNREAD_GAP: Final = Gap("unread", 0, 0, "The settlement service has not read all final records yet")
 

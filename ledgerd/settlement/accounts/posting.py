@@ -13,9 +13,9 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from ledgerd.settlement.accounts.books import NOTHING, Basis, Books, CallGroup, Sums
+from ledgerd.settlement.accounts.books import NOTHING, Basis, Books, CallGroup, Ruling, Sums
 from ledgerd.settlement.accounts.entries import ENTRIES_MAX, SIDES, Cause, Entry, Side, other_side
-from ledgerd.settlement.accounts.rulings import DecidedCall, decide_calls, lump_sum, unnamed_gain
+from ledgerd.settlement.accounts.rulings import DecidedCall, decide_calls, lump_sum, unconfirmed_price, unnamed_gain
 from ledgerd.settlement.periods import Days
 
 
@@ -255,7 +255,7 @@ class _Poster:
         lacks_terms = any(not group.currency for group in new_groups)
         charged = (group for group in new_groups if group.counted(self._basis).amount)
         billed_height = max((min(filter(None, group.heights), default=0) for group in charged), default=0)
-        doubts = self._repriced(entries, new_groups), self._unconfirmed(entries)
+        doubts = self._repriced(entries, new_groups), self._unconfirmed(entries, new_groups)
         return Draft(entries, dict(differences), unpriced, waiting, lacks_terms, height, billed_height, *doubts)
 
     def _loss(self, charged_by: Side, amount: int) -> int:
@@ -291,19 +291,33 @@ class _Poster:
                 totals[conceded.currency] += min(more, conceded.apart)
         return dict(+totals)
 
-    def _unconfirmed(self, entries: Sequence[Entry]) -> dict[str, int]:
+    def _unconfirmed(self, entries: Sequence[Entry], new_groups: Sequence[CallGroup]) -> dict[str, int]:
         """Return what the partner's settled claims on this statement give it beyond their result, on its word alone."""
         own, totals = self._books.own, Counter[str]()
-        posted = {entry.reference for entry in entries}
-        theirs = {
-            ruling.dispute_id: ruling
-            for ruling in self._books.rulings
-            if ruling.outcome == "settled" and ruling.opener != own and ruling.dispute_id in posted
-        }
-        for ruling in theirs.values():
-            if self._basis_of(ruling.day).sender != own:
+        posted, new = {entry.reference for entry in entries}, set(new_groups)
+        theirs = {one.dispute_id: one for one in self._books.rulings if one.outcome == "settled" and one.opener != own}
+        for ruling in (theirs[name] for name in theirs if name in posted):
+            totals.update(self._excess_in_final_periods(ruling, entries))
+            if self._basis_of(ruling.day).sender != own and self._period_of(ruling.day) not in self._final:
                 totals[ruling.currency] += max(0, -unnamed_gain(ruling))
         for call in self._decided:
-            if call.ruling.dispute_id in theirs and call.group is not None and call.group.recorded[own].unpriced:
-                totals[call.ruling.currency] += self._loss(call.charged_by, call.claimed.amounts[own])
+            name, group = call.ruling.dispute_id, call.group
+            days = self._period_of(call.ruling.day if group is None else group.day)
+            if name not in theirs or days is None or days in self._final:
+                continue
+            # A dispute has no line if its calls are posted at the cost that it decided.
+            is_revalued = group is not None and self._revalued[_Key(days, group.charged_by, group.currency)]
+            if name in posted or group in new or is_revalued:
+                for currency, amount in unconfirmed_price(call).items():
+                    totals[currency] += self._loss(call.charged_by, amount)
         return dict(+totals)
+
+    def _excess_in_final_periods(self, ruling: Ruling, entries: Sequence[Entry]) -> Counter[str]:
+        """Return what a partner's claim gains beyond its result in periods whose calls cannot be valued again."""
+        gained = Counter[str]()
+        for entry in entries:
+            if entry.reference == ruling.dispute_id and entry.days in self._final:
+                gained[entry.currency] += entry.amount if entry.charged_by == ruling.opener else -entry.amount
+        if not any(entry.reference == ruling.dispute_id for each in self._books.in_force for entry in each.entries):
+            gained[ruling.currency] -= ruling.result
+        return +gained

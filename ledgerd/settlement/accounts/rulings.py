@@ -78,6 +78,23 @@ def unnamed_gain(ruling: Ruling) -> int:
     return ruling.whole - sum(_gain(call, ruling.opener) for call in ruling.calls)
 
 
+def unconfirmed_price(call: DecidedCall) -> dict[str, int]:
+    """Return by currency how far the price that a settled dispute starts from exceeds that of the respondent's record.
+
+    The two differ only where the claim was taken at its word.
+    """
+    ruling, group, respondent = call.ruling, call.group, other_side(call.ruling.opener)
+    price = call.cost - (call.share if call.charged_by == ruling.opener else -call.share)
+    excess = {ruling.currency: price}
+    if group is not None:
+        is_late = group.heights[respondent] > ruling.height and not group.is_corrected
+        # A record that arrived after the claim confirms that there was none.
+        if not is_late or call.claimed.records[respondent] is not None:
+            currency = group.currency or ruling.currency
+            excess[currency] = excess.get(currency, 0) - group.recorded[respondent].amount
+    return excess
+
+
 def _gain(call: ClaimedCall, opener: Side) -> int:
     more = call.amounts[opener] - call.amounts[other_side(opener)]
     return more if call.charged_by == opener else -more

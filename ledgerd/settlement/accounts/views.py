@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-GapKind = Literal["unpriced", "waiting", "unread", "no-partner", "streaming"]
+GapKind = Literal["unpriced", "waiting", "unread", "no-partner", "streaming", "frozen"]
 
 
 class Approval(msgspec.Struct, frozen=True):
@@ -62,7 +62,10 @@ class Gap(msgspec.Struct, frozen=True):
     """Calls that are not in an amount."""
 
     kind: GapKind
-    """``waiting``: for the other carrier's record. ``no-partner``, ``streaming``: records that were left out."""
+    """``waiting``: for the other carrier's record. ``no-partner``, ``streaming``: records that were left out.
+
+    ``frozen``: billed calls that a backdated agreement cannot price again.
+    """
     calls: int
     """0 for ``unread``: the number is unknown."""
     seconds: int
@@ -225,5 +228,17 @@ class PostedCall(NamedTuple):
     """By the record that counts. A dispute's line on the statement comes on top of it."""
     is_late: bool
     """It was recorded or corrected after the period's statement was made, and is billed by an adjustment."""
-    is_adjusted: bool = False
-    """Whether it belongs to a closed period, and is part of one of the statement's adjustments."""
+    adjusted_period: str = ""
+    """The closed period that it belongs to, if the statement adjusts that; empty for the statement's own calls."""
+
+
+class BilledCalls(NamedTuple):
+    """What an earlier statement billed for the calls of an adjusted period, in one direction."""
+
+    adjusted_period: str
+    charged_by: str
+    currency: str
+    statement_period: str
+    seconds: int
+    amount: str
+    """With four decimals."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from itertools import chain, repeat
+from itertools import chain, takewhile
 from typing import Any, Final, Literal
 
 import msgspec
@@ -16,13 +16,14 @@ from ledger.errors import ConfigError
 from ledger.state.agreements import pair_of
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis, Books, CallGroup
-from ledgerd.settlement.accounts.entries import other_side
+from ledgerd.settlement.accounts.entries import Side, other_side
 from ledgerd.settlement.accounts.lines import UNREAD_GAP, make_gap, make_lines, make_payments
 from ledgerd.settlement.accounts.obstacles import known_differences
 from ledgerd.settlement.accounts.posting import Draft, draft_statement
 from ledgerd.settlement.accounts.views import (
     Account,
     AccountPeriod,
+    BilledCalls,
     Gap,
     Obstacle,
     Payment,
@@ -34,13 +35,14 @@ from ledgerd.settlement.ledger.account_state import AccountState, find_unfinishe
 from ledgerd.settlement.ledger.correction_history import list_corrections
 from ledgerd.settlement.ledger.dispute_history import member_index
 from ledgerd.settlement.ledger.notes import summarize_note
+from ledgerd.settlement.ledger.reference_key_deletion import deletion_reports
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.ledger.statement_history import SentStatement, StatementHistory
 from ledgerd.settlement.ledger.statements import draft_digest
 from ledgerd.settlement.live.account_calls import iter_calls, read_events, read_gaps, read_left_out
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.money import format_price, to_call_units
-from ledgerd.settlement.periods import Days, format_day, format_period, overlaps, period_of
+from ledgerd.settlement.periods import Days, format_day, format_period, overlaps, parse_period_days, period_of
 
 VIEW_WAIT_S: Final = 3.0
 """Time to wait for the service to read the latest final block, before an account is shown with that gap."""
@@ -55,6 +57,9 @@ def read_account(settlement: SettlementClient, tables: DatabaseReader, partner: 
         adjustments = draft_statement(account.books, None, Basis(account.own)).entries if account.is_synced else []
         first_day = min((terms.first_day for terms in account.terms), default=today)
         gaps = read_gaps(account.tables, partner, (first_day - 1, today + 1))
+        reports = [report for member in account.members for report in deletion_reports(account.mail, member)]
+        if (frozen := account.books.frozen_calls(reports)).calls:
+            gaps.append(make_gap("frozen", frozen.calls, frozen.seconds))
         return Account(
             partner=partner,
             cycle=account.billing_on(today).cycle,
@@ -213,52 +218,66 @@ def find_agreed(
 
 
 def iter_posted_calls(
-    settlement: SettlementClient, tables: DatabaseReader, partner: str, days: Days, *, ours: bool = False
-) -> Iterator[PostedCall]:
-    """Yield the answered calls of a period, priced as on the statement that ``review_statement`` returns.
+    settlement: SettlementClient, tables: DatabaseReader, review: StatementReview
+) -> Iterator[PostedCall | BilledCalls]:
+    """Yield the answered calls of a statement's period, priced as on the statement.
 
-    They are followed by the late and corrected calls of closed periods that the statement bills.
+    They are followed by all calls of each closed period that it adjusts, and by what was billed for them before.
     """
-    history, own = read_history(settlement, partner, tables), member_index(settlement.member_id, partner)
-    members = pair_of(settlement.member_id, partner)
-    sent = last_agreed(history, days) or (None if ours else history.latest_pending().get(days))
+    partner, history = review.partner, read_history(settlement, review.partner, tables)
+    own, members = member_index(settlement.member_id, partner), pair_of(settlement.member_id, partner)
+    sent = None if review.state == "draft" else history.find(bytes.fromhex(review.digest))
     basis = Basis(own) if sent is None else sent.basis
-    closed = Books(own, statements=history.agreed)
-    adjusted = _iter_adjusted(tables, partner, closed, days, sent)
-    for is_adjusted, row in chain(zip(repeat(False), iter_calls(tables, partner, days)), zip(repeat(True), adjusted)):
-        start_ms, is_incoming, destination, outcome, currency, height, *sides = row
-        charged_by = own if is_incoming else other_side(own)
-        record, seconds, price = sides[:3] if basis.counts(charged_by, outcome) == own else sides[3:]
-        prices = [None if each is None else format_price(to_call_units(each)) for each in (sides[2], sides[5], price)]
-        yield PostedCall(
-            start_ms=start_ms,
-            charged_by=members[charged_by],
-            destination=destination,
-            outcome=outcome,
-            record_ours=sides[0],
-            record_theirs=sides[3],
-            seconds_ours=sides[1],
-            seconds_theirs=sides[4],
-            price_ours=prices[0],
-            price_theirs=prices[1],
-            currency=currency,
-            seconds=seconds or 0,
-            price=prices[2] if record and (seconds or price is not None) else format_price(0),
-            is_late=sent is not None and height > sent.cut_off,
-            is_adjusted=is_adjusted,
-        )
+    in_force = Books(own, statements=history.agreed).in_force
+    earlier = Books(own, statements=list(takewhile(lambda each: each.digest.hex() != review.digest, in_force)))
+
+    def read_calls(days: Days, adjusted_period: str) -> Iterator[PostedCall]:
+        for height, *row in iter_calls(tables, partner, days):
+            billed = earlier.billed_on(days[0], height) if adjusted_period else None
+            is_late = billed is None and sent is not None and height > sent.cut_off
+            call = _make_posted_call(row, members, own, basis if billed is None else billed.basis, is_late=is_late)
+            yield call._replace(adjusted_period=adjusted_period) if adjusted_period else call
+
+    yield from read_calls(parse_period_days(review.period), "")
+    lines = [line for line in review.lines if not line.reference and line.period != review.period]
+    for days in sorted(each.days for each in earlier.in_force):
+        period = format_period(days)
+        if adjusted := {(line.charged_by, line.currency) for line in lines if line.period == period}:
+            rows: Iterator[PostedCall | BilledCalls] = chain(
+                read_calls(days, period), _iter_billed(earlier, members, days)
+            )
+            yield from (row for row in rows if (row.charged_by, row.currency) in adjusted)
 
 
-def _iter_adjusted(
-    tables: DatabaseReader, partner: str, closed: Books, days: Days, sent: SentStatement | None
-) -> Iterator[tuple[Any, ...]]:
-    """Yield the late and corrected calls of closed periods that a statement bills. sent: None for a draft."""
-    digests = [each.digest for each in closed.in_force]
-    earlier = closed.in_force[: digests.index(sent.digest)] if sent and sent.digest in digests else closed.in_force
-    if sent is not None and sent.basis.is_legacy:
-        return
-    books = Books(closed.own, statements=earlier)
-    for period in (each.days for each in earlier if not overlaps(each.days, days)):
-        if sent is None or any(entry.days == period and entry.reference is None for entry in sent.entries):
-            billed_height = max(each.height for each in books.statements_for(period[0]))
-            yield from iter_calls(tables, partner, period, (billed_height, None if sent is None else sent.cut_off))
+def _make_posted_call(
+    row: Sequence[Any], members: Sequence[str], own: Side, basis: Basis, *, is_late: bool
+) -> PostedCall:
+    start_ms, is_incoming, destination, outcome, currency, *sides = row
+    charged_by = own if is_incoming else other_side(own)
+    record, seconds, price = sides[:3] if basis.counts(charged_by, outcome) == own else sides[3:]
+    prices = [None if each is None else format_price(to_call_units(each)) for each in (sides[2], sides[5], price)]
+    return PostedCall(
+        start_ms=start_ms,
+        charged_by=members[charged_by],
+        destination=destination,
+        outcome=outcome,
+        record_ours=sides[0],
+        record_theirs=sides[3],
+        seconds_ours=sides[1],
+        seconds_theirs=sides[4],
+        price_ours=prices[0],
+        price_theirs=prices[1],
+        currency=currency,
+        seconds=seconds or 0,
+        price=prices[2] if record and (seconds or price is not None) else format_price(0),
+        is_late=is_late,
+    )
+
+
+def _iter_billed(books: Books, members: Sequence[str], days: Days) -> Iterator[BilledCalls]:
+    """Yield the lines of the agreed statements for the calls of a closed period."""
+    for statement in books.in_force:
+        for entry in statement.entries:
+            if entry.reference is None and days[0] <= entry.first_day <= days[1]:
+                names = format_period(days), members[entry.charged_by], entry.currency, format_period(statement.days)
+                yield BilledCalls(*names, entry.seconds, format_price(entry.amount))

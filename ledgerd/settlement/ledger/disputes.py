@@ -170,7 +170,7 @@ def open_dispute(
             hint = "State the amount that you claim, or choose calls by their outcome or destination"
             raise ConfigError("this reason does not select calls", where="--reason", actual=reason, hint=hint)
         whole = sum(call.gain_for(account.own) for call in calls) if calls else parse_amount(amount)
-        currency = account.billing_on(days[1]).currencies[calls[0].charged_by if calls else 0]
+        currency = _claim_currency(account, days, calls)
         if whole <= 0:
             raise ConfigError(
                 "there is nothing to claim: by the partner's records you are no worse off",
@@ -206,6 +206,16 @@ def _choose_calls(
         hint = "Open a dispute for each direction"
         raise ConfigError("these calls are charged in two currencies", where="--direction", hint=hint)
     return _nameable(calls)
+
+
+def _claim_currency(account: AccountState, days: Days, calls: Sequence[DisputedCall]) -> str:
+    """Return the currency of a claim. Raises ConfigError if it is ambiguous: only the calls of a claim can tell it."""
+    first, second = currencies = account.billing_on(days[1]).currencies
+    if not calls and first != second:
+        text = f"a claim without calls cannot state its currency, and this period is billed in {first} and {second}"
+        hint = "Choose the calls of one direction, or propose a debit note in the currency that you claim"
+        raise ConfigError(text, where="--amount", hint=hint)
+    return currencies[calls[0].charged_by if calls else 0]
 
 
 def _nameable(calls: Sequence[DisputedCall]) -> list[DisputedCall]:

@@ -58,15 +58,19 @@ def request_reference_key_deletion(settlement: SettlementClient, partner: str, b
     settlement.send_messages(partner, [MessageContents(forgotten=ReferenceKeyDeletionNotice(before_day))])
 
 
-def reference_keys_deleted_before(mail: Correspondence, member: str) -> int:
-    """Return the day before which a member reported to have deleted all partner-reference keys; 0 without a report."""
+def deletion_reports(mail: Correspondence, member: str) -> list[tuple[int, int]]:
+    """Return a member's reports of deleted keys: the block of each, and the day before which all were deleted."""
     # A report is never about later days: it would stop all adjustments of periods that have not even begun.
-    days = [
-        min(said.before_day, message.time_ms // DAY_MS + 1) if message.time_ms else said.before_day
+    return [
+        (message.height, min(said.before_day, message.time_ms // DAY_MS + 1) if message.time_ms else said.before_day)
         for message in mail.others.values()
         if message.sender == member and (said := message.contents.forgotten) is not None
     ]
-    return max(days, default=0)
+
+
+def reference_keys_deleted_before(mail: Correspondence, member: str) -> int:
+    """Return the day before which a member reported to have deleted all partner-reference keys; 0 without a report."""
+    return max((before_day for _, before_day in deletion_reports(mail, member)), default=0)
 
 
 def find_unsettled_calls(

@@ -53,11 +53,13 @@ from ledgerd.settlement.ledger.statement_history import SentStatement, chain_day
 from ledgerd.settlement.live.account_calls import read_priced_calls
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.disputed_calls import read_calls_unknown_to_partner
-from ledgerd.settlement.periods import Days, format_period
+from ledgerd.settlement.periods import Days, format_period, overlaps
 
 NO_APPROVAL: Final = Approval()
 PRICE_MESSAGES_MAX: Final = 256
 """Largest number of messages with prices before a statement; each has about 700 calls."""
+SIGNING_MINUTES: Final = 10
+"""A signature that was announced this long ago, and is not on the chain, counts as abandoned."""
 
 
 class StatementMismatch(LedgerError):
@@ -214,10 +216,29 @@ def agree_to_statement(
             raise StatementMismatch("the partner has sent another statement meanwhile", partner, hint="Review that one")
         draft = account.draft(days, sent.basis)
         overrides = _apply_approval(account.find_obstacles(days, draft, sent), approval)
-    settlement.send_messages(partner, [signed_step(sent.digest, "agree", approval.actor, overrides)])
+    (step_id,) = settlement.send_messages(partner, [signed_step(sent.digest, "agree", approval.actor, overrides)])
+    _check_is_first(settlement.correspondence(partner), step_id, days)
     settlement.submit_statement(StatementDigest(partner, *chain_days(days), sent.digest))
     agreed = {period.agreed for period in settlement.statements_with(partner)}
     if sent.digest not in agreed:
         raise StatementMismatch("the partner has replaced its statement meanwhile", partner, hint="Review the account")
     differing = sum(difference.calls for difference in draft.differences.values())
     return AgreedStatement(sent.statement, sent.details, differing, overrides)
+
+
+def _check_is_first(mail: Correspondence, step_id: bytes, days: Days) -> None:
+    """Raise Obstructed if somebody has just begun to agree to an overlapping statement, which the chain would allow.
+
+    Each carrier announces its signature in a message before it signs, so the later one of two sees the other's.
+    step_id: our announcement. For the same period, the chain itself lets only one of two signatures count.
+    """
+    steps = [(message.height, tx_id, message, signed) for tx_id, message, signed in mail.account_messages(SignedStep)]
+    for _, tx_id, message, signed in sorted(steps, key=lambda step: step[:2]):
+        if tx_id == step_id:
+            return
+        is_recent = now_ms() - (message.time_ms or signed.time_ms) < SIGNING_MINUTES * 60_000
+        if signed.step == "agree" and is_recent and (other := mail.statements.get(signed.subject)) is not None:
+            other_days = other.statement.period.first_day, other.statement.period.last_day
+            if other_days != days and overlaps(other_days, days):
+                text = f"{message.sender} is agreeing to the overlapping statement of {format_period(other_days)}"
+                raise Obstructed([Obstacle("overlap", text, f"Review the account again in {SIGNING_MINUTES} minutes")])

@@ -157,23 +157,17 @@ def read_priced_calls(tables: DatabaseReader, partner: str, day: int, own: Side,
     return [PricedCall(*row) for row in rows]
 
 
-def iter_calls(
-    tables: DatabaseReader, partner: str, days: Days, heights: tuple[int, int | None] = (-1, None)
-) -> Iterator[tuple[Any, ...]]:
+def iter_calls(tables: DatabaseReader, partner: str, days: Days) -> Iterator[tuple[Any, ...]]:
     """Yield the answered calls of a period in the order of their start, without holding them all in memory.
 
-    A row has the start, whether we charge, destination, outcome, currency and the last block that changed the call;
+    A row has the last block that changed the call, the start, whether we charge, destination, outcome and currency;
     then record, seconds and price by our record, and by the partner's.
-
-    heights: only calls whose last change is after the first of these blocks, and not after the second.
     """
-    height = "coalesce(greatest(height_ours, height_theirs), 0)"
-    changed = f"{height} > {heights[0]}" + ("" if heights[1] is None else f" AND {height} <= {heights[1]}")
     for day in range(days[0], days[1] + 1):
-        query = f"""SELECT billed_ms, {_IS_INCOMING}, {_NAME}, outcome, coalesce(currency, ''),
-                {height}, record_ours, seconds_ours, price_ours,
+        query = f"""SELECT coalesce(greatest(height_ours, height_theirs), 0), billed_ms, {_IS_INCOMING}, {_NAME},
+                outcome, coalesce(currency, ''), record_ours, seconds_ours, price_ours,
                 record_theirs, seconds_theirs, price_theirs
-            FROM book.call_row WHERE {billable_sql(tables, partner, (day, day))} AND {changed}
+            FROM book.call_row WHERE {billable_sql(tables, partner, (day, day))}
             ORDER BY billed_ms, record_ours, record_theirs"""
         with tables.cursor() as cursor:
             cursor.execute(query, {"partner": partner})

@@ -317,7 +317,7 @@ class PageService:
                 if old.stat().st_mtime < time.time() - EXPORT_KEEP_S:
                     old.unlink()
         review, path = self._review(request), self._folder / f"export-{secrets.token_hex(8)}.csv"
-        calls = iter_posted_calls(self._settlement, self._tables, request.partner, request.days, ours=request.is_draft)
+        calls = iter_posted_calls(self._settlement, self._tables, review)
         with path.open("x", encoding="utf-8", newline="") as file:
             write_calls_csv(file, review, calls)
         return path

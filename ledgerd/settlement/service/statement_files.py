@@ -11,9 +11,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
-from typing import Final, TextIO
+from typing import Final, NamedTuple, TextIO
 
-from ledgerd.settlement.accounts.views import PostedCall, StatementReview
+from ledgerd.settlement.accounts.views import BilledCalls, PostedCall, StatementReview
 from ledgerd.settlement.comparison.report import escape_formula
 from ledgerd.settlement.documents.balance_pdf import render_balance_pdf
 from ledgerd.settlement.documents.statement_rows import (
@@ -28,9 +28,11 @@ from ledgerd.settlement.ledger.settlement_client import SettlementClient
 
 CSV_COLUMNS: Final = (
     *("kind", "start_utc", "description", "charged_by", "outcome", "seconds", "price", "amount", "currency"),
-    *("seconds_ours", "seconds_theirs", "price_ours", "price_theirs", "record_ours", "record_theirs"),
+    *("seconds_ours", "seconds_theirs", "price_ours", "price_theirs", "record_ours", "record_theirs", "period"),
 )
 ROUNDING_MAX: Final = Decimal("0.005")
+ADJUSTMENT_ROUNDING_MAX: Final = Decimal("0.01")
+"""An adjustment may be rounded up or down, so that the lines add up to the payment."""
 _STEPS: Final = {
     "open": "Opened",
     "accept": "Accepted",
@@ -67,44 +69,63 @@ def read_signatures(settlement: SettlementClient, review: StatementReview) -> li
     return [*rows, *statement_signatures(review)]
 
 
-def write_calls_csv(file: TextIO, review: StatementReview, calls: Iterable[PostedCall]) -> None:
+class _Charges(NamedTuple):
+    """The calls of one period in one direction."""
+
+    period: str
+    charged_by: str
+    currency: str
+
+    def row(self, kind: str, text: str, amount: Decimal) -> dict[str, object]:
+        names = {"description": escape_formula(text), "charged_by": escape_formula(self.charged_by)}
+        return {"kind": kind, **names, "amount": amount, "currency": self.currency, "period": self.period}
+
+
+def write_calls_csv(file: TextIO, review: StatementReview, calls: Iterable[PostedCall | BilledCalls]) -> None:
     """Write a row for each call and adjustment of a statement. In each currency, ``amount`` adds up to the total."""
     writer = csv.DictWriter(file, CSV_COLUMNS)
     writer.writeheader()
     writer.writerows(_csv_rows(review, calls))
 
 
-def _csv_rows(review: StatementReview, calls: Iterable[PostedCall]) -> Iterator[dict[str, object]]:
+def _csv_rows(review: StatementReview, calls: Iterable[PostedCall | BilledCalls]) -> Iterator[dict[str, object]]:
     payments = {payment.currency: payment for payment in review.payments}
-    remaining: dict[tuple[str, str], Decimal] = defaultdict(Decimal)
+    remaining = defaultdict[_Charges, Decimal](Decimal)
+    rounding_max = defaultdict[_Charges, Decimal](lambda: ROUNDING_MAX)
     for call in calls:
+        key = _Charges(call.adjusted_period or review.period, call.charged_by, call.currency)
         payment, amount = payments.get(call.currency), Decimal(0)
-        kind = "late call" if call.is_late else "unpriced call" if call.price is None else "call"
-        kind = "adjusted call" if call.is_adjusted else kind
-        if kind == "call" and call.price is not None and payment is not None:
-            amount = signed_amount(call.price, call.charged_by, payment)
-            remaining[call.charged_by, call.currency] -= amount
-        yield {name: value for name, value in call._asdict().items() if name in CSV_COLUMNS} | {
-            "kind": kind,
-            "start_utc": f"{datetime.fromtimestamp(call.start_ms // 1000, UTC):%Y-%m-%d %H:%M:%S}",
-            "description": escape_formula(call.destination),
-            "charged_by": escape_formula(call.charged_by),
-            "amount": amount,
-        }
+        if isinstance(call, BilledCalls):
+            amount -= signed_amount(call.amount, call.charged_by, payments[call.currency])
+            row = key.row("billed", f"Billed on the statement of {call.statement_period}", amount)
+            yield row | {"seconds": call.seconds, "price": call.amount}
+        else:
+            if not call.is_late and call.price is not None and payment is not None:
+                amount = signed_amount(call.price, call.charged_by, payment)
+            yield _call_row(call, key, amount)
+        remaining[key] -= amount
     for line in review.lines:
+        key = _Charges(line.period, line.charged_by, line.currency)
         amount = signed_amount(line.amount, line.charged_by, payments[line.currency])
         if line.causes == ["calls"] and line.period == review.period:
-            remaining[line.charged_by, line.currency] += amount
+            remaining[key] += amount
+        elif not line.reference and line.period != review.period and key in remaining:
+            remaining[key] += amount
+            rounding_max[key] += ADJUSTMENT_ROUNDING_MAX
+            yield key.row("subtotal", line.text, Decimal(0)) | {"price": line.amount}
         else:
-            yield _other_row("adjustment", line.text, line.charged_by, amount, line.currency)
-    for (charged_by, currency), amount in sorted(remaining.items()):
-        if abs(amount) > ROUNDING_MAX:
+            yield key.row("adjustment", line.text, amount)
+    for key, amount in sorted(remaining.items()):
+        if abs(amount) > rounding_max[key]:
             text = "The statement differs by this amount from the calls above, as they are recorded and priced now"
-            yield _other_row("difference", text, charged_by, amount, currency)
+            yield key.row("difference", text, amount)
         elif amount:
-            yield _other_row("rounding", "Rounding of the total", charged_by, amount, currency)
+            yield key.row("rounding", "Rounding of the total", amount)
 
 
-def _other_row(kind: str, text: str, charged_by: str, amount: Decimal, currency: str) -> dict[str, object]:
-    names = {"description": escape_formula(text), "charged_by": escape_formula(charged_by)}
-    return {"kind": kind, **names, "amount": amount, "currency": currency}
+def _call_row(call: PostedCall, key: _Charges, amount: Decimal) -> dict[str, object]:
+    priced = "adjusted call" if call.adjusted_period else "call"
+    kind = "late call" if call.is_late else "unpriced call" if call.price is None else priced
+    row = {name: value for name, value in call._asdict().items() if name in CSV_COLUMNS}
+    row["start_utc"] = f"{datetime.fromtimestamp(call.start_ms // 1000, UTC):%Y-%m-%d %H:%M:%S}"
+    return row | key.row(kind, call.destination, amount)

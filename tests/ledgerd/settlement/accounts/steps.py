@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import csv
+from decimal import Decimal
+from io import StringIO
 from typing import Any
 
 from ledgerd.settlement.accounts.lines import describe_payments
 from ledgerd.settlement.accounts.views import Account, Approval, StatementReview
-from ledgerd.settlement.ledger.account_views import find_agreed, read_account, review_statement
+from ledgerd.settlement.ledger.account_views import find_agreed, iter_posted_calls, read_account, review_statement
 from ledgerd.settlement.ledger.corrections import RecordChange, send_corrections
 from ledgerd.settlement.ledger.disputes import answer_dispute, open_dispute
 from ledgerd.settlement.ledger.statements import agree_to_statement, send_statement
 from ledgerd.settlement.periods import parse_period_days
 from ledgerd.settlement.service.call_price_sender import CallPriceSender
+from ledgerd.settlement.service.statement_files import write_calls_csv
 from tests.ledgerd.settlement.carriers_kit import Carrier, Carriers
 
 
@@ -48,6 +52,13 @@ def settle(pair: Carriers, sender: Carrier, period: str, **approval: Any) -> str
 
 def review(pair: Carriers, one: Carrier, period: str) -> StatementReview:
     return review_statement(*_arguments(pair, one, period))
+
+
+def export(pair: Carriers, one: Carrier, period: str) -> list[tuple[str, str, Decimal]]:
+    """Return kind, period and amount of each row in the export of every call."""
+    shown, file = review(pair, one, period), StringIO()
+    write_calls_csv(file, shown, iter_posted_calls(one.client, one.tables, shown))
+    return [(row["kind"], row["period"], Decimal(row["amount"])) for row in csv.DictReader(StringIO(file.getvalue()))]
 
 
 def drafts(pair: Carriers, period: str) -> set[str]:

@@ -143,8 +143,10 @@ def test_billing_terms_set_zone_rounding_and_currencies(pair: Carriers) -> None:
         ("2027-W04", "due"),
     ]
     assert settle(pair, pair.alpha, "2027-W04") == "beta pays alpha 2.00 EUR. alpha pays beta 0.04 USD."
-    calls = iter_posted_calls(pair.beta.client, pair.beta.tables, "alpha", parse_period_days("2027-W04"))
+    calls = iter_posted_calls(pair.beta.client, pair.beta.tables, review(pair, pair.beta, "2027-W04"))
     assert [(call.price, call.currency) for call in calls] == [("2.0000", "EUR"), ("0.0400", "USD")]
+    with pytest.raises(ConfigError, match=r"cannot state its currency, .* billed in EUR and USD"):
+        claim(pair, pair.beta, "2027-W04", "shortfall", amount="5")
 
 
 def test_a_difference_within_the_threshold_needs_no_approval_and_allows_no_dispute(pair: Carriers) -> None:

@@ -24,7 +24,7 @@ from ledgerd.settlement.ledger import statements
 from ledgerd.settlement.ledger.reference_key_deletion import request_reference_key_deletion
 from ledgerd.settlement.ledger.statements import Obstructed
 from ledgerd.settlement.periods import format_day
-from tests.ledgerd.settlement.accounts.steps import adjustments, agree, claim, review, send, settle
+from tests.ledgerd.settlement.accounts.steps import account, adjustments, agree, claim, review, send, settle
 from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, deck
 
 DAY, NEXT_DAY = "2027-01-30", "2027-01-31"
@@ -71,6 +71,37 @@ def outcome(books, days=(1, 1)):
 def test_an_accepted_claim_costs_no_more_than_its_amount(ruling, paid, doubts):
     groups, notice = [group("a", 10, 11), group("unpriced", 0, 0, unpriced=1)], RateChange(9, 1, is_notice=True)
     assert outcome(Books(0, groups, rulings=[ruling], rate_changes=[notice])) == ({"EUR": paid}, doubts)
+
+
+@pytest.mark.parametrize("change", ["correction", "agreement"])
+@pytest.mark.parametrize("theirs", [11, 1_001], ids=["dispute has a line", "dispute has no line"])
+@pytest.mark.parametrize(("stated", "doubts"), [(10, []), (1_000, ["990.00"])])
+def test_a_claimed_price_that_can_no_longer_be_checked_is_in_doubt(change, theirs, stated, doubts):
+    call, changes = group("a", 10, theirs), [RateChange(9, 1)]
+    if change == "correction":
+        call, changes = call._replace(heights=(9, 1), is_corrected=True), []
+    books = Books(0, [call], rulings=[accepted(claimed("a", stated, stated + 1))], rate_changes=changes)
+    assert outcome(books) == ({"EUR": stated + 1}, doubts)
+
+
+@pytest.mark.parametrize("sender", [0, 1])
+@pytest.mark.parametrize("stated", [0, 10, 1_000])
+@pytest.mark.parametrize("name", ["a", "invented"])
+@pytest.mark.parametrize("is_rebuilt", [False, True])
+@pytest.mark.parametrize("is_billed", [False, True])
+def test_a_claim_about_days_without_keys_costs_its_amount_or_is_in_doubt(sender, stated, name, is_rebuilt, is_billed):
+    groups, rulings = [group("a", 10, 11)], [accepted(claimed(name, stated, stated + 1))]
+    entries = draft_statement(Books(0, groups, rulings=rulings * is_billed), (1, 1), Basis(sender)).entries
+    closed = [BilledStatement(b"1", (1, 1), Basis(sender), 7, entries)]
+    paid, doubts = outcome(Books(0, [] if is_rebuilt else groups, closed, rulings, final_before_day=2), (2, 2))
+    excess = paid.get("EUR", 0) - (0 if is_billed and any(entry.reference for entry in entries) else 1)
+    assert doubts == [f"{excess}.00"] * (excess > 0)
+    assert not doubts or (name, stated) != ("a", 10)
+
+
+def test_an_invented_call_in_an_open_period_is_in_doubt_after_keys_were_deleted():
+    books = Books(0, rulings=[accepted(claimed("invented", 1_000, 1_001))], final_before_day=1)
+    assert outcome(books) == ({"EUR": 1_001}, ["1000.00"])
 
 
 @pytest.mark.parametrize(("price", "doubts"), [(1_000, ["999.00"]), (1, []), (0, [])])
@@ -125,6 +156,20 @@ def test_a_report_of_deleted_keys_does_not_freeze_later_periods(pair: Carriers) 
     settle(pair, pair.beta, format_day(day))
     pair.agree_terms(deck("0.50"), day)
     assert adjustments(pair) == [(f"Rate changes of {format_day(day)}", "beta", "-5.00")]
+
+
+@pytest.mark.slow
+def test_the_account_shows_calls_that_deleted_keys_keep_from_a_backdated_rate(pair: Carriers) -> None:
+    pair.start(deck("1.00"))
+    pair.call("a", at(30), 600)
+    settle(pair, pair.beta, DAY)
+    request_reference_key_deletion(pair.beta.client, "alpha", FIRST_DAY + 30)
+    assert account(pair, pair.alpha).gaps == []
+    pair.agree_terms(deck("0.50"), FIRST_DAY)
+    pair.call("b", at(31), 60)
+    assert settle(pair, pair.beta, NEXT_DAY) == "alpha pays beta 0.50 EUR."
+    for one in pair.both:
+        assert [(gap.kind, gap.calls, gap.seconds) for gap in account(pair, one).gaps] == [("frozen", 1, 600)]
 
 
 @pytest.mark.slow

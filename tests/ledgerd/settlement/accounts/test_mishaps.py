@@ -5,16 +5,17 @@ from __future__ import annotations
 import pytest
 
 from ledger.errors import LedgerError
-from ledgerd.settlement.ledger.account_views import iter_posted_calls
-from ledgerd.settlement.ledger.statements import Obstructed
-from ledgerd.settlement.periods import parse_period_days
+from ledgerd.settlement.ledger.corrections import RecordChange
+from ledgerd.settlement.ledger.statements import Obstructed, signed_step
 from tests.ledgerd.settlement.accounts.steps import (
     account,
     adjustments,
     agree,
     answer,
     claim,
+    correct,
     drafts,
+    export,
     review,
     send,
     settle,
@@ -95,9 +96,63 @@ def test_a_late_call_is_billed_once_on_the_next_statement(pair: Carriers) -> Non
     pair.call("b", at(32), 120)
     assert settle(pair, pair.alpha, "2027-02-01") == "alpha pays beta 52.00 EUR."
     assert adjustments(pair) == []
-    for period, expected in (("2027-02-01", [("2.0000", False), ("50.0000", True)]), ("2027-02-02", [])):
-        calls = iter_posted_calls(pair.beta.client, pair.beta.tables, "alpha", parse_period_days(period))
-        assert [(call.price, call.is_adjusted) for call in calls] == expected
+    assert export(pair, pair.beta, "2027-02-01") == [
+        ("call", "2027-02-01", 2),
+        ("adjusted call", "2027-01", 1),
+        ("adjusted call", "2027-01", 50),
+        ("billed", "2027-01", -1),
+        ("subtotal", "2027-01", 0),
+    ]
+    assert export(pair, pair.beta, "2027-02-02") == []
+
+
+def test_the_export_derives_each_adjustment_from_the_calls(pair: Carriers) -> None:
+    pair.alpha.record(Cdr("differs", at(30), 60, False))
+    pair.beta.record(Cdr("differs", at(30), 180, True))
+    pair.call("withdrawn", at(30, 50_000), 300)
+    settle(pair, pair.beta, DAY, force=True)
+    for one in pair.both:
+        correct(pair, one, DAY, RecordChange(call_id="withdrawn"), kind="withdraw")
+    settle(pair, pair.beta, NEXT_DAY)
+    subtotal = ("subtotal", DAY, 0)
+    corrected = [("adjusted call", DAY, -3), ("billed", DAY, 8), subtotal]
+    assert export(pair, pair.alpha, NEXT_DAY) == corrected
+    pair.agree_terms(deck("2.00"), FIRST_DAY)
+    pair.call("b", at(32), 60)
+    # Although alpha sends, the call that differs still counts by beta's record.
+    expected = [("call", "2027-02-01", 2), ("adjusted call", DAY, 6), ("billed", DAY, -8), ("billed", DAY, 5), subtotal]
+    assert export(pair, pair.alpha, "2027-02-01") == expected
+    send(pair, pair.alpha, "2027-02-01", difference="3")
+    assert agree(pair, pair.beta, "2027-02-01") == "alpha pays beta 5.00 EUR."
+    assert export(pair, pair.beta, "2027-02-01") == expected
+
+
+def test_of_two_overlapping_statements_that_are_signed_at_once_only_one_is_agreed(pair: Carriers, monkeypatch) -> None:
+    pair.call("a", at(30), 60)
+    send(pair, pair.alpha, "2027-01")
+    send(pair, pair.beta, DAY)
+    submit = pair.alpha.client.submit_statement
+
+    def submit_after_beta(payload):
+        with pytest.raises(Obstructed, match=f"alpha is agreeing to the overlapping statement of {DAY}"):
+            agree(pair, pair.beta, "2027-01")
+        submit(payload)
+
+    monkeypatch.setattr(pair.alpha.client, "submit_statement", submit_after_beta)
+    agree(pair, pair.alpha, DAY)
+    assert [(one.period, one.state) for one in account(pair, pair.beta).periods] == [(DAY, "agreed")]
+
+
+def test_an_abandoned_signature_holds_up_an_overlapping_one_for_ten_minutes(pair: Carriers) -> None:
+    pair.call("a", at(30), 60)
+    send(pair, pair.alpha, "2027-01")
+    send(pair, pair.beta, DAY)
+    digest = bytes.fromhex(review(pair, pair.alpha, DAY).digest)
+    pair.alpha.client.send_messages("beta", [signed_step(digest, "agree", "billing")])
+    with pytest.raises(Obstructed, match="is agreeing"):
+        agree(pair, pair.beta, "2027-01")
+    pair.chain.now_ms += 600_000
+    assert agree(pair, pair.beta, "2027-01") == "alpha pays beta 1.00 EUR."
 
 
 def test_agreed_periods_never_overlap(pair: Carriers) -> None:

@@ -175,9 +175,19 @@ class ServiceWorld:
     def set_rate(self, first_day: int, rate: int) -> None:
         self._pair.agree_terms(self._deck(rate), first_day)
 
+    def _sign(self, sign, side: int, days: Days) -> None:
+        """Sign a statement. The claims are true, so their prices are accepted where later changes hide them."""
+        try:
+            sign(*self._of(side), days, ACCEPT_DIFFERENCES)
+        except Obstructed as error:
+            doubts = [each.value for each in error.obstacles if "do not confirm" in each.text]
+            if not doubts:
+                raise
+            sign(*self._of(side), days, Approval(force=True, unexplained=doubts[0]))
+
     def send(self, side: int, days: Days) -> bool:
         try:
-            send_statement(*self._of(side), days, ACCEPT_DIFFERENCES)
+            self._sign(send_statement, side, days)
         except Obstructed as error:
             assert [obstacle.code for obstacle in error.obstacles] in (["overlap"], ["empty"])  # noqa: PT017
             return False
@@ -185,7 +195,7 @@ class ServiceWorld:
 
     def agree(self, side: int, days: Days) -> bool:
         try:
-            agree_to_statement(*self._of(side), days, ACCEPT_DIFFERENCES)
+            self._sign(agree_to_statement, side, days)
         except Obstructed as error:
             assert [obstacle.code for obstacle in error.obstacles] in (["overlap"], ["stale"])  # noqa: PT017
             return False
