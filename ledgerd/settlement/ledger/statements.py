@@ -227,7 +227,7 @@ def agree_to_statement(
 
 
 def _check_is_first(mail: Correspondence, step_id: bytes, days: Days) -> None:
-    """Raise Obstructed if somebody has just begun to agree to an overlapping statement, which the chain would allow.
+    """Raise Obstructed if a carrier has just begun to agree to an overlapping statement, which the chain would allow.
 
     Each carrier announces its signature in a message before it signs, so the later one of two sees the other's.
     step_id: our announcement. For the same period, the chain itself lets only one of two signatures count.
