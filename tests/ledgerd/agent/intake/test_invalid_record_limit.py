@@ -20,7 +20,7 @@ from tests.ledgerd.agent.test_http_api import BAD, CDR, Desk
 ROWS = 100_000
 READ_MAX = 2_000
 """Reading stops after the batch in which the limit is passed."""
-FLOOD = gzip.compress((BAD + b"\n") * ROWS)
+FLOOD = gzip.compress((BAD + b"\n") * ROWS, mtime=0)
 
 
 @pytest.fixture(autouse=True)
