@@ -87,12 +87,20 @@ class TableFile:
         return f"({' UNION ALL '.join(parts)})"
 
     def read_footnotes(self) -> list[str]:
-        """Return the lines of text below the last row that has a number in a cell of its own."""
+        """Return the lines of text below the last row that has a number in a cell of its own.
+
+        Below a wider table, a label with its value counts as text too.
+        """
+
+        def is_text(cells: Sequence[str]) -> bool:
+            are_figures = [bool(_FIGURE.fullmatch(cell)) for cell in cells if cell]
+            return not any(are_figures) or (are_figures == [False, True] and len(self.names) > 2)
+
         with self.path.open("rb") as stream:
             start = stream.seek(max(self.path.stat().st_size - FOOTNOTE_BYTES, 0))
             lines = stream.read().decode(errors="replace").splitlines()[1 if start else self.head_lines :]
         rows = ([cell.strip('" ') for cell in line.split(self.delimiter)] for line in reversed(lines))
-        notes = takewhile(lambda cells: not any(map(_FIGURE.fullmatch, cells)), rows)
+        notes = takewhile(is_text, rows)
         return [text for cells in notes if (text := self.delimiter.join(filter(None, cells)))][::-1]
 
     def describe_parts(self) -> list[str]:

@@ -36,6 +36,8 @@ NUMERIC_DATE: Final = r"(?:^|[^0-9:./+-])([0-9]{1,2})([-/.]) ?([0-9]{1,2})[-/.] 
 """Regular expression for a date of three numbers whose order may be in doubt."""
 RECENT_YEAR_MIN: Final = 2020
 """If ``26-12-01`` may be of this year or later in one order only, that order is taken."""
+PLAUSIBLE_YEAR_MIN: Final = 2010
+"""If the year-first order is the recent one, the usual orders stay possible for this year and later."""
 ZERO_TIME_MS_MAX: Final = 365 * DAY_MS
 """Times before this are zeros that were converted to a time, in whatever time zone."""
 VERIFIED_CELLS: Final = 100
@@ -185,8 +187,12 @@ def find_date_orders(texts: Iterable[str], given: str = "") -> dict[str, list[da
         spans = {order: max(found) - min(found) for order, found in days.items()}
         if not recent and spans[YEAR_FIRST] >= min(span for order, span in spans.items() if order != YEAR_FIRST):
             del days[YEAR_FIRST]
+        is_likely = all(is_year_first(first, month, last) for first, _, month, last in dates)
+        if list(recent) == [YEAR_FIRST] and not (is_likely and all(key[1] == "-" for key in dates)):
+            years = range(PLAUSIBLE_YEAR_MIN, years.stop)
+            recent = {order: found for order, found in days.items() if all(day.year in years for day in found)}
         days = recent or days
-        if YEAR_FIRST in days and all(is_year_first(first, month, last) for first, _, month, last in dates):
+        if YEAR_FIRST in days and is_likely:
             days = {YEAR_FIRST: days[YEAR_FIRST]} | days
     return days
 

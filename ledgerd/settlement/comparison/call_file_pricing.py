@@ -35,6 +35,7 @@ from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.reading.progress import report_progress
 from ledgerd.settlement.reading.reconciliation import (
     CALL_KINDS,
+    INTERNAL,
     NOT_ANSWERED,
     OUTSIDE_PERIOD,
     RATED,
@@ -43,6 +44,7 @@ from ledgerd.settlement.reading.reconciliation import (
     Part,
     Reconciliation,
 )
+from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
 from ledgerd.tables.table_file import Files, refuse_long_lines
 from ledgerd.tables.time_columns import format_utc
 
@@ -220,9 +222,12 @@ class PricedFiles:
         """Return what became of the rows of each call file."""
         reconciliations = []
         for name, side in self.sides.items():
+            # Calls to extensions are still here if the file has no others.
+            extensions = f"SELECT row FROM {name} WHERE number < {10**EXTENSION_DIGITS_MAX}"
+            is_internal = f"row IN ({extensions})" if self.price_list.lengths else "FALSE"
             rows = self.db.execute(f"""SELECT kind, count(*), coalesce(sum(seconds), 0) FROM (
-                SELECT CASE WHEN price IS NULL THEN '{WITHOUT_RATE}' ELSE '{RATED}' END AS kind, seconds
-                    FROM {name}_price
+                SELECT CASE WHEN price IS NOT NULL THEN '{RATED}' WHEN {is_internal} THEN '{INTERNAL}'
+                    ELSE '{WITHOUT_RATE}' END AS kind, seconds FROM {name}_price
                 UNION ALL SELECT '{NOT_ANSWERED}', 0 FROM {name} WHERE answer_ms IS NULL
                 UNION ALL SELECT '{REPEATED}', (talk_ms + 999) // 1000 FROM {name}_twice
                 UNION ALL SELECT kind, seconds FROM {name}_excluded) GROUP BY kind""").fetchall()

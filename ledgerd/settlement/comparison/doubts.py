@@ -10,7 +10,8 @@ from ledgerd.settlement.comparison.call_table import NOT_A_CALL
 from ledgerd.settlement.comparison.numbering import COUNTRY, has_possible_length
 from ledgerd.settlement.money import format_total
 from ledgerd.settlement.reading.assumptions import MATERIAL_SHARE, Guess
-from ledgerd.settlement.reading.reconciliation import UNREADABLE, WITHOUT_RATE
+from ledgerd.settlement.reading.reconciliation import INTERNAL, UNREADABLE, WITHOUT_RATE
+from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX
 from ledgerd.tables.time_columns import format_utc
 
 if TYPE_CHECKING:
@@ -92,8 +93,15 @@ def _unrated_calls(files: RatedCalls, side: CallTable) -> Iterator[Guess]:
     seconds, total = files.first_row(query)
     if seconds <= MATERIAL_SHARE * total:
         return
-    count, national, example = files.first_row(f"""SELECT count(*), count(*) FILTER (is_national), mode(number)
-        FROM {name} SEMI JOIN (FROM {name}_price WHERE price IS NULL) USING (row)""")
+    count, national, example, longest = files.first_row(f"""
+        SELECT count(*), count(*) FILTER (is_national AND number >= {10**EXTENSION_DIGITS_MAX}), mode(number),
+            max(number) FROM {name} SEMI JOIN (FROM {name}_price WHERE price IS NULL) USING (row)""")
+    if longest < 10**EXTENSION_DIGITS_MAX:
+        reading = f"{side.file.file} has {format_count(count, 'call')} to extensions such as {example}, without a cost"
+        column = side.file.columns["called"].name
+        advice = f"if the dialled numbers are not in {column}, use --{name}-columns called=NAME"
+        yield Guess(f"{INTERNAL} calls", f"{reading}: {advice}")
+        return
     reading = f"the rate deck has no rate for {format_count(count, 'call')} in {side.file.file}, e.g. to {example}"
     advice = f". {national:,} of the numbers lack a country code: use --country" if national else ""
     yield Guess(f"calls {WITHOUT_RATE}", reading + _estimate(files, name, seconds) + advice)

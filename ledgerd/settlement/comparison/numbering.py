@@ -281,7 +281,9 @@ class NumberEvidence:
             gains = []
             for prefix in _common_prefixes(doubtful):
                 group = [digits for digits in numbers if digits.startswith(prefix)]
-                for country in countries:
+                # After one digit for an outside line, a zero begins the national numbers of any country.
+                is_outside_line = is_country_open and len(prefix) == 1 and all(digits[1] == "0" for digits in group)
+                for country in dict.fromkeys((*countries, *(COUNTRIES if is_outside_line else ()))):
                     other = self._with_bare_lengths(DialPlan(country, prefixes=(*plan.prefixes, prefix)), group)
                     before, after = self._fit(plan, group), self._fit(other, group)
                     gains.append(_Gain(prefix, other, group, before, after))

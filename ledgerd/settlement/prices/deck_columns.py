@@ -31,7 +31,7 @@ _MONEY: Final = re.compile(r"(?:[A-Za-z]{1,4} ?)?[^0-9A-Za-z]{0,3}\s*[0-9.,]*[0-
 _DECIMAL: Final = re.compile(r"[.,](?:[0-9]{2}|[1-9])")
 _PREFIXES: Final = re.compile(r"[+'(]?[0-9][0-9 ,;/|()+-]*(?:\.0)?|[0-9]+ to [0-9]+")
 _DATE: Final = re.compile(r"[0-9]{1,4}([./-])(?:[0-9]{1,2}|[A-Za-z]{3})\1[0-9]{2,4}(?:[ T].*)?")
-_NOT_CHARGED: Final = re.compile(
+NOT_CHARGED: Final = re.compile(
     r"\b(?:buy\w*|old|prev\w*|former|last|change\w*|diff\w*|delta|margin|markup|vat|tax|asr|acd|pdd|sms|weight|pvt|"
     r"internal|lat\w*|lon\w*)\b"
 )
@@ -103,7 +103,7 @@ class DeckColumns:
         return [
             column
             for column in self._unclaimed(_MONEY.fullmatch)
-            if self._share(column, _DECIMAL.search) and not _NOT_CHARGED.search(split_column_name(self._names[column]))
+            if self._share(column, _DECIMAL.search) and not NOT_CHARGED.search(split_column_name(self._names[column]))
         ]
 
     def _keep(self, field: str, fits: Callable[[int], object]) -> None:
@@ -199,7 +199,7 @@ class DeckColumns:
         return len(set(self._cells[column])) > 1 or len(self._rows) == 1
 
     def _is_rival_rate(self, column: int) -> bool:
-        return self._is_varied(column) and not _NOT_CHARGED.search(split_column_name(self._names[column]))
+        return self._is_varied(column) and not NOT_CHARGED.search(split_column_name(self._names[column]))
 
     def _choose_fee(self) -> None:
         """Take a further column of amounts for the connection fee if it has no name, and doubt it in any case."""

@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
     from ledgerd.settlement.prices.price_list_reader import DeckTerms, PriceListReader
-    from ledgerd.tables.table_file import TableFile
 
 INCREMENT: Final = "increment"
 STATED_INCREMENT: Final = "increment in the title"
@@ -29,11 +28,6 @@ USUAL_RATES: Final = (5 * 10 ** (RATE_PLACES - 4), 5 * 10 ** (RATE_PLACES - 1))
 _LARGE_CURRENCIES: Final = frozenset({"", "EUR", "USD", "GBP", "CHF", "AUD", "CAD", "NZD", "SGD"})
 _DOLLARS: Final = frozenset({"USD", "AUD", "CAD", "NZD", "SGD", "HKD", "MXN"})
 _PENCE: Final = re.compile(r"\b(?:pence|ppm|gbx|p ?/ ?min|p per min)|\(p\)|^[0-9.]+ ?p$", re.IGNORECASE)
-_STATED_FEE: Final = re.compile(
-    r"(?:connect\w*|set[ -]?up) (?:fee|charge)|flagfall|verbindungs(?:gebühr|entgelt)|établissement d|"
-    r"establecimiento de|alla risposta|starttarief",
-    re.IGNORECASE,
-)
 _BILLING_UNIT: Final = re.compile(r"cycle|unit|周期", re.IGNORECASE)
 _LRN: Final = re.compile(r"(?<!non[ -])(?<!not )(?<!no )(?<![a-z])lrn(?![a-z])|location routing number", re.IGNORECASE)
 
@@ -67,16 +61,6 @@ def column_guesses(reader: PriceListReader, doubts: Sequence[ColumnDoubt]) -> It
         alternatives = (Alternative(other, {"price_columns": dict(doubt.other)}),)
         confirm = {"price_columns": dict(doubt.confirm)}
         yield Guess(DECK_COLUMN, f"{file}: assumed that {doubt.assumed}", alternatives, confirm=confirm)
-
-
-def stated_fee_guesses(sheet: TableFile) -> list[Guess]:
-    """Return a doubt if the text around a deck without a column of fees names a connection fee."""
-    advice = "add a column of fees to the deck, or confirm with --price-columns fee=none"
-    return [
-        Guess(DECK_COLUMN, f'{Path(sheet.name).name} says "{line[:120]}", but no fee is charged: {advice}')
-        for line in sheet.above
-        if _STATED_FEE.search(line) and re.search(r"[.,][0-9]*[1-9]|[1-9] ?(?:p|c|ct|cents?|pence)\b", line)
-    ][:1]
 
 
 def term_guesses(db: DuckDBPyConnection, reader: PriceListReader, terms: DeckTerms, currency: str) -> Iterator[Guess]:

@@ -85,9 +85,16 @@ _PER_INCREMENT: Final = re.compile(
 _STATED_INCREMENT: Final = re.compile(r"(?<![0-9/+.:])([0-9]{1,3}) ?s?(?:/|\+) ?([0-9]{1,2})(?![0-9/+]|[.:][0-9])")
 _BILLING_WORDS: Final = re.compile(r"bill|increment|interval|round|takt|pulse|factur|tarifi|charg|step", re.IGNORECASE)
 _STATED_WORDS: Final = re.compile(
-    r"(?:per|by the)[ -](second|minute) (?:billing|increments?)|(?:billed|billing:?) (?:per|by the) (second|minute)",
+    r"(?:per|by the)[ -](second|minute) (?:billing|increments?)|(?:billed|billing:?) (?:per|by the) (second|minute)|"
+    r"rounded (?:up )?to (?:the |a )?(?:next |nearest )?(?:full |whole )?(minute)",
     re.IGNORECASE,
 )
+_STATED_DURATION: Final = re.compile(
+    r"(?<![0-9.,:/+])(?<!per )(?<!pro )(?<!par )(?<!por )([1-9][0-9]{0,2}|one|six|thirty|sixty)[ -]?"
+    r"(?:(min(?:s|ut\w+)?)|s|se[ck]s?|second\w*|sekund\w*|segundos?)\b",
+    re.IGNORECASE,
+)
+_NUMBER_WORDS: Final = {"one": "1", "six": "6", "thirty": "30", "sixty": "60"}
 _STATED_ROUNDING: Final = re.compile(
     r"\b(?:calls?|charges?)\b.{0,30}\bround\w* (up )?to (?:the (?:nearest|next) )?(?:whole )?"
     r"(?:([0-4])(?:th|nd|rd)? (?:decimal|d\.?p)|cent|penny)",
@@ -166,7 +173,17 @@ def find_stated_increments(text: str) -> set[Increment]:
     pairs = [(int(first), int(step)) for first, step in _STATED_INCREMENT.findall(text)]
     increments = {Increment(first, step) for first, step in pairs if 0 < step <= first and 60 % step == 0}
     words = ["".join(match).lower() for match in _STATED_WORDS.findall(text)]
-    return increments or {PER_MINUTE if word == "minute" else PER_SECOND for word in words}
+    increments = increments or {PER_MINUTE if word == "minute" else PER_SECOND for word in words}
+    seconds = find_stated_seconds(text)
+    if not pairs and len(seconds) == 2 and max(seconds) % min(seconds) == 0 and "minim" in text.lower():
+        return {Increment(max(seconds), min(seconds))}
+    return increments
+
+
+def find_stated_seconds(text: str) -> set[int]:
+    """Return the durations that a sentence names, such as 30 in ``a 30-second minimum``."""
+    found = _STATED_DURATION.findall(text)
+    return {int(_NUMBER_WORDS.get(number.lower(), number)) * (60 if minutes else 1) for number, minutes in found}
 
 
 def find_stated_unit(text: str) -> RateUnit:

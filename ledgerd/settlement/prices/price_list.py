@@ -31,12 +31,12 @@ from ledgerd.settlement.prices.deck_guesses import (
     column_guesses,
     is_rated_by_lrn,
     stated_currency,
-    stated_fee_guesses,
     term_guesses,
 )
 from ledgerd.settlement.prices.increments import CallRounding, find_stated_rounding
 from ledgerd.settlement.prices.price_conditions import CALLERS_FROM, ORIGIN, find_eea_or_europe
 from ledgerd.settlement.prices.price_list_reader import NO_TERMS, DeckTerms, PriceListReader
+from ledgerd.settlement.prices.unused_terms import UnusedTerms
 from ledgerd.settlement.reading.file_reading import FileReading
 from ledgerd.tables.column_names import split_column_name
 from ledgerd.tables.table_file import Files, TableFile, as_file_list, open_table
@@ -186,6 +186,8 @@ def _load_deck(
     rows = [[(cell or "").strip() for cell in row] for row in sample if any(row)]
     if not rows:
         raise ConfigError("no prices in it", where=sheet.name, expected="rows with a prefix and a price")
+    # Notes say nothing about the column in which they stand.
+    rows = [row for row in rows if sum(map(bool, row)) > 1] or rows
     # Terms apply whether they stand above the table or below it.
     sheet = replace(sheet, above=(*sheet.above, *sheet.read_footnotes()))
     columns = DeckColumns(sheet.names, rows, user_columns, sheet.name)
@@ -198,10 +200,12 @@ def _load_deck(
     remarks = (*sheet.describe_parts(), counted)
     reading = FileReading("price", Path(sheet.name).name, sheet.names, reader.describe_columns(), remarks)
     db.execute("DROP TABLE price_list_text")
-    notes += _notes_on_unused_columns(sheet, rows, reader.used_columns() | columns.doubted)
-    guesses = list(column_guesses(reader, columns.doubts))
-    if "fee" not in columns.candidates and "fee" not in user_columns:
-        guesses += stated_fee_guesses(sheet)
+    unused, accounted = UnusedTerms(reader, user_columns), reader.used_columns() | columns.doubted
+    doubts = dict(unused.column_guesses(rows, accounted))
+    notes += _notes_on_unused_columns(sheet, rows, accounted | doubts.keys())
+    terms = db.execute(f"SELECT DISTINCT minimum_s, increment_s, grace_s FROM price_list_row WHERE part = {number}")
+    seconds = {value for row in terms.fetchall() for value in row}
+    guesses = [*column_guesses(reader, columns.doubts), *doubts.values(), *unused.note_guesses(seconds)]
     return _Deck(reader, reading, guesses, notes)
 
 

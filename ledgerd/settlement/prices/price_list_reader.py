@@ -174,7 +174,9 @@ class PriceListReader:
             *(name for kind in CONDITION_KINDS for name in kind),
         }
         places = {self._found[fact][0] for fact in facts if fact in self._found}
-        return places | {place for fact in others for place in self._found[fact]} | self._surcharge_columns()
+        # Of several fees, only the first is charged.
+        places |= {place for fact in others for place in self._found[fact][: 1 if fact == "fee" else None]}
+        return places | self._surcharge_columns()
 
     def _surcharge_columns(self) -> set[int]:
         return {self._found["surcharge"][0]} if self.has_surcharge else set()
@@ -255,7 +257,11 @@ class PriceListReader:
         query = f"SELECT count(*) FROM price_list_text WHERE regexp_matches({self._column_sql('prefix')}, '-|to')"
         ranges = []
         if self._db.execute(query).fetchone() != (0,):
-            query = f"SELECT first, last, min(line) FROM ({self._codes_sql()}) WHERE last <> '' GROUP BY ALL ORDER BY 3"
+            # A note below the table may have figures and the word "to".
+            is_note = f"""regexp_matches({self._column_sql("prefix")}, '\\pL{{3}}')
+                AND coalesce({self._column_sql(self._prices[0].rate)}, '') = '' AS is_note"""
+            query = f"""SELECT first, last, min(line) FROM ({self._codes_sql(is_note)})
+                WHERE last <> '' AND NOT is_note GROUP BY ALL ORDER BY 3"""
             ranges = self._db.execute(query).fetchall()
         rows = []
         for first, last, line in ranges:

@@ -22,7 +22,7 @@ from ledgerd.settlement.supplier_invoices.billing_period import find_dates
 from ledgerd.settlement.supplier_invoices.column_names import INVOICE_COLUMNS
 from ledgerd.settlement.supplier_invoices.line_kinds import is_total, mentions_calls
 from ledgerd.tables.amounts import CURRENCY, CURRENCY_SIGNS, detect_decimal_separator, read_amount
-from ledgerd.tables.column_names import find_columns, split_column_name
+from ledgerd.tables.column_names import find_columns, normalize_column_name, split_column_name
 from ledgerd.tables.durations import parse_duration_ms
 
 SAMPLE_ROWS: Final = 200
@@ -49,6 +49,7 @@ _COST: Final = re.compile(r"^(?!.*\b(?:per|unit|min)).*\b(?:cost|charge)")
 _TIME_BAND: Final = re.compile(r"peak|\bday|evening|night|weekend")
 _BAND_WORDS: Final = re.compile(r"(?:off ?)?peak|\bday(?:time)?|evening|night|weekend")
 _FEES: Final = re.compile(r"set[ -]?up|connect|flagfall|verbindungs(?:geb|entg)|tablissement|scatt", re.IGNORECASE)
+_OPERATOR: Final = re.compile(r"(\+| - )")
 _NOT_NET: Final = re.compile(r"\b(?:in[ck]l\w*|gross|brutto\w*|ttc)\b")
 
 
@@ -73,7 +74,8 @@ class InvoiceColumns:
         minutes: the possible readings of the durations, the most likely first.
         labels: the other columns with words, which may name a line's country or kind.
         rival_amounts: other columns that may have the amounts.
-        added_amounts: columns that belong to the amount: those of other time bands, or the connection fees.
+        added_amounts: columns that belong to the amount: other time bands, connection fees, or what the user named.
+        deducted_amounts: columns that the user subtracts from the amount.
         is_product: the amounts were chosen because they are minutes times rate.
         rate_factor: converts the rates to whole units of the currency per minute.
     """
@@ -84,13 +86,18 @@ class InvoiceColumns:
         """Choose the columns. given: those that the user named. Raises ConfigError if there are no amounts."""
         self.names, self._rows, self._given = names, rows, given
         named = {field: name for field, name in given.items() if name.lower() != NO_COLUMN}
+        terms = _split_sum(named.get("amount", ""), names)
+        named |= {"amount": terms[0][0]} if terms else {}
+        further = [(find_columns(names, INVOICE_COLUMNS, {"amount": n}, where)["amount"][0], s) for n, s in terms[1:]]
+        self.added_amounts = [column for column, sign in further if sign > 0]
+        self.deducted_amounts = [column for column, sign in further if sign < 0]
         self._named = find_columns(names, INVOICE_COLUMNS, named, where)
         self._named |= {field: [] for field in given.keys() - named.keys()}
         items = [at for at, row in enumerate(rows) if sum(map(bool, row)) > 1 and not any(map(is_total, row))]
         self._sample = (items or list(range(len(rows))))[:: len(items) // SAMPLE_ROWS + 1]
         self.chosen = {field: self._named[field][0] for field in named if field != "talk"}
         self.numbers = cache(self._read_numbers)
-        self.rate_factor, self.rival_amounts, self.added_amounts = Decimal(1), list[int](), list[int]()
+        self.rate_factor, self.rival_amounts = Decimal(1), list[int]()
         self.is_product = False
         self._minutes_if_no_calls: list[MinutesReading] = []
         self._choose_texts()
@@ -105,8 +112,24 @@ class InvoiceColumns:
     def amounts(self) -> list[Decimal | None]:
         """Return the amount of each row."""
         columns = [self.numbers(column) for column in (self.chosen["amount"], *self.added_amounts)]
+        columns += [[value and -value for value in self.numbers(column)] for column in self.deducted_amounts]
         rows = ([value for value in row if value is not None] for row in zip(*columns, strict=True))
         return [sum(values, Decimal(0)) if values else None for values in rows]
+
+    def amount_terms(self) -> list[tuple[str, int]]:
+        """Return the names of the columns that make up the amounts, each with its sign."""
+        added = [(self.names[column], 1) for column in (self.chosen["amount"], *self.added_amounts)]
+        return added + [(self.names[column], -1) for column in self.deducted_amounts]
+
+    def unused_amounts(self) -> list[int]:
+        """Return the columns that look like money and are not read; none if the user has named the amounts."""
+        return [
+            column
+            for column in (() if "amount" in self._given else self._free())
+            if self._is_numeric(column)
+            and self._share(column, re.compile(r"[.,][0-9]{1,2}\b|[.,][0-9]{4}|\b0[.,][0-9]|[€$£]").search)
+            and (self.is_named("amount", column) or not any(column in named for named in self._named.values()))
+        ]
 
     def has_figures(self, column: int) -> bool:
         """Return whether the items have amounts, counts or durations in a column."""
@@ -147,6 +170,7 @@ class InvoiceColumns:
     def _free(self, fits: Callable[[str], object] = bool) -> list[int]:
         """Return the columns that no field has, and most of whose cells fit."""
         taken = {*self.chosen.values(), *(self._named["talk"] if "talk" in self._given else ())}
+        taken |= {*self.added_amounts, *self.deducted_amounts}
         return [
             column for column in range(len(self.names)) if column not in taken and self._share(column, fits) > 1 / 2
         ]
@@ -232,7 +256,10 @@ class InvoiceColumns:
         readings = self._add_time_bands(readings)
         amounts = self._amount_candidates(numeric, unnamed)
         rates = [self.chosen["rate"]] if "rate" in self.chosen else [*self._candidates("rate", numeric), *unnamed]
-        confirmed = self._find_product(amounts, [] if self._named.get("rate") == [] else rates, readings)
+        # "Usage" may be the charge for the minutes, and not the minutes.
+        usage = [c for c in named_talks if c in numeric and "usage" in self.names[c].lower()]
+        products = amounts if "amount" in self._given else [*amounts, *usage]
+        confirmed = self._find_product(products, [] if self._named.get("rate") == [] else rates, readings)
         self._choose("amount", amounts)
         # "Peak cost" is a rate only if it gives the amount.
         unconfirmed = [
@@ -290,7 +317,7 @@ class InvoiceColumns:
             rates = self._named.get("rate", ())
             # "Price" may be a rate; an unnamed column to its right is then the amount.
             later = [column for column in unnamed if named[0] in rates and column > named[0]]
-            return [*named, *later]
+            return sorted([*named, *later], key=lambda column: bool(_FEES.search(self.names[column])))
         decimals = [c for c in reversed(unnamed) if self._share(c, re.compile(r"[.,][0-9]").search)] or unnamed[::-1]
         taxed = {
             column
@@ -488,6 +515,19 @@ class InvoiceColumns:
     def includes_tax(self) -> bool:
         """Return whether the name of the amounts says that they include tax."""
         return bool(_NOT_NET.search(split_column_name(self.names[self.chosen["amount"]])))
+
+
+def join_names(terms: Sequence[tuple[str, int]]) -> str:
+    """Return the names of columns, each with its sign, as ``--invoice-columns amount=`` takes their sum."""
+    return "".join(f"{'+' if sign > 0 else ' - '}{_OPERATOR.sub(' ', name)}" for name, sign in terms)[1:]
+
+
+def _split_sum(text: str, names: Sequence[str]) -> list[tuple[str, int]]:
+    """Return the names and signs in a sum such as ``Usage+Fees - Discount``; none if the text names one column."""
+    if not text or normalize_column_name(text) in map(normalize_column_name, names):
+        return []
+    parts = ["+", *_OPERATOR.split(text)]
+    return [(name, 1 if sign == "+" else -1) for sign, name in zip(parts[::2], parts[1::2], strict=True)]
 
 
 def _is_date(cell: str) -> bool:

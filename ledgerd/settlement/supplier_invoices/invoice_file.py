@@ -22,6 +22,7 @@ from ledgerd.settlement.reading.assumptions import Alternative, Guess
 from ledgerd.settlement.reading.choices import Choices
 from ledgerd.settlement.reading.file_reading import FileReading
 from ledgerd.settlement.supplier_invoices.billing_period import Period, find_dates
+from ledgerd.settlement.supplier_invoices.columns import join_names
 from ledgerd.settlement.supplier_invoices.document import Document, Section
 from ledgerd.settlement.supplier_invoices.invoice_table import InvoiceLine, InvoiceTable
 from ledgerd.settlement.supplier_invoices.line_kinds import (
@@ -147,25 +148,7 @@ class InvoiceFile:
 
     def guesses(self, lines: Sequence[InvoiceLine], reconciliation: InvoiceReconciliation) -> Iterator[Guess]:
         """Yield what is in doubt about the invoice's columns, lines and totals."""
-        columns, names = self.table.columns, self.table.names
-        amount = names[columns.chosen["amount"]]
-        rivals = [
-            names[at] for at in columns.rival_amounts if not self.table.minutes or at != self.table.minutes.column
-        ]
-        if rivals:
-            others = [Alternative(f"they are in {name}", {"invoice_columns": {"amount": name}}) for name in rivals]
-            confirm = {"invoice_columns": {"amount": amount}}
-            # That minutes times rate agrees with the deck does not show that nothing is added or taken off.
-            subject = FINAL_AMOUNT if columns.is_product else AMOUNT_COLUMN
-            yield Guess(subject, f"{self.name}: the amounts are read from {amount}", tuple(others), confirm=confirm)
-        if self.table.is_negated:
-            yield Guess(
-                AMOUNT_COLUMN, f"{self.name}: negative amounts are read as charges", evidence="most are negative"
-            )
-        if columns.includes_tax:
-            yield Guess(
-                AMOUNT_COLUMN, f"{self.name}: the amounts in {amount} include tax, which rate decks usually exclude"
-            )
+        yield from self._column_guesses(lines)
         for kind, reading, other, options in (
             (CALLS, "is counted as calls", "it is another charge", ("exclude_lines", "include_lines")),
             (OTHER, "is not counted as calls", "it is for calls", ("include_lines", "exclude_lines")),
@@ -190,6 +173,31 @@ class InvoiceFile:
         for summary, detail in self._summaries:
             amounts = f"{format_total(summary)} for calls, but its detailed lines add up to {format_total(detail)}"
             yield Guess(PRINTED_TOTAL, f"{self.name}: the summary has {amounts}")
+
+    def _column_guesses(self, lines: Sequence[InvoiceLine]) -> Iterator[Guess]:
+        columns, names = self.table.columns, self.table.names
+        amount, terms = names[columns.chosen["amount"]], columns.amount_terms()
+        rivals = [
+            names[at] for at in columns.rival_amounts if not self.table.minutes or at != self.table.minutes.column
+        ]
+        confirm = {"invoice_columns": {"amount": join_names(terms) if len(terms) > 1 else amount}}
+        if rivals:
+            others = [Alternative(f"they are in {name}", {"invoice_columns": {"amount": name}}) for name in rivals]
+            # That minutes times rate agrees with the deck does not show that nothing is added or taken off.
+            subject = FINAL_AMOUNT if columns.is_product else AMOUNT_COLUMN
+            yield Guess(subject, f"{self.name}: the amounts are read from {amount}", tuple(others), confirm=confirm)
+        for column, other in self.table.unused_columns(lines).alternatives():
+            if not (columns.is_product and names[column] in rivals):
+                reading = f"{self.name}: the amounts are read from {amount}, and {names[column]} is not counted"
+                yield Guess(FINAL_AMOUNT, reading, (other,), confirm=confirm)
+        if self.table.is_negated:
+            yield Guess(
+                AMOUNT_COLUMN, f"{self.name}: negative amounts are read as charges", evidence="most are negative"
+            )
+        if columns.includes_tax:
+            yield Guess(
+                AMOUNT_COLUMN, f"{self.name}: the amounts in {amount} include tax, which rate decks usually exclude"
+            )
 
     @property
     def is_pdf(self) -> bool:

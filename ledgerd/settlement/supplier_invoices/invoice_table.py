@@ -19,6 +19,7 @@ from ledgerd.settlement.supplier_invoices.billing_period import Period, find_dat
 from ledgerd.settlement.supplier_invoices.columns import InvoiceColumns, MinutesReading
 from ledgerd.settlement.supplier_invoices.document import Row, Section
 from ledgerd.settlement.supplier_invoices.line_kinds import CALLS, INBOUND, OTHER, TOTAL, UNREADABLE
+from ledgerd.settlement.supplier_invoices.unused_columns import UnusedColumns
 from ledgerd.tables.amounts import find_currency
 
 HEADING_WORDS_MAX: Final = 8
@@ -134,10 +135,17 @@ class InvoiceTable:
             for row, seconds in zip(self._rows, reading.seconds, strict=True)
         }
 
+    def unused_columns(self, lines: Sequence[InvoiceLine]) -> UnusedColumns:
+        """Return the columns of amounts that are not read, as far as they concern the lines for calls."""
+        calls = {(line.part, line.number) for line in lines if line.kind == CALLS}
+        rows = [at for at, row in enumerate(self._rows) if (row.part, row.number) in calls]
+        return UnusedColumns(self.columns, self.minutes, rows)
+
     def describe_columns(self) -> tuple[ColumnReading, ...]:
         """Return which columns were read."""
         rivals = {"amount": tuple(self.names[column] for column in self.columns.rival_amounts)}
-        added = {"amount": ", ".join(f"plus {self.names[column]}" for column in self.columns.added_amounts)}
+        terms = self.columns.amount_terms()[1:]
+        added = {"amount": ", ".join(f"{'plus' if sign > 0 else 'less'} {name}" for name, sign in terms)}
         readings = [
             ColumnReading(
                 field, _LABELS.get(field, field), self.names[column], added.get(field, ""), rivals.get(field, ())

@@ -21,7 +21,7 @@ from ledgerd.settlement.reading.assumptions import mark_provisional
 from ledgerd.settlement.reading.report import Report, Table, assumption_sentences, reconciliation_table
 from ledgerd.settlement.supplier_invoices.invoice_check import InvoiceCheck
 from ledgerd.settlement.supplier_invoices.line_check import CheckedLines, shorten_list
-from ledgerd.settlement.supplier_invoices.line_kinds import CHARGE_KINDS, OTHER_CURRENCY
+from ledgerd.settlement.supplier_invoices.line_kinds import CHARGE_KINDS, OTHER_CURRENCY, RESTATED, TOTAL, UNREADABLE
 from ledgerd.settlement.workbooks import TEXT_STAYS_TEXT, write_sheet
 
 LINE_COLUMNS: Final = (
@@ -32,6 +32,13 @@ REASON_COLUMNS: Final = ("lines", "destination", "reason", "difference", "why")
 CALL_COLUMNS: Final = (
     "outcome", "why", "start", "called", "destination", "seconds_ours", "seconds_theirs", "difference",
 )  # fmt: skip
+_UNCOUNTED_LINES: Final = {
+    TOTAL: "totals and subtotals, not counted twice",
+    RESTATED: "repeated charges, not counted twice",
+    OTHER_CURRENCY: "in another currency, not counted",
+    UNREADABLE: "unreadable, not counted",
+}
+"""The headings of the lines that are not part of the total, by kind."""
 
 
 def invoice_verdict(check: InvoiceCheck) -> str:
@@ -119,7 +126,7 @@ def _invoice_table(check: InvoiceCheck) -> Table:
     rows.append(("= total of the lines", f"{sum(part.lines for part in charged):,}", format_total(invoice.total)))
     if invoice.printed_total is not None:
         rows.append(("printed total", "", format_total(invoice.printed_total)))
-    rows += [(f"not added: {part.kind}", f"{part.lines:,}", "") for part in invoice.parts if part not in charged]
+    rows += [(_UNCOUNTED_LINES[part.kind], f"{part.lines:,}", "") for part in invoice.parts if part not in charged]
     return Table("Reconciliation of the invoice", ("", "lines", check.currency or "amount"), rows)
 
 

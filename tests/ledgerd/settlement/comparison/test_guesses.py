@@ -150,3 +150,12 @@ def test_attempts_are_no_difference_if_the_other_file_lists_only_answered_calls(
     theirs = [HEADER, *calls(LONDON)]
     ours = [*theirs, *calls(LONDON, time="2026-11-10 12:{:02}:00", seconds=0)]
     assert report(tmp_path, ours, theirs)["verdict"].endswith("every answered call matches.")
+
+
+def test_a_file_of_only_extensions_has_internal_calls(tmp_path):
+    with rate_calls(*write(tmp_path, ours=[HEADER, *calls(["204", "4415"])], deck=DECK), Choices()) as files:
+        (reconciliation,) = files.reconciliations()
+        (guess,) = files.guesses()
+    assert reconciliation.part("internal") == ("internal", 2, 120)
+    assert "2 calls to extensions" in guess.reading
+    assert guess.reading.endswith("--ours-columns called=NAME")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ledgerd.settlement.reading.choices import Choices
+from ledgerd.settlement.reading.choices import Choices, add_options
 from ledgerd.settlement.supplier_invoices.invoice_check import check_invoice
 
 DECK = "prefix,destination,rate,increment\n49,Germany,0.10,1/1\n33,France,0.20,1/1\n34,Spain,0.30,1/1\n"
@@ -91,10 +91,46 @@ def test_a_price_per_minute_is_no_duration(tmp_path):
     ("deck", "cost", "doubt"),
     [
         (DECK + "\nAll rates are in cents per minute.\n", 14, "invoice column"),
-        (DECK + "\nA connection fee of 0.05 applies to every call.\n", 1400, "rate deck column"),
+        (DECK + "\nA connection fee of 0.05 applies to every call.\n", 1400, "rate deck note"),
         (DECK.replace("increment", "billing cycle").replace("1/1", "6"), 1400, "rate unit"),
     ],
 )
 def test_terms_that_are_not_in_the_rows_of_a_deck(deck, cost, doubt, tmp_path):
     _, found, doubts = check(tmp_path, "Description,Amount\nVoice calls,50.00\n", deck=deck)
     assert (found, doubts[:1]) == (cost, [doubt])
+
+
+def with_columns(names, *cells):
+    """Return INVOICE with further columns."""
+    return "\n".join(f"{line},{more}" for line, more in zip(INVOICE.split(), (names, *cells), strict=True))
+
+
+@pytest.mark.parametrize(
+    ("invoice", "other"),
+    [
+        (with_columns("Origin levy", "0.00", "0.20", "0.90"), 1510),
+        (with_columns("Nachlass", "-0.10", "-0.40", "-0.90"), 1260),
+        (with_columns("Rebate", "0.10", "0.40", "0.90"), 1260),
+        (with_columns("In bundle,Payable", "1.00,0.00", "0.00,4.00", "2.00,7.00"), 1100),
+        (with_columns("Regulatory fee,Due", "0.05,1.05", "0.20,4.20", "0.45,9.45"), 1470),
+        (with_columns("Adó,Bruttó", "0.27,1.27", "1.08,5.08", "2.43,11.43"), None),
+        (with_columns("So far,Anteil", "1.00,7.14", "5.00,28.57", "14.00,64.29"), None),
+        (with_columns("ASR,Discount", "55.10,0.00", "61.25,0.00", "48.00,0.00"), None),
+    ],
+    ids=["surcharge", "negative", "discount", "allowance", "no tax", "tax", "running total", "statistics"],
+)
+def test_an_unused_column_of_amounts_is_explained_or_priced(invoice, other, tmp_path):
+    assert check(tmp_path, invoice) == (1400, 1400, ["discounts and surcharges"] if other else [])
+    if other:
+        with check_invoice(tmp_path / "invoice", tmp_path / "ours", tmp_path / "deck", Choices()) as result:
+            doubt = result.assumptions[0]
+        for options, amount in ((doubt.alternative.options, other), (doubt.guess.confirm, 1400)):
+            columns = add_options(Choices(), options).invoice_columns
+            assert check(tmp_path, invoice, invoice_columns=columns) == (amount, 1400, [])
+
+
+def test_nine_for_an_outside_line_before_national_and_international_numbers(tmp_path):
+    numbers = [f"9{start}{at}" for at in range(6) for start in ("0207946010", "0740012345", "003314268530")]
+    rows = [f"2026-11-10 10:{at:02}:00,02079460991,{number},600" for at, number in enumerate(numbers)]
+    invoice, deck = "Destination,Minutes,Amount\nUK,120,6.00\nFrance,60,12.00\n", DECK + "44,UK,0.05,1/1\n"
+    assert check(tmp_path, invoice, "\n".join(["start,src,dst,billsec", *rows]), deck)[:2] == (1800, 1800)
