@@ -160,8 +160,9 @@ class NumberEvidence:
         numbers = [digits for digits in (*self._unmarked, *self._marked) if digits.lstrip("+").startswith(prefix)]
         numbers = numbers[:SCORED_NUMBERS]
         as_written = self._fit(self._with_bare_lengths(plan), numbers)
-        stripped = self._fit(self._with_bare_lengths(plan._replace(prefixes=(prefix,))), numbers)
-        return stripped >= as_written if numbers else len(prefix) > 3
+        countries = (plan.country, *(() if plan.country or plan.is_literal else _countries_after(prefix, numbers)))
+        plans = (self._with_bare_lengths(plan._replace(country=country, prefixes=(prefix,))) for country in countries)
+        return any(self._fit(stripped, numbers) >= as_written for stripped in plans) if numbers else len(prefix) > 3
 
     def _with_bare_lengths(self, plan: DialPlan, numbers: Sequence[str] | None = None) -> DialPlan:
         """Return a plan with the lengths at which numbers without any prefix are more likely national than not."""
@@ -281,9 +282,8 @@ class NumberEvidence:
             gains = []
             for prefix in _common_prefixes(doubtful):
                 group = [digits for digits in numbers if digits.startswith(prefix)]
-                # After one digit for an outside line, a zero begins the national numbers of any country.
-                is_outside_line = is_country_open and len(prefix) == 1 and all(digits[1] == "0" for digits in group)
-                for country in dict.fromkeys((*countries, *(COUNTRIES if is_outside_line else ()))):
+                more = _countries_after(prefix, group) if is_country_open else ()
+                for country in dict.fromkeys((*countries, *more)):
                     other = self._with_bare_lengths(DialPlan(country, prefixes=(*plan.prefixes, prefix)), group)
                     before, after = self._fit(plan, group), self._fit(other, group)
                     gains.append(_Gain(prefix, other, group, before, after))
@@ -338,6 +338,11 @@ class _Gain(NamedTuple):
     def rank(self) -> tuple[bool, float, int]:
         """Return a key that is largest for the best prefix; of equally good ones, the shortest."""
         return self.is_evident(), round((self.after - self.before) * len(self.group)), -len(self.prefix)
+
+
+def _countries_after(prefix: str, numbers: Sequence[str]) -> Sequence[str]:
+    """Return the countries to try if a prefix may be the digit for an outside line: a zero always follows it."""
+    return COUNTRIES if len(prefix) == 1 and all(digits[1] == "0" for digits in numbers) else ()
 
 
 def _common_prefixes(numbers: Sequence[str]) -> list[str]:

@@ -38,8 +38,8 @@ _AMOUNT: Final = re.compile(
 )
 _PERCENTAGE: Final = re.compile(r"[1-9][0-9.,]* ?(?:%|per ?cent|prozent)", re.IGNORECASE)
 _NOT_PER_CALL: Final = re.compile(
-    r"\b(?:payments?|disputes?|interest|overdue|credit limit|deposit|(?:per|a) month|monthly|monatlich|sms|exchange|notice|"
-    r"uptime|availability|sla|support|zahlung\w*|verzug\w*)\b",
+    r"\b(?:payments?|disputes?|interest|overdue|credit limit|deposit|(?:per|a) month|monthly|monatlich|sms|"
+    r"exchange|notice|uptime|availability|sla|support|zahlung\w*|verzug\w*)\b",
     re.IGNORECASE,
 )
 _OTHER_PERCENTAGE: Final = re.compile(

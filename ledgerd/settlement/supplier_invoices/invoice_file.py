@@ -186,9 +186,9 @@ class InvoiceFile:
             # That minutes times rate agrees with the deck does not show that nothing is added or taken off.
             subject = FINAL_AMOUNT if columns.is_product else AMOUNT_COLUMN
             yield Guess(subject, f"{self.name}: the amounts are read from {amount}", tuple(others), confirm=confirm)
-        for column, other in self.table.unused_columns(lines).alternatives():
-            if not (columns.is_product and names[column] in rivals):
-                reading = f"{self.name}: the amounts are read from {amount}, and {names[column]} is not counted"
+        for unused, other in self.table.unused_columns(lines).alternatives():
+            if not (columns.is_product and unused in rivals):
+                reading = f"{self.name}: the amounts are read from {amount}, without {unused}"
                 yield Guess(FINAL_AMOUNT, reading, (other,), confirm=confirm)
         if self.table.is_negated:
             yield Guess(

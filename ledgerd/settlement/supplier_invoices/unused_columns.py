@@ -6,7 +6,7 @@ Each must follow from the others, as tax, a running total or an average does. An
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import combinations, pairwise
 from typing import Final
 
@@ -50,8 +50,8 @@ class UnusedColumns:
         numbers = self._columns.numbers(column)
         return [float(numbers[at] or 0) for at in rows]
 
-    def alternatives(self) -> Iterator[tuple[int, Alternative]]:
-        """Yield each column that the others do not explain, with the reading in which it counts."""
+    def alternatives(self) -> Iterator[tuple[str, Alternative]]:
+        """Yield the names of the columns that the others do not explain, with the reading in which they count."""
         left = [at for at in self._figures if not (self._is_named_otherwise(at) or self._is_derived(at))]
         results = set()
         for first, second in combinations(self._figures, 2):
@@ -65,19 +65,23 @@ class UnusedColumns:
             elif second in left:
                 results.add(second)
                 left = [at for at in left if at != first]
-        for at in left:
-            if not (self._is_gross(at) and at not in results) and not self._may_be_included(at):
-                yield at, self._alternative(at, is_result=at in results)
+        left = [at for at in left if (at in results or not self._is_gross(at)) and not self._may_be_included(at)]
+        yield from self._readings(left, results)
 
-    def _alternative(self, column: int, *, is_result: bool) -> Alternative:
-        names, added = self._columns.names, self._columns.amount_terms()
-        name, share = names[column], sum(self._figures[column]) / (sum(self._amounts) or 1)
-        is_deducted = share > 0 and (line_kinds.mentions_credit(name) or _DEDUCTED.search(name.lower()))
-        if is_result or (share > 1 / 2 and not is_deducted):
-            return Alternative(f"the amounts are in {name}", {"invoice_columns": {"amount": name}})
-        total = join_names([*added, (name, -1 if is_deducted else 1)])
-        reading = "it is deducted" if is_deducted or share < 0 else "it is charged as well"
-        return Alternative(reading, {"invoice_columns": {"amount": total}})
+    def _readings(self, columns: Sequence[int], results: Collection[int]) -> Iterator[tuple[str, Alternative]]:
+        """Yield a reading for each column that may replace the amounts, and one in which all others are counted."""
+        terms = []
+        for column in columns:
+            name, share = self._columns.names[column], sum(self._figures[column]) / (sum(self._amounts) or 1)
+            is_deducted = share > 0 and (line_kinds.mentions_credit(name) or _DEDUCTED.search(name.lower()))
+            if column in results or (share > 1 / 2 and not is_deducted):
+                yield name, Alternative(f"the amounts are in {name}", {"invoice_columns": {"amount": name}})
+            else:
+                terms.append((name, -1 if is_deducted else 1))
+        if terms:
+            total = join_names([*self._columns.amount_terms(), *terms])
+            other = Alternative(f"the amounts are {total}", {"invoice_columns": {"amount": total}})
+            yield " or ".join(name for name, _ in terms), other
 
     def _is_named_otherwise(self, column: int) -> bool:
         """Return whether a column's name says that it has tax, a statistic, or amounts in another currency."""

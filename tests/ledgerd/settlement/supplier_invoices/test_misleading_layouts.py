@@ -110,7 +110,7 @@ def with_columns(names, *cells):
     [
         (with_columns("Origin levy", "0.00", "0.20", "0.90"), 1510),
         (with_columns("Nachlass", "-0.10", "-0.40", "-0.90"), 1260),
-        (with_columns("Rebate", "0.10", "0.40", "0.90"), 1260),
+        (with_columns("Rebate,Levy", "0.10,0.01", "0.40,0.07", "0.90,0.02"), 1270),
         (with_columns("In bundle,Payable", "1.00,0.00", "0.00,4.00", "2.00,7.00"), 1100),
         (with_columns("Regulatory fee,Due", "0.05,1.05", "0.20,4.20", "0.45,9.45"), 1470),
         (with_columns("Adó,Bruttó", "0.27,1.27", "1.08,5.08", "2.43,11.43"), None),
