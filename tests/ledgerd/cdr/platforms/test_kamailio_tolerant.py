@@ -14,6 +14,7 @@ from ledger.errors import ConfigError, EncodingError, FieldError
 from ledgerd.cdr.builder import CarrierProfile, build_record
 from ledgerd.cdr.platforms.kamailio import KamailioAdapter, make_kamailio, parse_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
+from ledgerd.cdr.redundant_figures import TALK_DIFFERS
 from tests.ledgerd.cdr.platforms.fuzzing import damaged
 from tests.ledgerd.cdr.platforms.test_kamailio import FIXTURES, START, minimal, outcome_of, recorded
 from tests.ledgerd.cdr.test_builder import KEY, SALTS
@@ -149,7 +150,8 @@ def test_no_odd_value_in_any_other_field_costs_the_call(name):
         assert (call.call_id, call.from_tag, call.sip_code) == (expected.call_id, expected.from_tag, 200)
         assert (call.answer_ms, call.end_ms) == (expected.answer_ms, expected.end_ms)
         assert expected.setup_ms <= call.setup_ms <= call.answer_ms
-        assert all(note.startswith(name) and " left out: expected " in note for note in call.notes)
+        notes = [note for note in call.notes if (name, note) != ("duration", TALK_DIFFERS)]
+        assert all(note.startswith(name) and " left out: expected " in note for note in notes)
         record, _, _ = build_record(call, CarrierProfile(KEY), SALTS)
         assert decode(encode(record), CallRecord) == record
 
