@@ -32,7 +32,7 @@ from synthetic_records import Traffic, generate_records  # noqa: E402
 
 from ledger.errors import LedgerError  # noqa: E402
 from ledger.readable_json import to_readable  # noqa: E402
-from ledgerd.cli.formatting import energy_wh, method_name, sum_totals, summarize_totals  # noqa: E402
+from ledgerd.cli.common.formatting import energy_wh, method_name, sum_totals, summarize_totals  # noqa: E402
 from ledgerd.remote import RECORDS_PER_REQUEST, ApiFault, Client, SubmitResult  # noqa: E402
 from ledgerd.runtime.keyfile import read_secret  # noqa: E402
 from ledgerd.setup.cluster import Cluster, make_cluster  # noqa: E402

@@ -13,7 +13,7 @@ import typer.main
 
 from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.cli.ledgerd import app as ledgerd
-from ledgerd.setup.config import ENVIRONMENT_PREFIX, OPTIONS, TABLES, NodeConfig
+from ledgerd.config.options import ENVIRONMENT_PREFIX, OPTIONS, TABLES, NodeConfig
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 
 ROOT = Path(__file__).parents[1]

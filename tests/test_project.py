@@ -158,7 +158,10 @@ def test_every_package_is_listed_and_typed() -> None:
 
 def test_every_package_has_a_folder_of_tests() -> None:
     packages = {named(path.parent) for path in package_modules() if "released_imports" not in path.parts}
-    without = {package for package in packages if not (ROOT / "tests" / package).is_dir()}
+    folders = {
+        package: (f"tests/{package}", f"tests/integration/{package.removeprefix('ledgerd/')}") for package in packages
+    }
+    without = {package for package in packages if not any((ROOT / folder).is_dir() for folder in folders[package])}
     assert without == {"ledgerd/simulator"}, "whose tests are in tests/simulation"
 
 

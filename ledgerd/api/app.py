@@ -11,29 +11,23 @@ from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler, Middleware
 
 from ledger.errors import ArchiveUnavailable
-from ledgerd.api import (
-    chain_endpoints,
-    double_signing,
-    explorer,
-    explorer_page,
-    governance,
-    light_client_proofs,
-    messages_and_disputes,
-    number_ranges,
-    receipts,
-    settlement,
-    streamed_responses,
-    submission_endpoints,
-    transparency_log,
-)
 from ledgerd.api.backend import Backend
-from ledgerd.api.calls import call_endpoints, routing, user_endpoints
+from ledgerd.api.calls import call_endpoints, number_ranges, routing, user_endpoints
+from ledgerd.api.chain import endpoints as chain_endpoints
+from ledgerd.api.chain import light_client_proofs, receipts, streamed_responses, transparency_log
 from ledgerd.api.context import CONTEXT, ApiParts, Context
+from ledgerd.api.explorer import endpoints as explorer
+from ledgerd.api.explorer import page as explorer_page
+from ledgerd.api.governance import double_signing
+from ledgerd.api.governance import endpoints as governance
+from ledgerd.api.ingest import endpoints as submission_endpoints
 from ledgerd.api.metrics import Metrics
 from ledgerd.api.query_parameters import reject_unknown_parameters
 from ledgerd.api.record_intake import RecordIntake, VaultWriter
 from ledgerd.api.records import downloads, figures, private_search
 from ledgerd.api.records import record_endpoints as records
+from ledgerd.api.settlement import endpoints as settlement
+from ledgerd.api.settlement import messages_and_disputes
 from ledgerd.audit.proofs.final_block import ProofReader
 from ledgerd.http.access import BODY_MEMORY, BodyMemory, Tokens, host_check_middleware
 from ledgerd.http.json_responses import problem_middleware

@@ -1,6 +1,6 @@
 """The interface of a node that the API uses.
 
-``ledgerd.programs.node.Node`` implements it; tests use a fake node.
+``ledgerd.node_service.node.Node`` implements it; tests use a fake node.
 """
 
 from __future__ import annotations

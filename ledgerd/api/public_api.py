@@ -12,10 +12,11 @@ from typing import Final
 
 from aiohttp import web
 
-from ledgerd.api import explorer_page, streamed_responses, transparency_log
 from ledgerd.api.app import ROUTES, load_archived_blocks
 from ledgerd.api.calls import user_endpoints
+from ledgerd.api.chain import streamed_responses, transparency_log
 from ledgerd.api.context import CONTEXT
+from ledgerd.api.explorer import page as explorer_page
 from ledgerd.api.query_parameters import reject_unknown_parameters
 from ledgerd.http.access import BODY_MEMORY, BodyMemory, Tokens
 from ledgerd.http.client_limits import ClientLimits

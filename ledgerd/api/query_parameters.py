@@ -16,7 +16,7 @@ from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
 
 from ledger.errors import EncodingError, FieldError
-from ledgerd.api.chain_endpoints import openapi_document
+from ledgerd.api.openapi import openapi_document
 from ledgerd.http.errors import NotFound
 from ledgerd.runtime.spelling import check_names
 

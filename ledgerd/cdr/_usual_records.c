@@ -13,7 +13,7 @@
 #define RTP_HEADER_OCTETS 12
 #define SIP_CODES 700
 
-/* Where the fields are in the tuple of fields: as in ledgerd.cdr.platforms.kamailio_fields. */
+/* Where the fields are in the tuple of fields: as in ledgerd.cdr.platforms.kamailio.cdr_fields. */
 enum {
     START, END, SETUP, FINAL, SIP_CODE, CSEQ,
     CALL_ID, FROM_TAG, TO_TAG, CALLER, CALLEE, REQUEST_URI, SOURCE_ADDRESS,

@@ -1,7 +1,7 @@
 from collections.abc import Callable
 
 from ledgerd.cdr.kamailio_records import DraftRecord
-from ledgerd.cdr.platforms.kamailio_fields import Field
+from ledgerd.cdr.platforms.kamailio.cdr_fields import Field
 
 class RecordDrafter:
     def __init__(

@@ -24,8 +24,8 @@ from ledger.models.rounding import divide_half_up
 from ledger.models.tables import CODECS
 from ledger.rules.mos_method_rules import EMODELS, Emodel
 from ledger.rules.record_flags import RATABLE_MS, RATABLE_PACKETS
-from ledgerd.cdr.platforms.implausible_figures import BrokenRule
 from ledgerd.cdr.platforms.parsed_calls import SourceQuality
+from ledgerd.cdr.platforms.quality.implausible_figures import BrokenRule
 
 _G107: Final = next(model for model in EMODELS if model.method is QualityMethod.G107)
 _MODEL_OF: Final[dict[int, Emodel]] = {row: model for model in EMODELS for row in model.impairments}

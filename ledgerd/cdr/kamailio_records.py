@@ -23,7 +23,7 @@ from ledgerd.cdr.energy_profile import EnergyProfile
 from ledgerd.cdr.numbers import normalize_party
 from ledgerd.cdr.platforms.codec_names import NAMES_REMEMBERED, find_codecs
 from ledgerd.cdr.platforms.hangup_causes import released_by_code
-from ledgerd.cdr.platforms.kamailio_fields import FIELD_OBSERVERS, FIELDS, RINGING_MS_MAX, reason_cause
+from ledgerd.cdr.platforms.kamailio.cdr_fields import FIELD_OBSERVERS, FIELDS, RINGING_MS_MAX, reason_cause
 from ledgerd.cdr.record_quality import OBSERVER_ORDER
 
 try:

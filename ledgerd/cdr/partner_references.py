@@ -32,7 +32,7 @@ from ledger.partner_references import (
     make_references,
     secret_on_day,
 )
-from ledgerd.cdr.platforms.freeswitch_encodings import parse_json_or_xml_cdr
+from ledgerd.cdr.platforms.freeswitch.encodings import parse_json_or_xml_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 ADDRESS_FIELD: Final = "address"

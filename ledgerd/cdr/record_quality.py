@@ -1,7 +1,7 @@
 """Adds the voice quality and the signal levels that a platform reported to a record.
 
 Figures are only recorded if they agree with each other and with their method. A single implausible figure is left out
-(``ledgerd.cdr.platforms.implausible_figures``). If the MOS itself contradicts the other figures, the record has no
+(``platforms.quality.implausible_figures``). If the MOS itself contradicts the other figures, the record has no
 quality, and a warning says why. This uses the chain's own rules, so no node refuses a record because of its quality.
 
 No I/O. Quantities are integers whose names end with the unit.
@@ -25,16 +25,16 @@ from ledger.rules import levels, limits, voice_quality
 from ledger.rules.base import RuleContext, Violation
 from ledger.rules.mos_method_rules import EMODELS, NAME
 from ledgerd.cdr.estimated_quality import estimate_by_counters, estimate_quality, estimate_simplified
-from ledgerd.cdr.platforms.implausible_figures import (
+from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
+from ledgerd.cdr.platforms.quality.implausible_figures import (
     BrokenRule,
     is_plausible,
     remove_figure,
     remove_implausible,
     remove_signal_level,
 )
-from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
-from ledgerd.cdr.platforms.rtpengine_formulas import METHODS as _RTPENGINE
-from ledgerd.cdr.platforms.rtpengine_formulas import is_listening_quality, likely_formulas
+from ledgerd.cdr.platforms.quality.rtpengine_formulas import METHODS as _RTPENGINE
+from ledgerd.cdr.platforms.quality.rtpengine_formulas import is_listening_quality, likely_formulas
 from ledgerd.tables.cell_values import mask_text
 
 _NO_CARBON: Final = RuleContext(frozenset())

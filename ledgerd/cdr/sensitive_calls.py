@@ -22,7 +22,7 @@ from ledgerd.cdr.numbers import normalize_party
 from ledgerd.cdr.partner_references import PartnerReferences, announcement_id
 from ledgerd.cdr.platforms.base import Adapter, decode_or_none
 from ledgerd.cdr.platforms.fields import UNSET, decode_object
-from ledgerd.cdr.platforms.freeswitch_encodings import parse_json_or_xml_cdr
+from ledgerd.cdr.platforms.freeswitch.encodings import parse_json_or_xml_cdr
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, SourcePart
 
 MINUTE_MS: Final = 60_000

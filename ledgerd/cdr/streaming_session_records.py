@@ -18,7 +18,7 @@ from ledger.streaming_session import Stalls, Stream, StreamMethod, StreamQuality
 from ledgerd.cdr.energy_defaults import DEVICES
 from ledgerd.cdr.energy_profile import EnergyProfile
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceStreamingSession
-from ledgerd.cdr.platforms.player_session import limit_played_time
+from ledgerd.cdr.platforms.streaming.player_session import limit_played_time
 
 SCREENS_MW: Final[Mapping[StreamDevice, int]] = {
     **{StreamDevice(device): default.power_mw for device, default in DEVICES.items()},

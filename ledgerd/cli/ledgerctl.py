@@ -9,8 +9,8 @@ import os
 import sys
 
 from ledger.errors import LedgerError
-from ledgerd.cli.command_groups import Program, make_program, run_program
-from ledgerd.cli.output import print_error
+from ledgerd.cli.common.command_groups import Program, make_program, run_program
+from ledgerd.cli.common.output import print_error
 
 RENAMED_OPTIONS = {
     "with-key": "node-key",
@@ -31,47 +31,50 @@ class LedgerctlCommands(Program):
 
     sections = {  # noqa: RUF012 - nothing changes it
         "Nodes and blocks": {
-            "status": ("show:status", "Show whether nodes are in step with each other."),
-            "doctor": ("doctor:doctor", "Find out what is wrong with nodes and agents, and what to do."),
-            "show": ("show:show_app", "Show blocks, transactions, records and peers."),
-            "tail": ("show:tail", "Print blocks as they become final."),
-            "follow": ("follow:follow", "Print blocks as they are proven final, without trusting a node."),
+            "status": ("ctl.show:status", "Show whether nodes are in step with each other."),
+            "doctor": ("ctl.doctor:doctor", "Find out what is wrong with nodes and agents, and what to do."),
+            "show": ("ctl.show:show_app", "Show blocks, transactions, records and peers."),
+            "tail": ("ctl.show:tail", "Print blocks as they become final."),
+            "follow": ("ctl.follow:follow", "Print blocks as they are proven final, without trusting a node."),
         },
         "Calls": {
-            "submit": ("submit:submit", "Submit call records."),
-            "records": ("records:records", "Search final records by time, carrier, quality and more."),
-            "export": ("export:export", "Write final records to Parquet, CSV or JSON files."),
-            "receipt": ("show:receipt", "Fetch the proof that a record is on the chain."),
-            "numbers": ("numbers:numbers_app", "Show and change who serves which telephone numbers."),
-            "mos": ("mos:mos", "Calculate the MOS of a call from delay, jitter and loss."),
-            "energy": ("energy:energy_app", "Show how the energy of calls is estimated, and compare places by carbon."),
-            "erasures": ("erasures:erasures", "Show which private fields members have erased."),
+            "submit": ("ctl.submit:submit", "Submit call records."),
+            "records": ("ctl.records:records", "Search final records by time, carrier, quality and more."),
+            "export": ("ctl.export:export", "Write final records to Parquet, CSV or JSON files."),
+            "receipt": ("ctl.show:receipt", "Fetch the proof that a record is on the chain."),
+            "numbers": ("ctl.numbers:numbers_app", "Show and change who serves which telephone numbers."),
+            "mos": ("ctl.mos:mos", "Calculate the MOS of a call from delay, jitter and loss."),
+            "energy": (
+                "ctl.energy:energy_app",
+                "Show how the energy of calls is estimated, and compare places by carbon.",
+            ),
+            "erasures": ("ctl.erasures:erasures", "Show which private fields members have erased."),
         },
         "Files of a node": {
-            "keygen": ("keys:keygen", "Make a key pair or a member secret."),
-            "key": ("keys:key_app", "Show keys, and add, rotate or revoke those of a member."),
-            "token": ("tokens:token_app", "Manage access tokens of a node or an agent."),
-            "genesis": ("genesis:genesis_app", "Found a chain, or check a genesis file."),
-            "network": ("genesis:network_app", "Make a whole test network on this machine."),
-            "backup": ("backup:backup", "Back up the data of a node or an agent."),
-            "restore": ("backup:restore", "Restore a backup."),
-            "archive": ("archive:archive", "Write final blocks to compressed files that can be verified."),
-            "witness": ("witness:witness_app", "Have witnesses cosign what a node says is final."),
+            "keygen": ("ctl.keys:keygen", "Make a key pair or a member secret."),
+            "key": ("ctl.keys:key_app", "Show keys, and add, rotate or revoke those of a member."),
+            "token": ("ctl.tokens:token_app", "Manage access tokens of a node or an agent."),
+            "genesis": ("ctl.genesis:genesis_app", "Found a chain, or check a genesis file."),
+            "network": ("ctl.genesis:network_app", "Make a whole test network on this machine."),
+            "backup": ("ctl.backup:backup", "Back up the data of a node or an agent."),
+            "restore": ("ctl.backup:restore", "Restore a backup."),
+            "archive": ("ctl.archive:archive", "Write final blocks to compressed files that can be verified."),
+            "witness": ("ctl.witness:witness_app", "Have witnesses cosign what a node says is final."),
         },
         "Governance": {
-            "members": ("members:members", "Show the members, their weights and seats."),
-            "producers": ("members:producers", "Show who produces blocks and votes."),
-            "candidates": ("members:candidates", "Show who stands for a seat."),
-            "proposals": ("members:proposals", "Show open proposals."),
-            "evidence": ("evidence:evidence", "Show who was ejected for double signing, with the proof."),
-            "prove": ("follow:prove", "Show an entry of the chain's state, proven without trusting a node."),
-            "candidate": ("govern:candidate_app", "Stand for a seat, or withdraw."),
-            "delegate": ("govern:delegate", "Split this member's weight among candidates."),
-            "propose": ("govern:propose_app", "Propose a new member, a weight, or another change."),
-            "approve": ("govern:approve", "Approve a proposal."),
-            "upgrade": ("upgrade:upgrade_app", "Change the version, the rules and the parameters of the chain."),
-            "rule": ("rule:rule_app", "Write rules for calls, try them and propose them."),
-            "submit-transaction": ("govern:submit_transaction", "Submit a transaction that was signed elsewhere."),
+            "members": ("ctl.members:members", "Show the members, their weights and seats."),
+            "producers": ("ctl.members:producers", "Show who produces blocks and votes."),
+            "candidates": ("ctl.members:candidates", "Show who stands for a seat."),
+            "proposals": ("ctl.members:proposals", "Show open proposals."),
+            "evidence": ("ctl.evidence:evidence", "Show who was ejected for double signing, with the proof."),
+            "prove": ("ctl.follow:prove", "Show an entry of the chain's state, proven without trusting a node."),
+            "candidate": ("ctl.govern:candidate_app", "Stand for a seat, or withdraw."),
+            "delegate": ("ctl.govern:delegate", "Split this member's weight among candidates."),
+            "propose": ("ctl.govern:propose_app", "Propose a new member, a weight, or another change."),
+            "approve": ("ctl.govern:approve", "Approve a proposal."),
+            "upgrade": ("ctl.upgrade:upgrade_app", "Change the version, the rules and the parameters of the chain."),
+            "rule": ("ctl.rule:rule_app", "Write rules for calls, try them and propose them."),
+            "submit-transaction": ("ctl.govern:submit_transaction", "Submit a transaction that was signed elsewhere."),
         },
     }
 

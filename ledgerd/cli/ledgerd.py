@@ -10,11 +10,11 @@ from typing import Any
 import typer
 
 from ledger.errors import LedgerError, ProgramTooOld
-from ledgerd.cli.command_groups import CommandGroup, Version, accept_old_options
-from ledgerd.cli.config_options import ConfigFile, add_config_options
+from ledgerd.cli.common.command_groups import CommandGroup, Version, accept_old_options
+from ledgerd.cli.common.config_options import ConfigFile, add_config_options
+from ledgerd.config.options import NodeConfig, load_config
+from ledgerd.config.renamed_options import RENAMED_NODE_OPTIONS
 from ledgerd.runtime.structlog_import import import_structlog
-from ledgerd.setup.config import NodeConfig, load_config
-from ledgerd.setup.renamed_options import RENAMED_NODE_OPTIONS
 
 app = typer.Typer(
     cls=CommandGroup,

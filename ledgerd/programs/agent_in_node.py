@@ -11,10 +11,10 @@ from contextlib import AbstractAsyncContextManager
 from ledger.errors import ConfigError
 from ledgerd.agent.agent import Agent, AgentSettings
 from ledgerd.cdr.builder import CarrierProfile
+from ledgerd.config.energy_options import parse_energy_profile
+from ledgerd.config.options import Address, NodeConfig
+from ledgerd.node_service.node import Node
 from ledgerd.programs.ledger_agent import read_join_timeouts, read_proxy_tokens, serving_agent
-from ledgerd.programs.node import Node
-from ledgerd.setup.config import Address, NodeConfig
-from ledgerd.setup.energy_options import parse_energy_profile
 from ledgerd.vault.vault import Vault
 
 

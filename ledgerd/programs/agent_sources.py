@@ -16,6 +16,7 @@ from ledgerd.agent.intake.call_journal import CallJournal
 from ledgerd.agent.intake.database_cdrs import adapter_for_mapping
 from ledgerd.agent.intake.document_reader import check_supports_growing_files
 from ledgerd.agent.intake.followed_file import FileFollower
+from ledgerd.agent.intake.hep_options import HEP_OPTION, parse_hep_settings
 from ledgerd.agent.intake.hep_receiver import HepReceiver, HepSettings
 from ledgerd.agent.intake.kafka_topic import KafkaTopicReader, TopicSettings, parse_topic_settings
 from ledgerd.agent.intake.radius_server import RadiusServer, RadiusSettings, parse_radius_settings
@@ -31,11 +32,10 @@ from ledgerd.cdr.databases.address import DatabaseAddress
 from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.radius import NAME as RADIUS
 from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.config.options import AgentConfig
 from ledgerd.kafka.clients import consumer_group, import_aiokafka, make_consumer
 from ledgerd.runtime.clock import steady_ms
 from ledgerd.runtime.disk_usage import warn_world_readable
-from ledgerd.setup.config import AgentConfig
-from ledgerd.setup.hep_options import HEP_OPTION, parse_hep_settings
 
 FROM: Final = "from"
 """Name in logs and answers of the source that is given with ``--from``: a Kafka topic or a database."""

@@ -29,9 +29,14 @@ from ledgerd.backup.live_backup import serve_backups
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.energy_profile import EnergyProfile
 from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
-from ledgerd.cdr.platforms import radius, streaming_logs
+from ledgerd.cdr.platforms import radius
 from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cdr.platforms.streaming import logs as streaming_logs
 from ledgerd.cdr.sensitive_calls import parse_sensitive
+from ledgerd.config.energy_options import parse_energy_profile
+from ledgerd.config.option_values import parse_count
+from ledgerd.config.options import Address, AgentConfig, secret_paths
+from ledgerd.config.reloading import ConfigReloader, watch_file
 from ledgerd.http.http_server import HttpServer, listen_error
 from ledgerd.http.messages import ROLE
 from ledgerd.node.scrubber import Scrubber
@@ -55,10 +60,6 @@ from ledgerd.runtime.keyfile import (
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.runtime.python_process import run_main
 from ledgerd.runtime.threads import run_in_thread
-from ledgerd.setup.config import Address, AgentConfig, secret_paths
-from ledgerd.setup.energy_options import parse_energy_profile
-from ledgerd.setup.option_values import parse_count
-from ledgerd.setup.reloading import ConfigReloader, watch_file
 from ledgerd.vault.reference_secrets import read_reference_secrets
 from ledgerd.vault.vault import Vault
 from ledgerd.vault.vault_check import check_vault

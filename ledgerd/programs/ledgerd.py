@@ -37,17 +37,20 @@ from ledgerd.calls.service.fraud_monitor import FILE as USUAL_CALLS
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.sensitive_calls import parse_sensitive
 from ledgerd.client.connection_errors import describe_certificate
+from ledgerd.config.energy_options import parse_energy_profile
+from ledgerd.config.options import Address, NodeConfig, secret_paths
+from ledgerd.config.reloading import ConfigReloader, watch_file
 from ledgerd.http.client_limits import ClientLimits
 from ledgerd.http.connection_limits import PortLimits, PortListener
 from ledgerd.http.http_server import listen_error
 from ledgerd.node.scrubber import describe_damage
-from ledgerd.programs.call_supervisor import CallSupervisor
-from ledgerd.programs.node import Node
-from ledgerd.programs.node_maintenance import maintenance_tasks
-from ledgerd.programs.peer_transport import make_transport
-from ledgerd.programs.snapshot_start import SNAPSHOT, Stopped, join_by_snapshot, needs_snapshot
-from ledgerd.programs.store_rebuild import can_rebuild, rebuild_store
-from ledgerd.programs.vault_maintenance import apply_retention, report_erasures
+from ledgerd.node_service.call_supervisor import CallSupervisor
+from ledgerd.node_service.maintenance import maintenance_tasks
+from ledgerd.node_service.node import Node
+from ledgerd.node_service.peer_transport import make_transport
+from ledgerd.node_service.snapshot_start import SNAPSHOT, Stopped, join_by_snapshot, needs_snapshot
+from ledgerd.node_service.store_rebuild import can_rebuild, rebuild_store
+from ledgerd.node_service.vault_maintenance import apply_retention, report_erasures
 from ledgerd.runtime.c_modules import log_missing_modules
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.disk_usage import DiskMonitor, warn_world_readable
@@ -67,9 +70,6 @@ from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.runtime.node_counters import measure_loop_lag
 from ledgerd.runtime.python_process import run_main
 from ledgerd.settlement.service.page_requests import page_requester
-from ledgerd.setup.config import Address, NodeConfig, secret_paths
-from ledgerd.setup.energy_options import parse_energy_profile
-from ledgerd.setup.reloading import ConfigReloader, watch_file
 from ledgerd.vault.vault import Vault
 from p2p.limits import HANDSHAKES_MAX
 from p2p.transport import PATH, Transport

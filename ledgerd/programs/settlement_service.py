@@ -24,6 +24,7 @@ from ledger.codec import decode
 from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreLocked
 from ledger.genesis import Genesis
 from ledger.partner_references import DAY_MS, ReferenceSecret
+from ledgerd.config.options import Address
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.exported_chain import height_since, open_export
 from ledgerd.runtime.clock import now_ms
@@ -45,7 +46,6 @@ from ledgerd.settlement.service.dispute_alerts import send_dispute_alerts
 from ledgerd.settlement.service.metrics import ServiceStatus, SettlementMetrics, serve_metrics
 from ledgerd.settlement.service.page_service import PageService
 from ledgerd.settlement.service.periodic_tasks import PeriodicTask, start_tasks
-from ledgerd.setup.config import Address
 
 STEP_RECORDS: Final = 20_000
 """A step ends with the block in which it reaches this number of records."""

@@ -22,8 +22,8 @@ import msgspec
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
 from ledger.genesis import Genesis, Parameters, genesis_to_json
+from ledgerd.config.options import Address
 from ledgerd.runtime.keyfile import new_secret, new_token, read_key, read_tokens, write_key, write_private
-from ledgerd.setup.config import Address
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 from p2p.addresses import is_loopback
 

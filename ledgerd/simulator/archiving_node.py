@@ -281,7 +281,7 @@ class ArchivingNode(PeeringNode):
     # -- old blocks ------------------------------------------------------------------------------------------------
 
     def _background_tasks(self, engine: Engine, place: SimArchiveStorage) -> Iterator[Coroutine[Any, Any, None]]:
-        """Yield the background tasks of a node, as in ``ledgerd/programs/node_maintenance.py``."""
+        """Yield the background tasks of a node, as in ``ledgerd/node_service/maintenance.py``."""
         fetcher = PeerFetcher(
             key_of=engine.key_entry,
             peers=lambda: [self._key_id_of(number) for number in self.arrival_ms],

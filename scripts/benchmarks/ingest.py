@@ -28,7 +28,7 @@ from benchmarks.scale import scaled
 from ledgerd.agent.spool.frames import HEADER_BYTES
 from ledgerd.agent.spool.spool import GROUP_BYTES_MAX, Spool
 from ledgerd.cdr.platforms.base import DocumentKind
-from ledgerd.setup.config import NodeConfig
+from ledgerd.config.options import NodeConfig
 from ledgerd.setup.development import make_development_chain
 
 ROUNDS = scaled(5, 1)

@@ -23,8 +23,8 @@ from ledger.genesis import Genesis
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import WriteBatch
 from ledgerd.node.driver import Driver
-from ledgerd.programs import node as node_module
-from ledgerd.programs.node import Node
+from ledgerd.node_service import node as node_module
+from ledgerd.node_service.node import Node
 from ledgerd.runtime import clock as node_clock
 from p2p.handshake import AuthenticatedPeer
 from p2p.messages import Message, decode_message, encode_message

@@ -11,8 +11,8 @@ from typing import IO, Any, Final
 
 from ledger.errors import ConfigError
 from ledger.genesis import genesis_from_json
+from ledgerd.config.options import parse_address
 from ledgerd.setup.cluster import Cluster, ClusterNode
-from ledgerd.setup.config import parse_address
 from tests.integration import wall_clock
 
 PYTHONS: Final = ("bin/python", ".venv/bin/python")

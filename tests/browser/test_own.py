@@ -11,8 +11,8 @@ from playwright.async_api import Page, expect
 
 from tests.browser.kit import BROWSER, DevNode, wait_until
 from tests.browser.test_explorer import show
+from tests.integration.api.test_api import with_private
 from tests.integration.api_node import NOW_MS
-from tests.integration.test_api import with_private
 
 pytestmark = BROWSER
 

@@ -22,8 +22,8 @@ from ledgerd.settlement.service.database_socket import serve_socket
 from tests.browser.kit import BROWSER, DevNode, running_node, serve_modules
 from tests.browser.test_explorer import show
 from tests.browser.test_looks import HIDDEN_CELLS
+from tests.integration.api.settlement.test_settlement_api import OPENED
 from tests.integration.settle_pages_kit import pages_of
-from tests.integration.test_settlement_api import OPENED
 from tests.ledgerd.settlement.days import DAY_MS, MIDNIGHT_MS, make_day
 from tests.ledgerd.settlement.live_days import Carrier, follow
 

@@ -13,7 +13,7 @@ from ledger.codec import encode
 from ledger.commitment import PRIVATE_FIELDS
 from ledger.errors import ConfigError, EncodingError, FieldError
 from ledger.readable_json import parse_json, to_readable
-from ledgerd.api.record_parsing import _parts_of_json
+from ledgerd.api.ingest.record_parsing import _parts_of_json
 from ledgerd.api.records.filters import read_filters
 from ledgerd.api.records.search_pages import PageToken, _read_token, _write_token
 from ledgerd.client.errors import LedgerdError

@@ -16,7 +16,7 @@ from ledgerd.calls.messages import CallMessage, NumberQuestion
 from ledgerd.calls.question_batches import OnAnswer
 from ledgerd.calls.service.call_verification import CallVerification
 from ledgerd.node.record_packer import RecordRef
-from ledgerd.programs.node import Node
+from ledgerd.node_service.node import Node
 from p2p.handshake import AuthenticatedPeer
 from p2p.traffic import Traffic
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from ledgerd.cdr.platforms.kamailio import parse_cdr
+from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 sys.path.insert(0, str(Path(__file__).parents[2] / "scripts"))

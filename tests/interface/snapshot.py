@@ -95,7 +95,8 @@ def commands():
 
 
 def configuration():
-    from ledgerd.setup import config, energy_options, renamed_options
+    from ledgerd.config import energy_options, renamed_options
+    from ledgerd.config import options as config
 
     for name, kind, renamed in (
         ("node", config.NodeConfig, renamed_options.RENAMED_NODE_OPTIONS),

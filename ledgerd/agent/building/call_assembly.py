@@ -22,7 +22,7 @@ from ledgerd.cdr.joining import (
     merge_call_documents,
 )
 from ledgerd.cdr.platforms.parsed_calls import PartRole, Source, SourceCall, SourcePart
-from ledgerd.cdr.platforms.streaming_logs import may_be_partial_session, merge_sessions
+from ledgerd.cdr.platforms.streaming.logs import may_be_partial_session, merge_sessions
 
 CORRECTION_MS: Final = 300_000
 """How long a document with a probably mistyped field name waits for a corrected one before its record is signed."""

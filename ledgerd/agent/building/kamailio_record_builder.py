@@ -22,9 +22,9 @@ from ledgerd.agent.building.build_results import BuiltRecord, content_hash_input
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.kamailio_records import DraftRecord, DraftRecords, make_drafter
 from ledgerd.cdr.partner_references import LINKS_SINCE_VERSION, PartnerReferences
-from ledgerd.cdr.platforms import kamailio
 from ledgerd.cdr.platforms.base import Adapter
-from ledgerd.cdr.platforms.kamailio import KamailioAdapter
+from ledgerd.cdr.platforms.kamailio import adapter as kamailio
+from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.redundant_figures import TOLERANCE_MS
 from ledgerd.vault.compression import compress

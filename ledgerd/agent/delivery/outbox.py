@@ -34,7 +34,7 @@ from ledger.transaction import ITEMS_MAX, LIFETIME_MS_MAX, TRANSACTION_BYTES_MAX
 from ledgerd.agent.building.build_results import content_hash_input
 from ledgerd.cdr.joining import has_several_documents
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
-from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter
 from ledgerd.cdr.sensitive_calls import is_reduced
 from ledgerd.runtime.spool_files import SpoolPosition
 from ledgerd.vault.erasure_reports import ErasureTransaction, sign_erasures

@@ -19,10 +19,11 @@ from ledgerd.agent.intake.document_reader import read_documents
 from ledgerd.cdr.databases.address import DatabaseAddress
 from ledgerd.cdr.databases.call_table import CallTable, TableReader, find_table
 from ledgerd.cdr.databases.session import Row, Session
-from ledgerd.cdr.platforms import kamailio_acc, opensips
+from ledgerd.cdr.platforms import opensips
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument, NonCallRow
+from ledgerd.cdr.platforms.kamailio import acc as kamailio_acc
 from ledgerd.cdr.platforms.local_times import parse_zone
-from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter, preset_adapter
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter, preset_adapter
 from ledgerd.cdr.platforms.row_documents import encode_row
 
 UTC: Final = "UTC"

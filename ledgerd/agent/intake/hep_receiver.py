@@ -27,7 +27,7 @@ from ledgerd.agent.intake.watches import DocumentSample, PacketCounters, StoreDo
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.cdr.platforms.hep_cdrs import make_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.cdr.platforms.rtcp_reports import pack_report
+from ledgerd.cdr.platforms.quality.rtcp_reports import pack_report
 from ledgerd.runtime.clock import now_ms, steady_ms
 from ledgerd.sip.calls import Call
 from ledgerd.sip.legs import Leg

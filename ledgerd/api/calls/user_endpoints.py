@@ -18,13 +18,13 @@ from ledger.cdr import CallRecord, Leg, Service
 from ledger.crypto import is_valid_signature
 from ledger.errors import FieldError
 from ledger.readable_json import from_readable
-from ledgerd.api.batch import BatchDocument, store_documents
 from ledgerd.api.calls.call_endpoints import read_json_body
+from ledgerd.api.chain.streamed_responses import stream_events
 from ledgerd.api.context import CONTEXT
+from ledgerd.api.ingest.batch import BatchDocument, store_documents
+from ledgerd.api.ingest.endpoints import require_intake
+from ledgerd.api.ingest.record_parsing import parse_json_record
 from ledgerd.api.record_intake import IncomingRecord
-from ledgerd.api.record_parsing import parse_json_record
-from ledgerd.api.streamed_responses import stream_events
-from ledgerd.api.submission_endpoints import require_intake
 from ledgerd.calls.arrived_calls import FIRST_FAILURE
 from ledgerd.calls.messages import CallEnd
 from ledgerd.calls.registrations import number_hash

@@ -16,7 +16,7 @@ import msgspec
 
 from ledger.errors import FieldError
 from ledger.readable_json import parse_json
-from ledgerd.api.record_parsing import private_part_to_json
+from ledgerd.api.ingest.record_parsing import private_part_to_json
 from ledgerd.api.records.filters import TIME_MS_MAX
 from ledgerd.api.records.private_search import CALLS_MAX, parse_search
 from ledgerd.vault.key_files import month_of

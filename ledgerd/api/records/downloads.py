@@ -15,13 +15,13 @@ from typing import BinaryIO, Final
 from aiohttp import hdrs, web
 
 from ledger.errors import LedgerError
+from ledgerd.api.chain.streamed_responses import EXPORT_TIMEOUT_S, write_with_timeout
 from ledgerd.api.records.columns import EXPORTED_COLUMNS
 from ledgerd.api.records.duckdb_import import escape_path_for_sql
 from ledgerd.api.records.filters import Filters
 from ledgerd.api.records.parquet_export import find_part
 from ledgerd.api.records.record_endpoints import TABLE, TABLE_LOCK, catch_up, filters_of
 from ledgerd.api.records.record_table import RecordTable
-from ledgerd.api.streamed_responses import EXPORT_TIMEOUT_S, write_with_timeout
 from ledgerd.runtime.logs import get_log
 
 PART_RECORDS: Final = 50_000

@@ -23,7 +23,7 @@ from ledger.readable_json import parse_json
 from ledger.transaction import Transaction
 from ledgerd.api import views
 from ledgerd.api.backend import Backend
-from ledgerd.api.chain_endpoints import record_document
+from ledgerd.api.chain.endpoints import record_document
 from ledgerd.api.context import CONTEXT
 from ledgerd.api.records.filters import TIME_MS_MAX, read_time_ms
 from ledgerd.api.records.record_endpoints import TABLE, catch_up

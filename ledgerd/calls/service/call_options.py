@@ -10,11 +10,11 @@ from typing import Any
 
 import msgspec
 
-from ledgerd.setup.config import Address, NodeConfig
+from ledgerd.config.options import Address, NodeConfig
 
 
 class CallOptions(msgspec.Struct, frozen=True):
-    """Options of ``ledgerd.setup.config.NodeConfig`` that matter to calls."""
+    """Options of ``ledgerd.config.options.NodeConfig`` that matter to calls."""
 
     data: Path
     region: str

@@ -27,9 +27,9 @@ from ledgerd.calls.service.registration_file import RegistrationFile
 from ledgerd.calls.service.rpc import LocalObjects, RpcObjects
 from ledgerd.calls.service.user_registrations import UserRegistrations
 from ledgerd.cdr.sensitive_calls import parse_sensitive
+from ledgerd.config.reloading import watch_file
 from ledgerd.runtime.keyfile import ReloadableFile
 from ledgerd.runtime.logs import get_log, run_in_background
-from ledgerd.setup.reloading import watch_file
 from p2p.messages import decode_message
 from p2p.peer_scores import PeerId
 

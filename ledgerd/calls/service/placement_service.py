@@ -21,6 +21,7 @@ from ledgerd.calls.service.identity_verifier import IdentityVerifier
 from ledgerd.calls.service.placement_client import CONTENT_TYPE
 from ledgerd.calls.stir_certificates import carrier_code
 from ledgerd.calls.x509_documents import load_certificate
+from ledgerd.config.options import Address
 from ledgerd.http.access import BODY_MEMORY, BodyMemory, read_body
 from ledgerd.http.certificates import ServerCertificate
 from ledgerd.http.connection_limits import PortLimits, PortListener
@@ -28,7 +29,6 @@ from ledgerd.http.errors import Forbidden, NotFound, TooManyRequests
 from ledgerd.http.json_responses import json_response, problem_middleware
 from ledgerd.runtime.clock import steady_ms
 from ledgerd.runtime.logs import run_in_background
-from ledgerd.setup.config import Address
 from p2p.rate_limit import RateLimit
 
 TOKEN_BYTES_MAX: Final = 4_096

@@ -21,10 +21,10 @@ from ledgerd.calls.service.placement_service import PlacementService, make_serve
 from ledgerd.calls.service.stir_service import StirService
 from ledgerd.calls.stir_certificates import carrier_code
 from ledgerd.calls.x509_documents import FAULTS, load_certificates
+from ledgerd.config.reloading import watch_file
 from ledgerd.http.certificates import read_certificate
 from ledgerd.runtime.keyfile import ReloadableFile, read_small_file
 from ledgerd.runtime.logs import get_log, run_in_background
-from ledgerd.setup.reloading import watch_file
 
 RENEW_S: Final = 3_600.0
 

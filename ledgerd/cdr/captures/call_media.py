@@ -19,7 +19,7 @@ from ledgerd.cdr.captures.rtp_streams import RtpStream, RtpStreams
 from ledgerd.cdr.platforms.audio_bands import PAYLOAD_TYPES
 from ledgerd.cdr.platforms.fields import Fields
 from ledgerd.cdr.platforms.hep_cdrs import make_cdr
-from ledgerd.cdr.platforms.rtcp_reports import read_reports
+from ledgerd.cdr.platforms.quality.rtcp_reports import read_reports
 from ledgerd.sip.calls import Call, Doubt
 from ledgerd.sip.messages import Audio
 

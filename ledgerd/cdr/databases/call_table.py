@@ -15,8 +15,8 @@ from typing import Final, NamedTuple
 from ledger.errors import ConfigError
 from ledgerd.cdr.databases.known_tables import KnownTable, identify_table, known_table_names
 from ledgerd.cdr.databases.session import Row, Session
-from ledgerd.cdr.platforms.mapping import CdrMapping
-from ledgerd.cdr.platforms.mapping_adapter import read_mapping
+from ledgerd.cdr.platforms.mapping.adapter import read_mapping
+from ledgerd.cdr.platforms.mapping.mapping_file import CdrMapping
 from ledgerd.tables.column_names import normalize_name
 
 PAGE_ROWS: Final = 1000

@@ -1,4 +1,4 @@
-/* How JSON objects whose values are all text are read: ledgerd.cdr.platforms.kamailio_fields says what each kind of field is.
+/* How JSON objects whose values are all text are read: ledgerd.cdr.platforms.kamailio.cdr_fields says what each kind of field is.
  *
  * Included by the modules that make something of such objects; documents stay as they are, and must stay there. */
 

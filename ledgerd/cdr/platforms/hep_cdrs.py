@@ -25,11 +25,11 @@ from ledger.rules.mos_method_rules import EMODELS
 from ledgerd.cdr.platforms.base import U32_MAX, Adapter, DocumentKind
 from ledgerd.cdr.platforms.codec_names import find_codecs
 from ledgerd.cdr.platforms.fields import Fields, Values, check_options, parse_pairs
-from ledgerd.cdr.platforms.kamailio import KamailioAdapter
-from ledgerd.cdr.platforms.kamailio_fields import PROXY
+from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
+from ledgerd.cdr.platforms.kamailio.cdr_fields import PROXY
 from ledgerd.cdr.platforms.parsed_calls import ReportStage, SourceCall, SourceQuality, SourceQualityReading
-from ledgerd.cdr.platforms.rtcp_reports import RtcpQuality, read_reports
-from ledgerd.cdr.platforms.rtcp_xr import make_quality
+from ledgerd.cdr.platforms.quality.rtcp_reports import RtcpQuality, read_reports
+from ledgerd.cdr.platforms.quality.rtcp_xr import make_quality
 from ledgerd.sip.calls import Call, Side
 
 NAME: Final = "hep"

@@ -17,7 +17,7 @@ from ledgerd.cdr.platforms.json_text import (
     is_json,
     split_json_objects,
 )
-from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter
 from ledgerd.tables.encodings import decode_lenient
 
 DEPTH_MAX: Final = 2

@@ -24,9 +24,9 @@ from ledger.errors import EncodingError, FieldError
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
 from ledgerd.cdr.platforms.fields import Values, check_options, choose_option, decode_object, decode_utf8
 from ledgerd.cdr.platforms.hangup_causes import released_by_code, sip_of_cause
-from ledgerd.cdr.platforms.kamailio_acc import KamailioAccAdapter, read_line
-from ledgerd.cdr.platforms.mapped_call import make_mapped_call
-from ledgerd.cdr.platforms.mapping import CdrMapping, parse_mapping
+from ledgerd.cdr.platforms.kamailio.acc import KamailioAccAdapter, read_line
+from ledgerd.cdr.platforms.mapping.mapped_call import make_mapped_call
+from ledgerd.cdr.platforms.mapping.mapping_file import CdrMapping, parse_mapping
 from ledgerd.cdr.platforms.opensips import read_event
 from ledgerd.cdr.platforms.parsed_calls import (
     PartRole,

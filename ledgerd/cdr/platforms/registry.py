@@ -7,21 +7,21 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from ledger.errors import ConfigError
-from ledgerd.cdr.platforms.asterisk import make_asterisk, make_asterisk_json
+from ledgerd.cdr.platforms.asterisk.adapter import make_asterisk, make_asterisk_json
 from ledgerd.cdr.platforms.base import Adapter, AdapterFactory
-from ledgerd.cdr.platforms.cucm import make_cucm_cdr, make_cucm_cmr
-from ledgerd.cdr.platforms.freeswitch import make_freeswitch, make_freeswitch_xml
+from ledgerd.cdr.platforms.cucm.adapter import make_cucm_cdr, make_cucm_cmr
+from ledgerd.cdr.platforms.freeswitch.adapter import make_freeswitch, make_freeswitch_xml
 from ledgerd.cdr.platforms.hep_cdrs import make_hep
-from ledgerd.cdr.platforms.kamailio import make_kamailio
-from ledgerd.cdr.platforms.kamailio_acc import make_kamailio_acc
-from ledgerd.cdr.platforms.mapping_adapter import MappingAdapters, make_mapped
+from ledgerd.cdr.platforms.kamailio.acc import make_kamailio_acc
+from ledgerd.cdr.platforms.kamailio.adapter import make_kamailio
+from ledgerd.cdr.platforms.mapping.adapter import MappingAdapters, make_mapped
 from ledgerd.cdr.platforms.opensips import make_opensips
-from ledgerd.cdr.platforms.player_reports import make_player
+from ledgerd.cdr.platforms.quality.rtcp_xr import make_rtcp_xr
+from ledgerd.cdr.platforms.quality.rtpengine import make_rtpengine
+from ledgerd.cdr.platforms.quality.vq_report import make_vq_report
 from ledgerd.cdr.platforms.radius import make_radius
-from ledgerd.cdr.platforms.rtcp_xr import make_rtcp_xr
-from ledgerd.cdr.platforms.rtpengine import make_rtpengine
-from ledgerd.cdr.platforms.streaming_logs import make_cmcd
-from ledgerd.cdr.platforms.vq_report import make_vq_report
+from ledgerd.cdr.platforms.streaming.logs import make_cmcd
+from ledgerd.cdr.platforms.streaming.player_reports import make_player
 
 MAKERS: Final[Mapping[str, AdapterFactory]] = {
     "kamailio": make_kamailio,

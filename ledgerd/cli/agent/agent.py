@@ -5,8 +5,8 @@ Source: docs/agent.md.
 
 from __future__ import annotations
 
-from ledgerd.cli.command_groups import Program, make_program, run_program
-from ledgerd.setup.renamed_options import RENAMED_AGENT_OPTIONS
+from ledgerd.cli.common.command_groups import Program, make_program, run_program
+from ledgerd.config.renamed_options import RENAMED_AGENT_OPTIONS
 
 
 class LedgerAgentCommands(Program):

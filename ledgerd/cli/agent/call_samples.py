@@ -18,16 +18,18 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from ledger.errors import ConfigError, EncodingError
+from ledgerd.agent.discovery.source import CallSource
 from ledgerd.agent.intake.database_cdrs import preview_database
 from ledgerd.agent.intake.document_reader import GZIP_MAGIC, check_supports_growing_files, gunzip_reader
+from ledgerd.agent.intake.hep_options import parse_hep_settings
 from ledgerd.agent.intake.hep_receiver import sample_calls
 from ledgerd.agent.intake.kafka_messages import MessageReader
 from ledgerd.agent.intake.radius_server import parse_radius_settings, sample_requests
 from ledgerd.cdr.captures.capture_file import is_capture
 from ledgerd.cdr.databases.address import parse_database_address
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
-from ledgerd.cdr.platforms.mapping import preset_names
-from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter
+from ledgerd.cdr.platforms.mapping.mapping_file import preset_names
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cli.agent.cdr_trial import (
     RefusedCdr,
@@ -39,13 +41,11 @@ from ledgerd.cli.agent.cdr_trial import (
     read_beginning,
 )
 from ledgerd.cli.agent.check import choose_adapter
-from ledgerd.cli.reading_progress import reading_progress
+from ledgerd.cli.common.reading_progress import reading_progress
+from ledgerd.config.options import AgentConfig
 from ledgerd.kafka.clients import read_newest_messages
 from ledgerd.kafka.topic_address import parse_topic_address
 from ledgerd.runtime.clock import now_ms
-from ledgerd.setup.call_sources.source import CallSource
-from ledgerd.setup.config import AgentConfig
-from ledgerd.setup.hep_options import parse_hep_settings
 
 CALLS_MAX: Final = 10
 SAMPLE_DOCUMENTS_MAX: Final = 200

@@ -24,7 +24,7 @@ from ledgerd.agent.intake.document_reader import BEGIN_BYTES, Read, read_documen
 from ledgerd.cdr.builder import CarrierProfile, build_record, private_fields
 from ledgerd.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter, FoundDocument, NonCallRow
 from ledgerd.cdr.platforms.codec_names import find_codecs
-from ledgerd.cdr.platforms.named_row import NamedRow
+from ledgerd.cdr.platforms.mapping.named_row import NamedRow
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, merge_key
 from ledgerd.cdr.platforms.row_documents import MISFIT
 from ledgerd.cdr.record_checks import EndsInFuture, check_valid

@@ -19,7 +19,7 @@ from ledgerd.cdr.platforms.masked_errors import mask_values
 from ledgerd.cdr.record_quality import LEFT_OUT_PREFIX
 from ledgerd.cdr.redundant_figures import ADVICE, DISAGREE, DisagreementWindow
 from ledgerd.cli.agent.cdr_trial import ConvertedCall, FileNote, IncompleteCall, RefusedCdr, TrialResult
-from ledgerd.cli.output import escape_unprintable, format_cell, print_line, print_table
+from ledgerd.cli.common.output import escape_unprintable, format_cell, print_line, print_table
 from ledgerd.tables.cell_values import mask_text
 
 KINDS_SHOWN_MAX: Final = 25

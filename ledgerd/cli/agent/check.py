@@ -24,8 +24,8 @@ from ledgerd.agent.intake.document_reader import Read, gunzip_reader
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.captures.capture_file import is_capture
 from ledgerd.cdr.platforms.base import Adapter
-from ledgerd.cdr.platforms.mapping import preset_names
-from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter, read_mapping
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter, read_mapping
+from ledgerd.cdr.platforms.mapping.mapping_file import preset_names
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.platforms.table_header import find_column_names
 from ledgerd.cdr.sensitive_calls import parse_sensitive
@@ -39,9 +39,9 @@ from ledgerd.cli.agent.cdr_trial import (
 )
 from ledgerd.cli.agent.cdr_trial_report import TrialReport, result_to_json
 from ledgerd.cli.agent.platform_guess import guess_platforms
-from ledgerd.cli.output import print_line, read_file
-from ledgerd.cli.reading_progress import reading_progress
-from ledgerd.setup.config import AgentConfig, load_agent_config
+from ledgerd.cli.common.output import print_line, read_file
+from ledgerd.cli.common.reading_progress import reading_progress
+from ledgerd.config.options import AgentConfig, load_agent_config
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 
 ROWS_SHOWN: Final = 10

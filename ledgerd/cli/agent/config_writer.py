@@ -15,9 +15,9 @@ from urllib.parse import quote
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file
+from ledgerd.agent.discovery.source import CallSource
 from ledgerd.cdr.databases.address import parse_database_address
 from ledgerd.runtime.toml_writer import format_toml
-from ledgerd.setup.call_sources.source import CallSource
 
 LOCAL_NODE_URL: Final = "http://127.0.0.1:8080"
 DEVELOPMENT_FOLDER: Final = Path("ledgerd-data/dev")

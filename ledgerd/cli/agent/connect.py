@@ -15,6 +15,13 @@ from typing import Annotated, Any, Final
 import typer
 
 from ledger.errors import ConfigError
+from ledgerd.agent.discovery.source import CallSource
+from ledgerd.agent.discovery.source_finder import (
+    LISTENING_SCHEMES,
+    find_call_source,
+    find_platform_configs,
+    local_timezone,
+)
 from ledgerd.cdr.numbers import is_national_number
 from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.cdr.platforms.registry import CAPTURES
@@ -23,15 +30,8 @@ from ledgerd.cli.agent.cdr_trial import REPORT_NOTE, ConvertedCall, IncompleteCa
 from ledgerd.cli.agent.cdr_trial_report import TrialReport
 from ledgerd.cli.agent.check import trial_settings
 from ledgerd.cli.agent.config_writer import add_source, choose_password_file, find_key_files, save_config
-from ledgerd.cli.output import print_line
-from ledgerd.setup.call_sources.source import CallSource
-from ledgerd.setup.call_sources.source_finder import (
-    LISTENING_SCHEMES,
-    find_call_source,
-    find_platform_configs,
-    local_timezone,
-)
-from ledgerd.setup.config import load_agent_config, parse_address, read_toml
+from ledgerd.cli.common.output import print_line
+from ledgerd.config.options import load_agent_config, parse_address, read_toml
 
 WAIT_S: Final = 60
 

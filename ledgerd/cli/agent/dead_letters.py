@@ -16,13 +16,13 @@ from ledger.errors import ConfigError
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, corrected_document_event, letter_to_json
 from ledgerd.agent.intake.intake import find_fault
 from ledgerd.cdr.platforms.base import DocumentKind
-from ledgerd.cdr.platforms.mapping_adapter import decode_document
+from ledgerd.cdr.platforms.mapping.adapter import decode_document
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.platforms.row_documents import read_row
-from ledgerd.cli.command_groups import command_group
-from ledgerd.cli.file_owner import keep_owner
-from ledgerd.cli.options import Json
-from ledgerd.cli.output import escape_unprintable, print_line, read_file
+from ledgerd.cli.common.command_groups import command_group
+from ledgerd.cli.common.file_owner import keep_owner
+from ledgerd.cli.common.options import Json
+from ledgerd.cli.common.output import escape_unprintable, print_line, read_file
 from ledgerd.runtime.clock import format_time, now_ms
 
 dead_app = command_group("Look at CDRs that could not be delivered: correct, retry or drop them.")

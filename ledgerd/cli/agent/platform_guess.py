@@ -10,8 +10,8 @@ from ledger.errors import EncodingError
 from ledgerd.agent.intake.document_reader import read_documents
 from ledgerd.cdr.captures.capture_file import is_capture
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
-from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter, decode_document
-from ledgerd.cdr.platforms.named_row import NamedRow, decode_exact
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter, decode_document
+from ledgerd.cdr.platforms.mapping.named_row import NamedRow, decode_exact
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall
 from ledgerd.cdr.platforms.registry import CAPTURES
 from ledgerd.cdr.platforms.table_header import find_column_names

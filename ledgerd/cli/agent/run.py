@@ -15,16 +15,16 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from ledger.errors import ConfigError, LedgerError
-from ledgerd.cli.ca_file import set_trusted_ca
-from ledgerd.cli.config_options import ConfigFile, add_config_options
-from ledgerd.cli.file_owner import keep_owner
-from ledgerd.cli.options import warn_unused_options
-from ledgerd.cli.output import escape_unprintable, print_line
+from ledgerd.cli.common.ca_file import set_trusted_ca
+from ledgerd.cli.common.config_options import ConfigFile, add_config_options
+from ledgerd.cli.common.file_owner import keep_owner
+from ledgerd.cli.common.options import warn_unused_options
+from ledgerd.cli.common.output import escape_unprintable, print_line
+from ledgerd.config.options import AgentConfig, load_agent_config
 from ledgerd.remote.certificate_errors import explain_certificate_error
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_token
 from ledgerd.runtime.structlog_import import import_structlog
-from ledgerd.setup.config import AgentConfig, load_agent_config
 
 if TYPE_CHECKING:
     from ledgerd.agent.dead_letters.queue import DeadLetterQueue

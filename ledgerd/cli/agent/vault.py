@@ -32,9 +32,9 @@ from ledgerd.cli.agent.vault_dead_letters import (
 )
 from ledgerd.cli.agent.vault_options import AgentOptions, RegionOption, VaultOptions, read_party
 from ledgerd.cli.agent.vault_verify import verify_forgotten
-from ledgerd.cli.command_groups import command_group
-from ledgerd.cli.options import Json, expand_option_classes
-from ledgerd.cli.output import (
+from ledgerd.cli.common.command_groups import command_group
+from ledgerd.cli.common.options import Json, expand_option_classes
+from ledgerd.cli.common.output import (
     escape_unprintable,
     print_facts,
     print_json,

@@ -28,8 +28,8 @@ from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cli.agent.vault_copies import documents_in_dead_letters
 from ledgerd.cli.agent.vault_options import AgentOptions
-from ledgerd.cli.file_owner import keep_owner
-from ledgerd.cli.output import print_json, print_line
+from ledgerd.cli.common.file_owner import keep_owner
+from ledgerd.cli.common.output import print_json, print_line
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.spool_files import SpoolPosition
 from ledgerd.vault.private_parts import LoggedErasure

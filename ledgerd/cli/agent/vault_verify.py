@@ -22,8 +22,8 @@ from ledgerd.agent.intake.call_journal import find_journals
 from ledgerd.cli.agent.vault_copies import documents_in_backup
 from ledgerd.cli.agent.vault_dead_letters import MIRRORED_CALLS_HINT, AgentDeadLetters, open_dead_letters
 from ledgerd.cli.agent.vault_options import AgentOptions, VaultOptions, read_party
-from ledgerd.cli.options import Json, expand_option_classes
-from ledgerd.cli.output import print_json, print_line
+from ledgerd.cli.common.options import Json, expand_option_classes
+from ledgerd.cli.common.output import print_json, print_line
 from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.count_format import format_count
 from ledgerd.vault.erasure_reports import ErasureTransaction

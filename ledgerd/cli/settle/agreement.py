@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
-from ledgerd.cli.command_groups import CommandGroup
-from ledgerd.cli.file_owner import keep_owner
-from ledgerd.cli.options import Json, Nodes, Token, TokenFile, expand_option_classes
+from ledgerd.cli.common.command_groups import CommandGroup
+from ledgerd.cli.common.file_owner import keep_owner
+from ledgerd.cli.common.options import Json, Nodes, Token, TokenFile, expand_option_classes
 from ledgerd.cli.settle.billing_options import BillingOptions, describe_billing
 from ledgerd.settlement.periods import EPOCH, format_day
 from ledgerd.settlement.reading.choices import parse_holiday
@@ -61,7 +61,7 @@ class SettlementOptions:
     def open(self, *, signs: bool = False) -> SettlementClient:
         """Return a client for this member. signs: whether it needs the govern key. Raises ConfigError."""
         from ledger.errors import ConfigError
-        from ledgerd.cli.options import make_clients
+        from ledgerd.cli.common.options import make_clients
         from ledgerd.remote.governance import TransactionSubmitter
         from ledgerd.runtime.keyfile import read_key, read_secret
         from ledgerd.settlement.ledger.settlement_client import SettlementClient
@@ -226,7 +226,7 @@ def show(
     save: Annotated[Path | None, typer.Option(metavar="DIR", help="Write the price lists there, as CSV.")] = None,
 ) -> None:
     """Show the agreement with another carrier, and all offers with their terms."""
-    from ledgerd.cli.output import print_json
+    from ledgerd.cli.common.output import print_json
     from ledgerd.runtime.count_format import format_count
 
     settlement = at.open()
@@ -422,7 +422,7 @@ def _save_prices(folder: Path, own: str, other: str, mail: Correspondence) -> No
     import csv
     from io import StringIO
 
-    from ledgerd.cli.output import write_new_file
+    from ledgerd.cli.common.output import write_new_file
 
     folder.mkdir(parents=True, exist_ok=True)
     for found in mail.offers:
@@ -474,7 +474,7 @@ def _price_cells(row: PriceRow, currency: str) -> list[str]:
 
 def _print_result(at: SettlementOptionsWithJson, facts: dict[str, Any], *sentences: str) -> None:
     """Print facts as JSON, or as sentences."""
-    from ledgerd.cli.output import print_json
+    from ledgerd.cli.common.output import print_json
 
     if at.as_json:
         print_json(facts)
@@ -501,8 +501,8 @@ def _describe_agreement(member: str, entry: AgreementEntry | None) -> str:
 def _print_offer(
     own: str, member: str, received: ReceivedOffer, mail: Correspondence, entry: AgreementEntry | None
 ) -> None:
-    from ledgerd.cli.formatting import format_time
-    from ledgerd.cli.output import print_facts
+    from ledgerd.cli.common.formatting import format_time
+    from ledgerd.cli.common.output import print_facts
 
     offer, terms = received.offered.offer, received.offered.terms
     rules, billing, currencies = offer.disputes, mail.billing_of(terms), mail.currencies_of(terms)

@@ -40,8 +40,8 @@ def arbiter(
 ) -> None:
     """Check the evidence of a dispute and show it. With --award, decide the dispute."""
     from ledger.errors import ConfigError
-    from ledgerd.cli.options import warn_unused_options
-    from ledgerd.cli.output import escape_unprintable, print_line, read_file, write_new_file
+    from ledgerd.cli.common.options import warn_unused_options
+    from ledgerd.cli.common.output import escape_unprintable, print_line, read_file, write_new_file
     from ledgerd.cli.verify.auditor_files import trusted_genesis
     from ledgerd.runtime.keyfile import read_key
     from ledgerd.settlement.documents.comments import normalize_comment
@@ -113,7 +113,7 @@ def _describe_call(verified: VerifiedEvidence, proved: ProvedCall, currency: str
 
 
 def _describe_record(side: CallSide | None, receipt: ReceiptFacts | None, currency: str) -> str:
-    from ledgerd.cli.formatting import format_time
+    from ledgerd.cli.common.formatting import format_time
     from ledgerd.settlement.money import format_amount
 
     if side is None or receipt is None:

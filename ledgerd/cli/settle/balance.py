@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from ledgerd.cli.command_groups import CommandGroup
+from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.settle.agreement import Partner, SettlementOptions, SettlementOptionsWithJson, add_settlement_options
 from ledgerd.settlement.periods import parse_period_days
 
@@ -43,7 +43,7 @@ def account(partner: Partner, at: SettlementOptionsWithJson) -> None:
     """Show the running account with a partner: its periods, and the adjustments for the next statement."""
     import msgspec
 
-    from ledgerd.cli.output import print_json, print_rows
+    from ledgerd.cli.common.output import print_json, print_rows
     from ledgerd.settlement.accounts.lines import describe_payments
     from ledgerd.settlement.ledger.account_views import read_account
 
@@ -72,7 +72,7 @@ def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) 
     """Show the statement of a period with its lines, its gaps, and anything that stops you from signing it."""
     import msgspec
 
-    from ledgerd.cli.output import print_json
+    from ledgerd.cli.common.output import print_json
     from ledgerd.settlement.accounts.lines import describe_payments
     from ledgerd.settlement.ledger.account_views import review_statement
 
@@ -173,8 +173,8 @@ def show(
     import msgspec
 
     from ledger.errors import ConfigError
-    from ledgerd.cli.options import warn_unused_options
-    from ledgerd.cli.output import print_json, write_private_file
+    from ledgerd.cli.common.options import warn_unused_options
+    from ledgerd.cli.common.output import print_json, write_private_file
     from ledgerd.settlement.accounts.lines import describe_payments
     from ledgerd.settlement.documents.balance import balance_document
     from ledgerd.settlement.ledger.account_views import find_agreed
@@ -205,8 +205,8 @@ def show(
 
 
 def _print_review(found: StatementReview) -> None:
-    from ledgerd.cli.formatting import format_time
-    from ledgerd.cli.output import escape_unprintable, print_line
+    from ledgerd.cli.common.formatting import format_time
+    from ledgerd.cli.common.output import escape_unprintable, print_line
 
     _print_lines(found.lines)
     for gap in found.gaps:
@@ -221,7 +221,7 @@ def _print_review(found: StatementReview) -> None:
 
 
 def _print_lines(lines: Sequence[Line]) -> None:
-    from ledgerd.cli.output import print_rows
+    from ledgerd.cli.common.output import print_rows
 
     def row(line: Line) -> dict[str, Any]:
         counts = {name: "" if line.reference else f"{getattr(line, name):,}" for name in ("calls", "seconds")}

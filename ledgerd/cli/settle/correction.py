@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from ledgerd.cli.command_groups import CommandGroup
+from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
 from ledgerd.cli.settle.balance import current_user, open_database_copy
 from ledgerd.cli.settle.note import Reason
@@ -66,8 +66,8 @@ def reassign(
 ) -> None:
     """Settle calls with a partner that your agents did not recognise as its calls at the time."""
     from ledger.errors import ConfigError
-    from ledgerd.cli.options import read_token
-    from ledgerd.cli.output import print_json
+    from ledgerd.cli.common.options import read_token
+    from ledgerd.cli.common.output import print_json
     from ledgerd.remote import Client
     from ledgerd.settlement.ledger.corrections import check_size, read_changes
     from ledgerd.settlement.service.agent_queries import AgentQueries
@@ -124,7 +124,7 @@ def _send(
 def _print_corrections(corrections: Sequence[CorrectionView], at: SettlementOptionsWithJson) -> None:
     import msgspec
 
-    from ledgerd.cli.output import print_json, print_rows
+    from ledgerd.cli.common.output import print_json, print_rows
 
     if at.as_json:
         print_json(msgspec.to_builtins(corrections))

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import typer
 
-from ledgerd.cli.command_groups import CommandGroup
+from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
 from ledgerd.cli.settle.balance import PastPeriod, current_user, open_database_copy
 from ledgerd.settlement.periods import format_day
@@ -75,7 +75,7 @@ def list_(
     """Show all disputes, with the steps that you may take in each."""
     import msgspec
 
-    from ledgerd.cli.output import print_json, print_rows
+    from ledgerd.cli.common.output import print_json, print_rows
     from ledgerd.settlement.ledger.disputes import disputes_with, list_all_disputes
 
     settlement = at.open()
@@ -96,7 +96,7 @@ def show(
     """Show a dispute with the steps and comments of both carriers."""
     import msgspec
 
-    from ledgerd.cli.output import print_json, print_rows
+    from ledgerd.cli.common.output import print_json, print_rows
     from ledgerd.settlement.ledger.claim_check import compare_claimed_calls
     from ledgerd.settlement.ledger.dispute_history import find_dispute
     from ledgerd.settlement.ledger.disputes import summarize_dispute
@@ -161,7 +161,7 @@ def evidence(
     ] = 100,
 ) -> None:
     """Write the evidence for the arbiter to a file, without phone numbers, other calls or other messages."""
-    from ledgerd.cli.output import print_json, write_new_file
+    from ledgerd.cli.common.output import print_json, write_new_file
     from ledgerd.runtime.count_format import format_count
     from ledgerd.settlement.ledger.dispute_history import find_dispute
     from ledgerd.settlement.ledger.evidence import encode_evidence, make_evidence
@@ -186,7 +186,7 @@ def decide(
     at: SettlementOptionsWithJson,
 ) -> None:
     """Submit the arbiter's award. This ends the dispute."""
-    from ledgerd.cli.output import read_file
+    from ledgerd.cli.common.output import read_file
     from ledgerd.settlement.ledger.arbitration import decode_award
     from ledgerd.settlement.ledger.disputes import submit_award
 
@@ -210,7 +210,7 @@ def _answer(dispute_id: str, at: SettlementOptionsWithJson, step: str, words: st
 def _print_dispute(dispute: Dispute, at: SettlementOptionsWithJson) -> None:
     import msgspec
 
-    from ledgerd.cli.output import escape_unprintable, print_json, print_line
+    from ledgerd.cli.common.output import escape_unprintable, print_json, print_line
 
     if at.as_json:
         print_json(msgspec.to_builtins(dispute))
@@ -221,7 +221,7 @@ def _print_dispute(dispute: Dispute, at: SettlementOptionsWithJson) -> None:
 
 def describe_dispute(dispute: Dispute) -> Sequence[str]:
     """Return a dispute as lines of text: its subject, all steps, and what happens next."""
-    from ledgerd.cli.formatting import format_time
+    from ledgerd.cli.common.formatting import format_time
     from ledgerd.runtime.count_format import format_count
     from ledgerd.settlement.ledger.disputes import REASONS, parse_reason
 
@@ -256,7 +256,7 @@ STEP_WORDS: Final = {
 
 def _describe_next_step(dispute: Dispute) -> str:
     """Return the result of a dispute, or whose turn it is and the deadline."""
-    from ledgerd.cli.formatting import format_time
+    from ledgerd.cli.common.formatting import format_time
 
     if dispute.stage in {"accepted", "dropped", "withdrawn", "decided"}:
         result = f"{dispute.result} {dispute.currency}" if dispute.result is not None else "an amount not known here"
@@ -287,7 +287,7 @@ def _call_row(call: ComparedCall) -> dict[str, Any]:
 
 
 def _dispute_row(dispute: Dispute) -> dict[str, Any]:
-    from ledgerd.cli.formatting import format_time
+    from ledgerd.cli.common.formatting import format_time
 
     return {
         "id": dispute.id[:ID_DIGITS_SHOWN],

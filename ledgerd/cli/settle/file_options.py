@@ -140,7 +140,7 @@ def prepare_call_files(sources: Sequence[str], period: str, folder: Path, option
 
 
 def _export_if_capture(path: Path, folder: Path) -> tuple[Path, list[str]]:
-    from ledgerd.cli.reading_progress import reading_progress
+    from ledgerd.cli.common.reading_progress import reading_progress
     from ledgerd.settlement.file_formats.capture_calls import export_capture_calls, is_capture_file
 
     if not is_capture_file(path):
@@ -240,7 +240,7 @@ def print_report(report: Report) -> None:
     from rich.table import Table as RichTable
     from rich.text import Text
 
-    from ledgerd.cli.output import print_line, print_table
+    from ledgerd.cli.common.output import print_line, print_table
     from ledgerd.settlement.reading.report import Table
 
     print_line(report.title)

@@ -10,7 +10,7 @@ from typing import Annotated
 
 import typer
 
-from ledgerd.cli.options import expand_option_classes
+from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.settle.file_options import (
     FileOptions,
     ReportOptions,

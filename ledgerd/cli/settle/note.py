@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from ledgerd.cli.command_groups import CommandGroup
+from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
 from ledgerd.cli.settle.balance import current_user
 from ledgerd.settlement.periods import parse_period_days
@@ -71,7 +71,7 @@ def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
     """Show the notes with a partner."""
     import msgspec
 
-    from ledgerd.cli.output import print_json
+    from ledgerd.cli.common.output import print_json
     from ledgerd.settlement.ledger.notes import read_notes
 
     settlement = at.open()
@@ -115,7 +115,7 @@ def _answer(
 def _print_note(note: NoteView, at: SettlementOptionsWithJson) -> None:
     import msgspec
 
-    from ledgerd.cli.output import print_json
+    from ledgerd.cli.common.output import print_json
 
     if at.as_json:
         print_json(msgspec.to_builtins(note))
@@ -124,7 +124,7 @@ def _print_note(note: NoteView, at: SettlementOptionsWithJson) -> None:
 
 
 def _print_notes(notes: Sequence[NoteView]) -> None:
-    from ledgerd.cli.output import escape_unprintable, print_line
+    from ledgerd.cli.common.output import escape_unprintable, print_line
     from ledgerd.settlement.accounts.lines import describe_payments
 
     for note in notes:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from ledgerd.cli.command_groups import CommandGroup
+from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
 from ledgerd.cli.settle.balance import current_user, open_database_copy
 
@@ -56,7 +56,7 @@ def list_(
     """List the rate notices that you have sent and received, the latest first."""
     import msgspec
 
-    from ledgerd.cli.output import print_json, print_rows
+    from ledgerd.cli.common.output import print_json, print_rows
     from ledgerd.settlement.ledger.rates import list_notices, read_agreements, summarize_notice
 
     notices = [summarize_notice(notice) for notice in list_notices(read_agreements(at.open(), partner))]
@@ -93,7 +93,7 @@ def show(
 def _print_details(details: NoticeDetails, *, as_json: bool) -> None:
     import msgspec
 
-    from ledgerd.cli.output import print_json, print_rows
+    from ledgerd.cli.common.output import print_json, print_rows
     from ledgerd.runtime.count_format import format_count
 
     if as_json:

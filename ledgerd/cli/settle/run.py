@@ -85,13 +85,13 @@ def run(
 ) -> None:
     """Find the calls that you and your partners recorded differently, seconds after each call."""
     import_structlog()
-    from ledgerd.cli.options import read_token, warn_unused_options
+    from ledgerd.cli.common.options import read_token, warn_unused_options
+    from ledgerd.config.options import parse_address
     from ledgerd.programs.settlement_service import SettleSettings, retry_until_answered, run_settle
     from ledgerd.remote import Client
     from ledgerd.runtime.logs import set_up_logs
     from ledgerd.settlement.money import format_amount, parse_amount
     from ledgerd.settlement.service.alerts import read_webhook
-    from ledgerd.setup.config import parse_address
 
     set_up_logs(log_level, log_format)
     if not balances:
@@ -162,7 +162,7 @@ def copy(
 
 
 def _print_differences(rows: Sequence[dict[str, Any]], *, as_json: bool, is_first: bool) -> None:
-    from ledgerd.cli.output import escape_unprintable, print_line, print_rows
+    from ledgerd.cli.common.output import escape_unprintable, print_line, print_rows
 
     if as_json:
         import json

@@ -10,9 +10,9 @@ from typing import Annotated
 
 import typer
 
-from ledgerd.cli.command_groups import CommandGroup, Version, accept_old_options, run_program
-from ledgerd.cli.input_protection import protect_input_files
-from ledgerd.cli.options import expand_option_classes, warn_unused_options
+from ledgerd.cli.common.command_groups import CommandGroup, Version, accept_old_options, run_program
+from ledgerd.cli.common.input_protection import protect_input_files
+from ledgerd.cli.common.options import expand_option_classes, warn_unused_options
 from ledgerd.cli.settle import (
     agreement,
     arbiter,

@@ -28,7 +28,7 @@ def statement(
     """Show the calls with a partner by destination, as both sides recorded them, before disputes and adjustments."""
     import msgspec
 
-    from ledgerd.cli.output import print_json, print_rows
+    from ledgerd.cli.common.output import print_json, print_rows
     from ledgerd.settlement.live.billing_totals import balances_by_currency, line_amounts
     from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 

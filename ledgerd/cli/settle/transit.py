@@ -13,7 +13,7 @@ from typing import Annotated
 
 import typer
 
-from ledgerd.cli.options import Json
+from ledgerd.cli.common.options import Json
 from ledgerd.cli.settle.balance import open_database_copy
 from ledgerd.cli.settle.run import Folder
 from ledgerd.settlement.periods import parse_period_days
@@ -27,7 +27,7 @@ def transit(
     """Show revenue, cost and margin of the calls that went from one partner to another."""
     import msgspec
 
-    from ledgerd.cli.output import print_json, print_rows
+    from ledgerd.cli.common.output import print_json, print_rows
     from ledgerd.runtime.count_format import format_count
     from ledgerd.settlement.documents.statement_rows import minutes_of
     from ledgerd.settlement.live.transit_margin import read_transit_routes

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from aiohttp.web import Application
 
-    from ledgerd.setup.config import Address
+    from ledgerd.config.options import Address
 
 TOKEN_CHARACTERS_MIN: Final = 16
 SHUTDOWN_S: Final = 1.0
@@ -43,10 +43,10 @@ def web(
     import asyncio
 
     import_structlog()
+    from ledgerd.config.options import parse_address
     from ledgerd.runtime.keyfile import new_token, read_token
     from ledgerd.runtime.logs import set_up_logs
     from ledgerd.settlement.web.server import create_app
-    from ledgerd.setup.config import parse_address
 
     set_up_logs("warning", "auto")
     address, tls = parse_address(listen, where="--listen"), _tls_context(tls_certificate, tls_key)

@@ -28,7 +28,7 @@ SEEN_BYTES_MAX: Final = 16 << 20
 def read_genesis(path: Path) -> Genesis:
     """Return the genesis in a file. Raises ConfigError."""
     from ledger.genesis import GENESIS_BYTES_MAX, genesis_from_json
-    from ledgerd.cli.output import read_file
+    from ledgerd.cli.common.output import read_file
 
     return genesis_from_json(read_file(str(path), bytes_max=GENESIS_BYTES_MAX), where=str(path))
 
@@ -85,7 +85,7 @@ def read_checkpoint(path: Path | None) -> LightCheckpoint | None:
     """Return the checkpoint in a file, None if there is no file. Raises ConfigError if it is invalid."""
     from ledger.errors import EncodingError
     from ledgerd.audit.light.client import checkpoint_from_json
-    from ledgerd.cli.output import read_file
+    from ledgerd.cli.common.output import read_file
 
     if path is None or not path.exists():
         return None
@@ -116,7 +116,7 @@ def write_checkpoint(path: Path | None, checkpoint: LightCheckpoint | None) -> N
 def read_earlier_states(texts: Sequence[str], genesis: Genesis) -> list[SeenState]:
     """Return the earlier state that each ``--since`` names: a block as HEIGHT:ID, or a file. Raises ConfigError."""
     from ledgerd.audit.light.seen_states import parse_seen_state, read_seen_state
-    from ledgerd.cli.output import read_file
+    from ledgerd.cli.common.output import read_file
 
     seen = []
     for text in texts:

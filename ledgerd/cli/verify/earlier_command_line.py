@@ -10,10 +10,10 @@ from typing import Annotated
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.cli.ca_file import add_ca_file_option
-from ledgerd.cli.command_groups import Version
-from ledgerd.cli.input_protection import protect_input_files
-from ledgerd.cli.options import refuse_unused_options
+from ledgerd.cli.common.ca_file import add_ca_file_option
+from ledgerd.cli.common.command_groups import Version
+from ledgerd.cli.common.input_protection import protect_input_files
+from ledgerd.cli.common.options import refuse_unused_options
 from ledgerd.cli.verify import subcommands
 from ledgerd.cli.verify.subcommands import (
     ArchivePlace,

@@ -9,8 +9,8 @@ from typing import Annotated, Any
 import typer
 
 from ledger.errors import InvalidProof
-from ledgerd.cli.options import refuse_unused_options
-from ledgerd.cli.output import read_file
+from ledgerd.cli.common.options import refuse_unused_options
+from ledgerd.cli.common.output import read_file
 from ledgerd.cli.verify.target_detection import (
     NOT_OK,
     OK,
@@ -273,7 +273,7 @@ def print_verdict(status: int, line: str, report: dict[str, Any], json_file: Pat
     if json_file is not None:
         import msgspec
 
-        from ledgerd.cli.output import write_new_file
+        from ledgerd.cli.common.output import write_new_file
 
         data = msgspec.json.format(msgspec.json.encode(report), indent=2) + b"\n"
         # The report may contain private fields that the receipt reveals.

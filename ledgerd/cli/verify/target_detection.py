@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ledger.errors import ConfigError, LedgerError, StoreDamaged
-from ledgerd.cli.output import read_file
+from ledgerd.cli.common.output import read_file
 from ledgerd.cli.verify.auditor_files import genesis_summary, read_genesis
 from ledgerd.cli.verify.verify_audit import print_message
 

@@ -12,9 +12,9 @@ from typing import Any
 import typer
 
 from ledger.errors import LedgerError, StoreDamaged, WorkInterrupted
-from ledgerd.cli.ca_file import add_ca_file_option
-from ledgerd.cli.command_groups import CommandGroup, Version
-from ledgerd.cli.input_protection import protect_input_files
+from ledgerd.cli.common.ca_file import add_ca_file_option
+from ledgerd.cli.common.command_groups import CommandGroup, Version
+from ledgerd.cli.common.input_protection import protect_input_files
 from ledgerd.cli.verify import earlier_command_line
 from ledgerd.cli.verify.subcommands import archive, chain, compare, consistency, export, note, receipt, reference
 from ledgerd.cli.verify.target_detection import NOT_OK, UNREADABLE

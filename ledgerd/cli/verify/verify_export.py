@@ -21,7 +21,14 @@ from ledger.errors import ConfigError, LedgerError
 from ledgerd.api.records.columns import BLOCK_BITS, COLUMNS, EXPORTED_COLUMNS, make_types_sql
 from ledgerd.api.records.duckdb_import import encode_rows, read_rows_sql
 from ledgerd.api.records.filters import Condition, Filters, read_filters, read_time_ms
-from ledgerd.cli.export_files import FORMATS, INFO_KEY, TEXTS, ExportInfo, formula_escaping_sql, quote_path_for_sql
+from ledgerd.cli.common.export_files import (
+    FORMATS,
+    INFO_KEY,
+    TEXTS,
+    ExportInfo,
+    formula_escaping_sql,
+    quote_path_for_sql,
+)
 from ledgerd.cli.verify.target_detection import NOT_OK, OK
 
 if TYPE_CHECKING:

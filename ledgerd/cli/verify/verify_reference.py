@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, cast
 
 from ledger.errors import ConfigError
-from ledgerd.cli.output import read_file
+from ledgerd.cli.common.output import read_file
 from ledgerd.cli.verify.target_detection import NOT_OK, OK, is_note, is_receipt, load_genesis, open_source
 from ledgerd.cli.verify.verify_audit import show_progress
 

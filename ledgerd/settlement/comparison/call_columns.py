@@ -36,7 +36,7 @@ _FREESWITCH: Final = _CdrFormat(
 
 def guess_cdr_columns(rows: Sequence[Sequence[str]]) -> tuple[str, ...]:
     """Return the column names if the rows were written by Asterisk or FreeSWITCH, otherwise an empty tuple."""
-    from ledgerd.cdr.platforms.asterisk import asterisk_column_names
+    from ledgerd.cdr.platforms.asterisk.adapter import asterisk_column_names
 
     for known in (_ASTERISK, _FREESWITCH):
         if rows and sum(_matches_format(row, known) for row in rows) >= MATCHING_ROWS_SHARE * len(rows):

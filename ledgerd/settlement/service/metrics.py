@@ -16,11 +16,11 @@ from prometheus_client.registry import Collector
 
 from ledger.errors import ConfigError
 from ledger.partner_references import DAY_MS
+from ledgerd.config.options import Address
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.program_version import program_version
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.overview import read_partner_totals
-from ledgerd.setup.config import Address
 
 
 @dataclass(slots=True)

@@ -15,8 +15,8 @@ from ledger.cdr import CallRecord
 from ledger.errors import AllowanceExceeded, InvalidTransaction, LedgerError
 from ledger.rules.record_flags import FLAGS, Flag
 from ledgerd.api.app import ROUTES
-from ledgerd.api.chain_endpoints import openapi_document
-from ledgerd.api.submission_endpoints import _batch_response, split_transactions
+from ledgerd.api.ingest.endpoints import _batch_response, split_transactions
+from ledgerd.api.openapi import openapi_document
 from ledgerd.http import errors as http_errors
 from ledgerd.http.access import Tokens, host_name
 from ledgerd.http.errors import ApiError, Forbidden, Unauthorized, problem_of, status_of

@@ -28,7 +28,7 @@ from ledger.errors import ConfigError
 from ledger.models import carbon, energy, rtpengine10_mos, rtpengine13_mos
 from ledger.models.tables import CODECS, INTENSITY_MG_PER_KWH
 from ledgerd.cdr.builder import CarrierProfile, EnergyProfile, build_record, fresh_salts
-from ledgerd.cdr.platforms.kamailio import parse_cdr
+from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall, SourceQuality, SourceQualityReading
 
 FIXTURES = Path(__file__).parents[1] / "fixtures"

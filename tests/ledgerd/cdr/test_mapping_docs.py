@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from ledgerd.agent.intake.watched_files import parse_file_watch_settings
-from ledgerd.cdr.platforms import mapping
-from ledgerd.cdr.platforms.cucm import make_cucm_cdr
-from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter
+from ledgerd.cdr.platforms.cucm.adapter import make_cucm_cdr
+from ledgerd.cdr.platforms.mapping import mapping_file as mapping
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cli.agent.agent import main
 from tests.ledgerd.cdr.documents import split_documents
@@ -135,7 +135,7 @@ def test_the_posts_in_the_documents_are_taken(tmp_path, document):
 
 
 def test_every_column_of_cucm_that_is_read_is_documented():
-    code = (ROOT / "ledgerd" / "cdr" / "platforms" / "cucm.py").read_text()
+    code = (ROOT / "ledgerd" / "cdr" / "platforms" / "cucm" / "adapter.py").read_text()
     code = code.replace("{side}MediaCap", "origMediaCap") + code.replace("{side}MediaCap", "destMediaCap")
     columns = {name.strip('"') for file in FILES for name in file.read_text().splitlines()[0].split(",")}
     read = {name for name in columns if re.search(rf'"{name}"', code, flags=re.IGNORECASE)}

@@ -33,7 +33,7 @@ from ledgerd.agent.building.record_builder import ChainRules, RecordBuilder
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.partner_references import PartnerReferences, announcement_id, parse_partners
-from ledgerd.cdr.platforms.asterisk import COLUMNS, make_asterisk
+from ledgerd.cdr.platforms.asterisk.adapter import COLUMNS, make_asterisk
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.registry import Adapters
@@ -41,8 +41,8 @@ from ledgerd.cdr.sensitive_calls import SensitiveCallDetector
 from tests.ledger.ledger_samples import CHAIN_ID
 from tests.ledgerd.agent.agent_kit import GENESIS, NOW_MS, SECRET, cdr
 from tests.ledgerd.cdr.documents import split_documents
+from tests.ledgerd.cdr.platforms.mapping.test_adapter import SMALL
 from tests.ledgerd.cdr.platforms.test_encoded_call import CALL
-from tests.ledgerd.cdr.platforms.test_mapping_adapter import SMALL
 
 FIXTURES = Path(__file__).parents[1] / "fixtures"
 KEYS = {name: PrivateKey.from_seed(name.encode()) for name in ("alba", "bora")}

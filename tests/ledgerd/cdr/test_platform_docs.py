@@ -18,10 +18,10 @@ import pytest
 from ledger.cdr import Leg, ReleasedBy
 from ledgerd.agent.intake.watched_files import parse_file_watch_settings
 from ledgerd.cdr.partner_references import announcement_id
-from ledgerd.cdr.platforms import asterisk
-from ledgerd.cdr.platforms.asterisk import make_asterisk, make_asterisk_json
-from ledgerd.cdr.platforms.asterisk_hangup import SIP_AND_CAUSE
-from ledgerd.cdr.platforms.freeswitch import make_freeswitch, make_freeswitch_xml
+from ledgerd.cdr.platforms.asterisk import adapter as asterisk
+from ledgerd.cdr.platforms.asterisk.adapter import make_asterisk, make_asterisk_json
+from ledgerd.cdr.platforms.asterisk.hangup import SIP_AND_CAUSE
+from ledgerd.cdr.platforms.freeswitch.adapter import make_freeswitch, make_freeswitch_xml
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.platforms.row_documents import read_row

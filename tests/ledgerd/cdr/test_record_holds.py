@@ -36,7 +36,7 @@ from ledgerd.cdr.builder import BuiltRecord, CarrierProfile, EnergyProfile, buil
 from ledgerd.cdr.joining import merge_call
 from ledgerd.cdr.platforms import registry
 from ledgerd.cdr.platforms.base import COUNTER_MAX, TIME_MS_MAX, Adapter
-from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter, read_mapping
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter, read_mapping
 from ledgerd.cdr.platforms.parsed_calls import (
     PartRole,
     Source,
@@ -46,12 +46,12 @@ from ledgerd.cdr.platforms.parsed_calls import (
     SourceQualityReading,
     merge_key,
 )
-from ledgerd.cdr.platforms.rtcp_xr import make_rtcp_xr
-from ledgerd.cdr.platforms.vq_report import make_vq_report
+from ledgerd.cdr.platforms.quality.rtcp_xr import make_rtcp_xr
+from ledgerd.cdr.platforms.quality.vq_report import make_vq_report
 from tests.ledgerd.cdr.documents import split_documents
+from tests.ledgerd.cdr.platforms.asterisk.test_adapter import CUSTOM_COLUMNS
 from tests.ledgerd.cdr.platforms.fuzzing import damaged
-from tests.ledgerd.cdr.platforms.test_asterisk import CUSTOM_COLUMNS
-from tests.ledgerd.cdr.platforms.test_rtcp_xr import VALUES
+from tests.ledgerd.cdr.platforms.quality.test_rtcp_xr import VALUES
 from tests.ledgerd.cdr.test_builder import KEY, SALTS, energy_profile, recorded
 
 FIXTURES = Path(__file__).parents[1] / "fixtures"

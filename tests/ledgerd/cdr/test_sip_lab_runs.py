@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ledger.cdr import Observer
-from ledgerd.cdr.platforms.kamailio import parse_cdr
+from ledgerd.cdr.platforms.kamailio.adapter import parse_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceQualityReading
 
 FIXTURES = Path(__file__).parents[1] / "fixtures"

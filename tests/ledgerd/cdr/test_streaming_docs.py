@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from ledgerd.cdr.platforms import streaming_logs
-from ledgerd.cdr.platforms.player_reports import NAMES, make_player
 from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cdr.platforms.streaming import logs as streaming_logs
+from ledgerd.cdr.platforms.streaming.player_reports import NAMES, make_player
 from ledgerd.programs.ledger_agent import read_join_timeouts
 from tests.ledgerd.cdr.documents import split_documents
 

@@ -16,7 +16,7 @@ from ledger.rules.ruleset import RuleSet, default_rule_set_pin
 from ledger.streaming_session import Stalls, StreamMethod
 from ledgerd.cdr.builder import CarrierProfile, build_record
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.cdr.platforms.player_reports import make_player
+from ledgerd.cdr.platforms.streaming.player_reports import make_player
 from tests.ledgerd.cdr.test_builder import KEY, SALTS, energy_profile
 
 FIXTURES = Path(__file__).parents[1] / "fixtures" / "streaming"

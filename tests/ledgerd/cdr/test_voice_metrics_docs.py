@@ -11,11 +11,11 @@ import pytest
 
 from ledger.cdr import Levels, MosKind, Observer
 from ledgerd.cdr.platforms.parsed_calls import SourceQualityReading
+from ledgerd.cdr.platforms.quality.rtcp_xr import BOUNDS, make_rtcp_xr
+from ledgerd.cdr.platforms.quality.vq_report import REPORTS, make_vq_report
 from ledgerd.cdr.platforms.registry import Adapters
-from ledgerd.cdr.platforms.rtcp_xr import BOUNDS, make_rtcp_xr
-from ledgerd.cdr.platforms.vq_report import REPORTS, make_vq_report
+from ledgerd.config.options import load_agent_config
 from ledgerd.programs.ledger_agent import read_join_timeouts
-from ledgerd.setup.config import load_agent_config
 
 ROOT = Path(__file__).parents[3]
 DOCUMENT = (ROOT / "docs" / "voice-metrics.md").read_text()
@@ -37,7 +37,7 @@ def named(section: str) -> set[str]:
 
 
 def code(name: str) -> str:
-    return (ROOT / "ledgerd" / "cdr" / "platforms" / f"{name}.py").read_text()
+    return (ROOT / "ledgerd" / "cdr" / "platforms" / "quality" / f"{name}.py").read_text()
 
 
 def test_paths_are_those_of_adapters():

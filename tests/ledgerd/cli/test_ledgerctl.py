@@ -20,7 +20,7 @@ from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, EncodingError
 from ledger.genesis import Role, chain_id_of, genesis_from_json, genesis_to_json
 from ledgerd.audit.transparency_log.signed_notes import parse_note_key
-from ledgerd.cli.formatting import (
+from ledgerd.cli.common.formatting import (
     add_readable_times,
     describe_event,
     describe_totals,
@@ -29,15 +29,15 @@ from ledgerd.cli.formatting import (
     sum_totals,
     summarize_totals,
 )
-from ledgerd.cli.output import flatten, format_cell, print_columns, print_facts
-from ledgerd.cli.submit import parse_documents, print_summary, refuse_kamailio
+from ledgerd.cli.common.output import flatten, format_cell, print_columns, print_facts
+from ledgerd.cli.ctl.submit import parse_documents, print_summary, refuse_kamailio
+from ledgerd.config.energy_options import parse_energy_profile
+from ledgerd.config.options import NodeConfig, load_config
 from ledgerd.remote import ApiFault, Client, problem_message, read_events, response_fault
 from ledgerd.runtime.keyfile import read_key, read_secret, read_tokens, read_transparency_log_key
 from ledgerd.setup import cluster as clusters
 from ledgerd.setup.cluster import free_ports, make_cluster
-from ledgerd.setup.config import NodeConfig, load_config
 from ledgerd.setup.development import make_development_chain
-from ledgerd.setup.energy_options import parse_energy_profile
 from ledgerd.setup.founding import Founder, make_genesis, parse_public_key
 
 

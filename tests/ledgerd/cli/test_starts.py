@@ -28,7 +28,7 @@ SERVICES = {"aiohttp", "structlog", "prometheus_client"}
         (
             "ledgerd --genesis missing",
             {"ledgerd.api.app"},
-            BY_NO_SERVICE | {"ledgerd.cdr.platforms.mapping_adapter", "ledgerd.agent.intake.document_reader"},
+            BY_NO_SERVICE | {"ledgerd.cdr.platforms.mapping.adapter", "ledgerd.agent.intake.document_reader"},
         ),
         (
             "ledger_agent run",
@@ -43,12 +43,12 @@ SERVICES = {"aiohttp", "structlog", "prometheus_client"}
         (
             "ledgerctl tail --node missing",
             {"ledgerd.remote"},
-            SERVICES | {"consensus", "ledgerd.cdr", "ledgerd.programs"},
+            SERVICES | {"consensus", "ledgerd.cdr", "ledgerd.programs", "ledgerd.node_service"},
         ),
         (
             "ledger_verify missing",
             {"ledgerd.audit.chain.verify"},
-            SERVICES | {"p2p", "ledgerd.cdr", "ledgerd.programs"},
+            SERVICES | {"p2p", "ledgerd.cdr", "ledgerd.programs", "ledgerd.node_service"},
         ),
     ],
 )

@@ -10,7 +10,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from ledgerd import Filters, FoundRecord, Refused, WrongArgument
-from ledgerd.api.chain_endpoints import openapi_document
+from ledgerd.api.openapi import openapi_document
 from ledgerd.api.records.columns import LISTED_COLUMNS
 from ledgerd.client.found_records import RecordPages, query_of
 from ledgerd.client.node_requests import Request

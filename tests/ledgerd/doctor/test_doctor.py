@@ -18,7 +18,7 @@ from typer.testing import CliRunner
 
 from ledger.block import EMPTY_TOTALS, Certificate, CertificatePart, Header, SealedHeader
 from ledger.errors import EncodingError
-from ledgerd.cli.doctor import format_finding, summarize_findings
+from ledgerd.cli.ctl.doctor import format_finding, summarize_findings
 from ledgerd.cli.ledgerctl import app
 from ledgerd.doctor.answers import (
     AgentAnswers,
@@ -769,7 +769,7 @@ def doctor(monkeypatch: pytest.MonkeyPatch) -> Doctor:
     """Run the command over answers that were gathered already."""
 
     def run(answers: Answers, *arguments: str) -> tuple[int, str]:
-        monkeypatch.setattr("ledgerd.cli.doctor.gather", lambda urls, *, genesis, timeout_s: answers)
+        monkeypatch.setattr("ledgerd.cli.ctl.doctor.gather", lambda urls, *, genesis, timeout_s: answers)
         done = CliRunner().invoke(app, ["doctor", "http://a", *arguments])
         if done.exception is not None and not isinstance(done.exception, SystemExit):
             raise done.exception

@@ -10,10 +10,10 @@ from aiohttp import web
 from ledger.crypto import PrivateKey
 from ledger.storage.store import MemoryStore
 from ledgerd.calls.messages import CallAnnouncement, CallMessage
-from ledgerd.programs.node import Node
-from ledgerd.programs.peer_transport import make_transport
+from ledgerd.config.options import NodeConfig
+from ledgerd.node_service.node import Node
+from ledgerd.node_service.peer_transport import make_transport
 from ledgerd.runtime.clock import now_ms
-from ledgerd.setup.config import NodeConfig
 from ledgerd.simulator.sim_chain import SimChain
 from p2p.transport import Transport
 from tests.waiting import end_serving

@@ -11,7 +11,7 @@ from ledger.codec import decode, encode
 from ledger.errors import BadSignature
 from ledger.transaction import Transaction, tx_id_of
 from ledgerd.node import admission_queue
-from ledgerd.programs.node import Node
+from ledgerd.node_service.node import Node
 from p2p.inventory_entries import ReceivedTransaction
 from p2p.messages import Transactions
 from tests.ledgerd.node.test_driver import Place, producer_key

@@ -33,7 +33,7 @@ from ledgerd.node import admission_queue, inbox
 from ledgerd.node import driver as driver_module
 from ledgerd.node.monitoring.node_status import ArchiveStatus
 from ledgerd.node.record_packer import Overloaded
-from ledgerd.programs.node import Node, TransactionStatus
+from ledgerd.node_service.node import Node, TransactionStatus
 from ledgerd.runtime.clock import now_ms, steady_ms
 from ledgerd.simulator.sim_chain import SimChain, make_record, producer_key, submit_key
 from p2p import limits

@@ -18,7 +18,7 @@ from ledger.genesis import Candidate, Delegation, Genesis, GenesisMember, Member
 from ledger.rules.ruleset import default_rule_set_pin
 from ledger.storage.store import MemoryStore, WriteBatch
 from ledger.transaction import make_transaction
-from ledgerd.programs.node import Node
+from ledgerd.node_service.node import Node
 from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.waiting import WAIT_S

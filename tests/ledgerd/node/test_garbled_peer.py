@@ -16,8 +16,8 @@ import pytest
 from consensus.engine import Engine
 from ledger.errors import LedgerError
 from ledger.storage.store import MemoryStore, Store
-from ledgerd.programs import node as node_module
-from ledgerd.programs.node import Node
+from ledgerd.node_service import node as node_module
+from ledgerd.node_service.node import Node
 from ledgerd.simulator.sim_chain import is_stand_in_signature, producer_key
 from p2p.messages import Message, decode_message, encode_message
 from tests.ledgerd.node.test_sync_keys import MEMBERS, Chain

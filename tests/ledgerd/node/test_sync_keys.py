@@ -21,8 +21,8 @@ from ledger.state.governance_payloads import Approval, DelegationPart, Delegatio
 from ledger.state_entries import Proposal, ProposalAction
 from ledger.storage.store import MemoryStore
 from ledger.transaction import Kind, make_transaction
-from ledgerd.programs import node as node_module
-from ledgerd.programs.node import Node
+from ledgerd.node_service import node as node_module
+from ledgerd.node_service.node import Node
 from ledgerd.simulator.sim_chain import (
     EPOCH_SLOTS,
     govern_key,

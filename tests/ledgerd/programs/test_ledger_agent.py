@@ -21,9 +21,7 @@ from ledgerd.agent.agent import Agent, AgentSettings
 from ledgerd.agent.http_api import Metrics
 from ledgerd.agent.intake.watched_files import FolderSettings, WatchedFolder
 from ledgerd.cdr.builder import CarrierProfile
-from ledgerd.programs.ledger_agent import _owner_of_submit_key, partner_references_of
-from ledgerd.runtime.clock import steady_ms
-from ledgerd.setup.config import (
+from ledgerd.config.options import (
     AGENT_ENVIRONMENT_PREFIX,
     AGENT_OPTIONS,
     Address,
@@ -31,6 +29,8 @@ from ledgerd.setup.config import (
     load_agent_config,
     load_config,
 )
+from ledgerd.programs.ledger_agent import _owner_of_submit_key, partner_references_of
+from ledgerd.runtime.clock import steady_ms
 from ledgerd.vault.reference_secrets import write_reference_secrets
 from tests.ledgerd.agent.agent_kit import GENESIS, KEY, MEMBER, SECRET
 

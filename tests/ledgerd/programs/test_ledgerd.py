@@ -12,10 +12,10 @@ from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, StoreFull
 from ledger.genesis import chain_id_of, genesis_to_json
 from ledger.storage.leveldb import LevelStore
+from ledgerd.config.options import Address, NodeConfig
+from ledgerd.node_service.node import bind_store
 from ledgerd.programs.ledgerd import refuse_foreign_files, running_node
-from ledgerd.programs.node import bind_store
 from ledgerd.runtime.keyfile import write_key
-from ledgerd.setup.config import Address, NodeConfig
 from tests.p2p.snapshot_kit import GENESIS, Net, governed_rows, store_of
 
 

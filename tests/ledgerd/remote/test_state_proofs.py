@@ -16,7 +16,7 @@ from ledger.state.governance_payloads import DelegationPart, Delegations
 from ledger.state.state import EMPTY_STATE, state_changes
 from ledger.state_entries import ADDED_ENTRIES
 from ledger.transaction import Kind
-from ledgerd.api.governance import state_proof
+from ledgerd.api.governance.endpoints import state_proof
 from ledgerd.audit.proofs.final_block import ProofReader
 from ledgerd.http.errors import NotFound
 from ledgerd.remote.state_proofs import PARTS, ProvenEntry, parse_state_key, verify_state_answer

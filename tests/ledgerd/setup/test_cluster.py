@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from ledger.errors import ConfigError
+from ledgerd.config.options import load_config
 from ledgerd.setup.cluster import add_member_node, make_cluster
-from ledgerd.setup.config import load_config
 
 
 def test_a_home_for_a_member_to_come_joins_the_others(tmp_path: Path) -> None:

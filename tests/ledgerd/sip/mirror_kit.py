@@ -7,7 +7,7 @@ from typing import Any
 
 from ledgerd.cdr.platforms.hep_cdrs import make_cdr, read_call
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.cdr.platforms.rtcp_reports import pack_report
+from ledgerd.cdr.platforms.quality.rtcp_reports import pack_report
 from ledgerd.sip.messages import Endpoint
 from ledgerd.sip.tracker import CallTracker
 

@@ -13,8 +13,8 @@ from ledger.codec import decode, decode_each
 from ledger.transaction import Transaction
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.cdr.platforms.base import DocumentKind as Kind
-from ledgerd.cdr.platforms.mapping import parse_mapping
-from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter, MappingAdapters
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter, MappingAdapters
+from ledgerd.cdr.platforms.mapping.mapping_file import parse_mapping
 from tests.ledgerd.agent.agent_kit import NOW_MS, World, cdr, opened, spooled
 
 START_S = NOW_MS // 1000 - 600

@@ -22,8 +22,8 @@ from ledgerd.agent.intake.sensitive_documents import remove_sensitive_parties
 from ledgerd.cdr.platforms.base import DocumentKind, FoundDocument
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import NO_LIST
+from ledgerd.config.options import load_agent_config
 from ledgerd.programs.ledger_agent import read_join_timeouts
-from ledgerd.setup.config import load_agent_config
 from tests.ledgerd.agent.agent_kit import NOW_MS, Crash, Faults, Parts, World, opened, spooled
 from tests.ledgerd.cdr.documents import split_documents
 

@@ -20,9 +20,9 @@ from ledgerd.agent.intake.figure_monitor import FigureMonitor
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.builder import CarrierProfile, EnergyProfile
 from ledgerd.cdr.kamailio_records import IS_NATIVE
-from ledgerd.cdr.platforms import kamailio
 from ledgerd.cdr.platforms.base import DocumentKind
-from ledgerd.cdr.platforms.kamailio import KamailioAdapter
+from ledgerd.cdr.platforms.kamailio import adapter as kamailio
+from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.vault.keyed_hashes import KeyedHashes
 from tests.ledgerd.agent.agent_kit import GENESIS, MEMBER, SECRET, cdr

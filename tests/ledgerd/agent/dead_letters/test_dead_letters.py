@@ -18,7 +18,7 @@ from ledgerd.agent.dead_letters.queue import DeadLetter, DeadLetterQueue, QueueE
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.agent.spool.writer import SpoolWriter
 from ledgerd.cdr.platforms.base import DocumentKind
-from ledgerd.cdr.platforms.kamailio import KamailioAdapter
+from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
 
 KIND = DocumentKind.FREESWITCH_JSON
 

@@ -17,8 +17,8 @@ from ledgerd.agent.intake import document_reader
 from ledgerd.agent.intake.document_reader import check_supports_growing_files, detect_growing_format, read_documents
 from ledgerd.agent.intake.intake import find_fault
 from ledgerd.cdr.platforms.base import DOCUMENT_BYTES_MAX, Adapter
-from ledgerd.cdr.platforms.mapping import parse_mapping
-from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter
+from ledgerd.cdr.platforms.mapping.mapping_file import parse_mapping
 from ledgerd.cdr.platforms.registry import Adapters
 from tests.ledgerd.cdr.documents import split_documents
 

@@ -11,7 +11,7 @@ import pytest
 from ledger.errors import FieldError
 from ledgerd.agent.intake.file_feed import feed, feed_error
 from ledgerd.agent.intake.kafka_messages import MessageReader
-from ledgerd.api.batch import split_records, store_documents
+from ledgerd.api.ingest.batch import split_records, store_documents
 from ledgerd.cdr import invalid_record_limit
 from tests.ledgerd.agent.intake.test_file_feed import KAMAILIO, Disk
 from tests.ledgerd.agent.intake.test_watched_files import Place

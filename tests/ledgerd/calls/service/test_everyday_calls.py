@@ -19,7 +19,7 @@ from ledgerd.calls.service.call_verification import CallVerification
 from ledgerd.calls.service.number_lookup import NumberReader
 from ledgerd.calls.service.pending_verdicts import AGAIN_MS_MAX, OPEN_MS
 from ledgerd.calls.service.stir_service import StirService
-from tests.integration.test_calls_api import Wire
+from tests.integration.api.calls.test_calls_api import Wire
 from tests.waiting import until
 
 NUMBERS = Numbering(

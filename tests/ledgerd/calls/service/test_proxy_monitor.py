@@ -25,9 +25,9 @@ from ledgerd.calls.service.proxy_monitor import (
     ProxyMonitor,
 )
 from ledgerd.http.messages import Head, Reply
+from tests.integration.api.calls.test_calls_api import ALFA, BRAVO, NUMBERS, Wire, exclusive, serving_calls
+from tests.integration.api.test_api import AUTH, SUBMIT_KEPT
 from tests.integration.api_node import UNCONNECTED
-from tests.integration.test_api import AUTH, SUBMIT_KEPT
-from tests.integration.test_calls_api import ALFA, BRAVO, NUMBERS, Wire, exclusive, serving_calls
 
 KAMAILIO, OTHER = "kamailio (5.6.3 (x86_64/linux))", "curl/8.0"
 PATIENCE_S = 0.05

@@ -13,10 +13,10 @@ from ledgerd.agent.building.call_assembly import JoinTimeouts, assemble_calls, d
 from ledgerd.agent.building.pending_documents import PendingDocument
 from ledgerd.agent.intake.document_reader import read_documents
 from ledgerd.cdr.joining import merge_call_documents, merge_groups
-from ledgerd.cdr.platforms.asterisk import make_asterisk
+from ledgerd.cdr.platforms.asterisk.adapter import make_asterisk
 from ledgerd.cdr.platforms.asterisk_rows_of_call import is_inner_local_channel
 from ledgerd.cdr.platforms.base import Adapter
-from ledgerd.cdr.platforms.mapping_adapter import preset_adapter
+from ledgerd.cdr.platforms.mapping.adapter import preset_adapter
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.platforms.table_format import ASTERISK

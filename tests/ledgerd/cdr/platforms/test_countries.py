@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ledgerd.cdr.platforms.mapping import parse_mapping
-from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter
+from ledgerd.cdr.platforms.mapping.mapping_file import parse_mapping
 from tests.ledgerd.cdr.documents import split_documents
 
 ADAPTER = MappedAdapter(

@@ -10,8 +10,8 @@ import pytest
 
 from ledger.errors import EncodingError
 from ledgerd.agent.intake.intake import find_fault
-from ledgerd.cdr.platforms.mapping import parse_mapping
-from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter
+from ledgerd.cdr.platforms.mapping.mapping_file import parse_mapping
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.platforms.table_format import ASTERISK, CUCM_CDR, TableFormat
 from ledgerd.cdr.platforms.table_header import open_table

@@ -18,6 +18,7 @@ from prometheus_client.exposition import generate_latest
 from structlog.testing import capture_logs
 
 from ledger.errors import ConfigError
+from ledgerd.config.options import Address
 from ledgerd.settlement.live.overview import DailyDifference
 from ledgerd.settlement.service import alerts as settle_alerts
 from ledgerd.settlement.service.alerts import (
@@ -29,7 +30,6 @@ from ledgerd.settlement.service.alerts import (
 )
 from ledgerd.settlement.service.metrics import ServiceStatus, SettlementMetrics, serve_metrics
 from ledgerd.setup.cluster import free_ports
-from ledgerd.setup.config import Address
 from tests.integration.cluster_kit import wait_until
 from tests.ledgerd.settlement.days import DAY_MS, MIDNIGHT_MS, make_day
 from tests.ledgerd.settlement.live_days import Carrier, follow

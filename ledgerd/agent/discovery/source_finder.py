@@ -1,0 +1,86 @@
+"""Finds out how an agent can read calls from an address, a file or a folder, such as a platform's configuration.
+
+Source: docs/connect.md.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Final
+
+from ledger.errors import ConfigError
+from ledgerd.agent.discovery import asterisk_config, freeswitch_config
+from ledgerd.agent.discovery.sip_proxy_config import is_sip_proxy_config, read_sip_proxy_config
+from ledgerd.agent.discovery.source import CallSource, read_config
+from ledgerd.cdr.databases.address import is_database_address, parse_database_address
+from ledgerd.kafka.topic_address import is_topic_address
+
+PLATFORM_CONFIGS: Final = (
+    "/etc/kamailio/kamailio.cfg",
+    "/etc/opensips/opensips.cfg",
+    "/etc/asterisk/cdr.conf",
+    "/etc/freeswitch/autoload_configs",
+)
+"""The usual paths of the platforms' configurations, as Linux packages install them."""
+LISTENING_SCHEMES: Final = frozenset({"hep", "radius"})
+"""Schemes of addresses at which the agent itself listens for calls. The agent's options have the same names."""
+
+
+def local_timezone() -> str:
+    """Return the IANA name of this machine's time zone, ``UTC`` if it has none."""
+    name = os.environ.get("TZ", "").lstrip(":") or str(Path("/etc/localtime").resolve()).partition("zoneinfo/")[2]
+    return "UTC" if name in {"", "Etc/UTC", "Etc/GMT", "Universal"} else name
+
+
+def find_call_source(location: str, timezone: str) -> CallSource:
+    """Return how an agent can read the calls of ``location``: an address, a file or a folder.
+
+    timezone: of the platform's clock, if its configuration does not tell. Raises ConfigError if no calls are found.
+    """
+    if is_database_address(location):
+        address = str(parse_database_address(location, where="PLACE"))
+        return CallSource(f"the database {address}", {"calls": {"database": address}})
+    if is_topic_address(location):
+        return CallSource(f"the topic {location}", {"calls": {"topic": location}})
+    scheme, _, address = location.partition("://")
+    if scheme in LISTENING_SCHEMES:
+        return CallSource(f"what arrives at {address}", {scheme: {scheme: address}})
+    path = Path(location).expanduser().absolute()
+    if not path.exists():
+        raise ConfigError("nothing is there", where=location, expected="a file, a folder or an address")
+    return _find_in_folder(path, timezone) if path.is_dir() else _find_in_file(path, timezone)
+
+
+def _find_in_folder(path: Path, timezone: str) -> CallSource:
+    """Return how to read the calls of a folder that contains a platform's configuration, or files of CDRs."""
+    for name in ("kamailio.cfg", "opensips.cfg"):
+        if (path / name).is_file():
+            return read_sip_proxy_config(path / name, timezone)
+    if any((path / name).is_file() for name in asterisk_config.CONFIG_FILES):
+        return asterisk_config.read_asterisk_config(path, timezone)
+    if (path / "autoload_configs").is_dir() or any((path / name).is_file() for name in freeswitch_config.CDR_MODULES):
+        return freeswitch_config.read_freeswitch_config(path)
+    return CallSource(f"the files in {path}", {"calls": {"directory": str(path)}})
+
+
+def _find_in_file(path: Path, timezone: str) -> CallSource:
+    """Return how to read the calls of a file, which is a platform's configuration or contains CDRs."""
+    if path.name in asterisk_config.CONFIG_FILES:
+        return asterisk_config.read_asterisk_config(path, timezone)
+    if path.name.endswith(".conf.xml"):
+        return freeswitch_config.read_freeswitch_config(path)
+    if path.suffix in {".cfg", ".conf", ".properties", ".m4"}:
+        text = read_config(path)
+        if is_sip_proxy_config(text):
+            return read_sip_proxy_config(path, timezone)
+        if "bootstrap.servers" in text:
+            hint = "ledger-agent connect kafka://HOST:PORT/TOPIC --kafka-config " + str(path)
+            raise ConfigError("a cluster of Kafka has many topics", where=str(path), expected="the topic", hint=hint)
+        raise ConfigError("this configuration is not known", where=str(path), expected="see docs/connect.md")
+    return CallSource(f"the calls in {path}", {"calls": {"follow": str(path)}})
+
+
+def find_platform_configs() -> list[str]:
+    """Return the paths of the platforms' configurations that exist on this machine."""
+    return [place for place in PLATFORM_CONFIGS if Path(place).exists()]

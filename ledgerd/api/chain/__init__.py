@@ -1,0 +1,1 @@
+"""Endpoints that read the chain: blocks, events, receipts, proofs and the transparency log."""

@@ -1,0 +1,1 @@
+"""The explorer's files, and the endpoints for its overview, blocks and search."""

@@ -1,0 +1,1 @@
+"""Endpoints for members, keys, producers, decisions, and evidence of double signing."""

@@ -1,0 +1,1 @@
+"""Endpoints that accept records and transactions."""

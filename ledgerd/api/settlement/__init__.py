@@ -1,0 +1,1 @@
+"""Endpoints for settlement with partners, encrypted messages and disputes."""

@@ -1,0 +1,1 @@
+"""Reads the call detail and call management records of Cisco CUCM."""

@@ -1,0 +1,1 @@
+"""Reads the CDRs of FreeSWITCH."""

@@ -1,0 +1,1 @@
+"""Reads the CDRs and the transaction accounting of Kamailio."""

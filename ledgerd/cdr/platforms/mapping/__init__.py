@@ -1,0 +1,1 @@
+"""Reads the CDRs of any platform that a mapping file describes."""

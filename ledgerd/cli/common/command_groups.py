@@ -1,0 +1,139 @@
+"""Builds the programs from their commands, with help texts, and imports a command only when it is used."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Mapping
+from functools import cache
+from importlib import import_module
+from typing import Annotated, Any, ClassVar
+
+import typer
+from typer.core import TyperGroup
+
+from ledger.errors import LedgerError
+from ledgerd.cli.common.ca_file import add_ca_file_option
+from ledgerd.cli.common.input_protection import protect_input_files
+from ledgerd.cli.common.output import print_error
+
+
+class CommandGroup(TyperGroup):
+    """A command group whose help shows the whole first sentence of each command, which typer would truncate."""
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:
+        """Write the list of commands to the help text."""
+        for command in self.commands.values():
+            first = " ".join((command.help or "").partition("\n\n")[0].split())
+            command.short_help = command.short_help or first.partition(". ")[0].removesuffix(".") + "."
+        super().format_commands(ctx, formatter)
+
+
+class LazyCommands(Mapping[str, Any]):
+    """The commands of a group, each of which is imported only when it is used, for a faster start."""
+
+    def __init__(self, import_paths: Mapping[str, str]) -> None:
+        """import_paths: for each command, the module and name of its function or group, as ``module:name``."""
+        self._import_paths = import_paths
+
+    def __getitem__(self, name: str) -> Any:
+        return _load_command(name, self._import_paths[name])
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._import_paths)
+
+    def __len__(self) -> int:
+        return len(self._import_paths)
+
+
+@cache
+def _load_command(name: str, import_path: str) -> Any:
+    module, _, attribute = import_path.partition(":")
+    found = getattr(import_module(f"ledgerd.cli.{module}"), attribute)
+    app = typer.Typer(rich_markup_mode=None)
+    if isinstance(found, typer.Typer):
+        app.add_typer(found, name=name)
+    else:
+        app.command(name)(found)
+    add_ca_file_option(app)
+    protect_input_files(app)
+    return typer.main.get_group(app).commands[name]
+
+
+class Program(TyperGroup):
+    """The commands of a program, listed in sections.
+
+    Attributes:
+        sections: by title, the commands, each with its import path (as in LazyCommands) and description.
+    """
+
+    sections: ClassVar[Mapping[str, Mapping[str, tuple[str, str]]]] = {}
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        places = {name: place for section in self.sections.values() for name, (place, _) in section.items()}
+        self.commands = LazyCommands(places)  # type: ignore[assignment]
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:  # noqa: ARG002 - as typer calls it
+        """Write the list of commands to the help text, by section."""
+        for title, commands in self.sections.items():
+            with formatter.section(title):
+                formatter.write_dl([(name, purpose) for name, (_, purpose) in commands.items()])
+
+
+def command_group(purpose: str) -> typer.Typer:
+    """Return an empty group of commands. ``purpose``: the first sentence of its help."""
+    return typer.Typer(cls=CommandGroup, rich_markup_mode=None, no_args_is_help=True, help=purpose)
+
+
+def accept_old_options(renamed: Mapping[str, str]) -> dict[str, Any]:
+    """Return settings with which a program also accepts old names of options, without showing them in its help.
+
+    renamed: the new name of each option, by its old name.
+    """
+    names = {old.replace("_", "-"): new.replace("_", "-") for old, new in renamed.items()}
+    names |= {f"no-{old}": f"no-{new}" for old, new in names.items()}
+    return {"token_normalize_func": lambda name: names.get(name, name)}
+
+
+def _print_version(context: typer.Context, is_asked: bool) -> None:
+    if not is_asked:
+        return
+    from ledgerd.runtime.program_version import program_version
+
+    typer.echo(f"{context.find_root().info_name} {program_version()}")
+    raise typer.Exit
+
+
+# Eager: --version works without the arguments that the command otherwise requires.
+Version = Annotated[
+    bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Print the version and end.")
+]
+
+
+def make_program(commands: type[TyperGroup], purpose: str, renamed: Mapping[str, str]) -> typer.Typer:
+    """Return a program with these commands. ``renamed``: the new names of options by their old names."""
+    app = typer.Typer(
+        cls=commands,
+        add_completion=False,
+        rich_markup_mode=None,
+        pretty_exceptions_enable=False,
+        no_args_is_help=True,
+        context_settings=accept_old_options(renamed),
+        help=purpose,
+        epilog="COMMAND --help explains a command.",
+    )
+
+    @app.callback()
+    def _root(_version: Version = False) -> None:
+        """Take the options that come before a command."""
+
+    return app
+
+
+def run_program(app: typer.Typer) -> None:
+    """Run a program. Exit status: 0 for success, 1 for errors, 2 for a wrong command line."""
+    try:
+        app()
+    except LedgerError as error:
+        print_error(error)
+        sys.exit(1)

@@ -1,0 +1,90 @@
+"""``ledgerctl doctor``: examines nodes and agents, and says what to do about each problem.
+
+Source: docs/troubleshooting.md, "Run the doctor".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from ledger.errors import LedgerError
+from ledgerd.cli.common.options import Json, Urls, choose_urls
+from ledgerd.cli.common.output import escape_unprintable, print_json, print_line
+from ledgerd.cli.verify.auditor_files import read_genesis
+from ledgerd.doctor.examine import examine
+from ledgerd.doctor.findings import EXIT_STATUS, Finding, Level, worst_level
+from ledgerd.doctor.gather import gather
+from ledgerd.remote.certificate_errors import explain_certificate_error
+
+TIMEOUT_S = 5.0
+CHECK_COLUMNS = 11
+
+
+def doctor(
+    urls: Annotated[
+        list[str] | None,
+        typer.Argument(
+            help="Addresses of nodes and agents; several are compared. [default: LEDGERCTL_URL, else http://127.0.0.1:8080]"
+        ),
+    ] = None,
+    url: Urls = None,
+    genesis: Annotated[
+        Path | None, typer.Option(help="The genesis file you trust, to check proofs of final blocks.")
+    ] = None,
+    timeout: Annotated[float, typer.Option(min=0.1, max=600.0, help="Seconds to wait for each answer.")] = TIMEOUT_S,
+    quiet: Annotated[bool, typer.Option("--quiet", help="Print only warnings and faults.")] = False,
+    as_json: Json = False,
+) -> None:
+    """Find out what is wrong with nodes and agents, and what to do about it.
+
+    Example: ledgerctl doctor http://node1:8080 http://node2:8080 http://agent:8090
+
+    Changes nothing, and needs no token. The exit status is 0 if all is well, 1 if something is BAD, 3 if there are only
+    warnings.
+    """
+    trusted = read_genesis(genesis) if genesis is not None else None
+    findings = [
+        _explain_untrusted_certificate(one)
+        for one in examine(gather(choose_urls(urls, url), genesis=trusted, timeout_s=timeout))
+    ]
+    level = worst_level(findings)
+    shown = [finding for finding in findings if not quiet or finding.level is not Level.OK]
+    if as_json:
+        print_json({"level": level.value, "findings": [{**asdict(each), "level": each.level.value} for each in shown]})
+    else:
+        for finding in shown:
+            print_line(format_finding(finding))
+        print_line(summarize_findings(findings, is_proven=trusted is not None))
+    raise typer.Exit(EXIT_STATUS[level])
+
+
+def _explain_untrusted_certificate(finding: Finding) -> Finding:
+    """Return a finding, with an explanation if its cause is a server's TLS certificate that is not trusted."""
+    error = explain_certificate_error(LedgerError(finding.what, where=finding.about))
+    if error.what == finding.what:
+        return finding
+    whose = f"; it is {error.actual}" if error.actual else ""
+    return replace(finding, what=error.what + whose, todo=error.hint)
+
+
+def format_finding(finding: Finding) -> str:
+    """Return a finding as text: a line, and a second one with what to do."""
+    found = escape_unprintable(f"{finding.about}: {finding.what}")
+    line = f"{finding.level.name:<5} {finding.check:<{CHECK_COLUMNS}} {found}"
+    return f"{line}\n{'':<6}-> {escape_unprintable(finding.todo)}" if finding.todo else line
+
+
+def summarize_findings(findings: Sequence[Finding], *, is_proven: bool) -> str:
+    """Return the last line: the number of findings of each level.
+
+    is_proven: whether there was a genesis file to check proofs of final blocks; if not, the line says so.
+    """
+    counts = {level: sum(finding.level is level for finding in findings) for level in Level}
+    warnings = "1 warning" if counts[Level.WARN] == 1 else f"{counts[Level.WARN]} warnings"
+    text = f"{counts[Level.BAD]} bad, {warnings}, {counts[Level.OK]} well"
+    return text if is_proven else f"{text}; nothing was proven: --genesis FILE does"

@@ -1,0 +1,214 @@
+"""``ledgerctl energy``: shows how the energy of calls is estimated, and compares server locations by carbon emissions.
+
+Source: docs/energy.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated, Final, NamedTuple
+
+import typer
+
+from ledger.cdr import Conference, ConferenceTopology, DeviceClass
+from ledger.errors import ConfigError
+from ledger.models.carbon import carbon_basis_of
+from ledger.models.tables import BASES, INTENSITY_MG_PER_KWH
+from ledgerd.cdr.carbon_routing import (
+    CODEC_DEFAULT,
+    DURATION_S_MAX,
+    SERVER_MW_MAX,
+    TypicalCall,
+    dispatcher_list,
+    parse_pop,
+    payload_octets,
+    rank_pops,
+)
+from ledgerd.cdr.energy_defaults import DEVICES, PHONE_FEATURES, phone_power_mw
+from ledgerd.cdr.energy_of_conferences import conference_energy
+from ledgerd.cli.common.command_groups import command_group
+from ledgerd.cli.common.options import Json, warn_unused_options
+from ledgerd.cli.common.output import print_json, print_line, print_rows
+
+energy_app = command_group("Show how the energy of calls is estimated, and compare places by carbon. Needs no node.")
+
+
+class _Unit(NamedTuple):
+    """A unit of energy or carbon, for display."""
+
+    name: str
+    size: int
+    decimals: int
+
+    def format_value(self, value: int) -> str:
+        """Return a value as text in this unit. value: in the smallest unit, mJ or ug."""
+        return f"{value / self.size:.{self.decimals}f}"
+
+
+_ENERGY_UNITS: Final = (_Unit("MJ", 10**9, 3), _Unit("kJ", 10**6, 3), _Unit("J", 1000, 1), _Unit("mJ", 1, 0))
+_CARBON_UNITS: Final = (
+    _Unit("kg CO2e", 10**9, 3),
+    _Unit("g CO2e", 10**6, 3),
+    _Unit("mg CO2e", 1000, 3),
+    _Unit("ug CO2e", 1, 0),
+)
+
+_BASIS_SCOPES: Final = {
+    "lifecycle": "the whole life of the power plants and their fuel",
+    "direct": "only what leaves the stacks of the power plants",
+}
+"""The emissions that each carbon basis counts, in words."""
+
+Basis = Annotated[str, typer.Option("--basis", help="Carbon basis of the chain: lifecycle or direct.")]
+
+
+@energy_app.command()
+def defaults(as_json: Json = False) -> None:
+    """Show the default power of each class of device."""
+    rows = [
+        {
+            "device_class": device_class.name.lower(),
+            "device_mw": default.power_mw,
+            "network_method": default.network_method.name.lower(),
+            "boundary": default.boundary.name.lower(),
+            "year": default.year,
+            "source": default.source,
+        }
+        for device_class, default in DEVICES.items()
+    ]
+    print_rows(rows, as_json=as_json)
+
+
+@energy_app.command()
+def phone(
+    feature: Annotated[
+        list[str] | None, typer.Option("--feature", help="A feature, such as gigabit; give it once for each.")
+    ] = None,
+    conference: Annotated[bool, typer.Option("--conference", help="For a conference telephone.")] = False,
+    as_json: Json = False,
+) -> None:
+    """Show how much power ENERGY STAR allows a telephone with these features. Without --feature, show all features.
+
+    Example: ledgerctl energy phone --feature gigabit --feature proxy
+    """
+    device_class = DeviceClass.CONFERENCE if conference else DeviceClass.PHONE
+    base = {"feature": "-", "mW": DEVICES[device_class].power_mw, "for": "the telephone itself"}
+    names = list(PHONE_FEATURES) if feature is None else feature
+    total_mw = phone_power_mw(device_class, feature or [])
+    rows = [base] + [{"feature": name, "mW": PHONE_FEATURES[name][0], "for": PHONE_FEATURES[name][1]} for name in names]
+    if feature is not None:
+        rows.append({"feature": "-", "mW": total_mw, "for": "all of it"})
+    print_rows(rows, as_json=as_json)
+
+
+@energy_app.command()
+def zones(basis: Basis = "lifecycle", as_json: Json = False) -> None:
+    """Show the grid zones with their carbon intensity, cleanest first."""
+    _check_basis(basis)
+    rows = [
+        {"zone": zone, "mg_per_kwh": intensity, "table": table_id, "basis": basis}
+        for (table_id, zone), intensity in sorted(INTENSITY_MG_PER_KWH.items(), key=lambda item: (item[1], item[0]))
+        if carbon_basis_of(table_id) == basis
+    ]
+    print_rows(rows, as_json=as_json)
+
+
+@energy_app.command()
+def pops(
+    pop: Annotated[list[str], typer.Option("--pop", help="NAME=ZONE[,PUE[,SIP-URI]]; give it once for each place.")],
+    server_mw: Annotated[
+        int, typer.Option(help="A call's share of your servers: milliwatts of the machine over its calls at once.")
+    ],
+    duration: Annotated[int, typer.Option("--duration", help="Length of the call in seconds.")] = 180,
+    codec: Annotated[str, typer.Option(help="RTP name of its codec.")] = CODEC_DEFAULT,
+    basis: Basis = "lifecycle",
+    dispatcher: Annotated[
+        int, typer.Option(help="Print a dispatcher.list for Kamailio with this set.", show_default=False)
+    ] = -1,
+    as_json: Json = False,
+) -> None:
+    """Compare the places of your servers by the carbon emissions of a call.
+
+    Example: ledgerctl energy pops --pop london=GB,1.3 --pop oslo=NO,1.1 --server-mw 45
+    """
+    _check_basis(basis)
+    if dispatcher >= 0:
+        warn_unused_options("a dispatcher.list is what Kamailio reads", {"--json": as_json})
+    ranked = rank_pops([parse_pop(text) for text in pop], TypicalCall(server_mw, duration, codec), basis)
+    if dispatcher >= 0:
+        typer.echo(dispatcher_list(ranked, dispatcher), nl=False)
+    elif as_json:
+        print_json([one._asdict() for one in ranked])
+    else:
+        joules = _choose_unit([one.energy_mj for one in ranked], _ENERGY_UNITS)
+        grams = _choose_unit([one.co2_ug for one in ranked], _CARBON_UNITS)
+        rows = [
+            {
+                "place": one.name,
+                "zone": one.grid_zone,
+                "PUE": f"{one.pue_milli / 1000:.3g}",
+                "mg/kWh": one.intensity_mg_per_kwh,
+                "table": one.table_id,
+                joules.name: joules.format_value(one.energy_mj),
+                grams.name: grams.format_value(one.co2_ug),
+            }
+            for one in ranked
+        ]
+        print_rows(rows)
+        print_line(f"carbon basis: {basis}, {_BASIS_SCOPES[basis]}")
+
+
+@energy_app.command()
+def conference(
+    participants: Annotated[int, typer.Option(min=2, max=65_535, help="How many take part.")],
+    duration: Annotated[int, typer.Option("--duration", min=1, max=DURATION_S_MAX, help="Length in seconds.")] = 3_600,
+    codec: Annotated[str, typer.Option(help="RTP name of the codec.")] = CODEC_DEFAULT,
+    kbps: Annotated[
+        int, typer.Option(min=0, max=1_000_000, help="Kilobits a second of each stream, instead of the codec's.")
+    ] = 0,
+    mcu_mw: Annotated[
+        int, typer.Option(min=0, max=SERVER_MW_MAX, help="Milliwatts of a mixing server for each participant.")
+    ] = 0,
+    sfu_mw: Annotated[
+        int, typer.Option(min=0, max=SERVER_MW_MAX, help="The same for a server that only passes streams on.")
+    ] = 0,
+    as_json: Json = False,
+) -> None:
+    """Compare the energy of a conference by topology: mesh, MCU and SFU.
+
+    Example: ledgerctl energy conference --participants 6 --kbps 1500
+    """
+    octets = kbps * 125 * duration if kbps else payload_octets(codec, duration) // 2
+    power_mw = {ConferenceTopology.MESH: 0, ConferenceTopology.MCU: mcu_mw, ConferenceTopology.SFU: sfu_mw}
+    found = [
+        conference_energy(
+            Conference(topology, participants), stream_octets=octets, duration_s=duration, server_mw=server_mw
+        )
+        for topology, server_mw in power_mw.items()
+    ]
+    if as_json:
+        print_json([{**one._asdict(), "topology": one.topology.name.lower()} for one in found])
+        return
+    unit = _choose_unit([one.network_mj for one in found], _ENERGY_UNITS)
+    rows = [
+        {
+            "topology": one.topology.name.lower(),
+            "streams sent": one.sent,
+            "received": one.received,
+            f"network, {unit.name}": unit.format_value(one.network_mj),
+            # No figure was given, which is not the same as 0.
+            f"servers, {unit.name}": unit.format_value(one.server_mj) if one.server_mj else None,
+        }
+        for one in found
+    ]
+    print_rows(rows)
+
+
+def _choose_unit(values: Sequence[int], units: Sequence[_Unit]) -> _Unit:
+    """Return the largest unit in which every value of a column is at least 1; if there is none, the smallest unit."""
+    return next((unit for unit in units if min(values) >= unit.size), units[-1])
+
+
+def _check_basis(basis: str) -> None:
+    if basis not in BASES:
+        raise ConfigError("no such carbon basis", where="--basis", expected=" or ".join(BASES), actual=basis)

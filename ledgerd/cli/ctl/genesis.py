@@ -1,0 +1,241 @@
+"""``ledgerctl genesis`` and ``network``: create and show the genesis file of a chain, and create test networks."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Any, Literal
+
+import msgspec
+import typer
+
+from consensus.election import founding_state
+from consensus.votes import faults_tolerated, quorum_of
+from ledger.errors import ConfigError
+from ledger.genesis import (
+    GENESIS_BYTES_MAX,
+    Genesis,
+    Parameters,
+    Role,
+    chain_id_of,
+    genesis_from_json,
+    genesis_to_json,
+    rule_set_id_of,
+)
+from ledgerd.cli.common.command_groups import command_group
+from ledgerd.cli.common.formatting import format_time
+from ledgerd.cli.common.options import Json
+from ledgerd.cli.common.output import print_facts, print_json, print_line, print_rows, read_file, write_new_file
+from ledgerd.runtime.clock import now_ms, parse_time_ms
+from ledgerd.setup.cluster import make_cluster
+from ledgerd.setup.founding import DAY_MS, DEFAULT_PARAMETERS, Founder, make_genesis, parse_public_key
+
+genesis_app = command_group("Found a chain, or look at one.")
+network_app = command_group("Make a whole test network on this machine.")
+
+
+@genesis_app.command("new")
+def new(
+    name: Annotated[str, typer.Option(help="Name of the chain, as gsma-settlement-1.")],
+    member: Annotated[
+        list[str],
+        typer.Option(
+            help="ID:WEIGHT:NODE[:SUBMIT[:GOVERN]], each key a .pub or PEM file, or hex. A role without a key of its"
+            " own goes to the node key. Once for each member."
+        ),
+    ],
+    out: Annotated[str, typer.Option(help="File to write.")] = "genesis.json",
+    endpoint: Annotated[list[str] | None, typer.Option(help="ID=ws://HOST:PORT where peers reach it.")] = None,
+    zone: Annotated[
+        list[str] | None, typer.Option(help="ID=ZONE where its electricity is from, as GB or US-CA.")
+    ] = None,
+    observer: Annotated[
+        list[str] | None, typer.Option(help="ID of a member that records calls but runs no producer.")
+    ] = None,
+    start: Annotated[str, typer.Option(help="Start of slot 0: UTC, as 2027-01-01T00:00:00, or now.")] = "now",
+    slot_ms: Annotated[int, typer.Option(help="Length of a slot in milliseconds.")] = 1_000,
+    epoch_slots: Annotated[int, typer.Option(help="Slots between elections.")] = 3_600,
+    producers: Annotated[
+        int, typer.Option(help="Maximum number of seats, up to 21; with 4 or more, one may fail.")
+    ] = 21,
+    max_unfinal: Annotated[
+        int, typer.Option(help="Number of blocks without finality after which empty blocks wait.")
+    ] = 100,
+    heartbeat_slots: Annotated[int, typer.Option(help="Slots between the empty blocks of an idle chain.")] = 60,
+    record_window_days: Annotated[int, typer.Option(help="Days after which a call can no longer be recorded.")] = 35,
+    block_records: Annotated[int, typer.Option(help="Maximum number of records in a block.")] = 200_000,
+    block_mib: Annotated[int, typer.Option(help="Maximum size of a block in MiB.")] = 64,
+    member_share: Annotated[
+        int, typer.Option(help="Share of a block that one member may fill, in thousandths.")
+    ] = 1_000,
+    carbon_basis: Annotated[
+        Literal["lifecycle", "direct"], typer.Option(help="lifecycle | direct: which emissions CO2 figures include.")
+    ] = "lifecycle",
+    force: Annotated[bool, typer.Option(help="Replace an existing file.")] = False,
+) -> None:
+    """Write the genesis file of a new chain, from the public keys of its founding members.
+
+    Example: ledgerctl genesis new --name settlement-1 --member alpha:100:alpha.pub --member beta:100:beta.pub
+    """
+    parameters = Parameters(
+        slot_ms=slot_ms,
+        epoch_slots=epoch_slots,
+        producer_count=producers,
+        max_unfinal=max_unfinal,
+        heartbeat_slots=heartbeat_slots,
+        record_window_ms=record_window_days * DAY_MS,
+        block_records_max=block_records,
+        block_bytes_max=block_mib * 1024 * 1024,
+        member_share_milli=member_share,
+        carbon_basis=carbon_basis,
+    )
+    founders = parse_founders(member, endpoint or [], zone or [], observer or [])
+    genesis = make_genesis(name, founders, genesis_time_ms=parse_start_time(start), parameters=parameters)
+    write_new_file(out, genesis_to_json(genesis), force=force)
+    print_genesis(genesis, out)
+
+
+@genesis_app.command("show")
+def show(
+    file: Annotated[Path, typer.Argument(help="A genesis file.")] = Path("genesis.json"),
+    as_json: Annotated[bool, typer.Option("--json", help="Print the checked file itself.")] = False,
+) -> None:
+    """Check a genesis file and show its chain: id, members, seats, rules, and how many producers may fail."""
+    genesis = genesis_from_json(read_file(str(file), bytes_max=GENESIS_BYTES_MAX), where=str(file))
+    if as_json:
+        print_line(genesis_to_json(genesis).decode().rstrip())
+    else:
+        print_genesis(genesis, str(file))
+
+
+@network_app.command("new")
+def new_network(
+    directory: Annotated[Path, typer.Argument(help="A new directory.")],
+    members: Annotated[str, typer.Option(help="Names, separated by commas.")] = "alpha,beta,gamma,delta",
+    slot_ms: Annotated[int, typer.Option(help="Length of a slot in milliseconds.")] = 500,
+    epoch_slots: Annotated[int, typer.Option(help="Slots between elections.")] = 3_600,
+    producers: Annotated[
+        int, typer.Option(help="Maximum number of seats, up to 21; with 4 or more, one may fail.")
+    ] = 21,
+    base_port: Annotated[
+        int | None, typer.Option(help="First port; each node takes two. [default: free ports]")
+    ] = None,
+    as_json: Json = False,
+) -> None:
+    """Make a whole test network on this machine: keys, tokens, genesis file and a configuration for each node.
+
+    Example: ledgerctl network new /tmp/network
+
+    The token of each node has the roles submit and private: ledgerctl token new --help explains them.
+    """
+    cluster = make_cluster(
+        directory,
+        [name.strip() for name in members.split(",") if name.strip()],
+        genesis_time_ms=now_ms(),
+        parameters=msgspec.structs.replace(
+            DEFAULT_PARAMETERS, slot_ms=slot_ms, epoch_slots=epoch_slots, producer_count=producers
+        ),
+        base_port=base_port,
+    )
+    if as_json:
+        nodes = [
+            {"member_id": n.member_id, "config": str(n.config), "api": n.url, "token_file": str(n.home / "token")}
+            for n in cluster.nodes
+        ]
+        print_json({"genesis": str(cluster.genesis_file), "nodes": nodes})
+        return
+    print_genesis(cluster.genesis, str(cluster.genesis_file))
+    print_line("\nStart each node with:")
+    for node in cluster.nodes:
+        print_line(f"  ledgerd --config {node.config}    # API {node.url}, token in {node.home / 'token'}")
+
+
+def parse_founders(members: list[str], endpoints: list[str], zones: list[str], observers: list[str]) -> list[Founder]:
+    """Return the founders given by the options. Raises ConfigError."""
+    endpoint_of, zone_of = _parse_pairs(endpoints, "--endpoint"), _parse_pairs(zones, "--zone")
+    founders = []
+    for text in members:
+        member_id, *rest = text.split(":")
+        if not 2 <= len(rest) <= 4 or not rest[0].isascii() or not rest[0].isdigit():
+            raise ConfigError(
+                "not a member", where="--member", expected="ID:WEIGHT:NODE[:SUBMIT[:GOVERN]]", actual=text
+            )
+        where = f"--member {member_id}"
+        keys = [parse_public_key(key, where=where) if key else None for key in (*rest[1:], "", "")]
+        if keys[0] is None:
+            raise ConfigError("a member needs a node key", where=where)
+        founders.append(
+            Founder(
+                member_id,
+                int(rest[0]),
+                node=keys[0],
+                submit=keys[1],
+                govern=keys[2],
+                endpoint=endpoint_of.pop(member_id, ""),
+                grid_zone=zone_of.pop(member_id, ""),
+                stands=member_id not in observers,
+            )
+        )
+    known = {founder.member_id for founder in founders}
+    for name in (*endpoint_of, *zone_of, *observers):
+        if name not in known:
+            raise ConfigError("no such member", where="--endpoint, --zone or --observer", actual=name)
+    return founders
+
+
+def _parse_pairs(texts: list[str], option: str) -> dict[str, str]:
+    pairs = {}
+    for text in texts:
+        name, separator, value = text.partition("=")
+        if not name or not separator or not value:
+            raise ConfigError("not a pair", where=option, expected="ID=VALUE", actual=text)
+        pairs[name] = value
+    return pairs
+
+
+def parse_start_time(text: str) -> int:
+    """Return a start time in UTC milliseconds. Raises ConfigError."""
+    try:
+        return now_ms() if text == "now" else parse_time_ms(text)
+    except ValueError:
+        expected = "now, or such as 2027-01-01T00:00:00"
+        raise ConfigError("not a time", where="--start", expected=expected, actual=text) from None
+
+
+def print_genesis(genesis: Genesis, where: str) -> None:
+    """Print the facts of a genesis that founders compare, the chain id first."""
+    producers = founding_state(genesis).voting.producers
+    seats = {producer.member_id: rank for rank, producer in enumerate(producers)}
+    parameters = genesis.parameters
+    facts: dict[str, Any] = {
+        "file": where,
+        "chain_id": chain_id_of(genesis).hex(),
+        "name": genesis.name,
+        "start": format_time(genesis.genesis_time_ms),
+        "producers": len(producers),
+        "quorum": quorum_of(len(producers)),
+        "faults tolerated": faults_tolerated(len(producers)),
+        "seats": parameters.producer_count,
+        "slot_ms": parameters.slot_ms,
+        "epoch_slots": f"{parameters.epoch_slots}, {parameters.epoch_slots * parameters.slot_ms / 1000:g} s",
+        "record window": f"{parameters.record_window_ms / 86_400_000:g} days",
+        "carbon basis": parameters.carbon_basis,
+        "rule set": rule_set_id_of(genesis.rules).hex(),
+        "rules": ", ".join(f"{rule.module} {rule.version}" for rule in genesis.rules.modules),
+        "tables": ", ".join(table.table_id for table in genesis.rules.tables),
+    }
+    print_facts(facts)
+    rows = []
+    for member in genesis.members:
+        roles = [str(Role(key.roles).name).lower().replace("|", "+") for key in member.keys]
+        rows.append(
+            {
+                "member": member.member_id,
+                "weight": member.weight,
+                "seat": seats.get(member.member_id),
+                "keys": ", ".join(roles),
+                "endpoint": (member.candidate.endpoint if member.candidate else "") or None,
+                "zone": (member.candidate.grid_zone if member.candidate else "") or None,
+            }
+        )
+    print_line("")
+    print_rows(rows, empty="no members")

@@ -1,0 +1,295 @@
+"""``ledgerctl candidate``, ``delegate``, ``propose`` and ``approve``: change the members and producers of a chain.
+
+Source: docs/members.md, "Sign a change".
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from consensus.votes import faults_tolerated
+from ledger.codec import decode, encode
+from ledger.crypto import hash_of, key_id_of
+from ledger.errors import ConfigError, EncodingError
+from ledger.genesis import Candidate, MemberKey
+from ledger.state.governance_payloads import Approval, CandidateChange, DelegationPart, Delegations
+from ledger.state_entries import Proposal, ProposalAction
+from ledger.transaction import TRANSACTION_BYTES_MAX, Kind, Transaction
+from ledgerd.cli.common.command_groups import command_group
+from ledgerd.cli.common.formatting import format_time
+from ledgerd.cli.common.options import Json, Nodes, Token, TokenFile, make_clients
+from ledgerd.cli.common.output import print_json, read_file
+from ledgerd.cli.ctl.signing import Change, EffectOnElection, Timeout, Wait, signing_command
+from ledgerd.remote.governance import TransactionSubmitter, not_final_error, submit_to_any, wait_until_final
+from ledgerd.runtime.count_format import format_count
+from ledgerd.setup.founding import DAY_MS, member_keys, parse_public_key
+
+candidate_app = command_group("Stand for a seat, or withdraw.")
+propose_app = command_group("Propose a new member, a weight, or another change.")
+
+MemberArgument = Annotated[str, typer.Argument(help="The member's name.")]
+Days = Annotated[int, typer.Option("--days", min=1, max=30, help="Days during which others may approve it.")]
+
+
+@candidate_app.command()
+@signing_command
+def stand(
+    node_key: Annotated[str, typer.Option(help="The node key: its file, or its id in hex.")],
+    endpoint: Annotated[str, typer.Option(help="ws://HOST:PORT or wss://HOST:PORT where peers reach it.")] = "",
+    zone: Annotated[str, typer.Option(help="Where its electricity is from, as GB or US-CA.")] = "",
+) -> Change:
+    """Stand for a seat, or change the key, endpoint or zone of a candidacy."""
+    candidate = validate_payload(Candidate(parse_key_id(node_key), endpoint, zone))
+    return Change(Kind.CANDIDATE, CandidateChange(candidate), _describe_effect_at_election("stands for a seat"))
+
+
+@candidate_app.command()
+@signing_command
+def withdraw() -> Change:
+    """Withdraw the candidacy."""
+    return Change(
+        Kind.CANDIDATE,
+        CandidateChange(None),
+        _describe_effect_at_election("stands no longer; what it holds it keeps so long"),
+        lambda signer: EffectOnElection([signer.member_id]),
+    )
+
+
+@signing_command
+def delegate(
+    parts: Annotated[list[str] | None, typer.Argument(help="CANDIDATE=WEIGHT for each candidate.")] = None,
+    none: Annotated[bool, typer.Option("--none", help="End all delegations.")] = False,
+) -> Change:
+    """Split this member's weight among candidates. This replaces earlier delegations."""
+    if bool(parts) == none:
+        raise ConfigError("either candidates or --none", where="PARTS", expected="CANDIDATE=WEIGHT ...")
+    weights: dict[str, int] = {}
+    for text in parts or []:
+        name, _, weight = text.partition("=")
+        if not name or name in weights or not (weight.isascii() and weight.isdigit() and 0 < int(weight) <= 10**9):
+            raise ConfigError("not a delegation", where="PARTS", expected="CANDIDATE=WEIGHT, each once", actual=text)
+        weights[name] = int(weight)
+    payload = validate_payload(Delegations([DelegationPart(name, weights[name]) for name in sorted(weights)]))
+    said = ", ".join(f"{name} {weight}" for name, weight in sorted(weights.items())) or "nobody"
+    effect = _describe_effect_at_election(f"delegates to {said}")
+    return Change(Kind.DELEGATE, payload, effect, lambda signer: effect_of_delegation(signer, weights))
+
+
+def effect_of_delegation(signer: TransactionSubmitter, weights: Mapping[str, int]) -> EffectOnElection:
+    """Return the candidates to which only this member delegates, and no longer will; ``weights`` by candidate."""
+    candidates = signer.get("/v1/candidates")["candidates"]
+    only_mine = [one["member_id"] for one in candidates if list(one["delegated_by"]) == [signer.member_id]]
+    return EffectOnElection([name for name in only_mine if name not in weights])
+
+
+def _describe_effect_at_election(action: str) -> Any:
+    def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
+        return [
+            f"From height {height} on {signer.member_id} {action}: it counts at the election {next_election(signer)}"
+        ]
+
+    return effect
+
+
+@propose_app.command()
+@signing_command
+def admit(
+    member: MemberArgument,
+    weight: Annotated[int, typer.Option(min=1, max=10**9, help="Voting weight.")],
+    node_key: Annotated[str, typer.Option(help="Its node key: a .pub or PEM file, or hex.")],
+    submit_key: Annotated[str, typer.Option(help="Its submit key; else the node key submits.")] = "",
+    govern_key: Annotated[str, typer.Option(help="Its govern key; else the node key governs.")] = "",
+    days: Days = 7,
+) -> Change:
+    """Propose a new member."""
+    keys = member_keys(
+        parse_public_key(node_key, where="--node-key"),
+        parse_public_key(submit_key, where="--submit-key") if submit_key else None,
+        parse_public_key(govern_key, where="--govern-key") if govern_key else None,
+    )
+    return _propose(ProposalAction.ADMIT, days, member=member, weight=weight, keys=keys)
+
+
+@propose_app.command("weight")
+@propose_app.command("reweigh", hidden=True)
+@signing_command
+def weight(
+    member: MemberArgument,
+    weight: Annotated[int, typer.Argument(min=1, max=10**9, help="Its new voting weight.")],
+    days: Days = 7,
+) -> Change:
+    """Propose another voting weight for a member."""
+    return _propose(ProposalAction.REWEIGH, days, member=member, weight=weight)
+
+
+@propose_app.command()
+@signing_command
+def remove(member: MemberArgument, days: Days = 7) -> Change:
+    """Propose to remove a member, with its keys, its candidacy and all delegations."""
+    return replace(
+        _propose(ProposalAction.REMOVE, days, member=member), at_election=lambda _: EffectOnElection([member])
+    )
+
+
+@propose_app.command()
+@signing_command
+def readmit(member: MemberArgument, days: Days = 7) -> Change:
+    """Propose to readmit a member that was ejected for double signing."""
+    return _propose(ProposalAction.READMIT, days, member=member)
+
+
+@propose_app.command()
+@signing_command
+def seats(
+    count: Annotated[int, typer.Argument(min=1, max=21, help="Maximum number of seats.")], days: Days = 7
+) -> Change:
+    """Propose another number of seats. With fewer than four, one failure stops finality."""
+    tolerated = faults_tolerated(count)
+    bears = format_count(tolerated, "failure") if tolerated else "no failure"
+    typer.echo(f"With {format_count(count, 'seat')} the chain bears {bears}", err=True)
+    return replace(
+        _propose(ProposalAction.SEATS, days, seats=count), at_election=lambda _: EffectOnElection(seats=count)
+    )
+
+
+@propose_app.command()
+@signing_command
+def allowance(
+    megabytes: Annotated[int, typer.Argument(min=10, max=10**9, help="Megabytes a day.")],
+    member: Annotated[
+        str, typer.Argument(help="Name of the member. [default: all without an allowance of their own]")
+    ] = "",
+    days: Days = 7,
+) -> Change:
+    """Propose how much a member may add to the chain in a day."""
+    return _propose(ProposalAction.ALLOWANCE, days, member=member or None, weight=megabytes)
+
+
+@signing_command
+def approve(proposal: Annotated[str, typer.Argument(help="Id of the proposal, or its first characters.")]) -> Change:
+    """Approve a proposal. It takes effect once members with two thirds of the weight approve."""
+    found_ids: list[bytes] = []
+
+    def payload(signer: TransactionSubmitter) -> Approval:
+        found_ids.append(find_proposal(signer, proposal))
+        return Approval(found_ids[-1])
+
+    def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
+        return proposal_status_lines(signer, found_ids[-1].hex(), height)
+
+    def at_election(signer: TransactionSubmitter) -> EffectOnElection:
+        proposals = signer.get("/v1/proposals")["proposals"]
+        found = next((one["proposal"] for one in proposals if one["proposal_id"] == found_ids[-1].hex()), None)
+        if found is None:
+            return EffectOnElection()
+        return EffectOnElection([found["member_id"]] if found["action"] == "remove" else [], found["seats"])
+
+    return Change(Kind.APPROVE, payload, effect, at_election)
+
+
+def _propose(
+    action: ProposalAction,
+    days: int,
+    *,
+    member: str | None = None,
+    weight: int = 0,
+    keys: list[MemberKey] | None = None,
+    seats: int = 0,
+) -> Change:
+    # 30 s less than the maximum, because block time may be behind this clock.
+    lifetime_ms = min(days * DAY_MS, 30 * DAY_MS - 30_000)
+    expires_ms = time.time_ns() // 1_000_000 + lifetime_ms
+    proposal = Proposal(action, member, weight, keys or [], seats, expires_ms)
+    return Change(Kind.PROPOSE, validate_payload(proposal), proposal_status_lines)
+
+
+def proposal_status_lines(signer: TransactionSubmitter, proposal_id: str, height: int) -> list[str]:
+    """Return text that says whether a proposal has taken effect or which approvals are missing."""
+    entry = next((p for p in signer.get("/v1/proposals")["proposals"] if p["proposal_id"] == proposal_id), None)
+    if entry is None:
+        return [
+            f"Carried out at height {height}",
+            f"A change of weights or seats takes effect at the next election, {next_election(signer)}",
+        ]
+    weight = f"weight {entry['weight']} of the {entry['weight_needed']} needed"
+    expires = format_time(entry["proposal"]["expires_ms"])
+    return [
+        f"Open until {expires}: approved by {', '.join(entry['approvals'])}, {weight}",
+        f"Others approve it with: ledgerctl approve {proposal_id}",
+    ]
+
+
+def find_proposal(signer: TransactionSubmitter, text: str) -> bytes:
+    """Return the id of the open proposal whose id begins with ``text``. Raises ConfigError."""
+    if len(text) == 64 and not set(text) - set("0123456789abcdef"):
+        return bytes.fromhex(text)
+    ids = [p["proposal_id"] for p in signer.get("/v1/proposals")["proposals"]]
+    found = [one for one in ids if text and one.startswith(text)]
+    if len(found) != 1:
+        raise ConfigError(
+            "not an open proposal" if not found else "more than one proposal begins so",
+            where="PROPOSAL",
+            expected=", ".join(found or ids) or "no proposal is open",
+            actual=text,
+        )
+    return bytes.fromhex(found[0])
+
+
+def next_election(signer: TransactionSubmitter) -> str:
+    """Return when the next election is, in words."""
+    view = signer.get("/v1/producers")
+    seconds = max(0, view["next_epoch_ms"] // 1000 - time.time_ns() // 1_000_000_000)
+    begin = format_time(view["next_epoch_ms"])
+    return f"in the first block from slot {view['next_epoch_slot']} on ({begin}, in {seconds} s)"
+
+
+def parse_key_id(text: str) -> bytes:
+    """Return the id of a key given by id, public key or file. Raises ConfigError."""
+    if len(text) == 40 and not set(text) - set("0123456789abcdef"):
+        return bytes.fromhex(text)
+    return key_id_of(parse_public_key(text, where="KEY"))
+
+
+def validate_payload(payload: Any) -> Any:
+    """Return a payload unchanged if its values are within the bounds that nodes check. Raises EncodingError."""
+    return decode(encode(payload), type(payload))
+
+
+def submit_transaction(
+    file: Annotated[Path, typer.Argument(help="File that --out wrote.")],
+    node: Nodes = None,
+    token: Token = "",
+    token_file: TokenFile = "",
+    wait: Wait = "final",
+    timeout: Timeout = 120,
+    as_json: Json = False,
+) -> None:
+    """Submit a transaction that was signed elsewhere, and wait until it is final."""
+    raw = read_file(str(file), bytes_max=TRANSACTION_BYTES_MAX)
+    try:
+        envelope = decode(raw, Transaction).envelope
+    except EncodingError as error:
+        raise ConfigError(
+            f"not a signed transaction: {error.what}",
+            where=str(file),
+            expected="what ledgerctl wrote with --out; records go in with ledgerctl submit",
+        ) from None
+    tx_id = hash_of("tx", envelope).hex()
+    client = submit_to_any(make_clients(node, token, token_file), raw)
+    state, height = "stored", None
+    if wait != "stored":
+        followed = wait_until_final(client, tx_id, timeout_s=timeout)
+        if followed.state != "final":
+            raise not_final_error(followed, tx_id, format_time(envelope.expires_ms))
+        state, height = followed.state, followed.height
+    if as_json:
+        print_json({"tx_id": tx_id, "state": state, "height": height})
+    else:
+        where = f"final at height {height}" if height is not None else f"stored by {client.url}"
+        typer.echo(f"{envelope.kind.name.lower()} {tx_id} of {envelope.member_id}: {where}")

@@ -1,0 +1,171 @@
+"""``ledgerctl keygen`` and ``key``: create key files, and manage the member's keys on the chain."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from ledger.crypto import PrivateKey, key_id_of
+from ledger.errors import ConfigError
+from ledger.genesis import Role, chain_id_of
+from ledger.state.governance_payloads import KeyChange, KeyChanges, KeyOperation
+from ledger.transaction import Kind
+from ledgerd.audit.transparency_log.chain_notes import log_name_of
+from ledgerd.audit.transparency_log.signed_notes import LogKey
+from ledgerd.cli.common.command_groups import command_group
+from ledgerd.cli.common.options import Json, warn_unused_options
+from ledgerd.cli.common.output import print_facts, write_new_file
+from ledgerd.cli.ctl.govern import next_election, parse_key_id
+from ledgerd.cli.ctl.members import list_keys
+from ledgerd.cli.ctl.signing import Change, EffectOnElection, signing_command
+from ledgerd.cli.verify.auditor_files import read_genesis
+from ledgerd.remote.governance import TransactionSubmitter
+from ledgerd.runtime.keyfile import new_secret, write_key, write_private
+from ledgerd.setup.founding import parse_public_key
+
+key_app = command_group("Show keys, and add, rotate or revoke those of a member.")
+ROLE_NAMES: Final = ("node", "submit", "govern")
+NewKey = Annotated[str, typer.Argument(help="The new public key: a .pub or PEM file, or hex.")]
+OldKey = Annotated[str, typer.Argument(help="The old key: its file, or its id or public key in hex.")]
+
+
+def keygen(
+    file: Annotated[Path, typer.Argument(help="New file.")],
+    secret: Annotated[bool, typer.Option("--secret", help="Make a member secret instead of a key pair.")] = False,
+    log: Annotated[
+        bool, typer.Option("--log", help="Make an Ed25519 key for the node's option checkpoint_key.")
+    ] = False,
+    genesis: Annotated[
+        Path | None, typer.Option(help="With --log: the chain's genesis file, to print what its witnesses need.")
+    ] = None,
+    as_json: Json = False,
+) -> None:
+    """Make a key pair, a member secret or a log key, in a file that only its owner can read.
+
+    Example: ledgerctl keygen node.pem writes the private key to node.pem, and the public key for other members to
+    node.pub.
+    """
+    if secret:
+        warn_unused_options("--secret makes another kind of key", {"--log": log, "--genesis": genesis})
+        write_private(file, new_secret().hex().encode() + b"\n")
+        facts = {"file": str(file)}
+    elif log:
+        facts = _create_transparency_log_key(file, genesis)
+    else:
+        warn_unused_options("only a log key, made with --log, belongs to a chain", {"--genesis": genesis})
+        key = PrivateKey.generate()
+        public_file = file.with_suffix(".pub")
+        if public_file == file:
+            raise ConfigError("the ending .pub is for the public key", where=str(file), expected="as node.pem")
+        if public_file.exists() and not file.exists():
+            raise ConfigError("exists already", where=str(public_file), hint="Choose another name, or move it away")
+        write_key(file, key)
+        write_new_file(str(public_file), key.public_key.hex().encode() + b"\n", force=False)
+        facts = {
+            "file": str(file),
+            "key_id": key.key_id.hex(),
+            "public_key": key.public_key.hex(),
+            "public_file": str(public_file),
+        }
+    print_facts(facts, as_json=as_json)
+
+
+def _create_transparency_log_key(file: Path, genesis: Path | None) -> dict[str, str]:
+    """Create the key with which nodes sign a chain's transparency log; return its public data."""
+    origin = "" if genesis is None else log_name_of(chain_id_of(read_genesis(genesis)))
+    key = LogKey.generate()
+    write_private(file, key.to_pem())
+    facts = {"file": str(file), "public_key": key.public_key.hex()}
+    return facts | ({"origin": origin, "verifier_key": key.note_key(origin).to_text()} if origin else {})
+
+
+@key_app.command("show")
+def show_key(
+    file: Annotated[str, typer.Argument(help="A key file: PEM, or hex as in a .pub.")], as_json: Json = False
+) -> None:
+    """Show the public key in a file, and its id."""
+    public_key = parse_public_key(file, where=file)
+    facts = {"key_id": key_id_of(public_key).hex(), "public_key": public_key.hex()}
+    print_facts(facts, as_json=as_json)
+
+
+key_app.command("list")(list_keys)
+
+
+@key_app.command("add")
+@signing_command
+def key_add(
+    new: NewKey, role: Annotated[list[str], typer.Option(help="node, submit or govern; may be repeated.")]
+) -> Change:
+    """Add a key of this member. It is valid from the next block on."""
+    roles = parse_roles(role)
+    public_key = parse_public_key(new, where="NEW")
+
+    def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
+        return [
+            f"{key_id_of(public_key).hex()} is a key of {signer.member_id}: it may sign from height {height + 1} on"
+        ]
+
+    return Change(Kind.KEY, KeyChanges([KeyChange(KeyOperation.ADD, public_key, roles, None)]), effect)
+
+
+@key_app.command("rotate")
+@signing_command
+def key_rotate(old: OldKey, new: NewKey) -> Change:
+    """Replace a key by a new one, which takes over its roles and its candidacy."""
+    old_id, public_key = parse_key_id(old), parse_public_key(new, where="NEW")
+
+    def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
+        new_id = key_id_of(public_key).hex()
+        return [
+            f"{new_id} replaces {old_id.hex()}: it may sign from height {height + 1} on",
+            *old_key_status_lines(signer, old_id),
+        ]
+
+    return Change(Kind.KEY, KeyChanges([KeyChange(KeyOperation.ROTATE, public_key, 0, old_id)]), effect)
+
+
+@key_app.command("revoke")
+@signing_command
+def key_revoke(old: OldKey) -> Change:
+    """Revoke a key. If it is a candidate for producer, that candidacy ends as well."""
+    old_id = parse_key_id(old)
+
+    def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
+        return old_key_status_lines(signer, old_id) or [f"{old_id.hex()} signs nothing after height {height}"]
+
+    return Change(
+        Kind.KEY,
+        KeyChanges([KeyChange(KeyOperation.REVOKE, None, 0, old_id)]),
+        effect,
+        lambda _: EffectOnElection([old_id.hex()]),
+    )
+
+
+def old_key_status_lines(signer: TransactionSubmitter, key_id: bytes) -> list[str]:
+    """Return text that says how long a revoked or replaced key still signs blocks and votes; empty if it does not."""
+    keys = signer.get(f"/v1/keys?member_id={signer.member_id}")["keys"]
+    standing = next((key["standing"] for key in keys if key["key_id"] == key_id.hex()), "")
+    if standing != "retiring":
+        return []
+    if not any(key["standing"] == "active" and "node" in key["roles"] for key in keys):
+        return [
+            f"The key is in office: it seals until the next election, {next_election(signer)},",
+            "and votes until a change of the voting set is final. Leave its node running until then.",
+            "The member has no other node key: docs/keys.md, Change a node key, says how it gets one",
+        ]
+    return [
+        f"The old key is in office: it seals until the next election, {next_election(signer)},",
+        "and votes until the new one has sealed a block and a change of the voting set is final.",
+        "Keep both at hand until then: ledgerd --key OLD --next-key NEW; ledgerctl producers shows how far it is",
+    ]
+
+
+def parse_roles(names: list[str]) -> int:
+    """Return the roles with these names as one bit field. Raises ConfigError for an unknown name."""
+    for name in names:
+        if name not in ROLE_NAMES:
+            raise ConfigError("unknown role", where="--role", expected=" | ".join(ROLE_NAMES), actual=name)
+    return sum({int(Role[name.upper()]) for name in names})

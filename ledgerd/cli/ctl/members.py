@@ -1,0 +1,182 @@
+"""``ledgerctl members``, ``candidates``, ``producers``, ``proposals`` and ``key list``: show who governs the chain.
+
+Source: docs/members.md, "Sign a change".
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+import typer
+
+from ledger.errors import ConfigError
+from ledgerd.cli.common.formatting import format_time
+from ledgerd.cli.common.options import NodeQueryOptions, escape_path_part, expand_option_classes
+from ledgerd.cli.common.output import print_facts, print_rows
+
+SILENT_BLOCKS = 3
+"""If a producer's last vote is more than this many blocks behind the newest vote of all, it is shown as silent."""
+
+
+@expand_option_classes
+def members(
+    node: NodeQueryOptions, member: Annotated[str, typer.Argument(help="Show all that is known of this member.")] = ""
+) -> None:
+    """Show the weight, seat and candidacy of each member, or all about one member."""
+    answer = node.get(f"/v1/members/{escape_path_part(member)}" if member else "/v1/members")
+    if member:
+        keys = answer.pop("keys")
+        for name in ("delegates", "delegated_by"):
+            answer[name] = ", ".join(f"{to} {weight}" for to, weight in answer[name].items()) or None
+        print_facts({name: value for name, value in answer.items() if name != "at"})
+        typer.echo("")
+        print_rows([_key_row(key) for key in keys], empty="no keys")
+    else:
+        total = answer["weight"]
+        print_rows([_member_row(one) for one in answer["members"]], empty="no members")
+        typer.echo(f"\nWeight {total}; a proposal needs {-(-2 * total // 3)} of it.")
+
+
+@expand_option_classes
+def candidates(node: NodeQueryOptions) -> None:
+    """Show the candidates for a seat, and the weight that members delegate to each."""
+    answer = node.get("/v1/candidates")
+    rows = [
+        {
+            "candidate": one["member_id"],
+            "weight": one["weight"],
+            "from": ", ".join(f"{name} {weight}" for name, weight in one["delegated_by"].items()) or None,
+            "endpoint": one["endpoint"] or None,
+            "zone": one["grid_zone"] or None,
+            "struck": "struck" if one["is_struck"] else None,
+        }
+        for one in answer["candidates"]
+    ]
+    print_rows(rows, empty="nobody stands")
+
+
+@expand_option_classes
+def proposals(node: NodeQueryOptions) -> None:
+    """Show open proposals: what they change, who approved, and the weight they still need."""
+    answer = node.get("/v1/proposals")
+    rows = [
+        {
+            "proposal": one["proposal_id"][:16],
+            "what": describe_proposal(one["proposal"]),
+            "by": one["proposer"],
+            "approved by": ", ".join(one["approvals"]),
+            "weight": f"{one['weight']} of {one['weight_needed']}",
+            "open until": format_time(one["proposal"]["expires_ms"]),
+        }
+        for one in answer["proposals"]
+    ]
+    print_rows(rows, empty="no proposal is open")
+
+
+def describe_proposal(proposal: dict[str, Any]) -> str:
+    """Return a sentence on the effect of a proposal."""
+    action, member = proposal["action"], proposal["member_id"]
+    if action == "admit":
+        return f"admit {member} with weight {proposal['weight']} by {len(proposal['keys'])} key(s)"
+    if action == "reweigh":
+        return f"give {member} weight {proposal['weight']}"
+    if action == "allowance":
+        return f"let {member or 'every member'} add {proposal['weight']:,} MB a day"
+    if action == "seats":
+        return f"have {proposal['seats']} seats"
+    return f"{action} {member}"
+
+
+@expand_option_classes
+def producers(node: NodeQueryOptions) -> None:
+    """Show who produces blocks and votes, how the voting set changes, and who was ejected."""
+    answer = node.get("/v1/producers")
+    last_votes = {one["key_id"]: one["last_vote_height"] for one in answer["voting"]["producers"]}
+    rows = [
+        {
+            "rank": one["rank"],
+            "member": one["member_id"],
+            "key": one["key_id"],
+            "votes": _describe_last_vote(one["key_id"], last_votes),
+            "sealed": one["sealed"],
+            "missed": one["missed"],
+            "endpoint": one["endpoint"] or None,
+            "zone": one["grid_zone"] or None,
+        }
+        for one in answer["producers"]
+    ]
+    print_rows(rows, empty="no producers")
+    voting = answer["voting"]
+    typer.echo(f"\nVoting set {voting['set_id']}: {_list_members(voting['producers'])}.")
+    typer.echo(f"A quorum is {answer['quorum']} of {len(voting['producers'])}, {answer['faults_tolerated']} may fail.")
+    pending = answer["pending"]
+    if pending is not None:
+        typer.echo(f"Changing to set {pending['set_id']}: {_list_members(pending['producers'])}; both must sign")
+        typer.echo(f"until block {pending['height']} is final.")
+    typer.echo(
+        f"Epoch {answer['epoch']}; the next election is in the first block from slot {answer['next_epoch_slot']}"
+    )
+    typer.echo(f"on, {format_time(answer['next_epoch_ms'])}, for {answer['producer_count']} seats at most.")
+    for one in answer["struck"]:
+        out = "out" if one["is_out"] else "out from the next election on"
+        typer.echo(f"{one['member_id']} was struck at height {one['height']}: {out}, until it is readmitted.")
+
+
+@expand_option_classes
+def list_keys(
+    node: NodeQueryOptions, member: Annotated[str, typer.Argument(help="Show the keys of this member only.")] = ""
+) -> None:
+    """List the keys on the chain, including revoked ones."""
+    answer = node.client().get("/v1/keys" + (f"?member_id={escape_path_part(member)}" if member else ""))
+    if member and not answer["keys"]:
+        # Every member has keys, if only revoked ones.
+        raise ConfigError("no such member", where="MEMBER", actual=member, hint="See ledgerctl members")
+    keys = node.return_or_print_json(answer)["keys"]
+    print_rows([{"member": key["member_id"], **_key_row(key)} for key in keys], empty="no keys")
+
+
+def _member_row(member: dict[str, Any]) -> dict[str, Any]:
+    struck = member["struck"]
+    return {
+        "member": member["member_id"],
+        "weight": member["weight"],
+        "delegated": member["delegated"],
+        "stands": member["candidate"] is not None,
+        "with weight": member["candidate_weight"] if member["candidate"] else None,
+        "seat": member["seat"],
+        "voter": member["votes"],
+        "struck": f"at height {struck['height']}" if struck else None,
+        "of today's allowance": _allowance_used(member.get("allowance")),
+    }
+
+
+def _allowance_used(allowance: dict[str, dict[str, int]] | None) -> str | None:
+    """Return how much of its daily allowance a member has used, in percent; None if unknown.
+
+    There is one allowance for records and one for other transactions. Returns the higher of the two percentages.
+    """
+    if allowance is None:
+        return None
+    return f"{max(100 * use['used_bytes'] // use['limit_bytes'] for use in allowance.values())} %"
+
+
+def _describe_last_vote(key_id: str, last_votes: dict[str, int | None]) -> str:
+    """Return text that says whether a producer has voted recently.
+
+    last_votes: for each producer in the voting set, the highest block for which it voted; None if no vote was seen.
+    """
+    if key_id not in last_votes:
+        return "not yet"
+    last = last_votes[key_id]
+    if last is None:
+        return "none seen yet"
+    newest = max(height for height in last_votes.values() if height is not None)
+    return f"silent since block {last + 1:,}" if newest - last > SILENT_BLOCKS else "yes"
+
+
+def _key_row(key: dict[str, Any]) -> dict[str, Any]:
+    return {"key": key["key_id"], "roles": "+".join(key["roles"]), "standing": key["standing"]}
+
+
+def _list_members(producers: list[dict[str, Any]]) -> str:
+    return ", ".join(one["member_id"] for one in producers)

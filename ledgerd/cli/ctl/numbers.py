@@ -1,0 +1,210 @@
+"""``ledgerctl numbers``: changes which numbers a member serves, where it accepts calls, and its warnings about numbers.
+
+Source: docs/numbers.md, "Telephone numbers on the chain".
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Annotated, Any
+
+import typer
+
+from ledger.errors import ConfigError, EncodingError
+from ledger.number_entries import CallCapacity, InterconnectionPoint, WarningReason
+from ledger.readable_json import from_readable
+from ledger.state.numbering import PREFIXES_MAX, AnnouncingChange, Grant, InterconnectionChange, WarningChange
+from ledger.transaction import Kind
+from ledgerd.calls.prefixes import format_prefix, parse_prefix
+from ledgerd.cli.common.command_groups import command_group
+from ledgerd.cli.common.formatting import format_time
+from ledgerd.cli.ctl.govern import MemberArgument, validate_payload
+from ledgerd.cli.ctl.number_certificates import certificate, revoke_certificate
+from ledgerd.cli.ctl.number_lists import REASONS, list_numbers, lookup
+from ledgerd.cli.ctl.signing import Change, SubmitKeyOptions, signing_command
+from ledgerd.remote.governance import TransactionSubmitter
+from ledgerd.setup.founding import DAY_MS
+
+numbers_app = command_group("Show and change who serves which telephone numbers.")
+
+PrefixesArgument = Annotated[
+    list[str],
+    typer.Argument(metavar="PREFIX...", help="First digits with the country code, such as +4420; all: every number."),
+]
+
+
+@numbers_app.command()
+@signing_command
+def grant(member: MemberArgument, prefixes: PrefixesArgument) -> Change:
+    """Grant a range of numbers to a member: it then serves all that begin with these digits.
+
+    The member that holds the range with the next shorter prefix decides this alone. Otherwise members with two thirds
+    of the weight have to run the same command within 30 days.
+    """
+    return _assign_ranges(parse_prefixes(prefixes), member)
+
+
+@numbers_app.command()
+@signing_command
+def release(prefixes: PrefixesArgument) -> Change:
+    """Give up a range, or take back one that you granted.
+
+    Its numbers then belong to the range with the next shorter prefix.
+    """
+    return _assign_ranges(parse_prefixes(prefixes), None)
+
+
+def _assign_ranges(prefixes: list[str], member: str | None) -> Change:
+    def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
+        return grant_status_lines(signer, prefixes, member, height)
+
+    return Change(Kind.GRANT, validate_payload(Grant(prefixes, member)), effect)
+
+
+def grant_status_lines(signer: TransactionSubmitter, prefixes: list[str], member: str | None, height: int) -> list[str]:
+    """Return text that says which numbers ``member`` now serves, and which of ``prefixes`` still need approvals.
+
+    member: None if the numbers were released. height: the block from which the change counts.
+    """
+    wishes = [one for one in signer.get("/v1/numbers/wishes")["wishes"] if one["member_id"] == member]
+    waiting = {one["prefix"]: one for one in wishes if one["prefix"] in prefixes}
+    done = [prefix for prefix in prefixes if prefix not in waiting]
+    lines = []
+    if done and member is not None:
+        lines.append(f"From height {height} on {member} serves {format_prefixes(done)}")
+    elif done:
+        lines.append(f"From height {height} on there is no range {format_prefixes(done)}: the next shorter one counts")
+    if not waiting:
+        return lines
+    count = len(signer.get("/v1/members")["members"])
+    for by in dict.fromkeys(tuple(one["wanted_by"]) for one in waiting.values()):
+        these = [one for one in waiting.values() if tuple(one["wanted_by"]) == by]
+        numbers, until_ms = format_prefixes([one["prefix"] for one in these]), min(one["until_ms"] for one in these)
+        who = f"{len(by)} of {count} members want{'s' if len(by) == 1 else ''}"
+        weight = f"weight {these[0]['weight']} of the {these[0]['weight_needed']} needed"
+        lines.append(f"{who} {member or 'nobody'} to serve {numbers}: {', '.join(by)}, {weight}")
+        lines.append(f"It counts until {format_time(until_ms)}")
+    command = f"grant {member}" if member is not None else "release"
+    spelled = " ".join(f"+{prefix}" if prefix else "all" for prefix in waiting)
+    return [*lines, f"Others say so with: ledgerctl numbers {command} {spelled}"]
+
+
+@numbers_app.command()
+@signing_command
+def announce(
+    prefixes: PrefixesArgument, stop: Annotated[bool, typer.Option("--stop", help="Withdraw this promise.")] = False
+) -> Change:
+    """Promise that your proxies announce every call from these numbers.
+
+    Other carriers may then refuse calls from these numbers that were not announced. See docs/calls.md.
+    """
+    wanted = parse_prefixes(prefixes)
+
+    def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
+        if stop:
+            return [
+                f"From height {height} on {signer.member_id} need not announce calls from {format_prefixes(wanted)}"
+            ]
+        return [
+            f"From height {height} on {signer.member_id} announces every call from {format_prefixes(wanted)}",
+            "Calls that your proxies do not announce count as forged: other carriers may refuse them",
+        ]
+
+    return Change(Kind.ANNOUNCING, validate_payload(AnnouncingChange(wanted, 0 if stop else 1)), effect)
+
+
+@numbers_app.command()
+@signing_command
+def points(
+    name: Annotated[str, typer.Argument(help="Your name for the point of interconnection, such as lon-1.")],
+    address: Annotated[str, typer.Argument(help="Where it takes calls, such as sip:gw1.example.net:5060.")] = "",
+    zone: Annotated[str, typer.Option(help="Where its electricity comes from, such as GB or US-CA.")] = "",
+    calls: Annotated[int, typer.Option(min=1, help="Roughly how many calls it can take at the same time.")] = 100,
+    remove: Annotated[bool, typer.Option("--remove", help="Remove this point.")] = False,
+) -> Change:
+    """Add, change or remove a point of interconnection, where you take calls. Your other points stay."""
+    if remove == bool(address):
+        raise ConfigError("say where it takes calls, or --remove", where="ADDRESS", expected="sip:HOST[:PORT]")
+    if address and not address.lower().startswith(("sip:", "sips:")):
+        address = f"sip:{address}"
+
+    def payload(signer: TransactionSubmitter) -> InterconnectionChange:
+        present = signer.get("/v1/numbers/points")["points"].get(signer.member_id, [])
+        left = {one["name"]: from_readable(one, InterconnectionPoint) for one in present}
+        if remove and name not in left:
+            raise ConfigError("no such point", where="NAME", expected=", ".join(left) or "none is known", actual=name)
+        left.pop(name, None)
+        if address:
+            left[name] = InterconnectionPoint(name, address, zone, capacity_class(calls))
+        made: InterconnectionChange = validate_payload(InterconnectionChange([left[one] for one in sorted(left)]))
+        return made
+
+    def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
+        what = f"takes calls at {address}" if address else f"takes no calls at {name}"
+        return [f"From height {height} on {signer.member_id} {what}; all points: ledgerctl numbers list"]
+
+    return Change(Kind.POINTS, payload, effect)
+
+
+def capacity_class(calls: int) -> Any:
+    """Return the order of magnitude of a number of simultaneous calls, from tens to ten thousands."""
+    return CallCapacity(min(max(len(str(calls)) - 1, CallCapacity.TENS), CallCapacity.TEN_THOUSANDS))
+
+
+def _warn(
+    prefix: Annotated[str, typer.Argument(help="First digits with the country code, such as +4420.")],
+    reason: Annotated[str, typer.Argument(help=" | ".join(REASONS))],
+    days: Annotated[int, typer.Option(min=1, max=30, help="How many days the warning holds.")] = 7,
+    withdraw: Annotated[bool, typer.Option("--withdraw", help="Withdraw the warning.")] = False,
+) -> Change:
+    """Warn other members of numbers. Their proxies get the warning with each call from such a number."""
+    spelled = reason.lower().replace("_", "-")
+    if spelled not in REASONS:
+        raise ConfigError("not a reason", where="REASON", expected=" | ".join(REASONS), actual=reason)
+    (wanted,) = parse_prefixes([prefix])
+    # 30 s less than the maximum, because block time may be behind this clock.
+    until_ms = None if withdraw else time.time_ns() // 1_000_000 + min(days * DAY_MS, 30 * DAY_MS - 30_000)
+
+    def effect(signer: TransactionSubmitter, _tx_id: str, _height: int) -> list[str]:
+        if until_ms is None:
+            return [f"{signer.member_id} warns no longer of {format_prefix(wanted)}: {spelled}"]
+        return [
+            f"{signer.member_id} warns of {format_prefix(wanted)} until {format_time(until_ms)}: {REASONS[spelled]}"
+        ]
+
+    code = WarningReason[spelled.replace("-", "_").upper()]
+    return Change(Kind.WARNING, WarningChange(wanted, code, until_ms), effect)
+
+
+def parse_prefixes(texts: list[str]) -> list[str]:
+    """Parse number prefixes; return them sorted and unique. Raises ConfigError."""
+    found = set()
+    for text in texts:
+        try:
+            found.add(parse_prefix(text))
+        except EncodingError as error:
+            raise ConfigError(
+                error.what, where="PREFIX", expected=error.expected, actual=text, hint=error.hint
+            ) from None
+    if len(found) > PREFIXES_MAX:
+        hint = f"With a file of them, one a line: xargs -n {PREFIXES_MAX} ledgerctl numbers ... < FILE"
+        expected = f"at most {PREFIXES_MAX}"
+        raise ConfigError(
+            "too many for one transaction", where="PREFIX", expected=expected, actual=len(found), hint=hint
+        )
+    return sorted(found)
+
+
+def format_prefixes(prefixes: list[str]) -> str:
+    """Return up to ten prefixes as one line, with the number of further ones."""
+    first = ", ".join(format_prefix(prefix) for prefix in prefixes[:10])
+    return first if len(prefixes) <= 10 else f"{first} and {len(prefixes) - 10} more"
+
+
+numbers_app.command("warn")(signing_command(_warn, SubmitKeyOptions))
+numbers_app.command("list")(list_numbers)
+numbers_app.command("lookup")(lookup)
+numbers_app.command("who", hidden=True)(lookup)
+numbers_app.command("certificate")(certificate)
+numbers_app.command("revoke-certificate")(revoke_certificate)
+numbers_app.command("card", hidden=True)(certificate)

@@ -1,0 +1,141 @@
+"""``ledgerctl records --number`` and ``--call-id``: finds this carrier's calls by phone number or Call-ID."""
+
+from __future__ import annotations
+
+import json
+import sys
+from typing import Any
+
+import typer
+
+from ledger.errors import ConfigError
+from ledgerd.cli.common.formatting import format_time, mos_of_record
+from ledgerd.cli.common.output import print_json, print_rows, write_new_file
+from ledgerd.remote import Client
+
+SUPPORTED_FILTERS = ("number", "call_id", "from", "until")
+RECORDS_MAX = 50
+"""Maximum number of records to show: as many as a node returns at once."""
+SHOWN_FIELDS = ("caller", "callee", "call_id")
+ORDERS = ("newest", "oldest", "worst")
+
+
+def print_own_calls(
+    client: Client,
+    query: dict[str, str],
+    *,
+    order: str,
+    limit: int,
+    receipt: str,
+    as_json: bool,
+    agent: Client | None = None,
+) -> None:
+    """Find and print this carrier's calls, and write a receipt if there is only one. Raises ApiFault, ConfigError.
+
+    receipt: path of the file for the receipt; empty: none. agent: the agent whose vault has the calls; without it, the
+    node is searched.
+    """
+    for name in query:
+        if name not in SUPPORTED_FILTERS:
+            option = f"--{name.replace('_', '-')}"
+            raise ConfigError(
+                "goes without --number and --call-id", where=option, hint="With these: --from and --until"
+            )
+    if order not in ORDERS:
+        raise ConfigError("not an order", where="--order", expected=" | ".join(ORDERS), actual=order)
+    # All users of the machine can see the command line, so "-" reads a line of standard input.
+    search = {name: sys.stdin.readline().strip() if value == "-" else value for name, value in query.items()}
+    answer = _search_node(client, search) if agent is None else _search_agent(client, agent, search)
+    # A Call-ID belongs to one call, so the order does not matter.
+    if answer["has_more"] and order != "newest" and "number" in search:
+        raise ConfigError(
+            f"too many calls to tell which is the {order}",
+            where="--order",
+            expected=f"at most {RECORDS_MAX}",
+            hint="Say more exactly when it was, with --from and --until",
+        )
+    found = sort_records(answer["records"], order)
+    records = answer["records"] = found[:limit]
+    answer["has_more"] = answer["has_more"] or len(found) > limit
+    if as_json:
+        print_json(answer)
+    else:
+        print_rows([_table_row(record) for record in records], empty="no such call of this carrier is on the ledger")
+        if answer["has_more"]:
+            typer.echo(f"There are {'older ones: say --until' if order == 'newest' else 'more: say --limit'}", err=True)
+    if not receipt:
+        return
+    if len(records) != 1:
+        hint = "Say more exactly when it was, or: ledgerctl receipt TXID/INDEX" if records else ""
+        raise ConfigError("a receipt is of one record", where="--receipt", actual=f"{len(records)} records", hint=hint)
+    place = f"{records[0]['tx_id']}/{records[0]['index']}"
+    write_new_file(receipt, client.get_bytes(f"/v1/records/{place}/receipt"), force=False)
+    typer.echo(f"{receipt}: check it with: ledger-verify receipt {receipt} --genesis genesis.json", err=True)
+
+
+def sort_records(records: list[dict[str, Any]], order: str) -> list[dict[str, Any]]:
+    """Sort records by one of ORDERS. The order ``worst`` leaves out records without a MOS."""
+    if order == "worst":
+        ratings = [(rating, found) for found in records if (rating := mos_of_record(found["record"])) is not None]
+        return [found for _, found in sorted(ratings, key=lambda each: each[0][1])]
+    # A vault returns the calls in the order in which it received them, not by time.
+    return sorted(records, key=lambda found: found["record"]["setup_ms"], reverse=order == "newest")
+
+
+def _post_search(client: Client, search: dict[str, str]) -> dict[str, Any]:
+    body = json.dumps(search).encode()
+    answer: dict[str, Any] = client.post("/v1/records/find", body, content_type="application/json")
+    return answer
+
+
+def _search_node(client: Client, search: dict[str, str]) -> dict[str, Any]:
+    """Search a node's calls, further back with each request until some are found. Raises ApiFault."""
+    while True:
+        answer = _post_search(client, search)
+        back_to_ms = answer["looked_back_to_ms"]
+        if answer["records"] or back_to_ms is None:
+            return answer
+        typer.echo(f"none since {format_time(back_to_ms)}; looking further back ...", err=True)
+        search = {**search, "until": str(back_to_ms)}
+
+
+def _search_agent(client: Client, agent: Client, search: dict[str, str]) -> dict[str, Any]:
+    """Search an agent's calls, and fetch their records from the node. Raises ApiFault."""
+    from ledgerd.api.records.filters import read_time_ms
+
+    from_ms, until_ms = (read_time_ms(name, search[name]) if name in search else None for name in ("from", "until"))
+    records: list[dict[str, Any]] = []
+    while True:
+        answer = _post_search(agent, search)
+        for call in answer["calls"]:
+            if call["tx_id"] is None:
+                # The record is not on the ledger yet.
+                continue
+            record = client.record(call["tx_id"], call["index"])
+            setup_ms = record["record"]["setup_ms"]
+            if (from_ms is None or setup_ms >= from_ms) and (until_ms is None or setup_ms < until_ms):
+                records.append({**record, "private": call["private"]})
+        if answer["calls"] and "number" not in search:
+            # A Call-ID belongs to one call.
+            return {"records": records, "has_more": False}
+        if not answer["has_more"] or len(records) >= RECORDS_MAX:
+            return {"records": records, "has_more": answer["has_more"]}
+        if not records and "after" not in search:
+            typer.echo("not among the newest calls; looking further back ...", err=True)
+        search = {**search, "after": answer["after"]}
+
+
+def _table_row(document: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields of a record that fit into a table row."""
+    record, private = document["record"], document.get("private") or {}
+    talk_ms = record["end_ms"] - record["answer_ms"] if record["answer_ms"] else 0
+    rating = mos_of_record(record)
+    return {
+        "set up": format_time(record["setup_ms"]),
+        **{name: private.get(name, {}).get("value", "forgotten") for name in SHOWN_FIELDS},
+        "sip": record["sip_code"],
+        "talk_s": f"{talk_ms / 1000:.1f}",
+        "mos": f"{rating[1] / 1000:.2f}" if rating else None,
+        "state": document["promise"]["state"],
+        "record": f"{document['tx_id']}/{document['index']}",
+    }

@@ -1,0 +1,140 @@
+"""``ledgerctl records``: searches final records."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, fields, replace
+from typing import Annotated, Any, Final
+from urllib.parse import urlencode
+
+import typer
+
+from ledger.errors import ConfigError
+from ledgerd.cli.common.formatting import format_significant, format_time
+from ledgerd.cli.common.options import PrivateQueryOptions, expand_option_classes
+from ledgerd.cli.common.output import print_rows, warn_if_incomplete
+from ledgerd.cli.ctl.own_calls import print_own_calls
+from ledgerd.remote import Client
+
+PAGE_RECORDS: Final = 1_000
+"""Maximum number of records in a node's answer."""
+
+
+@dataclass(frozen=True, slots=True)
+class Filters:
+    """The options that filter records."""
+
+    from_: Annotated[
+        str, typer.Option("--from", metavar="TIME", help="Calls since this time: 2026-11-21 or 2026-11-21T18:30Z.")
+    ] = ""
+    until: Annotated[str, typer.Option(metavar="TIME", help="Calls before this time.")] = ""
+    carrier: Annotated[str, typer.Option(metavar="NAME", help="Carrier that recorded the call.")] = ""
+    service: Annotated[
+        str, typer.Option(metavar="KIND", help="voice, video, conference, webrtc, emergency, streaming.")
+    ] = ""
+    leg: Annotated[str, typer.Option(metavar="LEG", help="originating, terminating or transit.")] = ""
+    sip: Annotated[str, typer.Option(metavar="CODE", help="Final SIP response: 486, or 4xx for a class.")] = ""
+    zone: Annotated[str, typer.Option(metavar="ZONE", help="Grid zone: GB, US-CA.")] = ""
+    codec: Annotated[str, typer.Option(metavar="NAME", help="Codec: PCMA, opus.")] = ""
+    mos_method: Annotated[
+        str,
+        typer.Option(metavar="METHOD", help="How the MOS was calculated: g107, rtpengine_10; none: calls without MOS."),
+    ] = ""
+    mos_above: Annotated[str, typer.Option(metavar="MOS", help="Calls with a higher MOS.")] = ""
+    mos_below: Annotated[str, typer.Option(metavar="MOS", help="Calls with a lower MOS.")] = ""
+    talk_above: Annotated[str, typer.Option(metavar="SECONDS", help="Calls with more talk time.")] = ""
+    talk_below: Annotated[str, typer.Option(metavar="SECONDS", help="Calls with less talk time.")] = ""
+    energy_above: Annotated[str, typer.Option(metavar="WH", help="Calls that used more, in watt-hours.")] = ""
+    energy_below: Annotated[str, typer.Option(metavar="WH", help="Calls that used less.")] = ""
+    counts: Annotated[
+        str,
+        typer.Option(
+            metavar="WHICH", help="yes | no | any: whether a record counts; duplicates do not. [default: yes]"
+        ),
+    ] = ""
+
+    def query(self, **more: str) -> dict[str, str]:
+        """Return these filters as parameters of the API, with ``more`` added."""
+        given = {each.name.rstrip("_"): getattr(self, each.name) for each in fields(self)}
+        return {name: value for name, value in (given | more).items() if value}
+
+
+@expand_option_classes
+def records(
+    filters: Filters,
+    node: PrivateQueryOptions,
+    number: Annotated[
+        str,
+        typer.Option(
+            metavar="NUMBER", help="Find this carrier's calls of a phone number; -: read it from standard input."
+        ),
+    ] = "",
+    call_id: Annotated[str, typer.Option(metavar="CALL_ID", help="Find this carrier's call with this Call-ID.")] = "",
+    agent: Annotated[
+        str, typer.Option(metavar="URL", help="With --number or --call-id: the agent that received the calls.")
+    ] = "",
+    receipt: Annotated[
+        str,
+        typer.Option(metavar="FILE", help="With --number or --call-id: also write the call's receipt to this file."),
+    ] = "",
+    order: Annotated[str, typer.Option(metavar="ORDER", help="newest, oldest, or worst (MOS) first.")] = "newest",
+    limit: Annotated[int, typer.Option(min=1, help="Maximum number of records.")] = 100,
+    page: Annotated[str, typer.Option(metavar="PAGE", help="Continue a search: the value that it printed.")] = "",
+) -> None:
+    """Search final records by time, carrier, SIP response, quality, energy and more.
+
+    Example: ledgerctl records --from 2026-11-21 --sip 4xx --order worst
+
+    A record is shown if all filters match. --number and --call-id find calls that this node received itself, and need a
+    token of role private.
+    """
+    query = filters.query(page=page, number=number, call_id=call_id)
+    if number or call_id:
+        # The token is for the agent. The node needs none, because it only returns public records then.
+        vault = replace(node, url=agent).client() if agent else None
+        client = Client(node.url) if agent else node.client()
+        print_own_calls(client, query, order=order, limit=limit, receipt=receipt, as_json=node.as_json, agent=vault)
+        return
+    if receipt or agent:
+        option = "--receipt" if receipt else "--agent"
+        raise ConfigError("goes with --number or --call-id", where=option, hint="Or: ledgerctl receipt TXID/INDEX")
+    query["order"] = order
+    answer = node.return_or_print_json(fetch_records(Client(node.url), query, limit))
+    print_rows([_table_row(record) for record in answer["records"]], empty="no records match these filters")
+    if answer["next_page"]:
+        typer.echo(f"There are more: the same again with --page {answer['next_page']}, or --limit", err=True)
+    if not page:
+        warn_if_incomplete(answer)
+
+
+def fetch_records(client: Client, query: dict[str, str], limit: int) -> dict[str, Any]:
+    """Return up to ``limit`` records as one page. Raises ApiFault."""
+    found: list[Any] = []
+    while True:
+        part = {**query, "limit": str(min(limit - len(found), PAGE_RECORDS))}
+        answer = client.get(f"/v1/records?{urlencode(part)}")
+        found += answer["records"]
+        if not answer["next_page"] or len(found) >= limit:
+            return {**answer, "records": found}
+        query = {**query, "page": answer["next_page"]}
+
+
+def _table_row(record: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields of a record that fit into a table row."""
+    talk_ms = record["end_ms"] - record["answer_ms"] if record["answer_ms"] else 0
+    # Older nodes do not know streaming sessions, and lack this column.
+    mos_milli = record["mos_milli"] or record.get("stream_mos_milli")
+    energy_mj = (
+        None if record["device_mj"] is None else sum(record[f"{part}_mj"] for part in ("device", "network", "server"))
+    )
+    return {
+        "set up": format_time(record["setup_ms"]),
+        "carrier": record["member_id"],
+        "leg": record["leg"],
+        "sip": record["sip_code"],
+        "talk_s": f"{talk_ms / 1000:.1f}",
+        "mos": None if mos_milli is None else f"{mos_milli / 1000:.2f}",
+        "zone": record["grid_zone"],
+        "wh": None if energy_mj is None else format_significant(energy_mj / 3_600_000),
+        **({} if record["counts"] else {"counts": False}),
+        "record": f"{record['tx_id']}/{record['index']}",
+    }

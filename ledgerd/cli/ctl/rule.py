@@ -1,0 +1,134 @@
+"""``ledgerctl rule check | try | propose | drop``: members write rules of their own.
+
+Source: docs/members.md, "Write a rule".
+"""
+
+from __future__ import annotations
+
+import re
+from difflib import get_close_matches
+from typing import Annotated, Final
+
+import typer
+
+from ledger.codec import decode, encode
+from ledger.errors import ConfigError, EncodingError
+from ledger.rules.written_rule_compiler import FIELDS, RuleNode, parse_rule
+from ledger.state_entries import RuleEffect, WrittenRule
+from ledgerd.cli.common.command_groups import command_group
+from ledgerd.cli.common.options import expand_option_classes
+from ledgerd.cli.ctl.signing import GovernanceOptions, KeyFile
+from ledgerd.cli.ctl.upgrade import DAY_MS, approve_decision, print_trial
+from ledgerd.remote.decision_text import DEEDS, rule_text
+from ledgerd.remote.decisions import RuleChangeRequest, make_decision
+from ledgerd.remote.rule_trial import WrittenRuleCheck, try_rules
+
+rule_app = command_group("Write rules for calls, and have members decide.")
+
+RuleText = Annotated[
+    str, typer.Argument(metavar="RULE", help="Condition for the calls to refuse, such as 'sip_code == 200'.")
+]
+Flag = Annotated[bool, typer.Option("--flag", help="Flag these calls instead of refusing them.")]
+RuleName = Annotated[str, typer.Argument(metavar="NAME", help="Name of the rule: a-z, 0-9, dot, _ and -.")]
+ARGUMENTS: Final = {"name": "NAME", "text": "RULE"}
+WORDS: Final = ("and", "or", "not")
+WRONG_OPERATORS: Final = {"=": "==", "&&": "and", "||": "or", "!": "not", "/": "//", "'": '"'}
+"""Operators of other languages, each with the operator that rules use instead."""
+
+
+def _parse_rule(name: str, text: str, *, is_flag: bool) -> WrittenRule:
+    """Return a rule, checked as every node does. Raises ConfigError with what to do about a mistake."""
+    try:
+        rule = decode(encode(WrittenRule(name, RuleEffect.FLAG if is_flag else RuleEffect.REFUSE, text)), WrittenRule)
+        root = parse_rule(rule.text)
+    except EncodingError as error:
+        where = ARGUMENTS.get(error.where, error.where)
+        hint = "" if where == "NAME" else _mistake_hint(text)
+        raise ConfigError(error.what, where=where, expected=error.expected, actual=error.actual, hint=hint) from None
+    if _lacks_answer_check(root):
+        typer.echo(
+            'note: answer_ms is 0 for a call that nobody answered; add "answer_ms > 0 and" for answered calls alone',
+            err=True,
+        )
+    return rule
+
+
+def _mistake_hint(text: str) -> str:
+    """Return a hint on how to correct a rule with a mistake."""
+    bare = re.sub('"[^"]*"', "", text)
+    wrong_operator = re.search(r"&&|\|\||(?<![=!<>])=(?!=)|!(?!=)|(?<!/)/(?!/)|'", bare)
+    if wrong_operator is not None:
+        return f"Write {WRONG_OPERATORS[wrong_operator[0]]} instead of {wrong_operator[0]}"
+    for word in re.findall(r"[A-Za-z_][\w.]*", bare):
+        close = get_close_matches(word.lower(), (*WORDS, *FIELDS), 1)
+        if close and close[0] != word:
+            return f"Write {close[0]} instead of {word}"
+    return 'docs/rules.md, "Written rules", shows how to write one, and where the fields are'
+
+
+def _lacks_answer_check(root: RuleNode) -> bool:
+    """Return whether a rule uses ``answer_ms`` without checking that it is not 0, as it is for unanswered calls."""
+    nodes = [root]
+    for node in nodes:
+        nodes += node.parts
+    signs = {node.is_condition for node in nodes if any(part.value == "answer_ms" for part in node.parts)}
+    return signs == {False}
+
+
+@rule_app.command("check")
+def check(rule: RuleText, is_flag: Flag = False) -> None:
+    """Explain the meaning of a rule in words. Needs no node."""
+    found = _parse_rule("rule", rule, is_flag=is_flag)
+    typer.echo(f"A call is {DEEDS[found.verdict.name.lower()]} if {rule_text(parse_rule(found.text))}")
+
+
+@rule_app.command("try")
+@expand_option_classes
+def try_out(
+    rule: RuleText,
+    is_flag: Flag = False,
+    hours: Annotated[int, typer.Option(min=1, max=24 * 35, help="How many hours of records to try.")] = 24,
+    *,
+    at: GovernanceOptions,
+) -> None:
+    """List recent records that a rule would have refused or flagged."""
+    found = _parse_rule("rule", rule, is_flag=is_flag)
+    trial = try_rules(at.client(), WrittenRuleCheck(found), hours * 3_600_000)
+    print_trial(trial, DEEDS[found.verdict.name.lower()], as_json=at.as_json)
+
+
+@rule_app.command("propose")
+@expand_option_classes
+def propose(
+    name: RuleName,
+    rule: RuleText,
+    key: KeyFile,
+    is_flag: Flag = False,
+    after_days: Annotated[int, typer.Option(min=0, max=365, help="Days until it may take effect.")] = 7,
+    *,
+    at: GovernanceOptions,
+) -> None:
+    """Propose a rule. It replaces one of the same name.
+
+    Example: ledgerctl rule propose long-calls "end_ms - setup_ms > 14_400_000" --flag --key govern.pem
+    """
+    signer = at.signer(key)
+    wish = RuleChangeRequest(
+        0, "keep", (), after_days * DAY_MS, 30 * DAY_MS, (_parse_rule(name, rule, is_flag=is_flag),)
+    )
+    approve_decision(signer, make_decision(signer.get("/v1/decisions"), wish), as_json=at.as_json)
+
+
+@rule_app.command("drop")
+@expand_option_classes
+def drop(
+    name: RuleName,
+    key: KeyFile,
+    after_days: Annotated[int, typer.Option(min=0, max=365, help="Days until it may end.")] = 7,
+    *,
+    at: GovernanceOptions,
+) -> None:
+    """Propose to end a rule."""
+    signer = at.signer(key)
+    wish = RuleChangeRequest(0, "keep", (), after_days * DAY_MS, 30 * DAY_MS, (), (name,))
+    approve_decision(signer, make_decision(signer.get("/v1/decisions"), wish), as_json=at.as_json)

@@ -1,0 +1,231 @@
+"""``ledgerctl status``, ``show``, ``receipt`` and ``tail``: show a node's state, blocks, records and events."""
+
+from __future__ import annotations
+
+import json
+from typing import Annotated, Any
+
+import typer
+
+from ledger.errors import ConfigError, LedgerError
+from ledgerd.cli.common.command_groups import command_group
+from ledgerd.cli.common.formatting import (
+    add_readable_times,
+    describe_event,
+    describe_flag,
+    describe_totals,
+    format_time,
+    mos_of_record,
+)
+from ledgerd.cli.common.options import (
+    LOCAL_URL,
+    Json,
+    NodeAccessOptions,
+    NodeQueryOptions,
+    PrivateQueryOptions,
+    Urls,
+    choose_urls,
+    escape_path_part,
+    expand_option_classes,
+)
+from ledgerd.cli.common.output import (
+    print_columns,
+    print_error,
+    print_facts,
+    print_json,
+    print_line,
+    print_rows,
+    write_new_file,
+)
+from ledgerd.cli.ctl import members
+from ledgerd.remote import Client
+
+show_app = command_group("Show blocks, transactions, records and peers.")
+
+
+def status(
+    urls: Annotated[
+        list[str] | None,
+        typer.Argument(help=f"Nodes' APIs. [default: LEDGERCTL_URL, else {LOCAL_URL}]", show_default=False),
+    ] = None,
+    url: Urls = None,
+    as_json: Json = False,
+) -> None:
+    """Show whether nodes are in step, their last blocks, peers, pending records, clock and votes.
+
+    The exit status is 1 if a node does not answer.
+    """
+    found: dict[str, dict[str, Any]] = {}
+    asked = choose_urls(urls, url)
+    for one in asked:
+        try:
+            found[one] = Client(one).get("/v1/status")
+        except LedgerError as error:
+            print_error(error)
+    if as_json:
+        # Without addresses on the command line, the JSON has the one node's status itself, as with other commands.
+        print_json(found if urls or len(asked) > 1 else found.get(asked[0]))
+    elif found:
+        print_columns({one: add_readable_times(facts) for one, facts in found.items()})
+    if len(found) < len(set(asked)):
+        raise typer.Exit(1)
+
+
+@show_app.command()
+@expand_option_classes
+def head(node: NodeQueryOptions) -> None:
+    """Show the newest block, and the newest final one."""
+    print_facts(add_readable_times(node.get("/v1/head")))
+
+
+@show_app.command()
+@expand_option_classes
+def block(block: Annotated[str, typer.Argument(help="Height, or id in hex.")], node: NodeQueryOptions) -> None:
+    """Show a block: header, totals, and the transactions in it."""
+    answer = node.get(f"/v1/blocks/{escape_path_part(block)}")
+    transactions, totals = answer.pop("transactions"), answer["header"].pop("totals")
+    for bulky in ("certificate", "signature"):
+        answer.pop(bulky, None)
+    print_facts(add_readable_times(answer))
+    print_line(f"\n{describe_totals(totals)}\n")
+    print_rows([{"transaction": tx["tx_id"], "void": tx["void"]} for tx in transactions], empty="no transactions")
+
+
+@show_app.command()
+@expand_option_classes
+def tx(tx_id: Annotated[str, typer.Argument(help="Id in hex.")], node: NodeQueryOptions) -> None:
+    """Show a transaction: who signed it, its status, and its records or what it changes."""
+    answer = node.get(f"/v1/transactions/{escape_path_part(tx_id)}")
+    records, void, payload = answer.pop("records"), answer.pop("void"), answer.pop("payload")
+    print_facts(add_readable_times(answer))
+    print_line("")
+    if payload is not None:
+        print_json(payload)
+        return
+    rows = [_table_row(index, record, is_void=index in void) for index, record in enumerate(records)]
+    print_rows(rows, empty="no records")
+
+
+@show_app.command()
+@expand_option_classes
+def record(
+    place: Annotated[str, typer.Argument(metavar="TXID/INDEX", help="The record's place on the chain.")],
+    node: PrivateQueryOptions,
+    distance_km: Annotated[
+        int | None, typer.Option(min=0, help="Distance between the two ends, to flag delays that are too short for it.")
+    ] = None,
+) -> None:
+    """Show a record, its status and what is suspicious in it; with a token of role private, also its private fields.
+
+    A flagged record is valid. Its flags say where to look first when two carriers' figures differ.
+    """
+    from ledger.models.tables import CODECS
+
+    path = f"/v1/records/{parse_record_place(place)}"
+    answer = node.get(path if distance_km is None else f"{path}?distance_km={distance_km}")
+    flags = answer.pop("flags", [])
+    if codec := CODECS.get(answer["record"].get("codec")):
+        answer["record"]["codec"] = codec.name
+    if stream := answer["record"].get("stream"):
+        # Print each version of the video separately, numbered from 0.
+        stream["video"] = {str(place): version for place, version in enumerate(stream["video"])}
+    print_facts(add_readable_times(answer))
+    for flag in flags:
+        print_line(f"\n{describe_flag(flag)}")
+
+
+show_app.command()(members.producers)
+
+
+@show_app.command()
+@expand_option_classes
+def peers(node: NodeQueryOptions) -> None:
+    """Show which nodes are connected."""
+    print_rows(node.get("/v1/peers")["peers"], empty="no peers")
+
+
+@show_app.command()
+@expand_option_classes
+def genesis(node: NodeQueryOptions) -> None:
+    """Show how the chain was founded; with --json the genesis file itself."""
+    from ledger.genesis import genesis_from_json
+    from ledgerd.cli.ctl.genesis import print_genesis
+
+    where = f"{node.url}/v1/genesis"
+    body = node.client().get_bytes("/v1/genesis")
+    # The chain id is calculated from the file, not taken from the node.
+    found = genesis_from_json(body, where=where)
+    if node.as_json:
+        print_line(body.decode().rstrip())
+    else:
+        print_genesis(found, where)
+
+
+@expand_option_classes
+def receipt(
+    place: Annotated[str, typer.Argument(metavar="TXID/INDEX", help="The place of a final record on the chain.")],
+    node: NodeAccessOptions,
+    out: Annotated[str, typer.Option(help="File to write; - for standard output.")] = "-",
+    force: Annotated[bool, typer.Option(help="Replace an existing file.")] = False,
+    reveal: Annotated[
+        str, typer.Option("--reveal", metavar="FIELDS", help="Private fields to reveal: caller,call_id ... or all.")
+    ] = "",
+) -> None:
+    """Fetch the proof that a record is on the chain, for ledger-verify to check without a node.
+
+    --reveal adds private fields, each with its own proof, and needs a token of role private.
+    """
+    from ledgerd.audit.receipts.revealed_fields import parse_private_fields
+
+    path, client = f"/v1/records/{parse_record_place(place)}/receipt", Client(node.url)
+    if reveal:
+        parse_private_fields(reveal)
+        path, client = f"{path}?reveal={reveal}", node.client()
+    body = client.get_bytes(path)
+    if out == "-":
+        print_line(body.decode().rstrip())
+        return
+    write_new_file(out, body, force=force, is_private=bool(reveal))
+    if reveal:
+        typer.echo(f"{out} holds personal data: only its owner may read it here", err=True)
+    typer.echo(f"{out}: check it with: ledger-verify receipt {out} --genesis genesis.json", err=True)
+
+
+@expand_option_classes
+def tail(node: NodeQueryOptions) -> None:
+    """Print events as they happen, such as new and final blocks. Ctrl-C ends it."""
+    client = node.client()
+    try:
+        if not node.as_json:
+            final = client.get("/v1/head")["final"]["height"]
+            typer.echo(f"Block {final} is final. Waiting for the next one; Ctrl-C ends it.", err=True)
+        for event in client.events():
+            print_line(json.dumps(event) if node.as_json else describe_event(event))
+    except KeyboardInterrupt:
+        return
+
+
+def parse_record_place(text: str) -> str:
+    """Return a record's place on the chain, ``TXID/INDEX``, in the form that URLs need. Raises ConfigError."""
+    tx_id, _, index = text.partition("/")
+    if len(tx_id) != 64 or set(tx_id) - set("0123456789abcdef") or not index.isascii() or not index.isdigit():
+        expected = "64 hex digits, a slash, a number"
+        raise ConfigError("not the place of a record", where="TXID/INDEX", expected=expected, actual=text)
+    return f"{tx_id}/{int(index)}"
+
+
+def _table_row(index: int, record: dict[str, Any], *, is_void: bool) -> dict[str, Any]:
+    """Return the fields of a record that fit into a table row."""
+    energy, rating = record.get("energy"), mos_of_record(record)
+    talk_ms = record["end_ms"] - record["answer_ms"] if record["answer_ms"] else 0
+    return {
+        "index": index,
+        "counts": not is_void,
+        "ended": format_time(record["end_ms"]),
+        "leg": record["leg"],
+        "sip": record["sip_code"],
+        "talk_s": talk_ms // 1000,
+        "method": rating[0] if rating else None,
+        "mos": f"{rating[1] / 1000:.2f}" if rating else None,
+        "co2_ug": energy["co2_ug"] if energy else None,
+    }

@@ -1,0 +1,274 @@
+"""Commands that sign a transaction: their common options, and how the transaction is signed and submitted."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from functools import wraps
+from pathlib import Path
+from typing import Annotated, Any, ClassVar, Final, NamedTuple
+
+import typer
+
+from consensus.votes import faults_tolerated
+from ledger.codec import Wire, encode
+from ledger.errors import ConfigError
+from ledger.genesis import GENESIS_BYTES_MAX, VERSION_NEWEST, chain_id_of, genesis_from_json
+from ledger.readable_json import to_readable
+from ledger.state.protocol_versions import read_payload
+from ledger.transaction import Kind, Transaction, tx_id_of
+from ledgerd.cli.common.formatting import format_time
+from ledgerd.cli.common.options import (
+    Json,
+    Nodes,
+    Token,
+    TokenFile,
+    expand_option_classes,
+    make_clients,
+    set_parameters,
+    typer_parameters,
+    warn_unused_options,
+)
+from ledgerd.cli.common.output import print_facts, print_json, read_file, write_new_file
+from ledgerd.remote import Client
+from ledgerd.remote.governance import TransactionSubmitter, not_final_error
+from ledgerd.runtime.count_format import format_count
+from ledgerd.runtime.keyfile import read_key
+
+VALID_MINUTES: Final = 10
+VALID_MINUTES_MAX: Final = 24 * 60
+WAITS: Final = ("final", "stored")
+
+KeyFile = Annotated[
+    Path, typer.Option("--key", envvar="LEDGERCTL_KEY", help="PEM file of the govern key that signs.", readable=False)
+]
+SubmitKeyFile = Annotated[
+    Path, typer.Option("--key", envvar="LEDGERCTL_KEY", help="PEM file of the submit key that signs.", readable=False)
+]
+MemberName = Annotated[
+    str, typer.Option("--member", help="Member that the key belongs to. [default: as the node says]")
+]
+GenesisFile = Annotated[
+    Path | None,
+    typer.Option(
+        "--genesis", metavar="FILE", help="Genesis file of the chain, to sign without a node.", readable=False
+    ),
+]
+Out = Annotated[str, typer.Option(metavar="FILE", help="Write the signed transaction here instead of submitting it.")]
+DryRun = Annotated[bool, typer.Option("--dry-run", help="Show what would be signed; sign and send nothing.")]
+ValidMinutes = Annotated[
+    int | None,
+    typer.Option(
+        min=1,
+        max=VALID_MINUTES_MAX,
+        help="Minutes until the transaction expires. [default: 10; with --out 1440, the most]",
+    ),
+]
+Wait = Annotated[str, typer.Option(help="Wait until the transaction is: final | stored.")]
+Timeout = Annotated[int, typer.Option(help="Seconds to wait.", min=1)]
+
+
+class EffectOnElection(NamedTuple):
+    """What a transaction changes at the next election.
+
+    Attributes:
+        lost_candidates: the members or node keys that can no longer be elected.
+        seats: the new number of seats; 0 if it stays the same.
+    """
+
+    lost_candidates: Collection[str] = ()
+    seats: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """A transaction to be signed by a command.
+
+    Attributes:
+        payload: the payload, or a function that returns it after asking a node.
+        effect: called once the transaction is final, with its id and height; returns text that says what has changed.
+        at_election: returns what it changes at the next election.
+    """
+
+    kind: Kind
+    payload: Wire | Callable[[TransactionSubmitter], Wire]
+    effect: Callable[[TransactionSubmitter, str, int], list[str]]
+    at_election: Callable[[TransactionSubmitter], EffectOnElection] = lambda _signer: EffectOnElection()
+
+
+@dataclass(frozen=True, slots=True)
+class SigningOptions:
+    """The options of a command that signs a transaction with a govern key."""
+
+    role: ClassVar[str] = "govern"
+    """The role of the key that signs."""
+
+    key: KeyFile
+    node: Nodes = None
+    token: Token = ""
+    token_file: TokenFile = ""
+    as_member: MemberName = ""
+    genesis: GenesisFile = None
+    out: Out = ""
+    is_dry_run: DryRun = False
+    valid_minutes: ValidMinutes = None
+    wait: Wait = "final"
+    timeout: Timeout = 120
+    as_json: Json = False
+
+
+@dataclass(frozen=True, slots=True)
+class SubmitKeyOptions(SigningOptions):
+    """The options of a command that signs a transaction with a submit key."""
+
+    role: ClassVar[str] = "submit"
+
+    key: SubmitKeyFile
+
+
+@dataclass(frozen=True, slots=True)
+class GovernanceOptions:
+    """The options of a command about upgrades and rules."""
+
+    node: Nodes = None
+    token: Token = ""
+    token_file: TokenFile = ""
+    as_json: Json = False
+
+    def client(self) -> Client:
+        """Return a client for the first node. Raises ConfigError."""
+        return make_clients(self.node, self.token, self.token_file)[0]
+
+    def signer(self, key: Path) -> TransactionSubmitter:
+        """Return the client that signs with a govern key. Raises ConfigError."""
+        return open_signer(SigningOptions(key, self.node, self.token, self.token_file))
+
+
+def signing_command(make: Callable[..., Change], kind: type[SigningOptions] = SigningOptions) -> Callable[..., None]:
+    """Return a command that signs and submits the change returned by ``make``, and prints its effect.
+
+    make: takes the command's own arguments; its docstring is the command's help. kind: the options that are added.
+    """
+
+    @wraps(make)
+    def run(*, signing: SigningOptions, **options: Any) -> None:
+        sign_and_submit(open_signer(signing), make(**options), signing)
+
+    own = typer_parameters(make)
+    signing = inspect.Parameter("signing", inspect.Parameter.KEYWORD_ONLY, annotation=kind)
+    return expand_option_classes(set_parameters(run, [*own, signing]))
+
+
+def open_signer(options: SigningOptions) -> TransactionSubmitter:
+    """Return a client that signs and submits transactions with these options. Raises ConfigError."""
+    if options.wait not in WAITS:
+        raise ConfigError("not a status", where="--wait", expected=" | ".join(WAITS), actual=options.wait)
+    if options.is_dry_run:
+        warn_unused_options("--dry-run signs nothing", {"--out": options.out})
+    chain_id = None
+    if options.genesis is not None:
+        data = read_file(str(options.genesis), bytes_max=GENESIS_BYTES_MAX)
+        chain_id = chain_id_of(genesis_from_json(data, where=str(options.genesis)))
+        if options.out and not options.as_member:
+            raise ConfigError("without a node the member must be named", where="--member", expected="--member NAME")
+    clients = make_clients(options.node, options.token, options.token_file)
+    # Development keys, which everybody knows, are accepted: only development chains have them.
+    key, member_id = read_key(options.key, is_dev=True), options.as_member or None
+    return TransactionSubmitter(clients, key, chain_id=chain_id, member_id=member_id, role=options.role)
+
+
+def sign_and_submit(signer: TransactionSubmitter, change: Change, options: SigningOptions) -> None:
+    """Sign a change and submit it, or only show it, or write it to a file. Raises LedgerError if it is refused."""
+    payload = change.payload(signer) if callable(change.payload) else change.payload
+    if options.is_dry_run:
+        print_payload(signer, change.kind, payload, as_json=options.as_json)
+        return
+    if options.genesis is None and any(at_election := change.at_election(signer)):
+        confirm_weaker_chain(signer, at_election)
+    minutes = options.valid_minutes or (VALID_MINUTES_MAX if options.out else VALID_MINUTES)
+    transaction = signer.sign(change.kind, payload, lifetime_ms=minutes * 60_000)
+    if options.out:
+        write_new_file(options.out, encode(transaction), force=False)
+        print_file_and_expiry(transaction, options)
+        return
+    result = submit_and_follow(signer, transaction, options)
+    if result["state"] == "final":
+        result["effect"] = change.effect(signer, result["tx_id"], result["height"])
+    if options.as_json:
+        print_json(result)
+    else:
+        for line in result.get("effect", []):
+            typer.echo(line)
+
+
+def submit_and_follow(
+    signer: TransactionSubmitter, transaction: Transaction, options: SigningOptions
+) -> dict[str, Any]:
+    """Submit a transaction and wait for the status given by --wait; return its status."""
+    tx_id = tx_id_of(transaction.envelope).hex()
+    client = signer.submit(encode(transaction))
+    if not options.as_json:
+        typer.echo(f"{transaction.envelope.kind.name.lower()} {tx_id} stored by {client.url}")
+    if options.wait == "stored":
+        return {"tx_id": tx_id, "state": "stored", "height": None}
+    followed = signer.wait_until_final(client, transaction, timeout_s=options.timeout)
+    if followed.state != "final":
+        raise not_final_error(followed, tx_id, format_time(transaction.envelope.expires_ms))
+    if not options.as_json:
+        typer.echo(f"final at height {followed.height}")
+    # The node that reported the transaction as final is asked first about its effect.
+    signer.clients = [client, *(other for other in signer.clients if other is not client)]
+    return {"tx_id": tx_id, "state": followed.state, "height": followed.height}
+
+
+def print_payload(signer: TransactionSubmitter, kind: Kind, payload: Wire, *, as_json: bool) -> None:
+    """Print the payload that would be signed."""
+    item = encode(payload)
+    read_payload(kind, [item], signer.chain_id, version=VERSION_NEWEST)
+    document = {
+        "kind": kind.name.lower(),
+        "chain_id": signer.chain_id.hex(),
+        "member_id": signer.member_id,
+        "key_id": signer.key.key_id.hex(),
+        "payload": to_readable(payload),
+        "item": item.hex(),
+    }
+    if as_json:
+        print_json(document)
+        return
+    print_facts({name: value for name, value in document.items() if name not in {"payload", "item"}})
+    typer.echo("payload")
+    print_json(document["payload"])
+
+
+def print_file_and_expiry(transaction: Transaction, options: SigningOptions) -> None:
+    """Print the path of the signed transaction, and when it expires."""
+    envelope = transaction.envelope
+    tx_id = tx_id_of(envelope).hex()
+    if options.as_json:
+        print_json({"tx_id": tx_id, "file": options.out, "expires_ms": envelope.expires_ms})
+        return
+    typer.echo(f"{options.out}: {envelope.kind.name.lower()} {tx_id}, good until {format_time(envelope.expires_ms)}")
+    typer.echo(f"Submit it with: ledgerctl submit-transaction {options.out}")
+
+
+def confirm_weaker_chain(signer: TransactionSubmitter, change: EffectOnElection) -> None:
+    """Warn if the chain would tolerate fewer failures after a change, and on a terminal ask whether to go on.
+
+    If the user declines, the command ends.
+    """
+    candidates = [one for one in signer.get("/v1/candidates")["candidates"] if one["weight"] and not one["is_struck"]]
+    left = [one for one in candidates if not {one["member_id"], one["key_id"]} & set(change.lost_candidates)]
+    seats = signer.get("/v1/producers")["producer_count"]
+    before = max(0, faults_tolerated(min(seats, len(candidates))))
+    after = max(0, faults_tolerated(min(change.seats or seats, len(left))))
+    if after >= before:
+        return
+    lost = ", ".join(one["member_id"] for one in candidates if one not in left)
+    cause = f"without {lost} as a producer" if lost else f"with {format_count(change.seats, 'seat')}"
+    bears = format_count(after, "failure") if after else "no failure: one producer that is down stops finality for all"
+    typer.echo(f"Warning: {cause}, the chain bears {bears}. Otherwise it bears {before}", err=True)
+    if sys.stdin.isatty():
+        typer.confirm("Go on?", abort=True, err=True)

@@ -1,0 +1,127 @@
+"""``ledgerctl token``: manages access tokens of nodes and agents.
+
+Running programs check their token file every second, so changes need no restart.
+
+Source: docs/keys.md, "Tokens".
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+import typer
+
+from ledger.errors import ConfigError
+from ledgerd.cli.common.command_groups import command_group
+from ledgerd.cli.common.formatting import format_time
+from ledgerd.cli.common.options import Json
+from ledgerd.cli.common.output import print_json, print_line, print_rows
+from ledgerd.runtime.clock import now_ms, parse_time_ms
+from ledgerd.runtime.keyfile import EDITED_BYTES_MAX, ROLES, Token, edit_tokens, new_token, read_tokens
+from ledgerd.runtime.spelling import suggest_name
+
+token_app = command_group("Manage access tokens of a node or an agent.")
+File = Annotated[Path, typer.Option("--file", help="The tokens file of the node or agent.")]
+Name = Annotated[str, typer.Argument(help="Name of the token, as token list shows it.")]
+WHEN = "2027-03-31 (its beginning, UTC), or 2027-03-31T18:00:00"
+_ROLES = "\n".join(f"  {role:14} {allows}" for role, allows in ROLES.items())
+NEW_HELP = f"""Make a token and print it, this once: the file keeps only its SHA-256. It counts within a second.
+
+Example: ledgerctl token new kamailio-1 --role cdr --file tokens.json
+
+Give each system a token of its own, with the narrowest role that does its job:
+
+\b
+{_ROLES}
+"""
+
+
+@token_app.command("new", help=NEW_HELP)
+def new(
+    name: Annotated[str, typer.Argument(help="Name of the system that gets it, such as kamailio-1.")],
+    file: Annotated[Path, typer.Option(help="The tokens file of the node or agent; the token is added.")],
+    role: Annotated[list[str] | None, typer.Option(help="Role, see above; may be repeated. [default: submit]")] = None,
+    until: Annotated[str, typer.Option(help=f"When it expires: {WHEN}. [default: never]")] = "",
+) -> None:
+    """Make a token and print it."""
+    roles = list(dict.fromkeys(role or ["submit"]))
+    for one in roles:
+        if one not in ROLES:
+            raise ConfigError("unknown role", where="--role", expected=" | ".join(ROLES), actual=one)
+    ends_ms = _parse_expiry_time(until, "--until") if until else 0
+    with edit_tokens(file) as tokens:
+        if any(token.name == name for token in tokens):
+            raise ConfigError("there is a token of this name", where=f"{file}: {name}", hint="Choose another name")
+        text, token = new_token(name, roles, ends_ms)
+        tokens.append(token)
+    print_line(text)
+
+
+@token_app.command("list")
+def list_tokens(file: File, as_json: Json = False) -> None:
+    """List the names, roles and expiry times of all tokens. The tokens themselves cannot be shown."""
+    tokens = read_tokens(file, bytes_max=EDITED_BYTES_MAX)
+    if as_json:
+        facts = [{"name": one.name, "roles": one.roles, "ends_ms": one.ends_ms or None} for one in tokens]
+        print_json(
+            {"tokens": [{**fact, "has_ended": _has_ended(one)} for fact, one in zip(facts, tokens, strict=True)]}
+        )
+        return
+    rows = [
+        {
+            "name": one.name,
+            "roles": one.roles,
+            "ends": (format_time(one.ends_ms) if one.ends_ms else "never")
+            + (" (has ended)" if _has_ended(one) else ""),
+        }
+        for one in tokens
+    ]
+    print_rows(rows, empty="no tokens: nobody can write")
+
+
+@token_app.command("expire")
+@token_app.command("until", hidden=True)
+def expire(
+    name: Name, when: Annotated[str, typer.Argument(metavar="WHEN", help=f"{WHEN}, or never.")], file: File
+) -> None:
+    """Set when a token expires. The change counts within a second."""
+    ends_ms = 0 if when == "never" else _parse_expiry_time(when, "WHEN")
+    with edit_tokens(file) as tokens:
+        place = _find_token(tokens, name, file)
+        tokens[place] = msgspec.structs.replace(tokens[place], ends_ms=ends_ms)
+    print_line(f"{name} ends {format_time(ends_ms)}" if ends_ms else f"{name} does not end")
+
+
+@token_app.command("revoke")
+def revoke(name: Name, file: File) -> None:
+    """Delete a token from the file. It is refused within a second, and cannot be restored."""
+    with edit_tokens(file) as tokens:
+        del tokens[_find_token(tokens, name, file)]
+    print_line(f"{name} is revoked")
+
+
+def _has_ended(token: Token) -> bool:
+    return 0 < token.ends_ms <= now_ms()
+
+
+def _find_token(tokens: list[Token], name: str, file: Path) -> int:
+    """Return the index of the token with a name. Raises ConfigError, with the most similar name, if there is none."""
+    names = [token.name for token in tokens]
+    if name not in names:
+        expected = suggest_name(name, names) if names else ""
+        raise ConfigError("there is no token of this name", where=f"{file}: {name}", expected=expected)
+    return names.index(name)
+
+
+def _parse_expiry_time(text: str, where: str) -> int:
+    """Return an expiry time in UTC milliseconds. Raises ConfigError if it is invalid or past."""
+    try:
+        ends_ms = parse_time_ms(text)
+    except (ValueError, OverflowError):
+        raise ConfigError("not a time", where=where, expected=WHEN, actual=text) from None
+    if ends_ms <= now_ms():
+        hint = "To have a token refused at once: ledgerctl token revoke NAME --file FILE"
+        raise ConfigError("this time is past", where=where, actual=text, hint=hint)
+    return ends_ms

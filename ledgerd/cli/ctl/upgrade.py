@@ -1,0 +1,180 @@
+"""``ledgerctl upgrade propose | approve | withdraw | status | try``: members change the rules of their chain.
+
+Source: docs/members.md, "Change the rules".
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import Annotated, Any, Final
+
+import typer
+
+from ledger.state.decision import Decision
+from ledgerd.cli.common.command_groups import command_group
+from ledgerd.cli.common.formatting import format_time
+from ledgerd.cli.common.options import expand_option_classes
+from ledgerd.cli.common.output import print_json, print_line
+from ledgerd.cli.ctl.signing import EffectOnElection, GovernanceOptions, KeyFile, confirm_weaker_chain
+from ledgerd.remote.decision_text import describe_changes, rule_sentence
+from ledgerd.remote.decisions import RuleChangeRequest, find_decision, make_decision, submit_signature
+from ledgerd.remote.governance import TransactionSubmitter
+from ledgerd.remote.rule_trial import RuleTrial, rules_after, try_rules
+
+upgrade_app = command_group("Decide with the other members on the version, the rules and the parameters of the chain.")
+
+DAY_MS: Final = 86_400_000
+LATEST_MS: Final = 253_402_300_799_000
+"""The last second of the year 9999. It is shown instead of any later time, for which Python has no date."""
+DecisionId = Annotated[str, typer.Argument(metavar="ID", help="The decision's id, or its first characters.")]
+
+
+@upgrade_app.command("propose")
+@expand_option_classes
+def propose(
+    key: KeyFile,
+    version: Annotated[
+        int,
+        typer.Option(
+            help="Version of the protocol. [default: the newest that this program supports]", show_default=False
+        ),
+    ] = 0,
+    rules: Annotated[str, typer.Option(help="keep | newest: all rules and tables of this release.")] = "keep",
+    change: Annotated[
+        list[str] | None,
+        typer.Option("--set", metavar="NAME=VALUE", help="A parameter, as heartbeat_slots=120; may be repeated."),
+    ] = None,
+    after_days: Annotated[int, typer.Option(min=0, max=365, help="Days until it may take effect.")] = 7,
+    open_days: Annotated[int, typer.Option(min=1, max=365, help="Days during which it may then take effect.")] = 30,
+    *,
+    at: GovernanceOptions,
+) -> None:
+    """Propose another version, other rules or other parameters, and approve them.
+
+    Example: ledgerctl upgrade propose --set heartbeat_slots=120 --key govern.pem
+    """
+    signer = at.signer(key)
+    wish = RuleChangeRequest(version, rules, tuple(change or ()), after_days * DAY_MS, open_days * DAY_MS)
+    approve_decision(signer, make_decision(signer.get("/v1/decisions"), wish), as_json=at.as_json)
+
+
+@upgrade_app.command("approve")
+@expand_option_classes
+def approve(decision: DecisionId, key: KeyFile, *, at: GovernanceOptions) -> None:
+    """Approve another member's proposal."""
+    signer = at.signer(key)
+    found = signer.get("/v1/decisions")
+    wanted = find_decision(found, decision)
+    (left_behind,) = (one["not_able"] for one in found["decisions"] if one["decision_id"].startswith(decision.lower()))
+    if left_behind:
+        typer.echo(
+            f"Warning: not known to be able to follow this decision: the nodes of {', '.join(left_behind)}. They "
+            "run an earlier release, or are not connected. A node that cannot follow stops when the decision takes "
+            "effect, or goes on with a chain of its own: have it upgraded first",
+            err=True,
+        )
+        if sys.stdin.isatty():
+            typer.confirm("Approve it now?", abort=True, err=True)
+    approve_decision(signer, wanted, as_json=at.as_json)
+
+
+@upgrade_app.command("withdraw")
+@expand_option_classes
+def withdraw(decision: DecisionId, key: KeyFile, *, at: GovernanceOptions) -> None:
+    """Withdraw an approval for good: the same key cannot approve this decision again."""
+    signer = at.signer(key)
+    approve_decision(
+        signer, find_decision(signer.get("/v1/decisions"), decision), is_withdrawal=True, as_json=at.as_json
+    )
+
+
+def approve_decision(
+    signer: TransactionSubmitter, decision: Decision, *, as_json: bool, is_withdrawal: bool = False
+) -> None:
+    """Approve a decision, or withdraw an approval, and print the result."""
+    member_id = signer.member_id
+    if decision.parameters is not None and not is_withdrawal:
+        confirm_weaker_chain(signer, EffectOnElection(seats=decision.parameters.producer_count))
+    decision_id = submit_signature(signer, decision, is_withdrawal=is_withdrawal)
+    if as_json:
+        print_json({"decision_id": decision_id, "member_id": member_id, "is_withdrawal": is_withdrawal})
+        return
+    typer.echo(f"{member_id} {'no longer wants' if is_withdrawal else 'wants'} decision {decision_id}")
+    typer.echo("ledgerctl upgrade status shows who else does, and whose programs could carry it out")
+
+
+@upgrade_app.command("status")
+@expand_option_classes
+def status(at: GovernanceOptions) -> None:
+    """Show the version in force and open decisions: who approved them, and whose programs support them."""
+    found = at.client().get("/v1/decisions")
+    if at.as_json:
+        print_json(found)
+        return
+    for line in _version_lines(found):
+        print_line(line)
+    for one in found["decisions"]:
+        for line in _decision_lines(one, found):
+            print_line(line)
+    if not found["decisions"]:
+        typer.echo("No decision is open")
+    elif len(found["decisions"]) > 1:
+        typer.echo("\nOnce one of these takes effect, the others end: propose again what is still wanted")
+
+
+def _version_lines(state: dict[str, Any]) -> list[str]:
+    protocol = state["protocol"]
+    since = f" since height {protocol['height']}" if protocol["height"] else ""
+    return [
+        f"version {protocol['version']} of the protocol{since}; decisions carried out: {protocol['decisions']}",
+        *(rule_sentence(rule) for rule in state["written"]),
+    ]
+
+
+def _decision_lines(entry: dict[str, Any], state: dict[str, Any]) -> list[str]:
+    decision, parameters, at = entry["decision"], state["parameters"], state["at"]
+    weight = f"{entry['weight']} of {state['weight']}, {-(-2 * state['weight'] // 3)} are needed"
+    begin, end = (
+        format_time(
+            min(at["time_ms"] + (epoch * parameters["epoch_slots"] - at["slot"]) * parameters["slot_ms"], LATEST_MS)
+        )
+        for epoch in (decision["first_epoch"], decision["last_epoch"] + 1)
+    )
+    return [
+        "",
+        f"decision {entry['decision_id']}",
+        *(f"  changes       {change}" for change in describe_changes(decision, state)),
+        f"  takes effect  between {begin} and {end}; waits for {entry['waits_for']}",
+        f"  wanted by     {', '.join(entry['wanted_by'])}: {weight}",
+        f"  can follow    {', '.join(entry['able']) or 'nobody'}",
+        f"  cannot yet    {', '.join(entry['not_able']) or 'nobody'}",
+    ]
+
+
+@upgrade_app.command("try")
+@expand_option_classes
+def try_out(
+    decision: DecisionId,
+    hours: Annotated[int, typer.Option(min=1, max=24 * 35, help="How many hours of records to try.")] = 24,
+    *,
+    at: GovernanceOptions,
+) -> None:
+    """List recent records that the rules of a decision would have refused."""
+    client = at.client()
+    state = client.get("/v1/decisions")
+    print_trial(
+        try_rules(client, rules_after(find_decision(state, decision), state), hours * 3_600_000), as_json=at.as_json
+    )
+
+
+def print_trial(trial: RuleTrial, deed: str = "refused", *, as_json: bool) -> None:
+    """Print the records that the new rules would have refused; end with status 1 if there are any.
+
+    deed: what happens to these records, for the text: ``refused`` or ``marked``.
+    """
+    if as_json:
+        print_json(trial.to_json())
+    else:
+        for line in trial.to_lines(deed):
+            typer.echo(line)
+    raise typer.Exit(1 if trial.refused else 0)

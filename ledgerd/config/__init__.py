@@ -1,0 +1,1 @@
+"""The options of nodes and agents: their definitions, how values are parsed, and reloading."""

@@ -1,0 +1,419 @@
+"""The configuration options of nodes and agents: as flags, in a TOML file, and in the environment.
+
+Flags take precedence over the environment, then the file, then the defaults.
+
+Source: docs/configuration.md, "Options"; of the agent docs/agent.md, "Options".
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, fields
+from ipaddress import IPv4Network, IPv6Network, ip_network
+from pathlib import Path
+from typing import Any, Final, TypeVar
+from urllib.parse import urlsplit
+
+from ledger.cdr import Leg, Service
+from ledger.errors import ConfigError
+from ledger.number_entries import WarningReason
+from ledgerd.cdr.databases.address import DatabaseAddress, is_database_address, parse_database_address
+from ledgerd.config.option_values import (
+    DAY_MS,
+    option,
+    parse_bool,
+    parse_choice,
+    parse_choices,
+    parse_count,
+    parse_country_code,
+    parse_duration,
+    parse_key_ids,
+    parse_list,
+    parse_networks,
+    parse_path,
+    parse_table,
+    parse_tables,
+    parse_text,
+)
+from ledgerd.config.renamed_options import RENAMED_AGENT_OPTIONS, RENAMED_NODE_OPTIONS
+from ledgerd.kafka.topic_address import TopicAddress, is_topic_address, parse_topic_address
+from ledgerd.runtime.spelling import suggest_name
+from ledgerd.runtime.toml_tables import parse_toml, toml_text
+
+ENVIRONMENT_PREFIX = "LEDGERD_"
+AGENT_ENVIRONMENT_PREFIX = "LEDGER_AGENT_"
+_PEER = re.compile(r"wss?://[A-Za-z0-9.:\[\]_-]{1,200}")
+"""Addresses of peers, as ``ledger.genesis.Endpoint`` allows them."""
+
+Config = TypeVar("Config", "NodeConfig", "AgentConfig")
+
+
+@dataclass(frozen=True, slots=True)
+class Address:
+    """An address to listen on; port 0 means any free port."""
+
+    host: str
+    port: int
+
+    def __str__(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+    @property
+    def is_loopback(self) -> bool:
+        """Return whether the address can only be reached from this machine."""
+        return self.host in {"localhost", "::1"} or self.host.startswith("127.")
+
+
+def parse_address(value: Any, *, where: str) -> Address:
+    """Parse an address such as ``127.0.0.1:9090``. Raises ConfigError."""
+    text = parse_text(value, where=where)
+    try:
+        parts = urlsplit(f"//{text}")
+        host, port = parts.hostname, parts.port
+    except ValueError:
+        host = port = None
+    if not host or port is None or text != text.strip() or "/" in text:
+        raise ConfigError("not an address", where=where, expected="HOST:PORT, as 127.0.0.1:9090", actual=text)
+    return Address(host, port)
+
+
+def _parse_peer(text: str, *, where: str) -> str:
+    url = text.removesuffix("/")
+    try:
+        parts = urlsplit(url)
+        is_good = bool(_PEER.fullmatch(url) and parts.hostname and parts.port)
+    except ValueError:
+        is_good = False
+    if not is_good:
+        raise ConfigError("not a peer address", where=where, expected="ws://HOST:PORT or wss://HOST:PORT", actual=text)
+    return url
+
+
+def _parse_peers(value: Any, *, where: str) -> tuple[str, ...]:
+    return tuple(_parse_peer(peer, where=where) for peer in parse_list(value, where=where))
+
+
+def _parse_endpoint(value: Any, *, where: str) -> str:
+    """Parse the address at which peers reach this node; empty: that of the option ``--listen``. Raises ConfigError."""
+    text = parse_text(value, where=where)
+    return _parse_peer(text, where=where) if text else ""
+
+
+def _parse_source(value: Any, *, where: str) -> TopicAddress | DatabaseAddress:
+    """Return the address of a Kafka topic or of a database. Raises ConfigError."""
+    if is_database_address(value):
+        return parse_database_address(value, where=where)
+    if not is_topic_address(value):
+        expected = "kafka://HOST:PORT/TOPIC, postgresql://USER@HOST/DATABASE or mysql://USER@HOST/DATABASE"
+        raise ConfigError("nothing that CDRs can be read from", where=where, expected=expected)
+    return parse_topic_address(value, where=where)
+
+
+def _parse_nodes(value: Any, *, where: str) -> tuple[str, ...]:
+    """Return addresses of nodes' APIs, at least one. Raises ConfigError."""
+    parts = value.split(",") if isinstance(value, str) else value
+    if not isinstance(parts, list) or not parts:
+        raise ConfigError("no nodes", where=where, expected="http://HOST:PORT, several separated by commas")
+    return tuple(_parse_node(part, where) for part in parts)
+
+
+def _parse_node(value: Any, where: str) -> str:
+    if is_topic_address(value):
+        hint = "The node publishes final records to a topic: ledgerd --publish-to, see docs/kafka.md"
+        raise ConfigError("a topic is no node", where=where, expected="http://HOST:PORT", actual=value, hint=hint)
+    text = value.strip() if isinstance(value, str) else ""
+    try:
+        parts = urlsplit(text)
+        _ = parts.port  # raises for one that is no number
+        is_good = parts.scheme in {"http", "https"} and bool(parts.hostname) and not parts.query and not parts.fragment
+    except ValueError:
+        is_good = False
+    if not is_good:
+        raise ConfigError("not a node's address", where=where, expected="http://HOST:PORT", actual=value)
+    if parts.username is not None:
+        raise ConfigError("a password in an address", where=where, expected="a token, in --token-file")
+    return text.rstrip("/")
+
+
+_WARNINGS = [reason.name.lower().replace("_", "-") for reason in WarningReason]
+_LOG_LEVEL = "debug | info | warning | error"
+_LOG_FORMAT = "auto | text | json"
+_REGION = "Country of national phone numbers in CDRs, such as GB. Without it, only international ones are read."
+
+
+@dataclass(frozen=True, slots=True)
+class NodeConfig:
+    """The configuration of a node. Durations are in milliseconds."""
+
+    genesis: Path | None = option(None, parse_path, "The chain's genesis file. With --dev a new chain is made without.")
+    data: Path = option(
+        Path("ledgerd-data"), parse_path, "The node's data directory; nothing else may write there.", secret=True
+    )
+    key: Path | None = option(None, parse_path, "PEM file of the node key.", secret=True)
+    next_key: Path | None = option(None, parse_path, "PEM file of the key that will replace the node key.", secret=True)
+    await_admission: bool = option(
+        False, parse_bool, "Start although no member has the node key yet, and wait until one does."
+    )
+    initial_sync: str = option(
+        "blocks", parse_choice("blocks", "snapshot"), "blocks | snapshot: what to fetch into an empty data directory."
+    )
+    retention: int | None = option(
+        None, parse_duration, "Archive and drop blocks that are older, such as 400d.", default_text="keep all"
+    )
+    archive: str = option(
+        "", parse_text, "Folder or store for dropped blocks, such as s3://bucket.", default_text="archive in --data"
+    )
+    scrub_interval: int = option(
+        30 * DAY_MS, parse_duration, "How often to read and verify everything on the disk.", default_text="30d"
+    )
+    rebuild: str = option(
+        "yes",
+        parse_choice("yes", "keep", "no"),
+        "yes | keep | no: rebuild a damaged index from peers; keep: and keep the damaged one.",
+    )
+    listen: Address = option(Address("127.0.0.1", 9090), parse_address, "HOST:PORT for peers.")
+    api: Address = option(Address("127.0.0.1", 8080), parse_address, "HOST:PORT of the API and the explorer.")
+    public_api: Address | None = option(
+        None, parse_address, "HOST:PORT of a small part of the API, for customers and the internet."
+    )
+    trusted_proxies: tuple[IPv4Network | IPv6Network, ...] = option(
+        (ip_network("127.0.0.0/8"), ip_network("::1")),
+        parse_networks,
+        "Reverse proxies in front of --public-api, such as 192.0.2.7,10.0.0.0/8.",
+        default_text="this machine",
+    )
+    peers: tuple[str, ...] = option((), _parse_peers, "ws://HOST:PORT of peers to connect to, separated by commas.")
+    endpoint: str = option("", _parse_endpoint, "Address that peers should use, if it differs from --listen.")
+    submit_key: Path | None = option(
+        None, parse_path, "PEM file of the key that signs records submitted here.", secret=True
+    )
+    member_secret: Path | None = option(None, parse_path, "File with the member's secret.", secret=True)
+    region: str = option("", parse_country_code, _REGION)
+    tokens: Path | None = option(None, parse_path, "JSON file of API tokens, made by: ledgerctl token new.")
+    allowed_hosts: tuple[str, ...] = option(
+        (), parse_list, "Host names under which the API may be used, besides loopback."
+    )
+    tls_certificate: Path | None = option(
+        None, parse_path, "PEM certificate for connections from peers.", reloadable=True
+    )
+    tls_key: Path | None = option(None, parse_path, "PEM key of that certificate.", secret=True, reloadable=True)
+    allow_plaintext: bool = option(False, parse_bool, "Allow peers on other machines without TLS.")
+    log_level: str = option("info", parse_choice(*_LOG_LEVEL.split(" | ")), _LOG_LEVEL, reloadable=True)
+    log_format: str = option("auto", parse_choice(*_LOG_FORMAT.split(" | ")), _LOG_FORMAT, reloadable=True)
+    dev: bool = option(False, parse_bool, "Run a development chain of one node, with new keys and a token.")
+    energy: Mapping[str, Any] = option({}, parse_table)
+    sensitive: Mapping[str, Any] = option({}, parse_table)
+    calls_api: Address | None = option(
+        None, parse_address, "HOST:PORT where proxies announce calls and ask for verdicts, besides the API."
+    )
+    calls_listen: Address | None = option(
+        None, parse_address, "HOST:PORT where other members' nodes report calls.", default_text="a free port"
+    )
+    refuse_calls: tuple[str, ...] = option(
+        (),
+        parse_choices("contradicted", "altered", "unknown", *_WARNINGS),
+        "Why proxies should refuse a call, such as contradicted,altered,pumped.",
+    )
+    number_status: str = option(
+        "", parse_text, "CSV file, SQLite database or http://... that says which numbers can only call through you."
+    )
+    stir_roots: Path | None = option(
+        None, parse_path, "PEM file of the authorities whose signatures (STIR) prove a caller's number."
+    )
+    stir_key: Path | None = option(None, parse_path, "PEM file of the key that signs your calls (STIR).", secret=True)
+    stir_certificate: str = option("", parse_text, "https://... where other networks get the certificate of that key.")
+    stir_cps_list: Path | None = option(
+        None, parse_path, "JSON file that says where signatures (STIR) of calls to which numbers are left."
+    )
+    stir_cps_listen: Address | None = option(
+        None, parse_address, "HOST:PORT where other networks leave signatures (STIR) of calls to your numbers."
+    )
+    certificate_keys: tuple[str, ...] = option(
+        (), parse_key_ids, "Ids of the submit keys that may sign number certificates."
+    )
+    revoked_certificates: Path | None = option(
+        None, parse_path, "File that lists revoked number certificates and phone links."
+    )
+    phone_url: str = option("", parse_text, "wss://HOST:PORT of your SIP proxy for telephones in browsers.")
+    phone_address: str = option("", parse_text, "HOST:PORT of that proxy, under which others call these telephones.")
+    phone_secret: Path | None = option(None, parse_path, "File with the secret that proxy and node share.", secret=True)
+    agent_spool: Path | None = option(
+        None, parse_path, "Run an agent in this process, with this spool directory.", secret=True
+    )
+    agent_listen: Address = option(Address("127.0.0.1", 8090), parse_address, "HOST:PORT of that agent.")
+    checkpoint_key: Path | None = option(
+        None, parse_path, "PEM file of the key that signs /checkpoint, made by: ledgerctl keygen --log.", secret=True
+    )
+    witnesses: tuple[str, ...] = option((), parse_list, "Verifier keys of witnesses, separated by commas.")
+    sources: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
+    watch: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
+    publish_to: TopicAddress | None = option(
+        None, parse_topic_address, "Kafka topic for final records: kafka://HOST:PORT/TOPIC."
+    )
+    publish_records: str = option(
+        "own", parse_choice("own", "all"), "own | all: publish this member's records or everybody's."
+    )
+    publish_begin: str = option(
+        "start", parse_choice("start", "end"), "start | end: publish or skip records that are final at the first start."
+    )
+    publish_fields: str = option("", parse_text, "Private fields to publish, such as caller,call_id; or all.")
+    kafka_config: Path | None = option(
+        None, parse_path, "client.properties of the Kafka cluster: TLS, password.", secret=True
+    )
+    settle_folder: Path | None = option(
+        None, parse_path, "Folder of ledger-settle run, whose results the API and the explorer show."
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class AgentConfig:
+    """The configuration of an agent, the service that reads a SIP platform's CDRs and submits records to nodes."""
+
+    listen: Address = option(Address("127.0.0.1", 8090), parse_address, "HOST:PORT where proxies post their CDRs.")
+    spool: Path = option(
+        Path("ledger-agent-spool"), parse_path, "The agent's directory; nothing else may write there.", secret=True
+    )
+    from_: TopicAddress | DatabaseAddress | None = option(
+        None,
+        _parse_source,
+        "Where to read CDRs: kafka://HOST:PORT/TOPIC, postgresql://USER@HOST/DATABASE or mysql://...",
+    )
+    source: str = option(
+        "", parse_text, "With --from: the platform that writes the CDRs to a topic, or your own mapping of a table."
+    )
+    kafka_config: Path | None = option(
+        None, parse_path, "client.properties of the Kafka cluster: TLS, password.", secret=True
+    )
+    radius: Address | None = option(None, parse_address, "HOST:PORT to receive RADIUS accounting on, as 0.0.0.0:1813.")
+    radius_clients: Path | None = option(
+        None, parse_path, "With --radius: file with each sender's address and secret.", secret=True
+    )
+    hep: Address | None = option(None, parse_address, "HOST:PORT where SIP servers mirror their traffic (HEP).")
+    hep_senders: tuple[IPv4Network | IPv6Network, ...] = option(
+        (), parse_networks, "With --hep: addresses of these servers, such as 192.0.2.10,10.0.0.0/8."
+    )
+    hep_key_file: Path | None = option(
+        None, parse_path, "With --hep: file with the authentication key of senders.", secret=True
+    )
+    nodes: tuple[str, ...] = option((), _parse_nodes, "http://HOST:PORT of nodes' APIs, separated by commas.")
+    genesis: Path | None = option(None, parse_path, "The chain's genesis file.")
+    member: str = option("", parse_text, "Member that the submit key belongs to, if the genesis file lacks the key.")
+    submit_key: Path | None = option(None, parse_path, "PEM file of the key that signs records.", secret=True)
+    member_secret: Path | None = option(None, parse_path, "File with the member's secret.", secret=True)
+    vault: Path | None = option(
+        None, parse_path, "Directory of private fields.", default_text="vault in --spool", secret=True
+    )
+    leg: str = option(
+        "originating",
+        parse_choice(*(leg.name.lower() for leg in Leg)),
+        "originating | terminating | transit: the side of the calls that the proxy serves.",
+    )
+    service: str = option(
+        "voice", parse_choice(*(service.name.lower() for service in Service)), "Kind of calls, if CDRs do not say."
+    )
+    region: str = option("", parse_country_code, _REGION)
+    token_file: Path | None = option(None, parse_path, "File with the token for the nodes.", secret=True)
+    ca_file: Path | None = option(None, parse_path, "Certificate authorities to trust for https nodes, and no others.")
+    ingest_tokens: Path | None = option(None, parse_path, "JSON file of the tokens with which proxies submit CDRs.")
+    links: Path | None = option(
+        None, parse_path, "File that ledger-settle keeps, to mark calls with partners.", secret=True
+    )
+    links_on: str = option("partners", parse_choice("partners", "all"), "partners | all: which records to mark.")
+    reserve_mib: int = option(64, parse_count, "MiB to leave free on the disk.")
+    incomplete_call_timeout_s: int = option(86_400, parse_count, "Seconds to wait for the missing parts of a call.")
+    log_level: str = option("info", parse_choice(*_LOG_LEVEL.split(" | ")), _LOG_LEVEL, reloadable=True)
+    log_format: str = option("auto", parse_choice(*_LOG_FORMAT.split(" | ")), _LOG_FORMAT, reloadable=True)
+    energy: Mapping[str, Any] = option({}, parse_table)
+    sensitive: Mapping[str, Any] = option({}, parse_table)
+    sources: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
+    watch: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
+    partners: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
+
+
+def option_name(name: str) -> str:
+    """Return the option's name for a field of the configuration classes: ``from`` for the field ``from_``."""
+    return name.rstrip("_")
+
+
+OPTIONS: Final = tuple(each.name for each in fields(NodeConfig))
+"""Names of the options as in the TOML file. A flag has hyphens; an environment variable has capitals and a prefix."""
+AGENT_OPTIONS: Final = tuple(option_name(each.name) for each in fields(AgentConfig))
+TABLES: Final = frozenset(
+    each.name for kind in (NodeConfig, AgentConfig) for each in fields(kind) if not each.metadata["help"]
+)
+"""Options that only the TOML file can have."""
+
+
+_PUBLISHED_DEV_KEYS: Final = frozenset({"key", "submit_key", "member_secret"})
+"""With ``--dev``, these options may name the published development keys."""
+
+
+def secret_paths(config: NodeConfig | AgentConfig) -> list[Path]:
+    """Return the files and directories in a configuration that other users must not be able to read."""
+    public = _PUBLISHED_DEV_KEYS if isinstance(config, NodeConfig) and config.dev else ()
+    paths = [
+        getattr(config, each.name) for each in fields(config) if each.metadata["secret"] and each.name not in public
+    ]
+    return [path for path in paths if path is not None]
+
+
+def load_config(
+    flags: Mapping[str, Any], environment: Mapping[str, str], config_file: Path | None = None
+) -> NodeConfig:
+    """Return a node's configuration. Raises ConfigError, which names the option and where it was set."""
+    return _load(NodeConfig, RENAMED_NODE_OPTIONS, ENVIRONMENT_PREFIX, flags, environment, config_file)
+
+
+def load_agent_config(
+    flags: Mapping[str, Any], environment: Mapping[str, str], config_file: Path | None = None
+) -> AgentConfig:
+    """Return an agent's configuration. Raises ConfigError as ``load_config``."""
+    return _load(AgentConfig, RENAMED_AGENT_OPTIONS, AGENT_ENVIRONMENT_PREFIX, flags, environment, config_file)
+
+
+def _load(
+    kind: type[Config],
+    renamed: Mapping[str, str],
+    prefix: str,
+    flags: Mapping[str, Any],
+    environment: Mapping[str, str],
+    config_file: Path | None,
+) -> Config:
+    parsers: dict[str, Any] = {option_name(each.name): each.metadata["parse"] for each in fields(kind)}
+    given = [
+        (name, value, f"{config_file}: {name}")
+        for name, value in (read_toml(config_file) if config_file else {}).items()
+    ]
+    # Old names come first, so that the new name overrides the old one if both are given.
+    names = [*renamed, *parsers]
+    variables = {name: prefix + name.upper() for name in names if name not in TABLES}
+    given += [
+        (name, environment[variable], variable) for name, variable in variables.items() if variable in environment
+    ]
+    given += [(name, flags[name], "--" + name.replace("_", "-")) for name in names if flags.get(name) is not None]
+    values = {}
+    for name, value, where in given:
+        current = renamed.get(name, name)
+        if current not in parsers:
+            raise ConfigError("unknown option", where=where, expected=suggest_name(name, parsers))
+        if _has_nul(value):
+            raise ConfigError("must not contain a NUL character", where=where)
+        values[current] = parsers[current](value, where=where)
+    return kind(**{each.name: values[name] for each in fields(kind) if (name := option_name(each.name)) in values})
+
+
+def _has_nul(value: object) -> bool:
+    """Return whether a string in a value has a NUL character, which TOML allows, but no path or host name."""
+    if isinstance(value, dict):
+        return _has_nul([*value, *value.values()])
+    return any(map(_has_nul, value)) if isinstance(value, list) else isinstance(value, str) and "\0" in value
+
+
+def read_toml(path: Path) -> dict[str, Any]:
+    """Parse a TOML file, also if an editor saved it as UTF-16. Raises ConfigError."""
+    try:
+        data = path.read_bytes()
+    except OSError as error:
+        raise ConfigError(f"cannot be read: {error.strerror}", where=str(path)) from None
+    return parse_toml(toml_text(data, str(path)), str(path))

@@ -1,0 +1,280 @@
+"""Calls from a topic to a topic, with a real broker: whatever is killed on the way, each counts once."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import re
+import time
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from aiokafka import AIOKafkaProducer, TopicPartition
+
+from ledgerd.agent.intake.kafka_topic import KafkaTopicReader, parse_topic_settings
+from ledgerd.audit.receipts.receipt import verify_receipt
+from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.config.options import load_agent_config
+from ledgerd.kafka import clients
+from ledgerd.kafka.clients import KafkaRequestFailed, make_consumer
+from ledgerd.kafka.producer import Producer, ProducerMessage
+from ledgerd.kafka.topic_address import TopicAddress
+from ledgerd.setup.cluster import Cluster, add_agent, free_ports, make_cluster
+from ledgerd.setup.local_processes import AGENT, LocalProcess, stop_all
+from tests.integration.cluster_kit import Warm, WarmAgent, WarmNode, get, post, wait_until, wall_ms
+from tests.integration.kafka_kit import Broker, why_no_broker
+from tests.integration.operations.test_runbook import Machine, Operator, commands
+from tests.integration.warm_start import run_program
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(bool(why_no_broker()), reason=why_no_broker()),
+    pytest.mark.xdist_group("kafka"),
+]
+
+PARTITIONS = 3
+CODECS = (None, "gzip", "snappy", "lz4", "zstd")
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
+    """One broker for all tests."""
+    made = Broker(tmp_path_factory.mktemp("kafka"))
+    made.start()
+    yield made
+    made.kill()
+
+
+def cdr(number: int) -> bytes:
+    end_s = time.time() - 60 - number % 600
+    call = {"call_id": f"call-{number}", "from_tag": "1", "start_time": f"{end_s - 30:.3f}", "end_time": f"{end_s:.3f}"}
+    return json.dumps(call | {"sip_code": "200"}).encode()
+
+
+class Agent(Warm):
+    """An agent of the cluster's member that reads the topic, with a spool and an address of its own."""
+
+    def __init__(self, cluster: Cluster, name: str, topic: str, group: str) -> None:
+        home = cluster.directory / name
+        home.mkdir(exist_ok=True)
+        (port,) = free_ports(1)
+        options = {"spool": home / "spool", "listen": f"127.0.0.1:{port}", "config": home / "agent.toml"}
+        template = (cluster.directory / f"{cluster.nodes[0].member_id}-agent" / "agent.toml").read_text()
+        table = f'[watch.cdrs]\nsource = "kamailio"\ntopic = "{topic}"\ngroup = "{group}"\n'
+        (home / "agent.toml").write_text(f"{template}\n{table}")
+        words = [f"--{option}={value}" for option, value in options.items()]
+        super().__init__(name, f"http://127.0.0.1:{port}", home / "log", [*AGENT, *words])
+
+    def is_ready(self) -> bool:
+        return self.log.exists() and '"ready"' in self.log.read_text()
+
+    def ask(self, path: str) -> Any:
+        try:
+            with urllib.request.urlopen(self.url + path, timeout=30) as response:
+                body = response.read()
+        except OSError:
+            return None
+        return json.loads(body) if body.startswith(b"{") else body.decode()
+
+    def spooled(self) -> int:
+        """Return how many documents came from the topic since the start."""
+        name = 'ledger_agent_watch_records_total{outcome="spooled",watch="cdrs"} '
+        lines = [line for line in (self.ask("/metrics") or "").splitlines() if line.startswith(name)]
+        return int(float(lines[0].removeprefix(name))) if lines else 0
+
+
+async def test_each_call_counts_once_whoever_is_killed(tmp_path: Path, broker: Broker) -> None:
+    """Two agents share a topic under load; both, and the broker, are killed; then everything is read once more."""
+    await broker.make_topic("cdrs", PARTITIONS)
+    await broker.make_topic("final", 2)
+    cluster = make_cluster(tmp_path / "cluster", ["alpha"], genesis_time_ms=wall_ms())
+    add_agent(cluster, cluster.nodes[0])
+    node = WarmNode(cluster.nodes[0], [f"--publish-to=kafka://{broker.address}/final", "--publish-fields=call_id"])
+    topic = f"kafka://{broker.address}/cdrs"
+    one, other = (Agent(cluster, name, topic, "agents") for name in ("one", "other"))
+    running: list[LocalProcess] = [node, one, other]
+    sent = 0
+
+    async def send(count: int) -> None:
+        nonlocal sent
+        values = [cdr(number) for number in range(sent, sent + count)]
+        await broker.put(
+            "cdrs", [*values[2:], None, b"[" + b",".join(values[:2]) + b"]"], codec=CODECS[sent // count % 5]
+        )
+        sent += count
+
+    def records() -> int:
+        return int((get(node, "/v1/records/figures") or {}).get("total", {}).get("records", 0))
+
+    try:
+        for each in (node, one, other):
+            each.start()
+        for _ in range(3):
+            await send(300)
+        one.kill()
+        await send(300)
+        broker.kill()
+        broker.start()
+        one.start()
+        await send(300)
+        other.kill()
+        await send(300)
+        # One comes in by the node itself, which therefore has its private fields.
+        post(node, "/v1/ingest/kamailio", cdr(sent))
+        sent += 1
+        wait_until("everything is final", lambda: records() == sent)
+        # The group of another name begins with the oldest message; half of them this agent has never seen.
+        one.kill()
+        again = Agent(cluster, "one", topic, "again")
+        running.append(again)
+        again.start()
+        # Half of them it knows, the other half are void: the ledger has them.
+        wait_until(
+            "everything was read again", lambda: again.spooled() == sent - 1 and again.ask("/healthz")["backlog"] == 0
+        )
+        assert records() == sent
+        wait_until(
+            "all is handed on",
+            lambda: ((get(node, "/v1/status") or {}).get("handing_on") or {}).get("records", 0) >= sent,
+        )
+    finally:
+        stop_all(running)
+    found = [message for messages in (await broker.read("final", 2)).values() for message in messages]
+    assert len({message.key for message in found}) == sent
+    verdicts = [verify_receipt(message.value, cluster.genesis) for message in found if b"revealed" in message.value]
+    assert {field.value for verdict in verdicts for field in verdict.revealed} == {f"call-{sent - 1}".encode()}
+    verdict = verify_receipt(found[0].value, cluster.genesis)
+    assert (verdict.member_id, verdict.void) == ("alpha", False)
+
+
+async def test_the_runbook_helps_where_final_records_have_no_topic(tmp_path: Path, broker: Broker) -> None:
+    cluster = make_cluster(tmp_path / "cluster", ["alpha"], genesis_time_ms=wall_ms())
+    node = Machine(cluster.nodes[0], (f"--publish-to=kafka://{broker.address}/missing",))
+    operator = Operator(cluster, [], node, WarmAgent(add_agent(cluster, cluster.nodes[0])))
+    section = "Final records do not reach Kafka"
+    node.start()
+    try:
+        node.wait_ready()
+        post(node, "/v1/ingest/kamailio", cdr(1))
+        operator.until(commands(section)[0], lambda said: "there is no such topic" in said)
+        assert re.search("BAD +topic", operator.type(commands(section)[-1]))
+        await broker.make_topic("missing")
+        operator.until(commands(section)[-1], lambda said: re.search("OK +topic", said) is not None)
+    finally:
+        stop_all([node])
+    assert len((await broker.read("missing"))[0]) == 1
+
+
+async def test_the_cluster_lets_in_by_tls_and_password_and_says_what_is_wrong(broker: Broker) -> None:
+    """The file of Kafka's own commands is enough; each refusal is told in words."""
+    await broker.make_topic("guarded")
+    call = cdr(1)
+    await broker.put("guarded", [call])
+    address, taken = TopicAddress((broker.tls_address,), "guarded"), list[bytes]()
+
+    async def look(file: Path | None, group: str = "allowed") -> str:
+        async def keep(_adapter: object, found: list[Any], *, are_good: bool = False) -> list[None]:
+            taken.extend(one.document for one in found)
+            return [None for _ in found]
+
+        settings = parse_topic_settings("t", {"source": "kamailio", "topic": str(address)})
+        topic = KafkaTopicReader(
+            settings,
+            Adapters().by_name["kamailio"],
+            keep,
+            open_consumer=lambda: make_consumer(address, file, group),
+            group=group,
+        )
+        try:
+            for _ in range(30):
+                await topic.poll()
+                if taken:
+                    break
+        except KafkaRequestFailed as fault:
+            return fault.what
+        finally:
+            await topic.close()
+        return ""
+
+    assert await look(broker.client_file("wrong")) == "the brokers do not accept this user name and password"
+    assert await look(broker.client_file()) == "there is no such topic, or this user may not see it"
+    broker.allow("Read", topic="guarded")
+    assert await look(broker.client_file()) == "this user may not be in the group allowed"
+    broker.allow("Read", group="allowed")
+    assert (await look(broker.client_file()), taken) == ("", [call])
+    producer = Producer(address, broker.client_file())
+    with pytest.raises(KafkaRequestFailed, match="this user may not use the topic"):
+        await producer.publish([ProducerMessage(b"key", b"value")])
+    broker.allow("Write", topic="guarded")
+    assert await producer.publish([ProducerMessage(b"key", b"value")]) == 1
+    await producer.close()
+    assert await look(None) == "no broker answers", "it speaks no TLS"
+
+
+async def test_a_topic_is_connected_by_its_newest_messages(broker: Broker, tmp_path: Path) -> None:
+    """``ledger-agent connect`` recognises the platform, and joins no group of agents."""
+    await broker.make_topic("connected", 2)
+    await broker.put("connected", [cdr(number) for number in range(20)])
+    topic = f"kafka://{broker.address}/connected"
+    found = await asyncio.to_thread(run_program, "ledgerd.cli.agent.agent", "connect", topic, folder=tmp_path)
+    assert (found.returncode, "20 calls, 0 refused" in found.stdout) == (0, True), found.stdout + found.stderr
+    watch = load_agent_config({}, {}, tmp_path / "agent.toml").watch
+    assert watch == {"kamailio": {"topic": topic, "source": "kamailio"}}
+
+
+async def test_transactions_leave_no_lag_and_a_dead_broker_is_told(
+    broker: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """All is read, to Kafka's own commands too; the agent says that no broker answers, and goes on when one does."""
+    # The shortest that brokers allow: for so long they wait for a consumer that could not log off.
+    monkeypatch.setattr(clients, "SESSION_TIMEOUT_MS", 6_000)
+    monkeypatch.setattr(clients, "STOP_TIMEOUT_S", 1.0)
+    await broker.make_topic("transactions")
+    address, taken = TopicAddress((broker.address,), "transactions"), list[bytes]()
+    producer = AIOKafkaProducer(bootstrap_servers=broker.address, transactional_id="mediation")
+    await producer.start()
+    for number in range(3):
+        async with producer.transaction():
+            await producer.send_and_wait("transactions", cdr(number))
+    await producer.stop()
+
+    async def keep(_adapter: object, found: list[Any], *, are_good: bool = False) -> list[None]:
+        taken.extend(one.document for one in found)
+        return [None for _ in found]
+
+    topic = KafkaTopicReader(
+        parse_topic_settings("t", {"source": "kamailio", "topic": str(address)}),
+        Adapters().by_name["kamailio"],
+        keep,
+        open_consumer=lambda: make_consumer(address, None, "transactions"),
+        group="transactions",
+    )
+
+    async def read_until(count: int) -> None:
+        async with asyncio.timeout(60):
+            while len(taken) < count or topic.counters.waiting or topic.counters.partitions != 1:
+                with contextlib.suppress(KafkaRequestFailed):
+                    await topic.poll()
+
+    try:
+        await read_until(3)
+        await topic.poll()
+        partition = TopicPartition("transactions", 0)
+        assert (topic.counters.waiting, await topic._consumer.committed(partition)) == (0, 6)
+        broker.kill()
+        # As after messages that are stored when the brokers die: their offset is to be committed.
+        topic._committed = {}
+        with monkeypatch.context() as short, pytest.raises(KafkaRequestFailed, match="no broker answers"):
+            short.setattr(clients, "ANSWER_S", 2.0)
+            async with asyncio.timeout(30):
+                while True:
+                    await topic.poll()
+        broker.start()
+        await broker.put("transactions", [cdr(3)])
+        await read_until(4)
+    finally:
+        await topic.close()

@@ -1,0 +1,579 @@
+"""Calls as two carriers' proxies tell of them and ask about them, over HTTP; their nodes hear each other at once."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
+from email.utils import parsedate_to_datetime
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from ledger.number_entries import NumberRangeEntry, WarnedPrefix, WarningReason, WarningsEntry
+from ledger.state.state import EMPTY_STATE
+from ledgerd.api.calls.call_endpoints import CallEndpoints
+from ledgerd.calls.alarms import KINDS, NOT_ARRIVED
+from ledgerd.calls.announcements import LIFETIME_MS
+from ledgerd.calls.messages import CallAnnouncement, CallArrival, CallMessage, NumberQuestion, NumberQuestions, Verdict
+from ledgerd.calls.number_status import NumberStatus
+from ledgerd.calls.numbering import Numbering
+from ledgerd.calls.passports import IdentitySigner, Passport, parse_passports
+from ledgerd.calls.question_batches import NO_OBJECTION, OnAnswer
+from ledgerd.calls.registrations import UserLocation
+from ledgerd.calls.sent_calls import ARRIVAL_MS, REPEAT_MS
+from ledgerd.calls.service import call_verification as desk_module
+from ledgerd.calls.service import pending_verdicts, proxy_monitor, user_subscriptions
+from ledgerd.calls.service.call_verification import CallVerification
+from ledgerd.calls.service.pending_verdicts import AGAIN_MS_MAX
+from ledgerd.calls.service.stir_service import StirService
+from ledgerd.calls.service.user_subscriptions import UserSubscriptions
+from ledgerd.node_service.call_process import CallServer
+from tests.integration.api.test_api import AUTH, OWNER, PRIVATE, PRIVATE_KEPT, SUBMIT_KEPT, Api, serving
+from tests.integration.api_node import ApiNode
+from tests.integration.openapi_check import check_answer
+from tests.waiting import until
+
+WARNING = {"about": "caller", "member_id": "bravo", "prefix": "44", "reason": "forged", "until_ms": 1 << 50}
+ALFA, BRAVO, CHARLIE, NOBODY = "+442071838750", "+4930901820", "+33142685300", "+390667891"
+NUMBERS = Numbering(
+    EMPTY_STATE.changed(
+        {
+            ("range", "44"): NumberRangeEntry("alfa", 1, None),
+            ("range", "49"): NumberRangeEntry("bravo", 0, None),
+            ("range", "33"): NumberRangeEntry("charlie", 0, None),
+            ("warning", "bravo"): WarningsEntry([WarnedPrefix("44", WarningReason.FORGED, 1 << 50)]),
+        }
+    )
+)
+
+
+class Wire:
+    """Carries messages between desks at once, unless it is cut."""
+
+    def __init__(self, member_id: str, desks: dict[str, CallVerification]) -> None:
+        self.member_id, self.desks, self.is_cut = member_id, desks, False
+        self.is_hanging = False
+        self.waiting: list[Callable[[], None]] = []
+        """Who asked while the other nodes hung."""
+
+    def send(self, member_id: str, message: CallMessage) -> bool:
+        if self.is_cut or member_id not in self.desks:
+            return False
+        self.desks[member_id].on_message(self.member_id, message)
+        return True
+
+    def has_all_messages(self, member_id: str) -> bool:
+        return not self.is_cut and member_id in self.desks
+
+    def ask(self, member_id: str, question: NumberQuestion, on_answer: OnAnswer) -> None:
+        def ask_now() -> None:
+            message = NumberQuestions(1, [question])
+            responder.receive(self.member_id, message, lambda reply: on_answer(reply.answers[0]))
+
+        if member_id == self.member_id:
+            on_answer(NO_OBJECTION)
+            return
+        responder = self.desks[member_id].responder
+        if self.is_hanging:
+            self.waiting.append(ask_now)
+        elif not self.is_cut:
+            ask_now()
+
+    def expected_answer_ms(self, _member_id: str) -> int:
+        return 0 if self.is_cut else 80
+
+
+async def exclusive(_digits: str) -> NumberStatus:
+    """Every number can only call through its carrier."""
+    return NumberStatus(is_exclusive=True)
+
+
+@asynccontextmanager
+async def serving_calls(endpoints: CallEndpoints) -> AsyncIterator[int]:
+    """Serve proxies; yield the port."""
+    server = CallServer(endpoints)
+    try:
+        yield await server.start("127.0.0.1", 0)
+    finally:
+        await server.close(1.0)
+
+
+@dataclass
+class Carrier:
+    """A carrier's node, and where its proxy asks."""
+
+    api: Api
+    wire: Wire
+    session: aiohttp.ClientSession
+    url: str
+
+    @property
+    def desk(self) -> CallVerification:
+        return self.wire.desks[self.wire.member_id]
+
+    async def ask(self, path: str, status: int = 200, token: dict[str, str] = AUTH, **query: str) -> dict[str, Any]:
+        """Return the answer to a proxy that gets."""
+        async with self.session.get(f"{self.url}/v1/calls/{path}", params=query, headers=token) as response:
+            return await self._answer("get", f"/v1/calls/{path}", response, status)
+
+    async def tell(self, path: str, status: int = 200, form: str = "", **body: Any) -> dict[str, Any]:
+        """Return the answer to a proxy that posts JSON, or a form as it stands."""
+        kind = {"Content-Type": "application/x-www-form-urlencoded" if form else "application/json"}
+        data = form or json.dumps(body)
+        async with self.session.post(f"{self.url}/v1/calls{path}", data=data, headers=AUTH | kind) as response:
+            return await self._answer("post", f"/v1/calls{path}", response, status)
+
+    @staticmethod
+    async def _answer(method: str, path: str, response: aiohttp.ClientResponse, status: int) -> dict[str, Any]:
+        answer = json.loads(await response.read())
+        check_answer(method, path, response.status, response.content_type, answer)
+        assert response.status == status, answer
+        return answer
+
+    async def alarms(self) -> list[dict[str, Any]]:
+        """Return the alarms of this carrier."""
+        return (await self.api.get("/v1/calls/alarms", **OWNER))[1]["alarms"]
+
+
+async def find_user(digits: str, _wait_s: float) -> UserLocation | None:
+    """Return where a user is: only bravo's has registered."""
+    address = f"sip:{BRAVO}@sip.bravo.example:5060"
+    return UserLocation(address, "bravo", 1 << 50, is_by_user=True) if digits == BRAVO[1:] else None
+
+
+@pytest.fixture(params=["api", "door"])
+async def carriers(
+    request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[tuple[Carrier, Carrier]]:
+    """Yield alfa and bravo, whose proxies ask the API, or the address for calls alone."""
+    # However busy this machine is, no proxy gives up.
+    monkeypatch.setattr(proxy_monitor, "LATE_MS", 60_000)
+    monkeypatch.setattr(pending_verdicts, "OPEN_MS", 60_000)
+    monkeypatch.setattr(CallEndpoints, "add_timer_lateness", lambda _door, _seconds: None)
+    desks: dict[str, CallVerification] = {}
+    async with AsyncExitStack() as stack:
+        session = await stack.enter_async_context(aiohttp.ClientSession())
+        found = []
+        for name in ("alfa", "bravo"):
+            wire = Wire(name, desks)
+            node = ApiNode()
+            service = node.call_service
+            desks[name] = CallVerification(  # not the service's own, which looks for overdue calls by itself
+                wire,
+                lambda name=name: name,
+                lambda: NUMBERS,
+                locate_user=service.users.find_known,
+                raise_alarm=node.calls.actions.raise_alarm,
+                subscriptions=service.users.subscriptions,
+            )
+            desks[name].responder.find_status = exclusive
+            service.objects.add(CallEndpoints(desks[name], [], find_user))
+            api = await stack.enter_async_context(serving(tmp_path / name, node))
+            url = str(api.client.make_url("")).rstrip("/")
+            if request.param == "door":
+                door = CallEndpoints(desks[name], [SUBMIT_KEPT, PRIVATE_KEPT], find_user)
+                url = f"http://127.0.0.1:{await stack.enter_async_context(serving_calls(door))}"
+            found.append(Carrier(api, wire, session, url))
+        yield found[0], found[1]
+
+
+async def test_a_call_is_announced_arrives_and_ends(carriers):
+    alfa, bravo = carriers
+    told = await alfa.tell("", caller=f"sip:{ALFA}@gw", callee=BRAVO, call_id="1@a", route="trunk-7")
+    assert (told["told"], told["why"]) == ("bravo", "")
+    verdict = await bravo.ask("verdict", caller=ALFA, callee=f"sip:{BRAVO};user=phone", call_id="other")
+    assert verdict == {
+        "verdict": "announced", "id": told["id"], "from": "alfa", "warnings": [WARNING], "refused": False, "why": "",
+        "again_ms": 0,
+    }  # fmt: skip
+    bravo.desk.do_periodic_work()
+    for carrier in carriers:
+        assert await carrier.ask(f"{told['id']}/answered") == {"id": told["id"]}
+    await alfa.tell(f"/{told['id']}", event="ended", sip_code=200)
+    await bravo.ask(f"{told['id'].upper()}/ended", sip_code="200")
+    bravo.desk.do_periodic_work()
+    assert await alfa.alarms() == []
+    await alfa.ask(f"{told['id']}/answered", 404)
+
+
+async def test_a_proxy_that_sends_the_call_itself_is_told_where_the_user_is(carriers):
+    alfa, bravo = carriers
+    user = {"address": f"sip:{BRAVO}@sip.bravo.example:5060", "member_id": "bravo", "until_ms": 1 << 50}
+    user["is_by_user"] = True
+    told = await alfa.tell("", caller=ALFA, callee=BRAVO, route="trunk-7", locate=True)
+    assert (told["told"], told["user"], told["own"]) == ("bravo", user, False)
+    sent = alfa.desk.sent.get(bytes.fromhex(told["id"]))
+    assert sent is not None
+    assert sent.route == "sip.bravo.example:5060"
+    told = await bravo.tell("/announce", form=f"caller={ALFA}&callee={BRAVO}&locate=true")
+    assert (told["user"], told["own"]) == (user, True)
+    for callee in (CHARLIE, "112"):
+        told = await alfa.tell("", caller=ALFA, callee=callee, locate=True)
+        assert (told["user"], told["own"]) == (None, False)
+    assert "user" not in await alfa.tell("", caller=ALFA, callee=BRAVO)
+
+
+async def test_calls_are_signed_for_other_networks_with_a_key(carriers):
+    alfa, bravo = carriers
+    call = {"caller": ALFA, "callee": NOBODY}
+    assert "identity" not in await alfa.ask("announce", **call)
+    for carrier in carriers:
+        carrier.desk.signatures = StirService(carrier.desk.serves)
+        key = ec.generate_private_key(ec.SECP256R1())
+        carrier.desk.signatures.signer = IdentitySigner(key, "https://cert.example/a.pem", "")
+
+    async def signed(carrier: Carrier, **call: str) -> Passport:
+        (passport,) = parse_passports((await carrier.ask("announce", **call))["identity"])
+        return passport
+
+    assert (await signed(alfa, **call))[:4] == (ALFA[1:], [NOBODY[1:]], "", True)
+    # Verifiers compare the signature with To, and its time with Date.
+    answer = await alfa.ask("announce", **call, to=f"sip:{BRAVO}@alfa.example")
+    (passport,) = parse_passports(answer["identity"])
+    assert passport.callees == [BRAVO[1:]]
+    assert 0 <= parsedate_to_datetime(answer["date"]).timestamp() - passport.signed_s <= 1
+    # Neither for somebody else's number, nor for one that is withheld.
+    assert not (await signed(alfa, caller=BRAVO, callee=NOBODY)).is_full
+    assert "identity" not in await alfa.ask("announce", **call, privacy="id")
+    # bravo's customer forwards a call, and the proxy has its signature.
+    first = (await alfa.ask("announce", caller=ALFA, callee=BRAVO))["identity"]
+    forwarded = {"caller": ALFA, "callee": CHARLIE, "identity": first}
+    assert (await signed(bravo, **forwarded))[:4] == (ALFA[1:], [CHARLIE[1:]], BRAVO[1:], False)
+    # A platform that signs its calls itself.
+    assert "identity" not in await bravo.ask("announce", **forwarded | {"callee": BRAVO})
+
+
+async def test_a_called_number_that_others_warn_of_is_named_and_may_be_refused(carriers):
+    alfa, bravo = carriers
+    pumped = WarnedPrefix("49", WarningReason.PUMPED, 1 << 50)
+    numbers = Numbering(EMPTY_STATE.changed({("warning", "charlie"): WarningsEntry([pumped])}))
+    alfa.desk.numbering = bravo.desk.numbering = lambda: numbers
+    warning = {"about": "callee", "member_id": "charlie", "prefix": "49", "reason": "pumped", "until_ms": 1 << 50}
+    call = {"caller": ALFA, "callee": BRAVO}
+    for carrier, path in ((alfa, "announce"), (bravo, "verdict")):
+        answer = await carrier.ask(path, **call)
+        assert (answer["warnings"], answer["refused"]) == ([warning], False)
+        carrier.desk.refused = frozenset({"pumped"})
+        assert (await carrier.ask(path, **call))["refused"] is True
+        # Of calls from there nobody complains.
+        assert (await carrier.ask(path, caller=BRAVO, callee=NOBODY))["warnings"] == []
+
+
+async def test_proxies_that_can_only_get(carriers):
+    alfa, bravo = carriers
+    # A plus that nobody escaped arrives as a blank.
+    told = await alfa.ask("announce", caller=ALFA.replace("+", " "), callee=BRAVO)
+    assert told["told"] == "bravo"
+    assert (await bravo.ask("verdict", caller=ALFA, callee=BRAVO, id=told["id"]))["id"] == told["id"]
+
+
+async def test_proxies_that_post_forms(carriers):
+    """So the numbers are in no address, which many write into their logs."""
+    alfa, bravo = carriers
+    call = f"caller=sip%3A%2B{ALFA[1:]}%40gw&callee={BRAVO}&call_id=1%40a%26b"
+    told = await alfa.tell("/announce", form=f"{call}&route=trunk-7")
+    assert told["told"] == "bravo"
+    answer = await bravo.tell("/verdict", form=call)
+    assert (answer["verdict"], answer["id"]) == ("announced", told["id"])
+    bravo.desk.do_periodic_work()
+    sent = alfa.desk.sent.get(bytes.fromhex(told["id"]))
+    assert sent is not None
+    assert (sent.caller, sent.callee, sent.route) == (ALFA[1:], BRAVO[1:], "trunk-7")
+    assert await alfa.tell(f"/{told['id']}", form="event=ended&sip_code=486") == {"id": told["id"]}
+    # curl calls all that it posts a form.
+    assert (await alfa.tell("", form=json.dumps({"caller": ALFA, "callee": BRAVO})))["told"] == "bravo"
+    for wrong in (f"callee={BRAVO}", f"{call}&callid=x", f"{call}&call_id=2", "=", "x"):
+        assert "+44" not in (await bravo.tell("/verdict", 400, form=wrong))["detail"]
+
+
+async def test_what_speaks_for_a_call_and_against_it(carriers, monkeypatch):
+    monkeypatch.setattr(pending_verdicts, "WAIT_S_MIN", 10.0)
+    alfa, bravo = carriers
+
+    async def verdict(carrier: Carrier, caller: str, callee: str, **more: str) -> tuple[str, str]:
+        call = {"caller": caller, "callee": callee, "call_id": f"{caller}>{callee}", **more}
+        # On a busy machine a node may take longer than a proxy waits.
+        while (answer := await carrier.ask("verdict", **call))["again_ms"]:  # noqa: ASYNC110 - as a proxy does
+            await asyncio.sleep(answer["again_ms"] / 1000)
+        return answer["verdict"], answer["why"]
+
+    assert (await verdict(bravo, ALFA, BRAVO))[0] == "contradicted"
+    assert await verdict(bravo, NOBODY, BRAVO) == ("unknown", "no member serves the caller's number")
+    assert await verdict(alfa, BRAVO, ALFA) == ("unknown", "bravo does not announce all its calls")
+    # The called number may be ported: its carrier is not asked.
+    assert (await verdict(bravo, ALFA, NOBODY))[0] == "contradicted"
+    assert (await verdict(bravo, ALFA, "urn:service:sos"))[1] == "emergency calls are not asked about"
+    told = await alfa.tell("", caller=ALFA, callee=BRAVO, call_id="1@a")
+    assert (await verdict(bravo, NOBODY, BRAVO, call_id="1@a"))[0] == "altered"
+    bravo.desk.do_periodic_work()
+    (alarm,) = await alfa.alarms()
+    assert (alarm["kind"], alarm["id"], alarm["caller"]) == ("call-altered", told["id"], ALFA[1:])
+    await alfa.tell(f"/{told['id']}", event="ended", sip_code=487)
+    # A member may say that it sent a call, but not whose number that is.
+    await bravo.tell("", caller=ALFA, callee=ALFA)
+    assert (await verdict(alfa, ALFA, ALFA))[0] == "contradicted"
+    counts = bravo.desk.counters.verdicts
+    assert counts == {"announced": 0, "altered": 1, "contradicted": 2, "unknown": 1}
+
+
+async def test_the_operator_says_which_calls_are_refused(carriers):
+    _, bravo = carriers
+    bravo.desk.refused = frozenset({"contradicted", "unknown"})
+    callees = {BRAVO: True, "urn:service:sos": False, "112": False, "sip:+112@gw": False}
+    for callee, is_refused in callees.items():
+        assert (await bravo.ask("verdict", caller=ALFA, callee=callee))["refused"] is is_refused
+
+
+async def test_a_user_refuses_a_call_before_it_rings(carriers, monkeypatch):
+    monkeypatch.setattr(user_subscriptions, "SCREENING_MS", 60_000)
+    alfa, bravo = carriers
+    bravo.desk.subscriptions = lines = UserSubscriptions({BRAVO[1:]: b"key"}.get)
+    lines.subscribe(1, BRAVO[1:], b"key", True)
+    wait, waiting = lines.wait_for_decision, []
+
+    async def note(announcement_id: bytes) -> None:
+        waiting.append(announcement_id)
+        await wait(announcement_id)
+
+    monkeypatch.setattr(lines, "wait_for_decision", note)
+    told = await alfa.tell("", caller=ALFA, callee=BRAVO)
+    asking = asyncio.create_task(bravo.ask("verdict", caller=ALFA, callee=BRAVO, id=told["id"]))
+    await until(lambda: waiting)
+    assert not asking.done()
+    assert lines.record_decision(bytes.fromhex(told["id"]), True)
+    answer = await asking
+    assert (answer["verdict"], answer["refused"], answer["why"]) == ("announced", True, "the user refuses the call")
+
+
+async def test_silence_means_nothing_from_a_member_that_cannot_be_heard(carriers):
+    alfa, bravo = carriers
+    bravo.wire.is_cut = True
+    verdict = await bravo.ask("verdict", caller=ALFA, callee=BRAVO)
+    assert (verdict["verdict"], verdict["why"]) == (
+        "unknown",
+        "alfa has not answered in time whether it sent this call",
+    )
+    # To ask again would be in vain.
+    assert verdict["again_ms"] == 0
+    # Nor from one whose node hangs.
+    bravo.wire.is_cut, bravo.wire.is_hanging = False, True
+    assert (await bravo.ask("verdict", caller=ALFA, callee=BRAVO))["verdict"] == "unknown"
+    # Nor from one that was too busy to hear of all its calls.
+    bravo.wire.is_hanging = False
+    alfa.desk.proxies.add_refused_connection()
+    assert (await bravo.ask("verdict", caller=ALFA, callee=BRAVO))["verdict"] == "unknown"
+    alfa.wire.is_cut = True
+    told = await alfa.tell("", caller=ALFA, callee=BRAVO)
+    assert (told["id"], told["told"], told["why"]) == (None, None, "no node of bravo can be reached")
+
+
+@pytest.mark.parametrize("is_genuine", [True, False])
+async def test_whoever_is_far_away_is_heard_while_the_phone_rings(carriers, is_genuine):
+    """An announcement may be lost on the way, and sent again: nobody is refused before it could have come."""
+    alfa, bravo = carriers
+    bravo.wire.is_hanging = True
+    call = {"caller": ALFA, "callee": BRAVO, "call_id": "1@a"}
+    for _ in range(2):
+        answer = await bravo.ask("verdict", **call)
+        assert answer["verdict"] == "unknown"
+        assert 80 <= answer["again_ms"] <= AGAIN_MS_MAX
+    if is_genuine:
+        await alfa.tell("", **call)
+    (ask_now,) = bravo.wire.waiting
+    ask_now()
+    await until(lambda: not alfa.desk.responder._tasks)
+    answer = await bravo.ask("verdict", **call)
+    assert (answer["verdict"], answer["again_ms"]) == ("announced" if is_genuine else "contradicted", 0)
+    counts = {verdict: count for verdict, count in bravo.desk.counters.verdicts.items() if count}
+    assert counts == {"unknown": 1, answer["verdict"]: 1}
+
+
+@pytest.mark.parametrize("is_reached", [True, False])
+async def test_a_call_that_finds_its_way_after_minutes_is_still_announced(carriers, monkeypatch, is_reached):
+    """The first ways time out one after the other, or nobody could be told at the beginning."""
+    alfa, bravo = carriers
+    alfa.wire.is_cut = not is_reached
+    call = {"caller": ALFA, "callee": BRAVO}
+    told = await alfa.tell("", **call, call_id="1@a")
+    alfa.wire.is_cut = False
+    now_ms = desk_module.steady_ms()
+    monkeypatch.setattr(desk_module, "steady_ms", lambda: now_ms)
+    for _ in range(14):
+        now_ms += REPEAT_MS
+        for carrier in carriers:
+            carrier.desk.do_periodic_work()
+    assert (await bravo.ask("verdict", **call, call_id="other"))["verdict"] == "announced"
+    await alfa.ask(f"{told['call']}/ended", sip_code="408")
+    now_ms += LIFETIME_MS
+    alfa.desk.do_periodic_work()
+    monkeypatch.setattr(pending_verdicts, "WAIT_S", 60.0)
+    assert (await bravo.ask("verdict", **call, call_id="another"))["verdict"] == "contradicted"
+
+
+async def test_a_busy_node_knows_that_a_proxy_may_not_have_waited(carriers, monkeypatch):
+    monkeypatch.setattr(proxy_monitor, "LATE_MS", 40)
+    monkeypatch.setattr(proxy_monitor, "NEAR_MS", 60_000)
+    alfa, _ = carriers
+
+    alfa.desk.proxies.add_process_pause(50)
+    assert not await alfa.desk.may_lack_calls()
+    await alfa.tell("", caller=ALFA, callee=BRAVO)
+    assert await alfa.desk.may_lack_calls()
+
+
+async def test_a_proxy_that_does_not_reach_its_node_makes_nobody_a_forger(carriers, monkeypatch):
+    alfa, _ = carriers
+
+    began_ms = now_ms = proxy_monitor.steady_ms()
+    monkeypatch.setattr(proxy_monitor, "steady_ms", lambda: now_ms)
+    assert await alfa.ask("proxies/proxy-1") == {"name": "proxy-1"}
+    await alfa.ask("proxies/proxy%201", 400)
+    seen = []
+    for after_s in (1, 60, 3_599, 3_601):
+        now_ms = began_ms + 1_000 * after_s
+        seen.append(await alfa.desk.may_lack_calls())
+    assert seen == [False, True, True, False]
+    await alfa.ask("proxies/proxy-1")
+    assert not await alfa.desk.may_lack_calls()
+
+
+async def test_an_invite_may_overtake_its_announcement(carriers, monkeypatch):
+    monkeypatch.setattr(pending_verdicts, "WAIT_S", 60.0)
+    _, bravo = carriers
+    bravo.wire.is_hanging = True
+    asking = asyncio.create_task(bravo.ask("verdict", caller=ALFA, callee=BRAVO))
+    await until(lambda: len(bravo.desk.pending))
+    bravo.desk.on_message("alfa", CallAnnouncement(bytes(16), ALFA[1:], BRAVO[1:], bytes(16), 1))
+    assert (await asking)["verdict"] == "announced"
+    assert len(bravo.desk.pending) == 0
+
+
+async def test_an_answer_from_elsewhere_is_an_alarm_that_names_the_way(carriers, monkeypatch):
+    alfa, _ = carriers
+    events = alfa.api.node.subscribe()
+    ids = []
+    for _ in range(2):
+        told = await alfa.tell("", caller=ALFA, callee=BRAVO, call_id="1@a", route="trunk-7")
+        await alfa.ask(f"{told['id']}/answered")
+        ids.append(told["id"])
+    alfa.desk.do_periodic_work()
+    assert await alfa.alarms() == []
+    later = desk_module.steady_ms() + ARRIVAL_MS
+    monkeypatch.setattr(desk_module, "steady_ms", lambda: later)
+    alfa.desk.do_periodic_work()
+    await until(alfa.api.node.calls.actions.alarms.newest.__len__)
+    # Of a member that never told of an arrival, one alarm is enough for a while.
+    (alarm,) = await alfa.alarms()
+    assert (alarm["kind"], alarm["id"], alarm["member_id"], alarm["route"]) == (NOT_ARRIVED, ids[0], "bravo", "trunk-7")
+    assert (alarm["caller"], alarm["callee"], alarm["call_id"]) == (ALFA[1:], BRAVO[1:], "1@a")
+    assert "do its proxies ask" in alarm["why"]
+    event = events._queue.get_nowait()
+    assert event is not None
+    assert event["event"] == NOT_ARRIVED
+    assert not {"caller", "callee", "call_id"} & event.keys()
+    assert alfa.api.node.calls.actions.alarms.counts == dict.fromkeys(KINDS, 0) | {NOT_ARRIVED: 1}
+
+
+async def test_a_forwarded_call_is_vouched_for_by_its_callers_carrier(carriers, monkeypatch):
+    """alfa's customer calls bravo's, who has calls go on to charlie's; without such a call nobody is believed."""
+    alfa, bravo = carriers
+    charlie = CallVerification(Wire("charlie", alfa.wire.desks), lambda: "charlie", lambda: NUMBERS)
+    alfa.wire.desks["charlie"] = charlie
+
+    async def verdict(callee: str, caller: str = ALFA) -> tuple[str, str]:
+        answer = await charlie.verdict(charlie.incoming_call(caller, callee, "3@b"))
+        assert answer.assessment.match is not None
+        return answer.assessment.verdict.name, answer.assessment.match.member_id
+
+    first = await alfa.tell("", caller=ALFA, callee=BRAVO, call_id="1@a")
+    assert (await bravo.ask("verdict", caller=ALFA, callee=BRAVO, call_id="2@b"))["id"] == first["id"]
+    await bravo.tell("", caller=ALFA, callee=CHARLIE, call_id="3@b", id=first["id"])
+    # The nodes may be in two threads.
+    monkeypatch.setattr(pending_verdicts, "WAIT_S", 2.0)
+    assert await verdict(CHARLIE) == ("ANNOUNCED", "bravo")
+    # Most exchanges begin another call, and know nothing of the header; this one has answered before.
+    await bravo.ask(f"{first['id']}/answered")
+    await bravo.tell("", caller=ALFA, callee=f"{CHARLIE}1", call_id="4@b")
+    assert await verdict(f"{CHARLIE}1") == ("ANNOUNCED", "bravo")
+    other = f"{ALFA[:-1]}9"
+    await bravo.tell("", caller=other, callee=f"{CHARLIE}2", call_id="5@b")
+    assert await verdict(f"{CHARLIE}2", other) == ("CONTRADICTED", "bravo")
+
+
+async def test_what_is_wrong_with_a_question_is_said(carriers):
+    alfa, _ = carriers
+    number = "0" * 32
+    owner = {"Authorization": f"Bearer {PRIVATE}"}
+    for path, status, query in (
+        ("verdict", 400, {"caller": ALFA}),
+        ("verdict", 400, {"caller": ALFA, "callee": BRAVO, "callid": "x"}),
+        ("announce", 400, {"callee": BRAVO}),
+        (f"{number}/answered", 404, {}),
+        (f"{number}/ended", 400, {"sip_code": "700"}),
+        (f"{number}x/ended", 400, {}),
+    ):
+        problem = await alfa.ask(path, status, **query)
+        assert problem["status"] == status
+        assert "+44" not in problem["detail"]
+    await alfa.ask("verdict", 403, owner, caller=ALFA, callee=BRAVO)
+    await alfa.ask("verdict", 401, {}, caller=ALFA, callee=BRAVO)
+    await alfa.tell("", 400, caller=ALFA)
+    await alfa.tell("", 400, caller=ALFA, callee=BRAVO, trunk="x")
+    await alfa.tell(f"/{number}", 400, event="rang")
+
+
+async def test_a_node_that_stops_does_not_say_that_it_knows_all_calls(carriers):
+    alfa, _ = carriers
+    assert not await alfa.desk.may_lack_calls()
+    alfa.desk.stop_reporting_forged_calls()
+    assert await alfa.desk.may_lack_calls()
+
+
+async def test_a_call_to_a_user_who_is_registered_elsewhere_may_still_come_to_the_numbers_carrier(
+    carriers, monkeypatch
+):
+    monkeypatch.setattr(pending_verdicts, "WAIT_S", 1.0)
+    alfa, bravo = carriers
+    charlie = CallVerification(Wire("charlie", alfa.wire.desks), lambda: "charlie", lambda: NUMBERS)
+    alfa.wire.desks["charlie"] = charlie
+    place = UserLocation("sip:anna@charlie.example", "charlie", 1 << 50, True)
+    monkeypatch.setattr(alfa.desk, "_locate_user", lambda _number: place)
+    told = await alfa.tell("", caller=ALFA, callee=BRAVO, call_id="1@a")
+    assert told["told"] == "charlie"
+    answer = await charlie.verdict(charlie.incoming_call(ALFA, BRAVO, "1@a"))
+    assert answer.assessment.verdict.name == "ANNOUNCED"
+    assert (await bravo.ask("verdict", caller=ALFA, callee=BRAVO, call_id="1@a"))["verdict"] == "announced"
+    bravo.desk.do_periodic_work()
+    sent = alfa.desk.sent.get(bytes.fromhex(told["id"]))
+    assert sent is not None
+    assert sent.arrived_ms > 0
+
+
+@pytest.mark.parametrize("has_arrived", [True, False])
+async def test_a_node_that_hung_first_reads_what_it_was_told(carriers, monkeypatch, has_arrived):
+    alfa, bravo = carriers
+    told = await alfa.tell("", caller=ALFA, callee=BRAVO, call_id="1@a")
+    await alfa.ask(f"{told['id']}/answered")
+    now_ms = desk_module.steady_ms() + 2 * ARRIVAL_MS
+    monkeypatch.setattr(desk_module, "steady_ms", lambda: now_ms)
+    alfa.desk.do_periodic_work(late_ms=2 * ARRIVAL_MS)
+    assert await alfa.alarms() == []
+    if has_arrived:
+        bravo.wire.send("alfa", CallArrival(bytes.fromhex(told["id"]), Verdict.ANNOUNCED, 1))
+    alfa.desk.do_periodic_work(late_ms=2 * ARRIVAL_MS)
+    await until(lambda: has_arrived or alfa.api.node.calls.actions.alarms.newest)
+    assert [alarm["kind"] for alarm in await alfa.alarms()] == ([] if has_arrived else [NOT_ARRIVED])
+
+
+async def test_the_name_of_a_route_tells_nobody_who_is_called(carriers):
+    alfa, _ = carriers
+    told = await alfa.tell("", caller=ALFA, callee=BRAVO, route=f"sip:{BRAVO}@gw.example.net:5060")
+    sent = alfa.desk.sent.get(bytes.fromhex(told["id"]))
+    assert sent is not None
+    assert sent.route == "gw.example.net:5060"

@@ -1,0 +1,130 @@
+"""Who serves which numbers, as two members settle it with ``ledgerctl numbers`` and the API tells it."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+from typer.testing import CliRunner
+
+from ledger.genesis import GenesisMember, MemberKey
+from ledgerd.cli.ctl import numbers
+from ledgerd.cli.ledgerctl import app as ledgerctl
+from ledgerd.remote import governance
+from ledgerd.runtime.keyfile import write_key
+from tests.integration.api.test_api import AUTH, Api, serving
+from tests.integration.api_node import KEY, MEMBER, STRANGER, ApiNode, make_genesis
+
+GENESIS = make_genesis(version=2)
+BOTH = replace(
+    GENESIS, members=[GENESIS.members[0], GenesisMember("carrier-b", 1, [MemberKey(STRANGER.public_key, 7)], None)]
+)
+"""Two members of one weight: what concerns all needs both."""
+Say = Callable[..., Awaitable[str]]
+
+
+@pytest.fixture
+async def api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Api]:
+    """Serve a node whose blocks come by themselves, at its own time."""
+    node = ApiNode(version=2, genesis=BOTH)
+    await node.tick()
+    clock = SimpleNamespace(time_ns=lambda: node.now_ms * 1_000_000, monotonic=time.monotonic, sleep=time.sleep)
+    for module in (governance, numbers):
+        monkeypatch.setattr(module, "time", clock)
+
+    async def run() -> None:
+        while True:
+            await asyncio.sleep(0.02)
+            await node.tick()
+
+    async with serving(tmp_path, node) as api:
+        running = asyncio.create_task(run())
+        yield api
+        running.cancel()
+
+
+@pytest.fixture
+def say(api: Api, tmp_path: Path) -> Say:
+    """Run a command; ``by``: whose key signs it, where one does."""
+    for name, key in ((MEMBER, KEY), ("carrier-b", STRANGER)):
+        write_key(tmp_path / f"{name}.pem", key)
+    url = str(api.client.make_url("")).rstrip("/")
+
+    async def run(*arguments: str, by: str = "", status: int = 0) -> str:
+        signing = ["--key", str(tmp_path / f"{by}.pem"), "--token", AUTH["Authorization"].removeprefix("Bearer ")]
+        options = [*(signing if by else []), "--url", url]
+        environment = {"COLUMNS": "200"}
+        done = await asyncio.to_thread(
+            CliRunner().invoke, ledgerctl, ["numbers", *arguments, *options], env=environment
+        )
+        assert done.exit_code == status, (done.output, done.exception)
+        return " ".join(done.output.split()) if status == 0 else str(done.exception)
+
+    return run
+
+
+async def test_two_members_settle_who_serves_what(api: Api, say: Say) -> None:
+    assert await say("list") == "nobody serves any numbers"
+    said = await say("grant", MEMBER, "+44", "0049", by=MEMBER)
+    assert f"1 of 2 members wants {MEMBER} to serve +44 (GB), +49 (DE): {MEMBER}, weight 1 of the 2 needed" in said
+    assert f"Others say so with: ledgerctl numbers grant {MEMBER} +44 +49" in said
+    assert "+49 (DE) carrier-a carrier-a 1 of 2" in await say("list")
+    said = await say("grant", MEMBER, "+44", by="carrier-b")
+    assert f"on {MEMBER} serves +44 (GB)" in said
+    # From here on it needs nobody for numbers below.
+    assert "on carrier-b serves +4420 (GB)" in await say("grant", "carrier-b", "44-20", by=MEMBER)
+    assert "count as forged" in await say("announce", "+44 (0)20", by="carrier-b")
+    assert "takes calls at sip:gw.b.example" in await say(
+        "points", "lon-1", "gw.b.example", "--zone", "GB", by="carrier-b"
+    )
+    assert "hang up" in await say("warn", "+44 207", "one_ring", by=MEMBER)
+    said = await say("who", "+44 20 7183 8750")
+    assert "carrier-b serves this number, by the range +4420 (GB) from carrier-a It announces every call" in said
+    assert "sip:gw.b.example lon-1 GB hundreds" in said
+    assert "carrier-a these numbers call and hang up at once" in said
+    assert "carrier-a serves this number" in await say("who", "+44 161 496 0000")
+    assert await say("who", "+33 1 99 00 12 34") == "No member serves this number"
+    assert "the next shorter one counts" in await say("release", "+4420", by=MEMBER)
+    assert "carrier-a serves this number" in await say("who", "+44 20 7183 8750")
+    assert "warns no longer" in await say("warn", "+44207", "one-ring", "--withdraw", by=MEMBER)
+    assert "takes no calls at lon-1" in await say("points", "lon-1", "--remove", by="carrier-b")
+    listed = json.loads(await say("list", "--json"))
+    assert [one["prefix"] for one in listed["ranges"]] == ["44"]
+    assert (listed["points"], listed["warnings"], [one["prefix"] for one in listed["wishes"]]) == ({}, [], ["49"])
+
+
+async def test_what_a_range_cannot_be(say: Say) -> None:
+    for text, why in (
+        ("020 7183", "without a country code"),
+        ("+44 20 7183 8750", "never be on the chain"),
+        ("london", "not a telephone number"),
+        ("", "not a telephone number"),
+    ):
+        assert why in await say("grant", MEMBER, text, by=MEMBER, status=1)
+    assert "not a reason" in await say("warn", "+44", "boredom", by=MEMBER, status=1)
+    assert "no such point" in await say("points", "lon-1", "--remove", by=MEMBER, status=1)
+
+
+async def test_many_ranges_come_in_pages(api: Api, say: Say) -> None:
+    await say("grant", MEMBER, "all", by=MEMBER)
+    await say("grant", MEMBER, "all", by="carrier-b")
+    await say("grant", "carrier-b", *(f"+44{number}" for number in range(10, 30)), by=MEMBER)
+    found: list[Any] = []
+    for size, is_more in ((8, True), (8, True), (5, False)):
+        _, answer = await api.get("/v1/numbers?count=8" + (f"&after={found[-1]}" if found else ""))
+        assert (len(answer["ranges"]), answer["is_more"]) == (size, is_more)
+        found += [one["prefix"] for one in answer["ranges"]]
+    assert found == ["", *(f"44{number}" for number in range(10, 30))]
+    _, answer = await api.get("/v1/numbers?member_id=carrier-b&under=%2B441&count=3")
+    assert ([one["prefix"] for one in answer["ranges"]], answer["is_more"]) == (["4410", "4411", "4412"], True)
+    assert (await api.get("/v1/numbers?under=020"))[0] == 400
+    assert (await api.get("/v1/numbers/020"))[0] == 400
+    for name in ("wishes", "points", "warnings"):
+        assert (await api.get(f"/v1/numbers/{name}"))[0] == 200

@@ -1,0 +1,189 @@
+"""What final records add up to, and the same records as one file, over a real socket beside plain sums."""
+
+from __future__ import annotations
+
+import asyncio
+import csv
+import io
+import json
+import time
+from collections import defaultdict
+from collections.abc import Callable, Hashable
+from typing import Any
+
+import pytest
+from aiohttp import ClientPayloadError
+from aiohttp.test_utils import TestClient, TestServer
+
+from ledger.cdr import CallRecord, talk_ms
+from ledger.errors import StoreError
+from ledger.models.tables import CODECS
+from ledgerd.api import ApiParts, make_app
+from ledgerd.api.records import downloads
+from ledgerd.api.records import figures as figures_module
+from ledgerd.api.records.columns import EXPORTED_COLUMNS
+from tests.integration.api.records.test_records_api import RECORDS, Api, api
+from tests.integration.api_node import MEMBER, ApiNode
+from tests.integration.openapi_check import check_answer
+
+__all__ = ["api"]
+
+COUNTED = RECORDS[:290]
+HOUR_MS = 3_600_000
+
+
+async def figures(api: Api, query: str = "", status: int = 200) -> Any:
+    path = f"/v1/records/figures?{query}"
+    async with api.client.get(path) as response:
+        value = await response.json(content_type=None)
+        check_answer("get", path, response.status, response.content_type, value)
+        assert response.status == status, value
+        return value
+
+
+async def download(api: Api, address: str) -> str:
+    async with api.client.get(f"/v1/records/{address}") as response:
+        assert response.status == 200
+        assert response.headers["Content-Disposition"] == f'attachment; filename="{address.partition("?")[0]}"'
+        return await response.text()
+
+
+def split_by(key: Callable[[CallRecord], Hashable]) -> dict[Hashable, list[CallRecord]]:
+    groups = defaultdict(list)
+    for record in COUNTED:
+        groups[key(record)].append(record)
+    return groups
+
+
+async def test_all_that_is_found_is_added_up(api):
+    total = (await figures(api))["total"]
+    assert total["records"] == 290
+    assert total["answered"] == sum(record.answer_ms > 0 for record in COUNTED)
+    assert total["talk_ms"] == sum(map(talk_ms, COUNTED))
+    assert total["co2_ug"] == sum(record.energy.co2_ug for record in COUNTED if record.energy)
+    assert (total["from_ms"], total["until_ms"]) == (
+        min(record.setup_ms for record in COUNTED),
+        max(record.setup_ms for record in COUNTED),
+    )
+
+
+async def test_each_call_is_billed_in_whole_seconds_that_have_begun(api):
+    billed_s = sum(-(-talk_ms(record) // 1000) for record in COUNTED)
+    assert (await figures(api))["total"]["billed_s"] == billed_s
+
+
+async def test_scales_of_mos_are_kept_apart(api):
+    scales = {scale["method"]: scale for scale in (await figures(api))["total"]["mos"]}
+    assert set(scales) == {"g107", "rtpengine_10"}
+    for name, scale in scales.items():
+        readings = [r.quality.mean for r in COUNTED if r.quality and r.quality.method.name.lower() == name]
+        assert scale["count"] == len(readings) == sum(scale["bins"])
+        assert scale["sum_milli"] == sum(reading.mos_milli for reading in readings)
+        assert scale["minimum_milli"] == min(reading.mos_milli for reading in readings)
+        assert scale["poor"] == sum(reading.mos_milli < 3600 for reading in readings)
+        assert scale["loss_ppm"] == pytest.approx(sum(r.loss_ppm for r in readings) / len(readings), abs=0.5)
+
+
+async def test_groups_are_what_their_names_say(api):
+    groups = (await figures(api, "by=route,codec,hour,sip"))["groups"]
+    legs = split_by(lambda record: record.leg.name.lower())
+    assert {row["leg"]: row["records"] for row in groups["route"]["rows"]} == {leg: len(of) for leg, of in legs.items()}
+    assert {row["member_id"] for row in groups["route"]["rows"]} == {MEMBER}
+    codecs = split_by(lambda record: CODECS[record.codec].name)
+    assert {r["codec"]: r["talk_ms"] for r in groups["codec"]["rows"]} == {
+        name: sum(map(talk_ms, of)) for name, of in codecs.items()
+    }
+    hours = split_by(lambda record: record.setup_ms // HOUR_MS * HOUR_MS)
+    assert [(r["start_ms"], r["records"]) for r in groups["hour"]["rows"]] == sorted(
+        (start_ms, len(of)) for start_ms, of in hours.items()
+    )
+    sizes = [row["records"] for row in groups["sip"]["rows"]]
+    assert sizes == sorted(sizes, reverse=True)
+
+
+async def test_filters_hold_of_figures_too(api):
+    answered = await figures(api, "talk_above=0&leg=terminating&by=sip")
+    assert [row["sip_code"] for row in answered["groups"]["sip"]["rows"]] == [200]
+    assert answered["total"]["records"] == sum(talk_ms(r) > 0 and r.leg == 2 for r in COUNTED)
+    assert (await figures(api, "carrier=carrier-b&by=carrier,minute"))["groups"] == {
+        "carrier": {"rows": [], "from_ms": 0},
+        "minute": {"rows": [], "from_ms": 0},
+    }
+
+
+async def test_figures_grow_with_the_chain(api):
+    assert (await figures(api))["total"]["records"] == 290
+    await api.take(RECORDS[290:])
+    assert (await figures(api))["total"]["records"] == 330
+
+
+async def test_what_there_is_nothing_to_group_by_is_told(api):
+    assert (await figures(api, "by=carrier,codek", 400))["detail"] == (
+        "by: nothing to group by (expected codec, found codek)"
+    )
+
+
+async def test_a_chain_without_records_adds_up_to_nothing():
+    node = ApiNode()
+    async with TestClient(TestServer(make_app(node, ApiParts(now_ms=node.clock))), auto_decompress=False) as client:
+        api = Api(client, node)
+        assert (await figures(api, "by=hour"))["total"]["records"] == 0
+        assert (await download(api, "calls.csv")) == ",".join(EXPORTED_COLUMNS) + "\n"
+
+
+async def test_a_file_has_what_the_pages_have(api, monkeypatch):
+    """In parts, of which a reader sees nothing."""
+    monkeypatch.setattr(downloads, "PART_RECORDS", 100)
+    wanted = sorted((r["tx_id"], r["index"]) for r in await api.walk(leg="originating"))
+    rows = list(csv.DictReader(io.StringIO(await download(api, "calls.csv?leg=originating"))))
+    assert sorted((row["tx_id"], int(row["index"])) for row in rows) == wanted
+    assert list(rows[0]) == list(EXPORTED_COLUMNS)
+    lines = [json.loads(line) for line in (await download(api, "calls.jsonl?leg=originating")).splitlines()]
+    assert sorted((line["tx_id"], line["index"]) for line in lines) == wanted
+    by_place = {(tx, index): record for tx, index, record in api.kept}
+    for row, line in zip(rows, lines, strict=True):
+        record = by_place[row["tx_id"], int(row["index"])]
+        assert float(row["talk_s"]) == line["talk_s"] == talk_ms(record) / 1000
+
+
+async def test_a_name_that_looks_like_a_formula_stays_text(api, monkeypatch):
+    monkeypatch.setitem(downloads.EXPORTED_COLUMNS, "carrier", "'-1+1'")
+    monkeypatch.setitem(downloads._CSV_COLUMNS, "carrier", downloads._escape_formula("carrier"))
+    rows = list(csv.DictReader(io.StringIO(await download(api, "calls.csv"))))
+    assert {row["carrier"] for row in rows} == {"'-1+1"}
+    # JSON has texts of its own.
+    assert json.loads((await download(api, "calls.jsonl")).partition("\n")[0])["carrier"] == "-1+1"
+
+
+async def test_a_file_that_breaks_off_does_not_look_whole(api, monkeypatch):
+    monkeypatch.setattr(downloads, "PART_RECORDS", 100)
+    make_part = downloads.make_part
+
+    def fail_later(*arguments: Any) -> Any:
+        if arguments[3]:
+            raise StoreError("the disk is gone")
+        return make_part(*arguments)
+
+    monkeypatch.setattr(downloads, "make_part", fail_later)
+    with pytest.raises(ClientPayloadError):
+        await download(api, "calls.csv")
+
+
+async def test_questions_take_turns(api, monkeypatch):
+    """Two at once had too little memory on a large chain: pages were refused, and downloads broke off."""
+    at_work, most = 0, 0
+    compute_figures = figures_module.compute_figures
+
+    def look(*arguments: Any) -> Any:
+        nonlocal at_work, most
+        at_work += 1
+        most = max(most, at_work)
+        time.sleep(0.01)
+        answer = compute_figures(*arguments)
+        at_work -= 1
+        return answer
+
+    monkeypatch.setattr(figures_module, "compute_figures", look)
+    answers = await asyncio.gather(*(figures(api, f"talk_above={seconds}") for seconds in range(8)))
+    assert most == 1
+    assert len({answer["total"]["records"] for answer in answers}) > 1

@@ -1,0 +1,81 @@
+"""The address for customers over real sockets: how much one client may ask there, with a reverse proxy and without."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
+from ipaddress import ip_network
+
+import pytest
+from aiohttp import ClientSession
+
+from ledgerd.api import ApiParts, make_app
+from ledgerd.api.public_api import make_public_app
+from ledgerd.config.options import Address
+from ledgerd.http import client_limits
+from ledgerd.http.client_limits import ClientLimits
+from ledgerd.programs.ledgerd import FOR_CUSTOMERS, serve_app
+from tests.integration.api.test_connection_limits import ends
+from tests.integration.api_node import ApiNode
+
+LOOPBACK = ip_network("127.0.0.1")
+
+
+@pytest.fixture
+async def url(request: pytest.FixtureRequest) -> AsyncIterator[str]:
+    """Return the address of a node whose clock stands still; the parameter is its reverse proxy."""
+    async with AsyncExitStack() as stack:
+        node = ApiNode()
+        api = make_app(node, ApiParts(now_ms=node.clock))
+        await serve_app(stack, api, Address("127.0.0.1", 0), "--api")
+        clients = ClientLimits(getattr(request, "param", []), now_ms=lambda: 1)
+        app = make_public_app(api, clients)
+        where = await serve_app(stack, app, Address("127.0.0.1", 0), "--public-api", None, FOR_CUSTOMERS, clients)
+        yield f"http://{where}"
+
+
+async def ask(session: ClientSession, url: str, client: str = "") -> int:
+    """Return the status of a harmless question."""
+    async with session.get(f"{url}/v1/head", headers={"X-Forwarded-For": client} if client else {}) as response:
+        return response.status
+
+
+async def test_who_asks_too_often_is_told_to_wait(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client_limits, "REQUESTS_AT_ONCE", 3)
+    async with ClientSession() as session:
+        # Whatever it says of itself: no proxy is trusted here.
+        assert [await ask(session, url, f"192.0.2.{number}") for number in range(5)] == [200, 200, 200, 429, 429]
+        async with session.get(f"{url}/v1/head") as response:
+            assert int(response.headers["Retry-After"]) > 0
+            assert (await response.json(content_type=None))["type"] == "urn:ledgerd:problem:too-many-requests"
+
+
+@pytest.mark.parametrize("url", [[LOOPBACK]], indirect=True)
+async def test_behind_a_proxy_each_client_has_its_own_limit(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client_limits, "REQUESTS_AT_ONCE", 2)
+    async with ClientSession() as session:
+        for client in ("192.0.2.1", "192.0.2.2"):
+            assert [await ask(session, url, client) for _ in range(3)] == [200, 200, 429]
+
+
+async def test_one_client_cannot_take_all_connections(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client_limits, "CONNECTIONS_MAX", 2)
+    host, _, port = url.removeprefix("http://").partition(":")
+    *held, one_more = [await asyncio.open_connection(host, int(port)) for _ in range(3)]
+    assert await ends(one_more)
+    one_more[1].close()
+    for reader, writer in held:
+        writer.write(b"GET /v1/head HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        assert (await reader.readline()).startswith(b"HTTP/1.1 200 ")
+        writer.close()
+
+
+async def test_bodies_are_short(url: str) -> None:
+    async with ClientSession() as session:
+        for path in ("", "/calls", "/answer", "/record"):
+            headers = {"Content-Type": "application/json"}
+            async with session.post(
+                f"{url}/v1/registrations/own{path}", data=bytes(17_000), headers=headers
+            ) as response:
+                assert response.status == 413, path

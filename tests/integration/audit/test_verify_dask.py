@@ -1,0 +1,94 @@
+"""``ledger-verify chain --dask`` with a real scheduler and two workers: the same verdict, also when one is killed."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+
+from ledgerd.audit.chain.dask_pool import DaskPool
+from ledgerd.audit.chain.read_ahead import PrecheckBatch
+from tests.integration.audit.test_verify_jobs import WAIT_S, command, genesis_file, verdict
+from tests.integration.dask_kit import DaskCluster, dask_cluster, start_scheduler
+from tests.ledgerd.audit.chain.test_verify import CONTENTS, H
+from tests.ledgerd.audit.conftest import data_dir, genesis, original, parts
+from tests.ledgerd.audit.tamper import Parts
+
+__all__ = ["data_dir", "genesis", "genesis_file", "original", "parts"]
+
+
+@pytest.fixture(scope="module")
+def dask(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DaskCluster]:
+    with dask_cluster(tmp_path_factory.mktemp("dask")) as cluster:
+        yield cluster
+
+
+@pytest.mark.parametrize("change", [None, "record_contradicts_itself", "signature_flipped"])
+def test_a_cluster_says_what_one_process_says(
+    change: str | None, parts: Parts, genesis_file: Path, tmp_path: Path, dask: DaskCluster
+) -> None:
+    if change is not None:
+        CONTENTS[change][0](parts)
+    export = tmp_path / "chain.export"
+    export.write_bytes(parts.to_export())
+    found = verdict(export, genesis_file, "--dask", dask.address)
+    assert found == verdict(export, genesis_file, "--jobs", 1)
+    assert found[1].startswith(
+        "OK: 14 blocks" if change is None else f"NOT OK: height {H}, field {CONTENTS[change][2]}"
+    )
+
+
+def test_it_is_said_who_checks_and_what_does_not_go_together(
+    parts: Parts, genesis_file: Path, tmp_path: Path, dask: DaskCluster
+) -> None:
+    export = tmp_path / "chain.export"
+    export.write_bytes(parts.to_export())
+
+    def said(*options: object, is_released_form: bool = False) -> str:
+        line = command(export, genesis_file, "--dask", dask.address, *options)
+        if is_released_form:
+            line.remove("chain")
+        return subprocess.run(line, capture_output=True, text=True, timeout=WAIT_S, check=False).stderr
+
+    assert "2 threads of a Dask cluster check" in said()
+    assert "--jobs" in said("--jobs", 2)
+    assert "--dask" in said("--reference", is_released_form=True)
+
+
+def test_without_a_scheduler_or_workers_a_sentence_says_so(parts: Parts, genesis_file: Path, tmp_path: Path) -> None:
+    export = tmp_path / "chain.export"
+    export.write_bytes(parts.to_export())
+    with ExitStack() as stack:
+        address = start_scheduler(stack, tmp_path)
+        line = command(export, genesis_file, "--dask", address)
+        done = subprocess.run(line, capture_output=True, text=True, timeout=WAIT_S, check=False)
+        assert done.returncode == 2
+        assert "the Dask cluster has no workers" in done.stderr
+    done = subprocess.run(line, capture_output=True, text=True, timeout=WAIT_S, check=False)
+    assert done.returncode == 2
+    assert "no Dask scheduler answers" in done.stderr
+    assert "Traceback" not in done.stderr
+
+
+def test_what_a_killed_worker_had_another_does(parts: Parts, dask: DaskCluster) -> None:
+    batches = [
+        PrecheckBatch([block.sealed], [tx for tx in block.transactions if tx])
+        for _ in range(20)
+        for block in parts.blocks
+    ]
+    with closing(DaskPool(dask.address, parts.genesis)) as pool:
+        pool.start(2, [])
+        for number, batch in enumerate(batches):
+            if number == len(batches) // 2:
+                dask.workers[0].kill()
+            while not pool.can_send:
+                pool.collect(wait=True)
+            pool.send(batch)
+        while any(batch.result is None for batch in batches):
+            pool.collect(wait=True)
+    assert [len(batch.result.transactions) for batch in batches if batch.result] == [
+        len(batch.transactions) for batch in batches
+    ]

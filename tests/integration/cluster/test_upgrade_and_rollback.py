@@ -1,0 +1,151 @@
+"""A network is upgraded from each earlier release, under load, and set back, with the commands of docs/upkeep.md."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+import sysconfig
+import time
+import tomllib
+import urllib.request
+import venv
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[3]
+sys.path.insert(0, str(ROOT / "scripts"))
+
+from chaoslab.judge import check_promises  # noqa: E402
+from chaoslab.load import Sender  # noqa: E402
+from chaoslab.machines import Machine  # noqa: E402
+from chaoslab.releases import Release  # noqa: E402
+
+from ledgerd.setup.local_processes import stop_all  # noqa: E402
+from tests.integration.cluster_kit import MEMBERS, get, is_final, wait_until  # noqa: E402
+from tests.integration.documented_commands import blocks_of, logical_lines  # noqa: E402
+from tests.integration.warm_start import run_program  # noqa: E402
+from tests.unpacking import unpack_commit  # noqa: E402
+
+RELEASES = "4fea4c1", "33aa0435"
+"""The commits of the earlier releases."""
+CALLER = "+442071838750"
+
+
+def install(commit: str, folder: Path) -> Path:
+    """Install an earlier release without its C modules, in an environment that has the libraries of this one."""
+    unpack_commit(commit, folder)
+    venv.create(folder / ".venv", symlinks=True)
+    (site,) = folder.glob(".venv/lib/python*/site-packages")
+    (site / "release.pth").write_text(f"{folder}\n{sysconfig.get_path('purelib')}\n")
+    for name, entry in tomllib.loads((folder / "pyproject.toml").read_text())["project"]["scripts"].items():
+        module, function = entry.split(":")
+        (folder / ".venv" / "bin" / name).write_text(f"from {module} import {function}\n{function}()\n")
+    return folder
+
+
+def hand_in(node: Machine, call_id: str) -> None:
+    """Post a CDR of Kamailio, whose private fields go into the node's vault."""
+    end_s = int(time.time()) - 60
+    times = {"start_time": str(end_s - 30), "end_time": str(end_s)}
+    document = {"call_id": call_id, "from_tag": "1", "from": f"sip:{CALLER}@a", "sip_code": "200", **times}
+    headers = {"Authorization": f"Bearer {node.place.token}", "Content-Type": "application/json"}
+    request = urllib.request.Request(f"{node.url}/v1/ingest/kamailio", json.dumps(document).encode(), headers)
+    with urllib.request.urlopen(request) as answer:
+        assert answer.status == 201
+
+
+def type_section(section: str, node: Machine) -> None:
+    """Type the commands of a section of docs/upkeep.md, except for systemctl and apt, on the machine of a node."""
+    (block,) = (one for one in blocks_of("docs/upkeep.md") if one.section == section)
+    for line in logical_lines(block.commands):
+        if not re.match(r"systemctl|apt ", line):
+            subprocess.run(line.replace("/var/lib/ledgerd", str(node.place.data)), shell=True, check=True)
+
+
+def check_backup(data: Path) -> None:
+    """Back up the directory of an earlier release with the program of today, which must change nothing in it."""
+    before = files_in(data)
+    done = run_program("ledgerd.cli.ledgerctl", "backup", data, data.with_name("whole.backup"))
+    assert done.returncode == 0, done.stderr
+    assert files_in(data) == before
+
+
+def files_in(folder: Path) -> dict[str, bytes]:
+    return {str(path): path.read_bytes() for path in folder.rglob("*") if path.is_file() and path.name != "LOCK"}
+
+
+def change_release(node: Machine, earlier: Release) -> None:
+    """Upgrade a node, or set it back to the earlier release; return when the next one may follow."""
+    data = node.place.data
+    node.terminate()
+    assert node.wait_stopped() == 0
+    if node.release is not None:
+        earlier.note_format(data)
+        if node.name == MEMBERS[0]:
+            check_backup(data)
+        type_section("Upgrade", node)
+        node.release = None
+    else:
+        type_section("Return to an earlier release", node)
+        node.release = earlier
+        if not earlier.can_read(data):
+            outside = data.with_name("moved out")
+            outside.mkdir()
+            for path in [path for path in data.iterdir() if path.name not in {"vault", "archive"}]:
+                path.rename(outside / path.name)
+    node.start()
+    node.wait_ready()
+    wait_until("it signs", lambda: is_in_step(node))
+
+
+def is_in_step(node: Machine) -> bool:
+    status = get(node, "/v1/status")
+    return bool(status and (status["sync"]["state"], status["signing"]["state"]) == ("in-step", "clear"))
+
+
+def private_calls(node: Machine, program: Path) -> int:
+    """Return how many calls of CALLER an earlier release finds in a node's vault."""
+    command = [program / ".venv/bin/python", program / ".venv/bin/ledger-agent", "vault", "find", "--subject", CALLER]
+    places = {"LEDGER_AGENT_VAULT": node.place.data / "vault", "LEDGER_AGENT_MEMBER_SECRET": node.place.home / "secret"}
+    environment = {name: str(path) for name, path in places.items()}
+    found = subprocess.run(command, env=environment, capture_output=True, check=True)
+    return len(re.findall(rb"^[0-9a-f]{32}", found.stdout, re.MULTILINE))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("commit", RELEASES)
+def test_a_network_is_upgraded_under_load_and_set_back(commit: str, tmp_path: Path) -> None:
+    program = install(commit, tmp_path / "program")
+    earlier = Release(program)
+    cluster = earlier.found(tmp_path / "network", MEMBERS, slot_ms=500, epoch_slots=8)
+    nodes = [Machine(place, release=earlier) for place in cluster.nodes]
+    senders = [Sender(cluster, member, nodes, seed=member, every_s=0.5) for member in range(2)]
+    try:
+        for node in nodes:
+            node.start()
+        for node in nodes:
+            node.wait_ready()
+        for sender in senders:
+            sender.start()
+        for when in ("before", "between", "after"):
+            for node in nodes:
+                hand_in(node, f"{when}@{node.name}")
+            if when != "after":
+                for node in nodes:
+                    change_release(node, earlier)
+        for sender in senders:
+            sender.stop()
+        promised = {tx_id: keys for sender in senders for tx_id, keys in sender.promised.items()}
+        expected = sum(map(len, promised.values())) + 3 * len(nodes)
+        for node in nodes:
+            wait_until("all is final", lambda node=node: all(is_final(node, bytes.fromhex(one)) for one in promised))
+            # The agent hands in the last CDRs a moment later.
+            wait_until("the CDRs are final", lambda node=node: check_promises(node.url, promised)[1] >= expected)
+    finally:
+        statuses = stop_all(nodes)
+    assert set(statuses.values()) == {0}
+    # From before the upgrade and from after the return.
+    assert private_calls(nodes[0], program) == 2

@@ -1,0 +1,158 @@
+"""The demonstration holds, and leaves nothing behind: neither at its end nor when it is interrupted."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from tempfile import TemporaryFile
+
+import pytest
+
+from tests.integration.cluster_kit import wait_until
+from tests.integration.warm_start import run_program, start_speaking
+
+ROOT = Path(__file__).parents[3]
+PROGRAM = str(ROOT / "scripts" / "demo_main.py")
+DEMO = [PROGRAM, "--records", "300"]
+sys.path.insert(0, str(ROOT / "scripts"))
+
+from siplab.programs import PHONE_MODULES, missing_packages  # noqa: E402 - by the line above
+
+MISSING = missing_packages()
+
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("carriers")]
+
+
+@pytest.fixture
+def environment(tmp_path: Path) -> Iterator[dict[str, str]]:
+    """The demonstration's environment: its temporary files go where this test can look."""
+    path = os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH", "")]))
+    yield {**os.environ, "TMPDIR": str(tmp_path), "PYTHONPATH": path}
+    assert left_running(tmp_path) == []
+    assert list(tmp_path.iterdir()) == []
+
+
+def interrupt(
+    *words: str, environment: dict[str, str], after: str, running: int, number: signal.Signals = signal.SIGINT
+) -> tuple[str, int]:
+    """Interrupt a script in the middle, and return its last words and its status.
+
+    after: what it says before. running: how many processes it has then, at least.
+    """
+    with TemporaryFile() as log, start_speaking(*words, log=log, environment=environment) as script:
+        assert script.stdout
+        for line in script.stdout:
+            if after in line:
+                break
+        # One that is killed for a while is not there at any moment.
+        wait_until(f"{running} processes run", lambda: len(left_running(Path(environment["TMPDIR"]))) >= running)
+        time.sleep(0.5)
+        script.send_signal(number)
+        script.stdout.read()
+        status = script.wait(60)
+        log.seek(0)
+        return log.read().decode(), status
+
+
+def left_running(folder: Path) -> list[str]:
+    """Return the command lines of processes that have something to do with ``folder``: by name, or by an open file."""
+    found = []
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            command = (process / "cmdline").read_bytes().replace(b"\0", b" ").decode("utf-8", "replace")
+            if str(folder) in command or any(folder in file.parents for file in open_files(process)):
+                found.append(command)
+    return found
+
+
+def open_files(process: Path) -> Iterator[Path]:
+    """Yield what a process has open; ``process`` is its folder in /proc."""
+    for file in (process / "fd").iterdir():
+        with suppress(OSError):
+            yield file.readlink()
+
+
+def test_every_step_holds(environment: dict[str, str]) -> None:
+    """Begun as anybody begins it; where the tests below need no more, they run copies."""
+    done = subprocess.run(
+        [sys.executable, *DEMO], env=environment, capture_output=True, text=True, timeout=120, check=False
+    )
+    assert (done.stderr, done.returncode) == ("", 0)
+    for words in (
+        "kill -9 delta",
+        "caught up by itself",
+        "300 records final on all four nodes",
+        "already stored",
+        "refused by rule voice-quality/mos",
+        "delta  OK: ",
+        "receipt OK: ",
+        "audit  NOT OK: ",
+        "receipt NOT OK: ",
+        "Everything held",
+    ):
+        assert words in done.stdout
+
+
+def test_two_carriers_settle_their_calls(environment: dict[str, str]) -> None:
+    done = run_program(PROGRAM, "--settle", "--calls", "100", environment=environment, timeout=180)
+    assert (done.stderr, done.returncode) == ("", 0)
+    for name in ("alpha", "beta"):
+        assert f"{name} has found 6 calls that differ" in done.stdout
+    assert "It is over (accepted): alpha is credited" in done.stdout
+    stated, sent, agreed, shown = re.findall(r"(?:Sent to|Agreed with) \w+: (\w+ pays \w+ [\d.]+ EUR)", done.stdout)
+    assert stated != sent == agreed == shown
+
+
+@pytest.mark.system
+@pytest.mark.skipif(bool(MISSING), reason=f"Debian packages missing: {' '.join(MISSING)}")
+def test_two_carriers_arrange_their_calls(environment: dict[str, str]) -> None:
+    # Its programs run in networks of their own, where copies of a process cannot be put.
+    command = [sys.executable, PROGRAM, "--calls"]
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300, check=False)
+    assert (done.stderr, done.returncode) == ("", 0)
+    for words in (
+        "beta: announced",
+        "beta: altered",
+        "answered, but never arrived at beta",
+        "beta: unknown",
+        'The phone shows "Anonymous"',
+        "ported: the phone rings",
+        "shared: the phone rings",
+        "roaming: the phone rings",
+        "who may forward the call",
+        "beta: contradicted",
+        "have one call of the same length, announced as",
+        "Anna's next call goes by paris",
+        "the emergency call goes through",
+        "Everything held",
+    ):
+        assert words in done.stdout
+
+
+@pytest.mark.system
+@pytest.mark.skipif(bool(MISSING or missing_packages(PHONE_MODULES)), reason="Debian packages missing")
+def test_two_carriers_wait_for_browsers(environment: dict[str, str]) -> None:
+    """tests/browser has two people call each other with these links."""
+    done = run_program(PROGRAM, "--phone", "1", environment=environment, timeout=180)
+    assert (done.stderr, done.returncode) == ("", 0)
+    assert len(re.findall(r"^http://127\.0\.0\.1:\d+/#/phone/take/\S{100,}$", done.stdout, re.MULTILINE)) == 2
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_an_interrupted_run_leaves_nothing(environment: dict[str, str], number: signal.Signals) -> None:
+    said = interrupt(*DEMO, environment=environment, after="records over the HTTP API", running=4, number=number)
+    assert said == ("\ninterrupted\n", 130)
+
+
+@pytest.mark.parametrize(
+    "arguments", [["--records", "1"], ["--nonsense"], ["--settle"], ["--calls", "100"], ["--calls"], ["--phone"]]
+)
+def test_wrong_usage_is_status_two_and_starts_nothing(environment: dict[str, str], arguments: list[str]) -> None:
+    assert run_program(*DEMO, *arguments, environment=environment).returncode == 2

@@ -1,0 +1,73 @@
+"""What ``./scripts/package`` puts beside the programs. The package itself is tried by ``./scripts/package --try``."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from ledgerd.config.options import load_agent_config, load_config
+
+ROOT = Path(__file__).parents[3]
+PACKAGING = ROOT / "scripts" / "packaging"
+
+
+def uncommented(text: str) -> str:
+    """Return a configuration with its examples in force; where an option then stands twice, the last one holds."""
+    lines = [re.sub(r"^# (?=\w+ = )", "", line) for line in text.splitlines()]
+    return "\n".join({line.partition(" = ")[0]: line for line in lines}.values())
+
+
+def test_the_first_configuration_of_a_node_is_one_with_its_examples_and_without(tmp_path: Path) -> None:
+    config = load_config({}, {}, PACKAGING / "node.toml")
+    assert (config.data, config.listen.is_loopback, config.api.is_loopback) == (Path("/var/lib/ledgerd"), True, True)
+
+    whole = tmp_path / "node.toml"
+    whole.write_text(uncommented((PACKAGING / "node.toml").read_text()))
+    config = load_config({}, {}, whole)
+    assert not config.listen.is_loopback
+    assert len(config.peers) == 2
+    assert config.tls_key == Path("/etc/ledgerd/tls.key")
+
+
+def test_the_first_configuration_of_an_agent_is_one_with_its_examples_and_without(tmp_path: Path) -> None:
+    assert load_agent_config({}, {}, PACKAGING / "agent.toml").region == ""
+    whole = tmp_path / "agent.toml"
+    whole.write_text(uncommented((PACKAGING / "agent.toml").read_text()))
+    config = load_agent_config({}, {}, whole)
+    assert (config.region, config.nodes, config.listen.is_loopback) == ("GB", ("http://127.0.0.1:8080",), True)
+
+
+def test_all_that_is_written_in_c_is_built_with_the_project() -> None:
+    modules = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["ext-modules"]
+    written = {str(path.relative_to(ROOT)) for name in ("ledger", "ledgerd") for path in (ROOT / name).rglob("*.c")}
+    assert {source for module in modules for source in module["sources"]} == written
+    # An archive of the sources has the headers that are named, and no others.
+    for module in modules:
+        named = {(ROOT / path).resolve() for path in module.get("depends", [])}
+        assert headers_of(ROOT / module["sources"][0]) == named
+
+
+def headers_of(file: Path) -> set[Path]:
+    """Return the project's own headers that a file includes, and those that they do."""
+    found = {
+        (file.parent / name).resolve() for name in re.findall(r'^#include "(.+)"$', file.read_text(), re.MULTILINE)
+    }
+    return found.union(*map(headers_of, found))
+
+
+@pytest.mark.parametrize("name", ["postinst", "prerm", "postrm"])
+def test_dpkgs_shell_can_read_what_it_runs(name: str) -> None:
+    """Debian's ``sh`` is dash; where it is another, that one judges."""
+    done = subprocess.run(["sh", "-n", PACKAGING / name], capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_a_wrong_command_line_is_told_and_builds_nothing() -> None:
+    for arguments, said in ((["--colour"], "unknown argument: --colour"), (["--out"], "--out needs a value")):
+        done = subprocess.run([ROOT / "scripts" / "package", *arguments], capture_output=True, text=True, check=False)
+        assert (done.returncode, done.stdout) == (2, "")
+        assert done.stderr.startswith(said)

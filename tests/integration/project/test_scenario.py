@@ -1,0 +1,100 @@
+"""The scenario holds from beginning to end, and leaves nothing behind: neither at its end nor when interrupted."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from tests.integration.project.test_demo import interrupt, left_running
+from tests.integration.warm_start import run_program
+
+sys.path.insert(0, str(Path(__file__).parents[3] / "scripts"))
+
+from scenario_feed import OfficeWatch
+from stage import Screen
+
+ROOT = Path(__file__).parents[3]
+SCENARIO = str(ROOT / "scripts" / "scenario_main.py")
+SECONDS = 400
+"""It takes a minute and a half where it has two cores to itself."""
+
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("cluster")]
+
+
+@pytest.fixture
+def environment(tmp_path: Path) -> Iterator[dict[str, str]]:
+    """The scenario's environment: its temporary files go where this test can look."""
+    path = os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH", "")]))
+    yield {**os.environ, "TMPDIR": str(tmp_path), "PYTHONPATH": path}
+    assert left_running(tmp_path) == []
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.timeout(SECONDS + 60)
+def test_every_step_holds(environment: dict[str, str]) -> None:
+    done = run_program(SCENARIO, "--quick", environment=environment, timeout=SECONDS)
+    assert (done.stderr, done.returncode) == ("", 0)
+    for words in (
+        "zeta has joined: it fetched the chain by itself",
+        "7 vote (alpha, beta, delta, epsilon, eta, gamma, zeta), 5 make a quorum, 2 may be faulty",
+        "zeta voted twice for height",
+        "the old key of beta is revoked; zeta is out",
+        "blocks became final without it",
+        "4 vote (alpha, beta, delta, gamma), 3 make a quorum, 1 may be faulty",
+        "each final exactly once on all of alpha, beta, gamma, delta, epsilon, eta",
+        "finality never paused longer than",
+        "-> 7 -> 6 -> ",
+        "2 nodes agree",
+        "ledger-verify, data of delta: OK: ",
+        "ledger-verify, export of gamma: OK: ",
+        "Everything held",
+    ):
+        assert words in done.stdout
+    refused = [line for line in done.stdout.splitlines() if " refused: " in line]
+    assert len(set(refused)) >= 20
+    assert (
+        f"{len(refused)} forgeries of this chain, each refused by ledger-verify and by the light client" in done.stdout
+    )
+
+
+def test_voters_are_named_in_one_order_whatever_their_ranks(capsys: pytest.CaptureFixture[str]) -> None:
+    """The scenario looked for its absentee between the others; where it missed too many turns, it ranked last."""
+    offices = [office(3, "alpha", "beta", "gamma"), office(4, "alpha", "beta", "gamma", "delta")]
+
+    def get(_path: str) -> dict[str, Any]:
+        return offices.pop(0) if len(offices) > 1 else offices[0]
+
+    watch = OfficeWatch(Screen(), SimpleNamespace(client=SimpleNamespace(get=get)))
+    watch.start()
+    deadline = time.monotonic() + 10
+    while len(watch.sizes) < 2 and time.monotonic() < deadline:
+        time.sleep(0.01)
+    watch.stop()
+    assert watch.sizes == [3, 4]
+    said = capsys.readouterr().out
+    assert "voting set 4: 4 vote (alpha, beta, delta, gamma), 3 make a quorum, 1 may be faulty" in said
+
+
+def office(set_id: int, *names: str) -> dict[str, Any]:
+    """Return what a node says of its producers, where all of them vote."""
+    producers = [{"member_id": name, "key_id": name} for name in names]
+    voting = {"set_id": set_id, "producers": producers}
+    counts = {"quorum": 2 * len(names) // 3 + 1, "faults_tolerated": (len(names) - 1) // 3}
+    return {"epoch": set_id, "producers": producers, "voting": voting, "pending": None, "struck": [], **counts}
+
+
+def test_an_interrupted_run_leaves_nothing(environment: dict[str, str]) -> None:
+    said = interrupt(SCENARIO, "--quick", environment=environment, after="Three more carriers", running=4)
+    assert said == ("\ninterrupted\n", 130)
+
+
+@pytest.mark.parametrize("arguments", [["--epoch-slots", "5"], ["--nonsense"]])
+def test_wrong_usage_is_status_two_and_starts_nothing(environment: dict[str, str], arguments: list[str]) -> None:
+    assert run_program(SCENARIO, *arguments, environment=environment).returncode == 2

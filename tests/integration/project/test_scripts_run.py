@@ -1,0 +1,100 @@
+"""Every benchmark and every script runs, at a tiny size. What the benchmarks measure is not a matter for tests."""
+
+from __future__ import annotations
+
+import os
+import runpy
+import subprocess
+import sys
+from importlib import import_module
+from pathlib import Path
+
+import msgspec
+import pytest
+from benchmarks.__main__ import PARTS
+from benchmarks.report import Figure
+from benchmarks.scale import SMOKE_VARIABLE
+
+ROOT = Path(__file__).parents[3]
+SCRIPTS = ROOT / "scripts"
+NEEDS = {"explorer": ["chromium"], "call_setup": ["kamailio"], "browser_calls": ["chromium", "kamailio", "rtpengine"]}
+BENCHMARKS = [
+    pytest.param(module, marks=[pytest.mark.system(*NEEDS[module])] if module in NEEDS else [])
+    for modules in PARTS.values()
+    for module in modules
+    # ceilings runs with the command itself; peers downloads and compiles other programs.
+    if module not in {"ceilings", "peers"}
+]
+
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("scripts")]
+
+
+@pytest.fixture(scope="module")
+def environment(tmp_path_factory):
+    return os.environ | {
+        "PYTHONPATH": os.pathsep.join([str(SCRIPTS), str(ROOT)]),
+        "TMPDIR": str(tmp_path_factory.mktemp("b")),
+        SMOKE_VARIABLE: "1",
+    }
+
+
+def run(environment, *command):
+    done = subprocess.run(command, env=environment, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def test_the_command_prints_and_saves_its_figures(environment, tmp_path):
+    full_size = {name: value for name, value in environment.items() if name != SMOKE_VARIABLE}
+    output = run(full_size, SCRIPTS / "bench", "ceilings", "--smoke", "--json", tmp_path / "figures.json")
+    assert "P-256 verification" in output
+    assert msgspec.json.decode((tmp_path / "figures.json").read_bytes())["ceiling_p256_often_per_s"] > 0
+
+
+@pytest.mark.parametrize("module", BENCHMARKS)
+def test_a_benchmark_runs(environment, module):
+    output = run(environment, sys.executable, "-m", "benchmarks", "--child", module)
+    assert msgspec.json.decode(output, type=list[Figure])
+
+
+def test_the_ledgers_side_of_the_comparison_with_other_programs_runs(environment):
+    code = """if True:
+        from benchmarks import own_systems, traffic
+        paths = traffic.prepare_records(2_000)
+        assert own_systems.measure_four(list(traffic.read_batches(paths, 2_000)))
+        assert own_systems.measure_one(paths, 2_000)
+        assert own_systems.measure_intake()
+    """
+    run(environment, sys.executable, "-c", code)
+
+
+def test_every_module_of_the_scripts_can_be_imported():
+    modules = [
+        ".".join(path.relative_to(SCRIPTS).with_suffix("").parts)
+        for path in SCRIPTS.rglob("*.py")
+        if path.parent.name != "packaging" and not path.stem.startswith("__")
+    ]
+    assert len([import_module(module) for module in modules]) > 100
+
+
+def test_a_simulation_runs(environment):
+    assert "every invariant held" in run(environment, SCRIPTS / "simulate", "--seed", "1", "--slots", "2")
+
+
+def test_a_dictionary_is_made(tmp_path, monkeypatch):
+    main = runpy.run_path(str(SCRIPTS / "make-packing"))["main"]
+    (tmp_path / "ledgerd" / "vault").mkdir(parents=True)
+    (tmp_path / "tests").symlink_to(ROOT / "tests")
+    main.__globals__.update(ROOT=tmp_path, DOCUMENTS=20, TIMES=1, BYTES=2_048)
+    monkeypatch.setattr(sys, "argv", ["make-packing", "9"])
+    main()
+    assert (tmp_path / "ledgerd" / "vault" / "packing_9.dict").stat().st_size > 1_000
+
+
+@pytest.mark.parametrize("name", ["bundle-jssip", "lock", "package", "release", "sanitize"])
+def test_a_script_that_downloads_or_compiles_has_valid_syntax(environment, name):
+    run(environment, "bash", "-n", SCRIPTS / name)
+
+
+def test_the_trial_of_a_releases_libraries_runs(environment):
+    run(environment, sys.executable, SCRIPTS / "packaging" / "try_libraries.py")

@@ -1,0 +1,166 @@
+"""The commands of the documents do what is said of them: each section is typed, in its order, as it stands there.
+
+A new one is typed, too. Where that is not possible, it has to be listed here, with the reason.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+import pytest
+
+from tests.integration.documented_commands import ROOT, TYPED, Block, blocks_of, logical_lines, pages
+from tests.integration.page_preparations import PREPARE
+from tests.integration.typed_commands import Terminal
+from tests.integration.typing_desk import Desk
+
+pytestmark = pytest.mark.xdist_group("documents")
+
+VERIFY = "tests/ledgerd/cli/verify"
+ELSEWHERE = {
+    ("docs/audit.md", "Receipts"): (1, "tests/integration/operations/test_ledgerctl_node.py"),
+    ("docs/audit.md", "Showing who called whom"): (1, "tests/integration/operations/test_ledgerctl_node.py"),
+    ("docs/connect.md", "Five minutes"): (2, "tests/integration/agent/test_connect.py"),
+    ("docs/light-client.md", "Since the last time"): (1, f"{VERIFY}/test_verify_light.py"),
+    ("docs/light-client.md", "Comparing nodes"): (1, f"{VERIFY}/test_verify_light.py"),
+    ("docs/transparency-log.md", "Publish signed notes"): (1, f"{VERIFY}/test_verify_light.py"),
+    ("docs/audit-checks.md", "A second implementation"): (2, f"{VERIFY}/test_verify_reference.py"),
+    ("docs/install.md", "Development"): (2, "tests/integration/cluster/test_development_network.py"),
+    ("docs/upkeep.md", "Upgrade"): (1, "tests/integration/cluster/test_upgrade_and_rollback.py"),
+    ("docs/upkeep.md", "Return to an earlier release"): (1, "tests/integration/cluster/test_upgrade_and_rollback.py"),
+    ("docs/troubleshooting.md", "Run the doctor"): (1, "tests/integration/operations/test_runbook.py"),
+    ("docs/members.md", "Practise"): (1, "tests/integration/cluster/test_govern_alone.py"),
+    ("docs/own-number.md", "1. A key and a number certificate (5 minutes)"): (
+        2,
+        "tests/integration/calls/test_own_number.py",
+    ),
+    ("docs/own-number.md", "2. Listen"): (1, "tests/integration/calls/test_own_number.py"),
+    ("docs/own-number.md", "3. A receipt of each call"): (1, "tests/integration/calls/test_own_number.py"),
+    ("docs/own-number.md", "A telephone in the browser"): (1, "tests/integration/calls/test_own_number.py"),
+    ("docs/own-number.md", "Revoke a link"): (1, "tests/integration/calls/test_own_number.py"),
+    ("docs/runbook.md", "Runbook"): (1, "tests/integration/operations/test_runbook.py"),
+}
+"""Sections that another test types, and how many blocks of commands they have."""
+RUNBOOK_TEST = (ROOT / "tests" / "integration" / "operations" / "test_runbook.py").read_text()
+"""Names the sections of docs/runbook.md that it types, each on a network with that fault."""
+NOT_TYPED = {
+    r"(apt|apt-get|useradd|pip|python3 -m (pip|venv)|\.venv/bin/pip|ln|cp docs|cd /opt)\b": (
+        "changes the machine; tests/integration/project/test_wheel.py installs in a folder"
+    ),
+    r"(systemctl|journalctl) ": "there is no systemd",
+    r"(?s).*install .*-o |(chown|chmod|cd /usr/share)\b": "these users are not on every machine",
+    r"(fs_cli|kamailio|opensips|prometheus|printf) |.*(kamcmd|promtool)|sed .*(opensips|alerts\.yml)": (
+        "needs these programs; test_monitoring.py, test_kamailio_configs.py and test_opensips.py run them"
+    ),
+    r"kafka-|.*kafka://": "needs a cluster; tests/integration/agent/test_kafka.py has one",
+    r"ledger-agent connect": "needs a platform; tests/integration/agent/test_connect.py has some",
+    r"tcpdump |.*\.pcap": "needs calls to capture; tests/integration/sip/test_all_sources.py captures and reads some",
+    r".*(radclient|--radius)": "needs FreeRADIUS' client; tests/integration/agent/test_radius.py has it",
+    r".*(mysql|postgresql)://": "needs a database; tests/integration/agent/test_databases.py starts them",
+    r"ledger-verify archive \S+": "a young chain has no archive; tests/integration/audit/test_archive.py makes one",
+    r".*s3://": "needs a store elsewhere",
+    r".*--dask": "needs other machines; tests/integration/audit/test_verify_dask.py plays them",
+    r"\./scripts/|pytest |python -m tests\.|\. \.venv": "sets up or tests the project itself, or takes long",
+    r"duckdb ": "needs DuckDB's own program",
+    r"psql ": "needs PostgreSQL",
+    r"ledger-settle ": "tests/integration/settlement/test_settlement_docs.py types them, as two carriers",
+    r"ledgerd --dev --genesis genesis\.json": "tests/integration/cluster/test_development_network.py types them",
+    r".*https://ledger\.alpha\.example": "needs an expired certificate; test_trust.py makes one",
+}
+"""Commands that are not typed here, and why."""
+OTHER_ANSWERS = {
+    ("docs/light-client.md", "Following a chain"): "of a chain whose voters change",
+    ("docs/large-audits.md", "Interrupt and continue"): "after Ctrl-C",
+    ("docs/disputes.md", "1. Is their receipt good?"): "of a partner's call",
+    ("docs/troubleshooting.md", "The node does not sign"): "of a node that lost its disk",
+    ("docs/privacy.md", "To forget"): "of other calls",
+    ("docs/privacy.md", "To prove that it is forgotten"): "where something was deleted",
+    ("docs/privacy.md", "What the chain says of it"): "where something was deleted",
+}
+"""Sections that show what is printed in another situation."""
+NEED_JQ = {("docs/calls.md", "Where to send a call")}
+"""Sections with a program that not every machine has."""
+SERVES = re.compile(r"ledgerd |ledger-agent run|ledgerctl (tail|follow)|curl -N")
+"""Commands that do not end by themselves."""
+SAYS = r'"ready"|final|event:'
+"""What they print once they are at work."""
+
+
+def can_be_typed(command: str) -> bool:
+    """Tell whether a command is for this test; fail where it does not say."""
+    if command.startswith("#") or any(re.match(pattern, command) for pattern in NOT_TYPED):
+        return False
+    assert re.match(rf"(?:{TYPED})(?:\s|$)", command), f"list in NOT_TYPED why no test can run it: {command}"
+    return True
+
+
+def sections() -> list[tuple[str, str]]:
+    """Return the sections with something to type, in their order."""
+    found = [block for page in pages() for block in blocks_of(page)]
+    listed = [re.compile(pattern) for pattern in NOT_TYPED]
+    typed = (
+        (block.page, block.section)
+        for block in found
+        if not all(any(one.match(command) for one in listed) for command in logical_lines(block.commands))
+    )
+    with_faults = {("docs/runbook.md", title) for title in re.findall(r'"([A-Z][^"]+)"', RUNBOOK_TEST)}
+    return [section for section in dict.fromkeys(typed) if section not in ELSEWHERE.keys() | with_faults]
+
+
+@pytest.fixture(scope="module")
+def desk(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Desk]:
+    desk = Desk(tmp_path_factory.mktemp("desk"))
+    with desk.running():
+        yield desk
+
+
+@pytest.mark.parametrize(
+    ("page", "section"),
+    [pytest.param(*one, marks=[pytest.mark.system("jq")] if one in NEED_JQ else []) for one in sections()],
+)
+def test_a_section_does_what_it_says(desk: Desk, page: str, section: str) -> None:
+    with desk.section() as terminal:
+        if (page, section) in PREPARE:
+            PREPARE[page, section](desk)
+        for block in blocks_of(page):
+            if block.section == section:
+                printed = type_block(terminal, block, desk.pasted)
+                missing = [line for line in block.answer.splitlines() if not is_in(line, printed)]
+                assert missing == [] or (page, section) in OTHER_ANSWERS, printed
+
+
+def type_block(terminal: Terminal, block: Block, pasted: str) -> str:
+    """Type what can be typed of a block, and return what was printed. pasted: what commands read that wait for it."""
+    printed, together = "", list[str]()
+    for command in filter(can_be_typed, logical_lines(block.commands)):
+        if SERVES.match(command):
+            printed += terminal.type("\n".join(together), stdin=pasted)
+            printed += terminal.start(command.partition(" &")[0], SAYS)
+            together.clear()
+        else:
+            together.append(command)
+    printed += terminal.type("\n".join(together), stdin=pasted)
+    assert "urn:ledgerd:problem" not in printed, printed
+    return printed
+
+
+def is_in(line: str, printed: str) -> bool:
+    """Tell whether a line was printed, but for figures and ids: those of a document are another chain's."""
+    words = [".*" if "..." in one else r"\S+" if re.search(r"\d", one) else re.escape(one) for one in line.split()]
+    return re.search(r"\s+".join(words), printed) is not None
+
+
+def test_sections_that_other_tests_type_have_no_new_commands() -> None:
+    found = dict.fromkeys(ELSEWHERE, 0)
+    for block in (block for page in pages() for block in blocks_of(page)):
+        if (block.page, block.section) in found:
+            found[block.page, block.section] += 1
+    assert found == {section: count for section, (count, _) in ELSEWHERE.items()}
+
+
+def test_what_is_listed_is_there() -> None:
+    commands = [line for page in pages() for block in blocks_of(page) for line in logical_lines(block.commands)]
+    assert [path for _, path in ELSEWHERE.values() if not (ROOT / path).exists()] == []
+    assert [one for one in NOT_TYPED if not any(re.match(one, command) for command in commands)] == []
+    assert (PREPARE.keys() | OTHER_ANSWERS.keys() | NEED_JQ) - set(sections()) == set()

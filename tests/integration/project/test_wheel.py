@@ -1,0 +1,113 @@
+"""A wheel built from this tree, unpacked where nothing else of the project is: its files, imports and programs."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import sysconfig
+import tomllib
+import urllib.request
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from tests.test_project import PACKAGES, ROOT, named, tracked_files
+
+_PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
+PROGRAMS = sorted(_PROJECT["project"]["scripts"])
+NATIVE = _PROJECT["tool"]["setuptools"]["ext-modules"]
+
+Run = Callable[..., subprocess.CompletedProcess[str]]
+
+
+@pytest.fixture(scope="module")
+def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A folder with what the wheel installs, programs in ``bin``; dependencies are those of the tests."""
+    folder = tmp_path_factory.mktemp("wheel")
+    for path in tracked_files():
+        copy = folder / "source" / named(path)
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(path, copy)
+    pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
+    options = ["--no-deps", "--no-build-isolation", "--target", folder / "installed", folder / "source"]
+    subprocess.run([*pip, "install", *options], check=True, timeout=240)
+    return folder / "installed"
+
+
+def surroundings(installed: Path) -> dict[str, str]:
+    """Return the environment in which only the wheel's copy of the project is found."""
+    return {**os.environ, "PYTHONPATH": str(installed)}
+
+
+@pytest.fixture
+def run(installed: Path, tmp_path: Path) -> Run:
+    """Run a command away from the tree."""
+
+    def run_command(*command: str | Path) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            command,
+            cwd=tmp_path,
+            env=surroundings(installed),
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+        )
+
+    return run_command
+
+
+def test_everything_of_the_packages_is_in_it_and_nothing_else(installed: Path) -> None:
+    shipped = {
+        # Imports that earlier releases documented are installed under their own names.
+        named(path).removeprefix("ledgerd/released_imports/")
+        for path in tracked_files()
+        if named(path).split("/")[0] in PACKAGES
+    }
+    found = {path.relative_to(installed).as_posix() for path in installed.rglob("*") if path.is_file()}
+    rest = {name for name in found if "__pycache__" not in name and ".dist-info/" not in name}
+    # Built where there is a C compiler.
+    native = {module["name"].replace(".", "/") + sysconfig.get_config_var("EXT_SUFFIX") for module in NATIVE}
+    assert rest - native == shipped | {f"bin/{program}" for program in PROGRAMS}
+
+
+@pytest.mark.parametrize("program", PROGRAMS)
+def test_its_programs_start(run: Run, installed: Path, program: str) -> None:
+    done = run(installed / "bin" / program, "--help")
+    assert (done.returncode, done.stderr, "Usage:" in done.stdout) == (0, "", True)
+
+
+def test_its_modules_are_those_that_run(run: Run, installed: Path) -> None:
+    done = run(sys.executable, "-c", "import ledgerd.audit.reference, ledgerd.remote as client; print(client.__file__)")
+    assert done.stdout.strip() == str(installed / "ledgerd" / "remote" / "__init__.py")
+
+
+def test_it_has_the_page_of_the_invoice_check(installed: Path) -> None:
+    page = Path("ledgerd/settlement/web/static")
+    names = [{file.name for file in (root / page).iterdir()} for root in (installed, Path(__file__).parents[3])]
+    assert names[0] == names[1]
+
+
+def test_a_node_of_it_answers_and_has_its_explorer(installed: Path, tmp_path: Path) -> None:
+    command = [installed / "bin" / "ledgerd", "--dev", "--data", tmp_path / "data"]
+    command += ["--api", "127.0.0.1:0", "--listen", "127.0.0.1:0"]
+    with (
+        (tmp_path / "log").open("wb") as log,
+        subprocess.Popen(
+            command, cwd=tmp_path, env=surroundings(installed), stdout=subprocess.PIPE, stderr=log, text=True
+        ) as process,
+    ):
+        try:
+            assert process.stdout is not None
+            url = process.stdout.readline().split()[1]
+            answers = []
+            for path in ("/healthz", "/", "/explorer/app.js", "/openapi.json"):
+                with urllib.request.urlopen(url + path, timeout=30) as response:
+                    answers.append((path, response.status))
+        finally:
+            process.terminate()
+    assert [status for _, status in answers] == [200] * len(answers)
+    assert process.returncode == 0

@@ -1,0 +1,71 @@
+"""While nobody takes its CDRs, Kamailio writes them to a file that the agent follows: none is lost."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.integration.proxy_kit import MISSING, eventually, proxy_with
+from tests.ledgerd.agent.intake.follow_kit import FollowingAgent
+
+sys.path.insert(0, str(Path(__file__).parents[3] / "scripts"))
+
+from siplab.calls import BUSY, Plan
+from siplab.lab import place_all
+
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.skipif(bool(MISSING), reason=f"Debian packages missing: {' '.join(MISSING)}"),
+    pytest.mark.xdist_group("sip-lab"),
+]
+BUSY_CALLS = [Plan("busy", callee=BUSY) for _ in range(60)]
+UNSENT_S = 5
+
+
+def cdrs_in(file: Path) -> int:
+    """Return how many CDRs are there in whole lines, each an array."""
+    *lines, _ = file.read_bytes().split(b"\n") if file.exists() else [b""]
+    return sum(len(json.loads(line)) for line in lines if line)
+
+
+async def test_a_cdr_that_no_file_takes_is_posted_when_somebody_answers(tmp_path: Path) -> None:
+    """Also where the file took others just before: whoever is away is asked again all the same."""
+    file = tmp_path / "unsent.jsonl"
+    async with proxy_with(tmp_path, {"UNSENT_FILE": f'"{file}"', "UNSENT_S": "2"}) as proxy:
+        proxy.sink.refuse = 1_000_000
+        await place_all(proxy.exchange, BUSY_CALLS[:1], None)
+        await eventually(lambda: cdrs_in(file) == 1)
+        file.rename(tmp_path / "taken.jsonl")
+        file.mkdir()
+        made = await place_all(proxy.exchange, BUSY_CALLS[:1], None)
+        await eventually(lambda: "cannot be written" in proxy._kamailio.output())
+        proxy.sink.refuse = 0
+        await eventually(lambda: bool(proxy.sink.cdrs))
+        assert [cdr["call_id"] for cdr in proxy.sink.cdrs] == [call.call_id for call in made]
+
+
+async def test_an_agent_that_is_away_costs_no_cdr(tmp_path: Path) -> None:
+    """Not even where Kamailio restarts meanwhile. When somebody answers again, CDRs are posted again."""
+    file = tmp_path / "unsent.jsonl"
+    agent = FollowingAgent("kamailio", tmp_path, file)
+    async with proxy_with(tmp_path, {"UNSENT_FILE": f'"{file}"', "UNSENT_S": str(UNSENT_S)}) as proxy:
+        proxy.sink.refuse, began_s = 1_000_000, time.monotonic()
+        made = await place_all(proxy.exchange, BUSY_CALLS, None)
+        await eventually(lambda: cdrs_in(file) == len(made))
+        await proxy.restart()
+        made += await place_all(proxy.exchange, BUSY_CALLS, None)
+        await eventually(lambda: cdrs_in(file) == len(made))
+        # One post after each start, and one whenever the time is up.
+        assert proxy.sink.refused <= 2 + (time.monotonic() - began_s) / UNSENT_S
+        proxy.sink.refuse = 0
+        await asyncio.sleep(UNSENT_S + 1)
+        made += await place_all(proxy.exchange, BUSY_CALLS, None)
+        await eventually(lambda: len(proxy.sink.cdrs) == len(BUSY_CALLS))
+    await agent.run()
+    found = [*agent.call_ids, *(cdr["call_id"] for cdr in proxy.sink.cdrs)]
+    assert sorted(found) == sorted(call.call_id for call in made)

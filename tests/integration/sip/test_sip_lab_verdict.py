@@ -1,0 +1,66 @@
+"""What the lab says of its calls: a fault in one of them is a sentence and a status."""
+
+from __future__ import annotations
+
+import io
+import json
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+ROOT = Path(__file__).parents[3]
+sys.path.insert(0, str(ROOT / "scripts"))
+
+from siplab.calls import Outcome  # noqa: E402 - found through the line above
+from siplab.verdict import summarise  # noqa: E402
+
+RUN = json.loads((ROOT / "tests" / "ledgerd" / "fixtures" / "sip-lab-run-debian-13.json").read_text())
+OUTCOMES = [Outcome(**call) for call in RUN["calls"]]
+FIRST = OUTCOMES[0].call_id
+
+
+def said(outcomes: list[Outcome], cdrs: list[dict[str, str]] | None) -> tuple[int, str]:
+    """Return the status, and what is on standard error."""
+    errors = io.StringIO()
+    return summarise(outcomes, cdrs, io.StringIO(), errors), errors.getvalue()
+
+
+def without(*fields: str) -> list[dict[str, str]]:
+    """Return the CDRs with some fields of the first call empty."""
+    return [{**cdr, **dict.fromkeys(fields, "")} if cdr["call_id"] == FIRST else cdr for cdr in RUN["cdrs"]]
+
+
+@pytest.mark.parametrize("cdrs", [RUN["cdrs"], None])
+def test_a_run_as_planned(cdrs: list[dict[str, str]] | None) -> None:
+    assert said(OUTCOMES, cdrs) == (0, "")
+
+
+@pytest.mark.parametrize(
+    ("cdrs", "fault"),
+    [
+        ([cdr for cdr in RUN["cdrs"] if cdr["call_id"] != FIRST], "no CDR"),
+        (without("mos_avg", "mos_avg_a", "mos_avg_b"), "no voice quality in its CDR, though rtpengine measured it"),
+        (
+            without("mos_avg_a", "mos_avg_b"),
+            "no voice quality of the caller and the callee in its CDR, though rtpengine measured it",
+        ),
+        (without("mos_avg_b"), "no voice quality of the callee in its CDR, though rtpengine measured it"),
+    ],
+)
+def test_a_cdr_that_lacks_something(cdrs: list[dict[str, str]], fault: str) -> None:
+    assert said(OUTCOMES, cdrs) == (1, f"sip-lab: 1 of {len(OUTCOMES)} calls: {fault}\n")
+
+
+@pytest.mark.parametrize(
+    ("change", "fault"),
+    [
+        ({"status": 503}, "ended with 503, not 200"),
+        ({"rtpengine": {"SSRC": {}, "tags": {}}}, "rtpengine measured no voice quality of both sides"),
+    ],
+)
+def test_a_call_that_went_wrong(change: dict[str, Any], fault: str) -> None:
+    """It is told also where the CDRs go elsewhere."""
+    outcomes = [Outcome(**{**RUN["calls"][0], **change}), *OUTCOMES[1:]]
+    assert said(outcomes, None) == (1, f"sip-lab: 1 of {len(OUTCOMES)} calls: {fault}\n")

@@ -1,0 +1,87 @@
+"""``ledgerctl rule check``, and what the guide shows of it."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ledger.rules.written_rule_compiler import parse_rule
+from ledgerd.remote.decision_text import rule_text
+
+GUIDE = (Path(__file__).parents[4] / "docs" / "members.md").read_text(encoding="utf-8")
+
+
+def test_the_guide_shows_what_is_printed(ctl: Any) -> None:
+    (block,) = [block.split("\n\n")[0] for block in GUIDE.split("    $ ledgerctl ")[1:] if block.startswith("rule")]
+    command, said = block.splitlines()
+    done = ctl(*shlex.split(command))
+    assert (done.status, done.out.strip()) == (0, said.strip())
+
+
+@pytest.mark.parametrize(
+    ("rule", "words"),
+    [
+        ("answer_ms == 0 and packets_sent > 3", "answer_ms is 0 and packets_sent is above 3"),
+        ("not (answer_ms == 0 or codec != 8)", "not (answer_ms is 0 or codec is not 8)"),
+        ("(end_ms - setup_ms) // 1000 >= 7", "(end_ms less setup_ms) divided by 1,000 is at least 7"),
+        ("end_ms - (answer_ms - setup_ms) <= 5", "end_ms less (answer_ms less setup_ms) is at most 5"),
+        ("end_ms - setup_ms < 90_000", "end_ms less setup_ms is below 90,000 (90 s)"),
+        ("-packets_sent * 2 + 1 < 0", "(minus packets_sent) times 2 plus 1 is below 0"),
+        ('energy.grid_zone == "GB"', 'energy.grid_zone is "GB"'),
+    ],
+)
+def test_in_words(rule: str, words: str) -> None:
+    assert rule_text(parse_rule(rule)) == words
+
+
+@pytest.mark.parametrize(
+    ("rule", "what", "place"),
+    [
+        ('service == "vioce"', "has no such name: voice", 13),
+        ('codec == "opus"', "codec is a number", 11),
+        ("end_ms", "what is true or not", 1),
+    ],
+)
+def test_a_mistake_and_its_place(ctl: Any, rule: str, what: str, place: int) -> None:
+    done = ctl("rule", "check", rule)
+    assert done.status == 1
+    assert what in done.err
+    assert f"at character {place}:" in done.err
+
+
+@pytest.mark.parametrize(
+    ("rule", "advice"),
+    [
+        ('service = "voice"', "Write == instead of ="),
+        ("sip_code > 300 && answer_ms > 0", "Write and instead of &&"),
+        ("end_ms / 1000 > 7", "Write // instead of /"),
+        ("service == 'voice'", "Write \" instead of '"),
+        ('servise == "voice" and end_ms >= 1', "Write service instead of servise"),
+        ("answer_ms > 0 AND sip_code != 200", "Write and instead of AND"),
+        ('service == "a = b"', 'docs/rules.md, "Written rules"'),
+    ],
+)
+def test_what_to_do_about_a_mistake(ctl: Any, rule: str, advice: str) -> None:
+    done = ctl("rule", "check", rule)
+    assert (done.status, done.out) == (1, "")
+    assert "  where: RULE\n" in done.err
+    assert f"  hint: {advice}" in done.err
+
+
+@pytest.mark.parametrize(
+    ("rule", "is_noted"),
+    [
+        ("end_ms - answer_ms > 14_400_000", True),
+        ("answer_ms > 0 and end_ms - answer_ms > 14_400_000", False),
+        ("not answer_ms == 0 and end_ms - answer_ms > 14_400_000", False),
+        ("end_ms - setup_ms > 14_400_000", False),
+    ],
+)
+def test_calls_that_nobody_answered_are_not_forgotten(ctl: Any, rule: str, is_noted: bool) -> None:
+    """They would seem to have lasted since 1970."""
+    done = ctl("rule", "check", rule)
+    assert done.status == 0
+    assert ("answer_ms is 0 for a call that nobody answered" in done.err) == is_noted

@@ -1,0 +1,64 @@
+"""Which genesis is trusted where nobody names one: it is said, and no honest node is a liar for it."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from ledger.errors import ConfigError
+from ledger.genesis import chain_id_of, genesis_to_json
+from ledgerd.cli.verify import auditor_files
+from ledgerd.cli.verify.auditor_files import trusted_genesis
+from ledgerd.cli.verify.target_detection import load_genesis
+from ledgerd.runtime.keyfile import DEVELOPMENT_NAME
+from tests.integration.api_node import make_genesis
+
+DEVELOPMENT = Path(__file__).parents[4] / "genesis.json"
+
+
+@pytest.fixture(autouse=True)
+def _here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def test_the_development_chain_is_never_taken_silently(capsys: pytest.CaptureFixture[str]) -> None:
+    shutil.copy(DEVELOPMENT, "genesis.json")
+    chain_id = chain_id_of(trusted_genesis(None)).hex()
+    told = f"genesis: genesis.json; chain {chain_id}, a development chain: everybody knows its keys\n"
+    assert capsys.readouterr().err == told
+    trusted_genesis(DEVELOPMENT)
+    assert capsys.readouterr().err == ""
+    assert DEVELOPMENT_NAME in auditor_files.DEVELOPMENT_NAMES
+
+
+def test_a_node_of_another_chain_is_no_liar(monkeypatch: pytest.MonkeyPatch) -> None:
+    shutil.copy(DEVELOPMENT, "genesis.json")
+    other = chain_id_of(make_genesis()).hex()
+    monkeypatch.setattr(auditor_files, "_fetch_chain_id", {"http://silent": "", "http://other": other}.get)
+    trusted_genesis(None, ["http://silent"])
+    with pytest.raises(ConfigError, match="this node is of another chain") as caught:
+        trusted_genesis(None, ["http://silent", "http://other"])
+    assert (caught.value.where, caught.value.actual) == ("http://other", other)
+    assert "--genesis FILE" in caught.value.hint
+    # Who names a file means it: then a node that is of another chain does not hold.
+    Path("given.json").write_bytes(genesis_to_json(make_genesis()))
+    assert trusted_genesis(Path("given.json"), ["http://other"]) == make_genesis()
+
+
+@pytest.mark.parametrize("begin", ['{"version": 3, "chain_id": "%s"}', "ledgerd/%s\n20\n"], ids=["receipt", "note"])
+def test_a_receipt_or_note_of_another_chain_is_not_false(begin: str) -> None:
+    shutil.copy(DEVELOPMENT, "genesis.json")
+    target, own = Path("target"), chain_id_of(trusted_genesis(None)).hex()
+    target.write_text(begin % own)
+    load_genesis(None, "target", None)
+    target.write_text(begin % ("5a" * 32))
+    with pytest.raises(ConfigError, match=r"no genesis file was named, and .*genesis\.json is of another chain"):
+        load_genesis(None, "target", None)
+    load_genesis(None, "target", Path("genesis.json"))
+
+
+def test_without_a_file_there_is_nothing_to_trust() -> None:
+    with pytest.raises(ConfigError, match="no genesis file"):
+        trusted_genesis(None)

@@ -1,0 +1,39 @@
+"""TOML as editors save it."""
+
+from __future__ import annotations
+
+import pytest
+
+from ledger.errors import ConfigError
+from ledgerd.runtime.toml_tables import parse_toml, toml_text
+
+TEXT = '# für Wien\ndelimiter = ";"\n\n[call]\ncaller = "Anrufer Nº"\n'
+TABLE = {"delimiter": ";", "call": {"caller": "Anrufer Nº"}}
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
+@pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
+def test_text_of_every_editor(encoding, line_end):
+    data = TEXT.replace("\n", line_end).encode(encoding)
+    data = b"\xfe\xff" + data if encoding == "utf-16-be" else data
+    assert parse_toml(toml_text(data, "pbx.toml"), "pbx.toml") == TABLE
+
+
+def test_letters_of_windows_are_named_by_their_line():
+    with pytest.raises(ConfigError, match="Save it anew as UTF-8") as caught:
+        toml_text(b"a = 1\r\nb = '\xfc'\r\n", "pbx.toml")
+    assert caught.value.where == "pbx.toml: line 2"
+
+
+@pytest.mark.parametrize(("line", "hint"), [("b = \u201cc\u201d", "quotes"), ("b =\u00a01", "blank"), ("b = x", "")])
+def test_what_only_looks_like_toml(line, hint):
+    """As it is copied from a letter or a page."""
+    with pytest.raises(ConfigError, match="line 2") as caught:
+        parse_toml(f"a = 1\n{line}\n", "pbx.toml")
+    assert (hint in caught.value.hint, bool(hint)) == (True, bool(caught.value.hint))
+
+
+@pytest.mark.parametrize("text", ["a = " + "[" * 100_000, "a = " + "{b=" * 100_000])
+def test_what_is_nested_without_end_is_refused(text):
+    with pytest.raises(ConfigError, match="nested too deep"):
+        parse_toml(text, "pbx.toml")
