@@ -148,7 +148,7 @@ ROUTES: Final = (
     web.get("/openapi.json", chain_endpoints.get_openapi),
     web.get("/", explorer_page.get_page),
     web.get("/explorer/{file}", explorer_page.get_file),
-    web.get("/explorer/settlement/{file}", explorer_page.get_settlement_file),
+    web.get("/explorer/{directory}/{file}", explorer_page.get_file),
 )
 
 

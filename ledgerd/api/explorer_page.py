@@ -52,19 +52,25 @@ async def get_customers_page(request: web.Request) -> web.Response:
 
 
 async def get_file(request: web.Request) -> web.Response:
-    """Return a file of the web page. Raises NotFound."""
-    return _file_response(request, request.match_info["file"])
+    """Return a file of the web page. Raises NotFound.
 
-
-async def get_settlement_file(request: web.Request) -> web.Response:
-    """Return a file of the settlement pages. Raises NotFound."""
-    return _file_response(request, f"settlement/{request.match_info['file']}")
+    Release 1.0.0 served every file directly under ``/explorer/``, and users' pages import them from there. Such a URL
+    is redirected, so that the relative imports of the module resolve against its directory.
+    """
+    name = request.match_info["file"]
+    if "directory" in request.match_info:
+        return _file_response(request, f"{request.match_info['directory']}/{name}")
+    if name not in page_files():
+        for path in sorted(page_files()):
+            if path.partition("/")[2] == name:
+                return web.Response(status=302, headers={**HEADERS, "Location": path})
+    return _file_response(request, name)
 
 
 def _file_response(request: web.Request, name: str) -> web.Response:
     file = page_files().get(name)
     if file is None:
-        raise NotFound("no such file of the explorer", where="path", actual=name)
+        raise NotFound("file not found", where="path", actual=name)
     headers = {**HEADERS, "ETag": f'"{file.etag}"'}
     phone = request.app[CONTEXT].parts.phone
     if phone is not None:

@@ -47,6 +47,7 @@ PUBLIC: Final = frozenset(
         ("GET", "/tile/{level}/{tile:.+}"),
         # The files of the page for customers, and the names of codecs, which the page shows in receipts.
         ("GET", "/explorer/{file}"),
+        ("GET", "/explorer/{directory}/{file}"),
         ("GET", "/v1/explore/codecs"),
         # Responses with status 404 refer to this document.
         ("GET", "/openapi.json"),

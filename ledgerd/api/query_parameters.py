@@ -20,7 +20,7 @@ from ledgerd.api.chain_endpoints import openapi_document
 from ledgerd.http.errors import NotFound
 from ledgerd.runtime.spelling import check_names
 
-UNCHECKED_ROUTES: Final = frozenset({"/", "/explorer/{file}", "/explorer/settlement/{file}", "/healthz", "/metrics"})
+UNCHECKED_ROUTES: Final = frozenset({"/", "/explorer/{file}", "/explorer/{directory}/{file}", "/healthz", "/metrics"})
 """Routes that ignore all query parameters, because browsers and monitoring probes often add some."""
 
 INGEST_PREFIX: Final = "/v1/ingest/"

@@ -1,13 +1,13 @@
 // The explorer's main module: shows the view that the part of the address after "#" names.
 
-import { ApiError, followEvents, parseHash, readStored, store } from "./api.js";
-import { errorBanner, pageHeading } from "./components.js";
-import { h, setContent } from "./dom.js";
-import { watchNodeStatus } from "./node_status.js";
-import { showOverview } from "./overview.js";
-import { restoreFirstPosition, restorePosition, startVisit } from "./scroll_positions.js";
-import { isPersonalData, REFUSAL_TEXT, SEARCH_HINT } from "./search_privacy.js";
-import { showBlock, showBlocks, showKey, showMember, showMembers, showSearch, showTransaction } from "./chain_views.js";
+import { ApiError, followEvents, parseHash, readStored, store } from "./lib/api.js";
+import { errorBanner, pageHeading } from "./lib/components.js";
+import { h, setContent } from "./lib/dom.js";
+import { watchNodeStatus } from "./chain/node_status.js";
+import { showOverview } from "./chain/overview.js";
+import { restoreFirstPosition, restorePosition, startVisit } from "./lib/scroll_positions.js";
+import { isPersonalData, REFUSAL_TEXT, SEARCH_HINT } from "./chain/search_privacy.js";
+import { showBlock, showBlocks, showKey, showMember, showMembers, showSearch, showTransaction } from "./chain/chain_views.js";
 
 const BLOCK_REFRESH_MS = 1_000;
 const OVERVIEW_REFRESH_MS = 15_000;
@@ -33,15 +33,15 @@ const componentView = (name, file, mount) => async (place) => {
 
 /** Show what needs action; with a period, a partner or a filter in the address, the calls. */
 function showSettlement(place, found, signal) {
-  const view = Object.keys(found.query).length ? lazyView("./settlement.js", "showSettlement") : lazyView("./settlement/todo.js", "showToDo");
+  const view = Object.keys(found.query).length ? lazyView("./settlement/settlement.js", "showSettlement") : lazyView("./settlement/todo.js", "showToDo");
   return view(place, found, signal);
 }
 
 const ROUTES = [
-  [/^calls$/, lazyView("./call_list.js", "showCalls"), "calls"],
-  [/^own$/, lazyView("./own_calls.js", "showOwn"), "calls"],
-  [/^quality$/, lazyView("./quality.js", "showQuality"), "quality"],
-  [/^compare\/(?<tx>[0-9a-f]{64})\/(?<index>\d+)(?:\/(?<otherTx>[0-9a-f]{64})\/(?<otherIndex>\d+))?$/, lazyView("./compare.js", "showComparison"), "calls"],
+  [/^calls$/, lazyView("./calls/call_list.js", "showCalls"), "calls"],
+  [/^own$/, lazyView("./calls/own_calls.js", "showOwn"), "calls"],
+  [/^quality$/, lazyView("./calls/quality.js", "showQuality"), "quality"],
+  [/^compare\/(?<tx>[0-9a-f]{64})\/(?<index>\d+)(?:\/(?<otherTx>[0-9a-f]{64})\/(?<otherIndex>\d+))?$/, lazyView("./calls/compare.js", "showComparison"), "calls"],
   [/^settlement$/, showSettlement, "settlement"],
   [/^settlement\/statements$/, lazyView("./settlement/statements.js", "showStatements"), "settlement"],
   [/^settlement\/statement\/(?<partner>[a-z0-9-]+)\/(?<period>\d[\dHW.-]+)$/, lazyView("./settlement/review.js", "showReview"), "settlement"],
@@ -53,21 +53,21 @@ const ROUTES = [
   [/^settlement\/rates$/, lazyView("./settlement/rates.js", "showRates"), "settlement"],
   [/^settlement\/rates\/(?<id>[0-9a-f]{64})$/, lazyView("./settlement/rates.js", "showRateNotice"), "settlement"],
   [/^settlement\/transit$/, lazyView("./settlement/transit.js", "showTransit"), "settlement"],
-  [/^settlement\/open$/, lazyView("./dispute_form.js", "showDisputeForm"), "settlement"],
+  [/^settlement\/open$/, lazyView("./settlement/dispute_form.js", "showDisputeForm"), "settlement"],
   [/^settlement\/dispute\/(?<id>[0-9a-f]{64})$/, lazyView("./settlement/disputes.js", "showDispute"), "settlement"],
-  [/^settlement\/call\/(?<tx>[0-9a-f]{64})\/(?<index>\d+)$/, lazyView("./settlement_call.js", "showSettledCall"), "settlement"],
+  [/^settlement\/call\/(?<tx>[0-9a-f]{64})\/(?<index>\d+)$/, lazyView("./settlement/settlement_call.js", "showSettledCall"), "settlement"],
   [/^blocks(?:\/(?<before>\d+))?$/, showBlocks, "blocks"],
   [/^block\/(?<block>\w+)(?:\/(?<from>\d+))?$/, showBlock, "blocks"],
   [/^tx\/(?<tx>[0-9a-f]{64})$/, showTransaction, "blocks"],
-  [/^record\/(?<tx>[0-9a-f]{64})\/(?<index>\d+)$/, lazyView("./record.js", "showRecord"), "calls"],
+  [/^record\/(?<tx>[0-9a-f]{64})\/(?<index>\d+)$/, lazyView("./calls/record.js", "showRecord"), "calls"],
   [/^members$/, showMembers, "members"],
   [/^member\/(?<member>.+)$/, showMember, "members"],
   [/^key\/(?<key>[0-9a-f]{40})$/, showKey, "members"],
   [/^search\/(?<text>.+)$/, showSearch, ""],
-  [/^verify$/, componentView("Verify a receipt", "./proof.js", "mountProof"), "verify"],
-  [/^call$/, componentView("My call", "./my_call.js", "mountCall"), "call"],
-  [/^phone(?:\/.*)?$/, componentView("Phone", "./phone.js", "mountPhone"), ""],
-  [/^number$/, componentView("My number", "./my_number.js", "mountNumber"), ""],
+  [/^verify$/, componentView("Verify a receipt", "./chain/proof.js", "mountProof"), "verify"],
+  [/^call$/, componentView("My call", "./phone/my_call.js", "mountCall"), "call"],
+  [/^phone(?:\/.*)?$/, componentView("Phone", "./phone/phone.js", "mountPhone"), ""],
+  [/^number$/, componentView("My number", "./phone/my_number.js", "mountNumber"), ""],
 ];
 
 const main = document.getElementById("main");

@@ -1,12 +1,12 @@
 // The page for customers: the views that need no other data of the node.
 
-import { pageHeading } from "./components.js";
-import { h, setContent } from "./dom.js";
-import { mountNumber } from "./my_number.js";
-import { mountProof } from "./proof.js";
+import { pageHeading } from "./lib/components.js";
+import { h, setContent } from "./lib/dom.js";
+import { mountNumber } from "./phone/my_number.js";
+import { mountProof } from "./chain/proof.js";
 
 const VIEWS = {
-  "#/phone": ["Phone", async (box) => (await import("./phone.js")).mountPhone(box)],
+  "#/phone": ["Phone", async (box) => (await import("./phone/phone.js")).mountPhone(box)],
   "#/number": ["My number", mountNumber],
   "#/verify": ["Verify a receipt", (box) => mountProof(box, {})],
 };

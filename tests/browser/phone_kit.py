@@ -195,7 +195,7 @@ async def running_stand_in() -> AsyncIterator[StandIn]:
     app.add_routes(
         [
             web.get("/", carrier.get_file),
-            web.get("/explorer/{file}", carrier.get_file),
+            web.get("/explorer/{file:.+}", carrier.get_file),
             web.get("/sip", carrier.relay),
             web.get("/v1/genesis", get_genesis),
             web.get("/v1/keys", get_keys),

@@ -62,7 +62,7 @@ async def the_key_stays_and_cannot_be_taken_out(page: Page, public_key: str) -> 
     await expect(page.locator("[data-public-key]")).to_have_text(public_key)
     await expect(page.locator("[data-standing]")).to_have_text("active, of dev")
     script = """async () => {
-        const { loadKeys } = await import("./explorer/browser_storage.js");
+        const { loadKeys } = await import("./explorer/phone/browser_storage.js");
         const { chain_id: chainId } = await (await fetch("v1/genesis")).json();
         const { pair, recordKey } = await loadKeys(chainId);
         const tries = [["pkcs8", pair.privateKey], ["jwk", pair.privateKey], ["raw", recordKey]];
@@ -92,8 +92,8 @@ async def test_other_codecs_and_the_microphone(page: Page) -> None:
     """Short calls: too short for a MOS, and records of them hold all the same."""
     await serve_modules(page)
     script = """async (codec) => {
-        const { LoopbackCall } = await import("/loopback_call.js");
-        const { readableRecord, recordFromStats } = await import("/callrecord.js");
+        const { LoopbackCall } = await import("/phone/loopback_call.js");
+        const { readableRecord, recordFromStats } = await import("/protocol/callrecord.js");
         const call = new LoopbackCall({ codec, source: "microphone", onStats() {} });
         await call.start();
         await new Promise((resolve) => setTimeout(resolve, 1_200));

@@ -22,19 +22,19 @@ OTHER_GENESIS = json.loads((VECTORS / "receipts.json").read_text())["genesis"]["
 FRIEND, OFFICE, STRANGER = "+442079460000", "+4930901820", "+33199000000"
 SHOW = """async () => {
     const style = document.createElement("link");
-    Object.assign(style, { rel: "stylesheet", href: "/app.css" });
+    Object.assign(style, { rel: "stylesheet", href: "/styles/app.css" });
     document.head.append(style);
-    window.saved = await import("/call_history.js");
+    window.saved = await import("/phone/call_history.js");
     await saved.showHistory(document.querySelector("main"));
 }"""
 SAVE = "([chain, calls]) => Promise.all(calls.map((call) => saved.saveReceipt(chain, call)))"
 SAVE_TOGETHER = """async ([chain, calls]) => {
-    const { saveCalls } = await import("/history_store.js");
+    const { saveCalls } = await import("/phone/history_store.js");
     await saveCalls(calls.map((call) => ({ ...call, chain })));
 }"""
 
 IMPORT_FILM = """async () => {
-    const { importFile } = await import("/history_file.js");
+    const { importFile } = await import("/phone/history_file.js");
     await importFile(new File([new Uint8Array(100 << 20)], "film.mp4"), {});
 }"""
 

@@ -29,7 +29,7 @@ SETUP_MS = 1_795_250_000_000
 WITH_RTT = {"remote-inbound-rtp", "candidate-pair"}
 CALL = {"leg": "originating", "released_by": "caller", "setup_ms": SETUP_MS, "answer_ms": SETUP_MS + 800}
 RECORDS = """async (cases) => {
-    const { recordFromStats, readableRecord } = await import("/callrecord.js");
+    const { recordFromStats, readableRecord } = await import("/protocol/callrecord.js");
     const commitments = { party_commitment: new Uint8Array(32), call_commitment: new Uint8Array(16) };
     return cases.map(([stats, call]) => readableRecord(recordFromStats(stats, { ...call, ...commitments })));
 }"""
@@ -173,7 +173,7 @@ async def test_the_model_is_that_of_the_rules(modules: Page) -> None:
         codec = rng.choice([codec for codec in CODECS.values() if codec.is_ratable])
         cases.append([codec.ie_milli, codec.bpl_milli, lost, expected, events, rng.randint(0, 2_000_000)])
     script = """async (cases) => {
-        const { rate } = await import("/e_model.js");
+        const { rate } = await import("/protocol/e_model.js");
         return cases.map(([ie, bpl, lost, expected, lossEvents, oneWayUs]) => {
             const { r_milli, mos_milli } = rate(ie, bpl, { lost, expected, lossEvents, oneWayUs });
             return [r_milli, mos_milli];
@@ -187,7 +187,7 @@ async def test_the_model_is_that_of_the_rules(modules: Page) -> None:
 
 
 async def test_rows_of_codecs(modules: Page) -> None:
-    rows = await modules.evaluate("async () => (await import('/callrecord.js')).CODEC_ROWS")
+    rows = await modules.evaluate("async () => (await import('/protocol/callrecord.js')).CODEC_ROWS")
     found = {(name, int(ms)): row for name, times in rows.items() for ms, row in times.items()}
     names = {"PCMU": "pcmu", "PCMA": "pcma", "G722": "g722", "opus": "opus"}
     # As phones in browsers send them: 10, 20 or 30 ms in a packet, with the browser's own concealment of losses.
@@ -202,9 +202,9 @@ async def test_rows_of_codecs(modules: Page) -> None:
 async def test_a_signed_record_is_what_a_node_takes(modules: Page) -> None:
     """Commitments and the signed transaction, recomputed by the program."""
     script = """async ([stats, call, chainId]) => {
-        const m = await import("/callrecord.js");
-        const p256 = await import("/p256.js");
-        const { toHex, fromHex } = await import("/wire.js");
+        const m = await import("/protocol/callrecord.js");
+        const p256 = await import("/protocol/p256.js");
+        const { toHex, fromHex } = await import("/protocol/wire.js");
         const secret = fromHex("07".repeat(32));
         const hmac = { name: "HMAC", hash: "SHA-256" };
         const recordKey = await crypto.subtle.importKey("raw", secret, hmac, false, ["sign"]);

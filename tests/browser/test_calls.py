@@ -125,7 +125,7 @@ async def test_what_is_found_is_downloaded_with_the_same_filter(
 async def test_cells_that_look_like_formulas_stay_text(page: Page) -> None:
     await serve_modules(page)
     cells = ["=1+1", "+49", "-x", "@a", 'say "a, b"', "two\nlines", "a-b", "\t=1"]
-    script = "async (cells) => (await import('./components.js')).toCsv(cells.map((text) => ({ text, number: -5 })))"
+    script = "async (cells) => (await import('./lib/components.js')).toCsv(cells.map((text) => ({ text, number: -5 })))"
     text = await page.evaluate(script, cells)
     rows = list(csv.DictReader(text.splitlines(keepends=True)))
     assert [row["text"] for row in rows] == ["'=1+1", "'+49", "'-x", "'@a", *cells[4:7], "'\t=1"]
@@ -271,7 +271,7 @@ async def _changed(route: Route, change: Any) -> None:
 async def test_seconds_as_carriers_bill_them(page: Page) -> None:
     await serve_modules(page)
     script = """async (cases) => {
-        const { billedIn, readBilling } = await import("./compare.js");
+        const { billedIn, readBilling } = await import("./calls/compare.js");
         return cases.map(([ms, name]) => billedIn(ms, readBilling(name)));
     }"""
     cases = [

@@ -208,7 +208,7 @@ HEIGHTS = ["12345", "1,234,567", "#4930901820", " 99999999999 ", "2125550123", "
 
 
 async def kinds_of(page: Page, texts: list[str]) -> list[str]:
-    script = "async (texts) => texts.map((await import('./explorer/search_privacy.js')).classifySearch)"
+    script = "async (texts) => texts.map((await import('./explorer/chain/search_privacy.js')).classifySearch)"
     return list(await page.evaluate(script, texts))
 
 

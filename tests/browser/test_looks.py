@@ -180,7 +180,7 @@ async def test_durations_keep_to_their_units(page: Page) -> None:
     """There were 1000 ms and 60.0 s."""
     await serve_modules(page)
     script = (
-        "async (all) => { const { duration } = await import('./format.js'); return all.map((ms) => duration(ms)); }"
+        "async (all) => { const { duration } = await import('./lib/format.js'); return all.map((ms) => duration(ms)); }"
     )
     told = await page.evaluate(script, [0, 999.7, 1000, 59_990, 60_000, 3_599_999, 3_600_000])
     expected = ["0 s", "999 ms", "1.0 s", "59.9 s", "1 min 00 s", "59 min 59 s", "1 h 00 min"]

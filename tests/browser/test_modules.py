@@ -25,13 +25,13 @@ async def modules(page: Page) -> Page:
     await serve_modules(page)
     await page.evaluate(
         """async () => {
-            window.wire = await import("/wire.js");
-            window.merkle = await import("/merkle.js");
-            window.p256 = await import("/p256.js");
-            window.schema = await import("/schema.js");
-            window.structs = await import("/structs.js");
-            window.json = await import("/json.js");
-            window.genesis = await import("/genesis.js");
+            window.wire = await import("/protocol/wire.js");
+            window.merkle = await import("/protocol/merkle.js");
+            window.p256 = await import("/protocol/p256.js");
+            window.schema = await import("/protocol/schema.js");
+            window.structs = await import("/protocol/structs.js");
+            window.json = await import("/protocol/json.js");
+            window.genesis = await import("/protocol/genesis.js");
             window.hex = wire.toHex;
             window.bytes = wire.fromHex;
             window.refusal = async (work) => {
@@ -174,7 +174,7 @@ async def test_calls_that_both_ends_signed(modules: Page) -> None:
     """Good ones, the forged ones of the vectors, a changed measurement, and a signature that is made here."""
     known, carrier = vectors("joint_calls.json"), vectors("crypto.json")["keys"][0]["public_key"]
     script = """async ([{ chain_id, calls, refused }, carrier]) => {
-        const joint = await import("/joint_call.js");
+        const joint = await import("/protocol/joint_call.js");
         const chainId = bytes(chain_id);
         const read = calls.map((one) => joint.readJointCall(one.text));
         const good = [], bad = [];

@@ -21,7 +21,7 @@ from tests.integration.test_phone_proxy import pytestmark as needs_programs
 pytestmark = [*BROWSER, *(mark for mark in needs_programs if mark.name != "xdist_group")]
 
 REGISTER = """async ({ url, number, username, password }) => {
-    const { default: JsSIP } = await import("/jssip.js");
+    const { default: JsSIP } = await import("/vendor/jssip.js");
     const sockets = [new JsSIP.WebSocketInterface(url)];
     const phone = new JsSIP.UA({ sockets, uri: `sip:${number}@lab.test`, authorization_user: username, password });
     const audio = { mediaConstraints: { audio: true, video: false } };
@@ -83,7 +83,7 @@ async def check_heard(page: Page, proxy: Proxy, call_id: str) -> None:
 
 async def register(page: Page, explorer: str, url: str, number: str) -> None:
     """Register a number from a page."""
-    await page.goto(f"{explorer}/jssip.js")
+    await page.goto(f"{explorer}/vendor/jssip.js")
     username, password = credentials(number)
     who = {"url": url.replace("http", "ws"), "number": number, "username": username, "password": password}
     await page.evaluate(REGISTER, who)

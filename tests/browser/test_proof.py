@@ -187,7 +187,7 @@ async def test_without_a_secure_context_the_page_says_what_to_do(page: Page) -> 
 
     await page.route("http://node.example/**", answer)
     await page.goto("http://node.example/")
-    for module, mount in (("proof", "mountProof"), ("my_call", "mountCall")):
+    for module, mount in (("chain/proof", "mountProof"), ("phone/my_call", "mountCall")):
         script = f"async () => (await import('/{module}.js')).{mount}(document.querySelector('main'))"
         await page.evaluate(script)
         said = page.get_by_role("alert")

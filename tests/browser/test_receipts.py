@@ -21,7 +21,7 @@ pytestmark = BROWSER
 VECTORS = Path(__file__).parent.parent / "vectors"
 RECEIPTS = json.loads((VECTORS / "receipts.json").read_text())
 VERIFY = """async (cases) => {
-    const { verifyReceipt } = await import("/receipt.js");
+    const { verifyReceipt } = await import("/protocol/receipt.js");
     const found = [];
     for (const one of cases) {
         const { ok, where, steps, verdict } = await verifyReceipt(...one);

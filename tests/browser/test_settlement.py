@@ -285,8 +285,8 @@ async def test_a_node_without_settlement_says_so(page: Page, node: DevNode, faul
 async def test_sums_are_exact_and_only_amounts_are_numbers_in_a_file(page: Page) -> None:
     await serve_modules(page)
     script = """async (amounts) => {
-        const { sumAmounts } = await import("/settlement_api.js");
-        const { Amount, toCsv } = await import("/components.js");
+        const { sumAmounts } = await import("/settlement/settlement_api.js");
+        const { Amount, toCsv } = await import("/lib/components.js");
         return [amounts.map(sumAmounts), toCsv([{ amount: new Amount("-0.28"), name: "-0.28" }])];
     }"""
     # As numbers of a browser, the first two would be 2.799999999999997 and 0.30000000000000004.

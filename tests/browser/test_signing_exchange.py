@@ -19,10 +19,10 @@ HOUR_MS = 3_600_000
 # Two ends of a call of a minute, connected by a network that tests can change. `run(hangUp, change, network)` returns
 # the result of both, how long each took, and the texts that were sent.
 ENDS = """async (chain) => {
-    const { SigningExchange } = await import("/signing_exchange.js");
-    const joint = await import("/joint_call.js");
-    const p256 = await import("/p256.js");
-    const { hashOf, fromHex, toHex } = await import("/wire.js");
+    const { SigningExchange } = await import("/phone/signing_exchange.js");
+    const joint = await import("/protocol/joint_call.js");
+    const p256 = await import("/protocol/p256.js");
+    const { hashOf, fromHex, toHex } = await import("/protocol/wire.js");
     const chainId = fromHex(chain);
     const numbers = { caller: "442071838750", callee: "4930901820" };
     window.identities = {};

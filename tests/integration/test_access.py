@@ -28,9 +28,10 @@ SECURITY_MD = (Path(__file__).parents[2] / "docs" / "security.md").read_text()
 TOKENS = {role: new_token(role, [role]) for role in ROLES}
 CREDENTIALS = {"none": "", "unknown": "lt_unknown", **{role: text for role, (text, _) in TOKENS.items()}}
 VALUES = {
-    "block": "1", "dispute_id": "ab" * 32, "file": "app.js", "id": "ab" * 16, "index": "0", "level": "0",
+    "block": "1", "dispute_id": "ab" * 32, "file": "dom.js", "id": "ab" * 16, "index": "0", "level": "0",
     "member_id": MEMBER, "name": "kamailio-1", "number": "0", "partner": "beta", "period": "2026-12", "task_id": "1",
     "tile": "000", "tx_id": "ab" * 32, "correction_id": "ab" * 32, "note_id": "ab" * 32, "notice_id": "ab" * 32,
+    "directory": "lib",
 }  # fmt: skip
 
 Route = tuple[str, str]

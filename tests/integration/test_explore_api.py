@@ -280,7 +280,13 @@ async def test_the_page_and_its_files_come_with_the_policy(api):
             assert (response.status, await response.read()) == (304, b"")
 
 
-@pytest.mark.parametrize("name", ["nothing.js", "..%2fapi%2fapp.py", "app.py", "index.html.bak", ""])
+@pytest.mark.parametrize("path", ["phone/own_number.js", "protocol/joint_call.js", "protocol/callrecord.js"])
+async def test_script_urls_of_release_1_0_redirect_to_their_directory(api, path):
+    async with api.client.get(f"/explorer/{path.partition('/')[2]}") as response:
+        assert (response.url.path, await response.read()) == (f"/explorer/{path}", page_files()[path].body)
+
+
+@pytest.mark.parametrize("name", ["nothing.js", "lib/app.js", "..%2fapi%2fapp.py", "app.py", "index.html.bak", ""])
 async def test_nothing_else_is_served(api, name):
     async with api.client.get(f"/explorer/{name}") as response:
         assert response.status == 404
@@ -300,7 +306,7 @@ def test_the_page_leads_nowhere_else():
         text = file.body.decode()
         hosts = set(re.findall(r"(?:https?|wss?)://([\w.-]+)", text))
         # A library describes itself with its authors' pages.
-        authors = {"jssip.net", "github.com", "inakibaz.me"} if name == "jssip.js" else set()
+        authors = {"jssip.net", "github.com", "inakibaz.me"} if name == "vendor/jssip.js" else set()
         assert hosts <= {"www.w3.org", "127.0.0.1", "localhost", *authors}, name
         for word in ("innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval("):
             assert word not in text, (name, word)

@@ -1,10 +1,10 @@
 // Corrections of records, and credit and debit notes: the lists, the forms that make them, and a page for each.
 
-import { viewUrl } from "../api.js";
-import { emptyCell, field, muted, pageHeading } from "../components.js";
-import { ask, factList, h, link, setContent } from "../dom.js";
-import * as f from "../format.js";
-import { money, periodName, requestSettlement } from "../settlement_api.js";
+import { viewUrl } from "../lib/api.js";
+import { emptyCell, field, muted, pageHeading } from "../lib/components.js";
+import { ask, factList, h, link, setContent } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { money, periodName, requestSettlement } from "./settlement_api.js";
 import { periodOf } from "./disputes.js";
 import { commentField, partnerAndPeriodFields, readOnlyNote, readUpload, select, signingForm, submitForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";

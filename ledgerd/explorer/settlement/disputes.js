@@ -1,10 +1,10 @@
 // Disputes with partners: the list, and each dispute with its calls, its history and the form to answer it.
 
-import { viewUrl } from "../api.js";
-import { downloadButton, emptyCell, field, muted, pageHeading } from "../components.js";
-import { ask, h, link, setContent, table, update } from "../dom.js";
-import * as f from "../format.js";
-import { errorText, money, periodName, refreshRegularly, requestFile, requestSettlement, signedMoney } from "../settlement_api.js";
+import { viewUrl } from "../lib/api.js";
+import { downloadButton, emptyCell, field, muted, pageHeading } from "../lib/components.js";
+import { ask, h, link, setContent, table, update } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { errorText, money, periodName, refreshRegularly, requestFile, requestSettlement, signedMoney } from "./settlement_api.js";
 import { commentField, readOnlyNote, signingForm, submitForm, textInput } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { capitalised, section, signer, statementPath, tag } from "./parts.js";

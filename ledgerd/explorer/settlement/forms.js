@@ -1,8 +1,8 @@
 // Forms that make the settlement service sign something.
 
-import { field } from "../components.js";
-import { h, setContent } from "../dom.js";
-import { errorText, periodName, requestSettlement } from "../settlement_api.js";
+import { field } from "../lib/components.js";
+import { h, setContent } from "../lib/dom.js";
+import { errorText, periodName, requestSettlement } from "./settlement_api.js";
 
 /** Duration of a request that waits for a result: proxies may close longer ones after a minute. */
 const WAIT_S = 30;

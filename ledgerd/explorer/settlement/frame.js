@@ -1,9 +1,9 @@
 // What all settlement pages share: signing in and out, and the links between them.
 
-import { ApiError, savedToken, saveToken } from "../api.js";
-import { pageHeading } from "../components.js";
-import { h, setContent } from "../dom.js";
-import { errorText, requestSettlement } from "../settlement_api.js";
+import { ApiError, savedToken, saveToken } from "../lib/api.js";
+import { pageHeading } from "../lib/components.js";
+import { h, setContent } from "../lib/dom.js";
+import { errorText, requestSettlement } from "./settlement_api.js";
 
 const SECTIONS = [
   ["To do", "settlement"], ["Statements", "settlement/statements"], ["Calls", "settlement?period=latest"], ["Disputes", "settlement/disputes"],

@@ -1,9 +1,9 @@
 // Elements and wording that several settlement pages use.
 
-import { muted } from "../components.js";
-import { h, table } from "../dom.js";
-import * as f from "../format.js";
-import { isZero, money } from "../settlement_api.js";
+import { muted } from "../lib/components.js";
+import { h, table } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { isZero, money } from "./settlement_api.js";
 
 /** Return a panel with a heading, and optionally a link or note beside it. */
 export const section = (title, beside, ...content) => h("section", { class: "panel", "aria-label": title },

@@ -1,9 +1,9 @@
 // Rate notices: those sent and received, what each changes and would have cost last month, and the form to send one.
 
-import { emptyCell, field, muted, pageHeading, tile } from "../components.js";
-import { h, link, setContent } from "../dom.js";
-import * as f from "../format.js";
-import { isZero, money, periodName, requestSettlement, signedMoney } from "../settlement_api.js";
+import { emptyCell, field, muted, pageHeading, tile } from "../lib/components.js";
+import { h, link, setContent } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { isZero, money, periodName, requestSettlement, signedMoney } from "./settlement_api.js";
 import { readOnlyNote, readUpload, select, signingForm, submitForm } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { capitalised, listing, minutes, section, signer, tag, utcMinute } from "./parts.js";

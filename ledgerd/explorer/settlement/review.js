@@ -1,10 +1,10 @@
 // The page on which a statement is reviewed and signed: its lines beside ours, disputes, gaps, and the amount to pay.
 
-import { queryString, readStored, store, viewUrl } from "../api.js";
-import { downloadButton, emptyCell, field, fullId, muted, pageHeading } from "../components.js";
-import { h, link, setContent, table } from "../dom.js";
-import * as f from "../format.js";
-import { isZero, money, periodName, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts } from "../settlement_api.js";
+import { queryString, readStored, store, viewUrl } from "../lib/api.js";
+import { downloadButton, emptyCell, field, fullId, muted, pageHeading } from "../lib/components.js";
+import { h, link, setContent, table } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { isZero, money, periodName, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts } from "./settlement_api.js";
 import { disputesTable } from "./disputes.js";
 import { readOnlyNote, signingForm, submitForm } from "./forms.js";
 import { settlementPage } from "./frame.js";

@@ -1,6 +1,6 @@
 // Finds partners, statements, disputes, notes and corrections for the explorer's search field.
 
-import { periodName, requestSettlement } from "../settlement_api.js";
+import { periodName, requestSettlement } from "./settlement_api.js";
 import { statementPath } from "./parts.js";
 
 /** Minimum length of a text that is compared with digests and ids. */

@@ -1,10 +1,10 @@
 // The periods of each account, the adjustments that the next statement will contain, and calls without a price.
 
-import { queryString, viewUrl } from "../api.js";
-import { emptyCell, muted, pageHeading } from "../components.js";
-import { h, link, setContent } from "../dom.js";
-import * as f from "../format.js";
-import { periodName, requestSettlement } from "../settlement_api.js";
+import { queryString, viewUrl } from "../lib/api.js";
+import { emptyCell, muted, pageHeading } from "../lib/components.js";
+import { h, link, setContent } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { periodName, requestSettlement } from "./settlement_api.js";
 import { settlementPage } from "./frame.js";
 import { amountText, asSentence, capitalised, listing, minutes, paymentsText, periodTag, problemBanners, section, statementPath } from "./parts.js";
 

@@ -1,10 +1,10 @@
 // The first settlement page: what needs action, the most urgent first, and the state of each account.
 
-import { viewUrl } from "../api.js";
-import { emptyCell, muted, pageHeading } from "../components.js";
-import { h, link, setContent, update } from "../dom.js";
-import * as f from "../format.js";
-import { errorText, money, periodName, refreshRegularly, requestSettlement } from "../settlement_api.js";
+import { viewUrl } from "../lib/api.js";
+import { emptyCell, muted, pageHeading } from "../lib/components.js";
+import { h, link, setContent, update } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { errorText, money, periodName, refreshRegularly, requestSettlement } from "./settlement_api.js";
 import { isRefused, mustAnswer, rejectionText } from "./disputes.js";
 import { settlementPage } from "./frame.js";
 import { asSentence, capitalised, listing, minutes, paymentsText, paymentText, problemBanners, section, statementPath, tag, utcMinute } from "./parts.js";

@@ -1,10 +1,10 @@
 // The margin on transit calls: what the partner that sent a call pays, less what the partner that took it charges.
 
-import { queryString, viewUrl } from "../api.js";
-import { choiceLinks, downloadButtons, Amount, emptyCell, muted, pageHeading, tile } from "../components.js";
-import { h, setContent } from "../dom.js";
-import * as f from "../format.js";
-import { money, periodName, requestSettlement, signedMoney, sumAmounts } from "../settlement_api.js";
+import { queryString, viewUrl } from "../lib/api.js";
+import { choiceLinks, downloadButtons, Amount, emptyCell, muted, pageHeading, tile } from "../lib/components.js";
+import { h, setContent } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { money, periodName, requestSettlement, signedMoney, sumAmounts } from "./settlement_api.js";
 import { settlementPage } from "./frame.js";
 import { listing, minutes, section } from "./parts.js";
 

@@ -1,6 +1,6 @@
 // Bar charts with axes. Values arrive as formatted text, and are parsed only to draw them.
 
-import { h, s, table } from "./explorer/dom.js";
+import { h, s, table } from "./explorer/lib/dom.js";
 
 /** @typedef {{title: string, unit: string, series: string[], labels: string[], values: string[][], note: string}} Chart */
 

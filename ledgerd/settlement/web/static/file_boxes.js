@@ -1,6 +1,6 @@
 // The boxes into which files are dropped.
 
-import { h, setContent } from "./explorer/dom.js";
+import { h, setContent } from "./explorer/lib/dom.js";
 
 const HINTS = {
   invoice: "The supplier's invoice, as PDF, Excel or CSV",

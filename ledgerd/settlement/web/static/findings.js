@@ -1,7 +1,7 @@
 // Shows the findings of a check. messages.py describes the fields.
 
 import { dayChart, destinationChart } from "./bar_charts.js";
-import { h, setContent, table } from "./explorer/dom.js";
+import { h, setContent, table } from "./explorer/lib/dom.js";
 
 /** @typedef {import("./api.js").Choices} Choices */
 /** @typedef {{title: string, names: string[], rows: string[][], text_columns: number}} PageTable */

@@ -1,7 +1,7 @@
 // Connects the parts of the page: files, choices, the running check and its outcome.
 
 import { Check, UNUSED_MINUTES, hasToken, send, sendForJson, setToken } from "./api.js";
-import { h, setContent } from "./explorer/dom.js";
+import { h, setContent } from "./explorer/lib/dom.js";
 import { fileBox, formatSize } from "./file_boxes.js";
 import { findingPanels, sentenceList } from "./findings.js";
 import { fileSection } from "./reading.js";

@@ -1,6 +1,6 @@
 // Shows how each file was read, with controls that correct it.
 
-import { h } from "./explorer/dom.js";
+import { h } from "./explorer/lib/dom.js";
 
 /** @typedef {import("./api.js").Choices} Choices */
 /** @typedef {{field: string, label: string, column: string, format: string, is_used: boolean}} ColumnChoice */

@@ -1,0 +1,129 @@
+// Lists the calls found by a filter: newest, oldest or worst first. The address contains the filter, so it can be
+// shared.
+
+import { ApiError, fetchJson, queryString, viewUrl } from "../lib/api.js";
+import { choiceLinks, emptyCell, pageHeading, syncNotices } from "../lib/components.js";
+import { h, link, setContent, table } from "../lib/dom.js";
+import { filterPanel, loadChoices, selectFilters } from "./filters.js";
+import * as f from "../lib/format.js";
+
+const PAGE_RECORDS = 100;
+/** How long the page waits for the totals, which usually arrive at once, before it shows the calls without them. */
+const TOTALS_WAIT_MS = 150;
+const ORDERS = [["newest", "Newest"], ["oldest", "Oldest"], ["worst", "Worst MOS"]];
+/** Below this MOS, many users are dissatisfied (ITU-T G.107, Annex B). */
+export const POOR_MILLI = 3_600;
+/** SIP responses that are no network faults, because the caller or the called side caused them. */
+const HARMLESS_RESPONSES = new Set([200, 480, 486, 487, 600, 603]);
+
+/** Show a page of calls. */
+export async function showCalls(main, { query }, signal) {
+  const filters = selectFilters(query);
+  const order = query.order ?? "newest";
+  const more = order === "newest" ? {} : { order };
+  const [choices, found] = await Promise.all([loadChoices(signal),
+    fetchJson(`v1/records${queryString({ ...filters, order, limit: PAGE_RECORDS, page: query.page })}`, { signal }).catch(filterProblem)]);
+  const place = h("div", { class: "sum" }, h("p", { class: "lead soft" }, h("strong", null, "…")));
+  // Requested after the calls: on a large chain, totals take longer than a page of calls.
+  const drawn = found.problem ? null : fetchJson(`v1/records/figures${queryString(filters)}`, { signal }).catch(() => null)
+    .then((answer) => setContent(place, answer ? totalsView(answer.total, filters, order) : null));
+  // If the totals arrive in time, nothing on the page moves.
+  await Promise.race([drawn, new Promise((resolve) => setTimeout(resolve, TOTALS_WAIT_MS))]);
+  signal.throwIfAborted();
+  setContent(main, pageHeading("Calls"), h("p", { class: "pages" }, link("own", "Own calls by number or Call-ID")),
+    filterPanel({ path: "calls", query: filters, more, choices, wrong: found.wrong }),
+    found.problem ? filterProblemBanner(found.problem) : h("section", { class: "panel calls", "aria-label": "Calls found" },
+      place, h("div", { class: "tools" }, orderLinks(filters, order), downloadLinks(filters)), syncNotices(found),
+      found.records.length ? callsTable(found.records, choices.rows) : emptyResult(filters),
+      pageLinks(filters, more, query, found), commandExamples(filters, order)));
+  return "Calls";
+}
+
+/** Return the problem of an invalid filter, and which filter it is; throw any other error again. */
+export function filterProblem(error) {
+  if (!(error instanceof ApiError) || error.status !== 400) throw error;
+  return { problem: error, wrong: error.document.field ?? "" };
+}
+
+/** Return the node's message about an invalid filter. */
+export function filterProblemBanner(problem) {
+  return h("div", { id: "refused", class: "banner warn", role: "alert" }, h("p", null, problem.message));
+}
+
+function orderLinks(filters, order) {
+  return choiceLinks("Shown first", ORDERS.map(([name, text]) => (
+    [text, viewUrl("calls", { ...filters, order: name === "newest" ? "" : name }), name === order])));
+}
+
+const emptyResult = (filters) => h("p", { class: "empty-note" }, "No final records match this filter. ",
+  Object.keys(filters).length ? link("calls", "Show all calls") : "Records appear here once they are final.");
+
+/** Return the totals of the calls found. */
+function totalsView(total, filters, order) {
+  const scales = total.mos.map((mos) => [
+    h("a", { href: viewUrl("calls", { ...filters, mos_method: mos.method, order: "worst" }), title: "These calls, sorted by MOS" },
+      f.milli(mos.sum_milli / mos.count)), ` ${f.methodName(mos.method)}`]);
+  return [
+    h("p", { class: "lead" }, h("strong", null, f.count(total.records)), total.records === 1 ? " record" : " records",
+      !total.records ? null : [" · ", f.percent(total.answered, total.records), " answered",
+        total.answered ? [" · ", h("strong", null, f.count(total.billed_s)), " s billed"] : null,
+        scales.length ? [" · MOS ", scales.map((scale, place) => [place ? ", " : "", scale])] : null]),
+    order === "worst" && !filters.mos_method && scales.length > 1 ? h("p", { class: "note" },
+      "MOS of different methods are no measure of each other. Of one alone: ", total.mos.map((mos, place) => [place ? " · " : "",
+        h("a", { href: viewUrl("calls", { ...filters, mos_method: mos.method, order }) }, f.methodName(mos.method))])) : null,
+  ];
+}
+
+function pageLinks(filters, more, { page }, found) {
+  if (!page && !found.next_page) return null;
+  return h("nav", { class: "pages", "aria-label": "Pages" },
+    page ? h("a", { href: viewUrl("calls", { ...filters, ...more }) }, "First page") : null,
+    found.next_page ? h("a", { href: viewUrl("calls", { ...filters, ...more, page: found.next_page }), rel: "next" }, "Next page") : null);
+}
+
+function downloadLinks(filters) {
+  return h("p", { class: "downloads" }, "Download all: ",
+    h("a", { href: `v1/records/calls.csv${queryString(filters)}`, download: "calls.csv" }, "CSV"), " · ",
+    h("a", { href: `v1/records/calls.jsonl${queryString(filters)}`, download: "calls.jsonl" }, "JSON lines"));
+}
+
+function commandExamples(filters, order) {
+  const options = Object.entries(filters).map(([name, value]) => ` --${name.replaceAll("_", "-")} ${value}`).join("");
+  return h("details", null, h("summary", null, "The same for a program"),
+    h("pre", { tabindex: "0" }, `ledgerctl records${options}${order === "newest" ? "" : ` --order ${order}`}\n`
+      + `ledgerctl export calls.parquet${options}\n`
+      + `curl "${new URL(`v1/records${queryString({ ...filters, order })}`, document.baseURI)}"`));
+}
+
+/** Return the SIP response that ended a call, coloured if the network failed. */
+export function sipResponseText(code) {
+  const [number, ...phrase] = f.sip(code).split(" ");
+  return h("span", { class: code && !HARMLESS_RESPONSES.has(code) ? "failed" : null }, number, h("span", { class: "phrase" }, ` ${phrase.join(" ")}`));
+}
+
+/** Return a MOS with its method, coloured if it is poor. */
+export function mosText(record) {
+  const milli = record.mos_milli ?? record.stream_mos_milli ?? null;
+  if (milli === null) return emptyCell();
+  return [h("span", { class: milli < POOR_MILLI ? "poor" : null }, f.milli(milli)),
+    h("span", { class: "by" }, ` ${f.methodName(record.mos_method ?? record.stream_mos_method)}`)];
+}
+
+/** Return records from /v1/records as a table. */
+export function callsTable(records, codecs, caption = "Calls") {
+  const names = new Map(codecs.map((codec) => [codec.row, codec.name]));
+  const today = f.utcDay(Date.now());
+  const at = records.every((record) => f.utcDay(record.setup_ms) === today) ? f.utcTime : f.utcSecond;
+  return h("div", { class: "calls-table" }, table(caption,
+    [["Set up, UTC"], ["Carrier"], ["Leg"], ["Ended"], ["Talk", "n"], ["Billed, s", "n"], ["Codec"], ["MOS", "n"]],
+    records.map((record) => {
+      const talk = f.talkMs(record);
+      return [
+        [link(`record/${record.tx_id}/${record.index}`, at(record.setup_ms)),
+          record.counts ? null : [" ", h("span", { class: "tag bad" }, "void")]],
+        record.member_id, record.leg, sipResponseText(record.sip_code),
+        record.answer_ms ? f.duration(talk) : emptyCell(), record.answer_ms ? [f.count(f.billedSeconds(talk)), h("span", { class: "unit" }, " s billed")] : emptyCell(),
+        record.codec ? names.get(record.codec) ?? record.codec : emptyCell(), mosText(record),
+      ];
+    }), { hidden: true }));
+}

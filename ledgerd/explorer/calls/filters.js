@@ -1,0 +1,163 @@
+// The filter of calls, with the parameters of /v1/records, as a form and in words.
+// Source: docs/records.md, "Filters".
+
+import { fetchJson, viewUrl } from "../lib/api.js";
+import { isoTime, parseTime } from "../lib/dates.js";
+import { h } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
+const SERVICES = ["voice", "video", "conference", "webrtc", "emergency", "streaming"];
+const LEGS = ["originating", "terminating", "transit"];
+const COUNTS = [["", "that count"], ["no", "void ones"], ["any", "all"]];
+const RESPONSES = ["200", "4xx", "404", "408", "480", "486", "487", "5xx", "503", "6xx", "603"];
+const RECENT_PERIODS = [["Last hour", HOUR_MS], ["Last 24 hours", DAY_MS], ["Last 7 days", 7 * DAY_MS]];
+
+/** Names of the filters in addresses and in the node's API. */
+export const NAMES = [
+  "from", "until", "carrier", "leg", "sip", "service", "codec", "zone", "mos_method", "mos_above", "mos_below",
+  "talk_above", "talk_below", "energy_above", "energy_below", "counts",
+];
+/** Number of filters that are always visible; the others are behind "More". */
+const VISIBLE_FILTERS = 5;
+
+/** Return the filters among the values of an address. */
+export function selectFilters(query) {
+  return Object.fromEntries(NAMES.filter((name) => query[name]).map((name) => [name, query[name]]));
+}
+
+let kept = null;
+
+/** Return the choices for carriers and codecs. */
+export async function loadChoices(signal) {
+  if (!kept) {
+    const [{ members }, { codecs }] = await Promise.all([fetchJson("v1/members", { signal }), fetchJson("v1/explore/codecs", { signal })]);
+    kept = { carriers: members.map((member) => member.member_id), rows: codecs, codecs: [...new Set(codecs.map((codec) => codec.name))] };
+  }
+  return kept;
+}
+
+const DESCRIPTIONS = {
+  carrier: (text) => text,
+  leg: (text) => text,
+  sip: (text) => `SIP ${text}`,
+  service: (text) => f.words(text),
+  codec: (text) => text,
+  zone: (text) => `energy from ${text}`,
+  mos_method: (text) => (text === "none" ? "without a MOS" : `MOS by ${f.methodName(text)}`),
+  mos_above: (text) => `MOS above ${text}`,
+  mos_below: (text) => `MOS below ${text}`,
+  talk_above: (text) => (text === "0" ? "answered" : `longer than ${text} s`),
+  talk_below: (text) => `shorter than ${text} s`,
+  energy_above: (text) => `more than ${text} Wh`,
+  energy_below: (text) => `less than ${text} Wh`,
+  counts: (text) => (text === "no" ? "void" : "void ones, too"),
+};
+
+/** Return a filter in words: "alpha, SIP 4xx, since 2026-11-21". */
+function describeFilters(query) {
+  const words = NAMES.slice(2).filter((name) => query[name]).map((name) => DESCRIPTIONS[name](query[name]));
+  return [...words, describePeriod(query)].filter(Boolean).join(" · ") || "all calls";
+}
+
+function describePeriod({ from, until }) {
+  const [first, end] = [parseTime(from ?? ""), parseTime(until ?? "")];
+  const at = (ms) => isoTime(ms).replace("T", " ").replace("Z", "");
+  // A period up to the beginning of a day is shown as one until the end of the day before.
+  const last = end % DAY_MS === 0 ? end - DAY_MS : end;
+  if (first % DAY_MS === 0 && first === last) return at(first);
+  return [from && `since ${Number.isNaN(first) ? from : at(first)}`,
+    until && `until ${Number.isNaN(end) ? until : at(last)}`].filter(Boolean).join(" ");
+}
+
+const select = (name, value, options) => h("select", { name }, options.map((option) => {
+  const [key, text] = Array.isArray(option) ? option : [option, option];
+  return h("option", { value: key, selected: key === value }, text);
+}));
+const NUMBERS = { mos: "MOS", talk: "Talk in seconds", energy: "Energy in watt-hours" };
+const any = (options) => [["", "any"], ...options];
+
+/** Return the options of a list, with the value from the address added even if it is unknown: the node reports that. */
+const optionsWith = (value, options) => (value && !options.includes(value) ? [value, ...options] : options);
+
+function input(name, value, attributes) {
+  return h("input", { name, value: value ?? "", autocomplete: "off", autocapitalize: "off", spellcheck: "false", ...attributes });
+}
+
+const number = (name, value, side) => input(name, value, {
+  type: "text", inputmode: "decimal", placeholder: side, "aria-label": `${NUMBERS[name.split("_")[0]]}, ${side}`,
+});
+const label = (text, ...fields) => h("label", null, h("span", null, text), ...fields);
+const pair = (text, ...fields) => h("fieldset", { class: fields[0].type === "date" && "moment" }, h("legend", null, text), h("div", { class: "pair" }, ...fields));
+
+/** Return the fields for a date and an optional hour. `isEnd`: the whole day is included. */
+function dateTimeFields(name, title, value, isEnd) {
+  const ms = parseTime(value ?? "");
+  const isWhole = Number.isNaN(ms) || ms % DAY_MS === 0;
+  const text = Number.isNaN(ms) ? "" : new Date(isEnd && isWhole ? ms - DAY_MS : ms).toISOString();
+  return pair(`${title}, UTC`,
+    h("input", { type: "date", name: `${name}_day`, "aria-label": `${title}: day`, value: text.slice(0, 10) }),
+    h("input", { type: "time", name: `${name}_hour`, "aria-label": `${title}: time, may be left out`, step: "any",
+      value: isWhole ? "" : text.slice(11, 23).replace(/(:00)?\.000$/, "") }));
+}
+
+function readDateTime(form, name, isEnd) {
+  const [day, hour] = [form.elements[`${name}_day`].value, form.elements[`${name}_hour`].value];
+  if (!day) return "";
+  return hour ? isoTime(parseTime(`${day}T${hour}`)) : isoTime(parseTime(day) + (isEnd ? DAY_MS : 0));
+}
+
+/**
+ * Return the form of a filter. It opens the view `path` with the chosen filters, and with `more`: values of the address
+ * that are no filters. `wrong`: name of the filter that the node refused.
+ */
+function filterForm({ path, query, more = {}, choices, wrong = "" }) {
+  const link = (text, values) => h("a", { href: viewUrl(path, { ...selectFilters(query), ...more, ...values }) }, text);
+  const form = h("form", { class: "filters", "aria-label": "Filter", onsubmit: (event) => {
+    event.preventDefault();
+    const values = Object.fromEntries(NAMES.slice(2).map((name) => [name, form.elements[name].value.trim()]));
+    const from = readDateTime(form, "from", false);
+    const address = viewUrl(path, { from, until: readDateTime(form, "until", true), ...values, ...more });
+    // Submitting an unchanged filter loads the view again, to show new calls.
+    if (address === location.hash) dispatchEvent(new HashChangeEvent("hashchange"));
+    else location.hash = address;
+  } },
+  h("div", { class: "fields-grid" },
+    dateTimeFields("from", "From", query.from, false),
+    dateTimeFields("until", "To", query.until, true),
+    label("Carrier", select("carrier", query.carrier, any(optionsWith(query.carrier, choices.carriers)))),
+    label("Leg", select("leg", query.leg, any(optionsWith(query.leg, LEGS)))),
+    label("SIP response", input("sip", query.sip, { type: "text", list: "responses", placeholder: "486, 4xx" }),
+      h("datalist", { id: "responses" }, RESPONSES.map((code) => h("option", { value: code }))))),
+  h("details", { class: "more", open: NAMES.slice(VISIBLE_FILTERS).some((name) => query[name]) },
+    h("summary", null, "More: quality, codec, length, energy"),
+    h("div", { class: "fields-grid eight" },
+      pair("MOS", number("mos_above", query.mos_above, "above"), number("mos_below", query.mos_below, "below")),
+      label("MOS by", select("mos_method", query.mos_method,
+        any([...[...f.METHODS.slice(1), ...f.STREAM_METHODS].map((name) => [name, f.methodName(name)]), ["none", "nothing: no MOS"]]))),
+      label("Codec", select("codec", query.codec, any(optionsWith(query.codec, choices.codecs)))),
+      pair("Talk in seconds", number("talk_above", query.talk_above, "above"), number("talk_below", query.talk_below, "below")),
+      pair("Energy in Wh", number("energy_above", query.energy_above, "above"), number("energy_below", query.energy_below, "below")),
+      label("Grid zone", input("zone", query.zone, { type: "text", placeholder: "GB, US-CA" })),
+      label("Service", select("service", query.service, any(optionsWith(query.service, SERVICES)))),
+      label("Records", select("counts", query.counts, COUNTS)))),
+  h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Show"),
+    RECENT_PERIODS.map(([text, ms]) => link(text, { from: isoTime(minute(Date.now() - ms)), until: "" })),
+    Object.keys(selectFilters(query)).length ? h("a", { href: viewUrl(path, more) }, "Clear") : null));
+  for (const field of form.querySelectorAll(`[name="${CSS.escape(wrong)}"], [name="${CSS.escape(wrong)}_day"]`)) {
+    field.setAttribute("aria-invalid", "true");
+    field.setAttribute("aria-describedby", "refused");
+  }
+  return form;
+}
+
+const minute = (ms) => ms - (ms % 60_000);
+
+/** Return the form in an element that can be collapsed: on a phone it would fill the screen. */
+export function filterPanel(options) {
+  const isSmall = matchMedia("(max-width: 720px)").matches && !options.wrong;
+  return h("details", { class: "panel filter-panel", open: !isSmall },
+    h("summary", null, h("span", { class: "eyebrow" }, "Filter"), " ", h("span", { class: "filter-words" }, describeFilters(options.query))),
+    filterForm(options));
+}

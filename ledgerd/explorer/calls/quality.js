@@ -1,0 +1,137 @@
+// Shows voice quality by carrier, route, codec, hour and day, for the calls that a filter finds, and the worst calls
+// first. MOS of different methods, kinds and bands cannot be compared, so each has its own figures.
+
+import { fetchJson, queryString, viewUrl } from "../lib/api.js";
+import { callsTable, POOR_MILLI, filterProblem, filterProblemBanner } from "./call_list.js";
+import { barChart, fillGaps, lineChart, shareBar } from "../lib/charts.js";
+import { choiceLinks, downloadButtons, pageHeading, panel } from "../lib/components.js";
+import { isoTime } from "../lib/dates.js";
+import { h, setContent, table } from "../lib/dom.js";
+import { filterPanel, loadChoices, selectFilters } from "./filters.js";
+import * as f from "../lib/format.js";
+
+const WORST_CALLS = 10;
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
+
+/** By the node's name of a grouping: its title, the name of a row, and where a click on it leads. */
+const GROUPS = {
+  route: { title: "Route", name: (row) => `${row.member_id}, ${row.leg}`, next: (row) => ({ by: "hour", carrier: row.member_id, leg: row.leg }) },
+  carrier: { title: "Carrier", name: (row) => row.member_id, next: (row) => ({ by: "route", carrier: row.member_id }) },
+  codec: { title: "Codec", name: (row) => row.codec, next: (row) => ({ by: "route", codec: row.codec }) },
+  hour: { title: "Hour", name: (row) => f.utcHour(row.start_ms), next: (row) => ({ by: "route", ...span(row, HOUR_MS) }) },
+  day: { title: "Day", name: (row) => isoTime(row.start_ms), next: (row) => ({ by: "hour", ...span(row, DAY_MS) }) },
+};
+
+const span = (row, width) => ({ from: isoTime(row.start_ms), until: isoTime(row.start_ms + width) });
+const keyOf = (mos) => `${mos.method},${mos.kind},${mos.band}`;
+const scaleName = (mos) => `${f.kindName(mos.kind)} by ${f.methodName(mos.method)}, ${f.words(mos.band)}`;
+const mean = (mos) => mos.sum_milli / mos.count;
+
+/** Show quality by groups. */
+export async function showQuality(main, { query }, signal) {
+  const filters = selectFilters(query);
+  const by = GROUPS[query.by] ? query.by : "route";
+  const [choices, found] = await Promise.all([loadChoices(signal),
+    fetchJson(`v1/records/figures${queryString({ ...filters, by })}`, { signal }).catch(filterProblem)]);
+  const more = { by: by === "route" ? "" : by, scale: query.scale };
+  const form = filterPanel({ path: "quality", query: filters, more, choices, wrong: found.wrong });
+  if (found.problem) {
+    setContent(main, pageHeading("Quality"), form, filterProblemBanner(found.problem));
+    return "Quality";
+  }
+  const scales = [...found.total.mos].sort((one, other) => other.count - one.count);
+  const scale = scales.find((mos) => keyOf(mos) === query.scale) ?? scales[0];
+  const worst = scale ? await fetchJson(`v1/records${queryString({ ...filters, mos_method: scale.method, order: "worst", limit: WORST_CALLS })}`, { signal }) : null;
+  const address = (values) => viewUrl("quality", { ...filters, ...more, ...values });
+  setContent(main, pageHeading("Quality"), form,
+    !scale ? panel(null, h("p", { class: "empty-note" }, found.total.records
+      ? "None of these calls has a MOS: the carrier does not measure it, or the calls were too short."
+      : "No final records match this filter.")) : [
+      scales.length > 1 ? choiceLinks("Scale", scales.map((mos) => [scaleName(mos), address({ scale: keyOf(mos) }), mos === scale])) : null,
+      mosDistribution(scale, found.total),
+      groups(by, found.groups[by].rows, scale, filters, address),
+      h("section", { class: "panel calls", "aria-labelledby": "worst" },
+        h("div", { class: "panel-head" }, h("h2", { id: "worst" }, "Worst calls"),
+          h("a", { href: viewUrl("calls", { ...filters, mos_method: scale.method, order: "worst" }) }, "All, sorted by MOS")),
+        callsTable(worst.records, choices.rows, "Worst calls")),
+    ]);
+  return "Quality";
+}
+
+function mosDistribution(mos, total) {
+  const part = (place) => `${(1 + place / 10).toFixed(1)} to ${(1.1 + place / 10).toFixed(1)}`;
+  return h("section", { class: "panel spread", "aria-label": scaleName(mos) },
+    h("div", null,
+      h("p", { class: "score" }, h("strong", null, f.milli(mean(mos))), ` mean ${f.kindName(mos.kind)}`),
+      h("p", { class: "note" }, f.count(mos.count), ` of ${f.count(total.answered)} answered calls rated by `, h("code", null, f.methodName(mos.method)),
+        `, lowest ${f.milli(mos.minimum_milli)}`),
+      h("p", { class: "note" }, h("strong", null, f.percent(mos.poor, mos.count)), " below 3.6, where many users are dissatisfied")),
+    barChart({
+      values: mos.bins, height: 80, kind: "mos", ticks: ["1", "2", "3", "4", "5"],
+      label: `How MOS is spread: mean ${f.milli(mean(mos))}, ${f.percent(mos.poor, mos.count)} below 3.6.`,
+      titles: mos.bins.map((count, place) => `MOS ${part(place)}: ${f.count(count)}`),
+    }));
+}
+
+function groups(by, rows, scale, filters, address) {
+  const { title: heading, name, next } = GROUPS[by];
+  const withMos = (row) => ({ row, mos: row.mos.find((mos) => keyOf(mos) === keyOf(scale)) ?? null });
+  const rated = rows.map(withMos);
+  const isTime = "start_ms" in (rows[0] ?? {});
+  const sorted = isTime ? rated.toReversed() : rated.toSorted((one, other) => rank(one) - rank(other));
+  // Bars are relative to the worst group, but a group with few bad calls never gets a long bar.
+  const most = Math.max(0.1, ...rated.map(({ mos }) => (mos ? mos.poor / mos.count : 0)));
+  return h("section", { class: "panel", "aria-label": "By group" },
+    choiceLinks("By", Object.entries(GROUPS).map(([key, group]) => [`By ${group.title.toLowerCase()}`, address({ by: key === "route" ? "" : key }), key === by])),
+    isTime && rows.length > 1 ? timeChart(fillGaps(rows, by === "hour" ? HOUR_MS : DAY_MS).map(withMos), name) : null,
+    table(`Quality by ${heading.toLowerCase()}`,
+      [[isTime ? `${heading}, UTC` : heading, "long"], ["Records", "n"], ["Answered", "n"], ["Rated", "n extra"], ["Mean MOS", "n"], ["Below 3.6", "n"],
+        ["Compared", "wide"], ["Loss", "n extra"], ["Jitter", "n extra"], ["Round trip", "n extra"]],
+      sorted.map(({ row, mos }) => [
+        h("a", { href: address(next(row)) }, name(row)), f.count(row.records), f.percent(row.answered, row.records, 0),
+        ...(mos ? [f.count(mos.count), meanMosLink(row, mos, by, filters), f.percent(mos.poor, mos.count),
+          shareBar(mos.poor / mos.count / most), f.ppm(mos.loss_ppm), f.usAsMs(mos.jitter_us), f.usAsMs(mos.rtt_us)] : ["–", "–", "–", "", "–", "–", "–"]),
+      ]), { hidden: true }),
+    downloadButtons(`quality-by-${by}`, () => rows.flatMap((row) => downloadRow(by, row))));
+}
+
+/** Sort key of a group: the worst MOS first, and those without a MOS last. */
+const rank = ({ mos }) => (mos ? mean(mos) : Infinity);
+
+/** Return the mean MOS of a group, as a link to its worst calls. */
+function meanMosLink(row, mos, by, filters) {
+  const { by: _, ...group } = GROUPS[by].next(row);
+  return h("a", { href: viewUrl("calls", { ...filters, ...group, mos_method: mos.method, order: "worst" }), title: "These calls, sorted by MOS",
+    class: mean(mos) < POOR_MILLI ? "poor" : null }, f.milli(mean(mos)));
+}
+
+function timeChart(rated, name) {
+  const points = rated.map(({ mos }) => (mos ? mean(mos) / 1000 : null));
+  const known = points.filter((point) => point !== null);
+  // The scale is cut to the values: on a scale from 1 to 5, a bad hour would hardly be visible.
+  const least = Math.max(1, Math.floor(2 * Math.min(...known) - 0.2) / 2);
+  const most = Math.min(5, Math.ceil(2 * Math.max(...known) + 0.2) / 2);
+  const scale = `Mean MOS, on a scale from ${least} to ${most}`;
+  return !known.length ? null : [
+    h("p", { class: "note" }, scale),
+    lineChart({
+      points, least, most, height: 60, ticks: [name(rated[0].row), name(rated.at(-1).row)], label: scale,
+      titles: rated.map(({ row, mos }) => `${name(row)}: ${mos ? `mean ${f.milli(mean(mos))} of ${f.count(mos.count)}` : "none rated"}`),
+    }),
+  ];
+}
+
+/** Return a group as rows for a file, one for each scale of MOS. */
+function downloadRow(by, { mos, ...row }) {
+  const { start_ms: start, member_id: carrier, leg, codec, records, answered, talk_ms: talk, billed_s: billed } = row;
+  const group = by === "route" ? { carrier, leg } : by === "carrier" ? { carrier } : by === "codec" ? { codec } : { start_utc: isoTime(start) };
+  const sums = { ...group, records, answered, talk_s: talk / 1000, billed_s: billed };
+  const none = { method: "", kind: "", band: "", count: 0 };
+  return (mos.length ? mos : [none]).map((one) => ({
+    ...sums, mos_method: one.method, mos_kind: one.kind, mos_band: one.band, rated: one.count,
+    mos_mean: one.count ? Math.round(mean(one)) / 1000 : null, mos_least: one.count ? one.minimum_milli / 1000 : null, below_3_6: one.poor ?? null,
+    loss_percent: one.count ? one.loss_ppm / 10_000 : null, jitter_ms: one.count ? one.jitter_us / 1000 : null,
+    round_trip_ms: one.count ? one.rtt_us / 1000 : null,
+  }));
+}

@@ -1,0 +1,80 @@
+// The page of one call record: its contents, its place on the chain, and its proof.
+
+import { fetchJson } from "../lib/api.js";
+import { fullId, muted, pageHeading, panel, stateTag } from "../lib/components.js";
+import { factList, h, link, setContent } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { recordPanels, streamSummary } from "./record_panels.js";
+
+/** Show the record at `tx` and `index`. */
+export async function showRecord(main, { tx, index }, signal) {
+  const [found, { codecs }] = await Promise.all([
+    fetchJson(`v1/records/${tx}/${index}`, { signal }), fetchJson("v1/explore/codecs", { signal })]);
+  const { record, promise } = found;
+  setContent(main,
+    pageHeading("Call record ", stateTag(promise.state)),
+    h("p", { class: "lead" }, summary(record), muted(" · reported by "), link(`member/${found.member_id}`, found.member_id)),
+    h("p", { class: "pages" }, link(`compare/${tx}/${index}`, "Compare with the other carrier's record"), link(`tx/${tx}`, "All records of this transaction")),
+    flagsView(found.flags),
+    recordPanels(record, codecs),
+    panel("On the chain", factList(
+      ["State", [stateTag(promise.state), " ", muted(PROMISES[promise.state] ?? "")]],
+      ["Block", promise.height ? link(`block/${promise.height}`, f.count(promise.height)) : "in none yet"],
+      ["Transaction", link(`tx/${found.tx_id}`, fullId(found.tx_id))],
+      ["Place in it", found.index],
+      ["Record key", fullId(found.record_key)],
+      ["Call commitment", fullId(record.call_commitment)],
+      ["Link", /[^0]/.test(record.link ?? "") ? [fullId(record.link), muted(" Tells one other carrier which call this is, and nobody else.")] : null],
+      ["Party commitment", [fullId(record.party_commitment), muted(" Numbers, names and addresses are not on the chain: only this is.")]],
+    )),
+    proofPanel(found, tx, index));
+  return "Call record";
+}
+
+const PROMISES = {
+  stored: "stored on this node",
+  accepted: "stored by a quorum of nodes",
+  included: "in a block",
+  final: "cannot be changed any more",
+  void: "duplicate: it is on the chain, but does not count",
+  expired: "it expired before a block included it",
+};
+
+function summary(record) {
+  if (record.stream) return streamSummary(record);
+  const service = record.service === "webrtc" ? "WebRTC" : f.words(record.service);
+  const talk = record.answer_ms ? `${f.duration(f.talkMs(record))} of talk` : "never answered";
+  const { topology, participants } = record.conference ?? {};
+  const room = topology ? `, ${{ mesh: "mesh", mcu: "MCU", sfu: "SFU" }[topology]} with ${f.count(participants)} participants` : "";
+  return `${service[0].toUpperCase()}${service.slice(1)} call, ${record.leg} leg, ${talk}${room}`;
+}
+
+function flagsView(flags) {
+  if (!flags.length) return null;
+  return h("section", { class: "banner", "aria-label": "Flags" },
+    h("h2", null, "Unusual values"),
+    h("ul", null, flags.map((flag) => h("li", null, h("strong", null, flag.name), " · ", flag.field, ": ", flag.message ?? ""))));
+}
+
+function proofPanel({ record, member_id: memberId, promise }, tx, index) {
+  const place = h("div", { class: "proof", tabindex: "-1" });
+  const button = h("button", { type: "button", class: "primary", onclick: open }, "Verify in this browser");
+  async function open() {
+    button.disabled = true;
+    try {
+      const { mountProof } = await import("../chain/proof.js");
+      await mountProof(place, { tx_id: tx, index: Number(index), shown: { record, member_id: memberId } });
+      // The pressed button was removed, so the proof gets the focus.
+      const isHere = document.activeElement === button || document.activeElement === document.body;
+      button.remove();
+      if (isHere) place.focus({ preventScroll: true });
+    } catch (error) {
+      button.disabled = false;
+      setContent(place, h("p", { class: "banner warn", role: "alert" }, `Verification failed: ${error.message}`));
+    }
+  }
+  const isProvable = promise.state === "final" || (promise.state === "void" && promise.height);
+  return h("section", { class: "panel" }, h("h2", null, "Proof"),
+    h("p", null, "A receipt proves this record by itself, with the genesis file alone: nobody's word is needed, not even this node's."),
+    isProvable ? [button, place] : h("p", { class: "note" }, "There is one once the record is final."));
+}

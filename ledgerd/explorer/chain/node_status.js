@@ -1,0 +1,77 @@
+// Shows in every view whether the node that served this page answers, and whether its chain advances.
+
+import { ApiError, fetchJson } from "../lib/api.js";
+import { h, setContent } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+
+const CHECK_INTERVAL_MS = 5_000;
+/** Time limit for an answer: a frozen node accepts requests, but never answers. */
+const ANSWER_TIMEOUT_MS = 5_000;
+const STALLED_AFTER_SLOTS = 20;
+/** Further time limit of an idle chain: it makes a block final only at its next heartbeat, with an empty block. */
+const STALLED_AFTER_HEARTBEATS = 3;
+
+let parameters = null;
+
+/** Return the maximum normal age of the final block; it is longer if no records are waiting. */
+async function finalityTimeoutMs(waiting) {
+  parameters ??= (await fetchJson("v1/genesis", { signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) })).parameters;
+  const { slot_ms: slot, heartbeat_slots: beat } = parameters;
+  return slot * (STALLED_AFTER_SLOTS + (waiting ? 0 : STALLED_AFTER_HEARTBEATS * beat));
+}
+
+const RECORDS_ARE_SAFE = "Submitted records are stored, and become final once it continues.";
+
+/** Return [kind, headline, sentence] for a node with a problem, null for a healthy one. */
+async function describeFault(status) {
+  const since = `No new final block since ${f.utcShort(status.now_ms - status.final_age_ms)} UTC`;
+  const waiting = status.pool_records;
+  const wait = waiting ? `, and ${f.plural(waiting, "record")} ${waiting === 1 ? "waits" : "wait"}` : "";
+  if (status.is_store_damaged) return ["bad", "This node's disk is damaged.", "Do not rely on what it shows; its log names the file."];
+  if (status.is_disk_full) return ["bad", "This node's disk is full.", "It stores nothing until there is room."];
+  const { state, behind_blocks: behind } = status.sync;
+  if (state === "syncing") {
+    return ["warn", "This node is catching up.", `${f.plural(behind, "block")} behind: the latest calls are not here yet.`];
+  }
+  if (state === "joining") return ["warn", "This node waits to be admitted.", "No member of the chain, as far as it is known here, has its key."];
+  if (state === "alone") {
+    return ["bad", "This node has stopped.", `${since}${wait}: too few producers are connected to make anything final. ${RECORDS_ARE_SAFE}`];
+  }
+  // A chain that has not begun has no block to be late.
+  if (status.slot < 0 || (state === "in-step" && status.final_age_ms <= await finalityTimeoutMs(waiting))) return null;
+  return ["bad", "This node has stopped.", `${since}${wait}. ${RECORDS_ARE_SAFE}`];
+}
+
+/**
+ * Show problems of the node in `bar`, while the page is visible. Return a function that checks at once.
+ * `onFault(isFault)` is called after each check.
+ */
+export function watchNodeStatus(bar, onFault) {
+  let due = 0;
+  let shown = "";
+  let answeredMs = Date.now();
+  const showFault = (fault) => {
+    // An unchanged text is not set again: a screen reader would read it again.
+    const text = fault ? fault.join(" ") : "";
+    if (text !== shown) setContent(bar, fault ? h("div", { class: `standing ${fault[0]}` }, h("p", { class: "wrap" }, h("strong", null, fault[1]), ` ${fault[2]}`)) : null);
+    shown = text;
+    onFault(Boolean(fault));
+  };
+  const check = async () => {
+    clearTimeout(due);
+    if (document.hidden) return;
+    try {
+      const status = await fetchJson("v1/status", { signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) });
+      answeredMs = Date.now();
+      showFault(await describeFault(status));
+    } catch (error) {
+      showFault(["bad", error instanceof ApiError ? "This node has a fault." : "This node cannot be reached.",
+        `This page shows the state at ${f.utcShort(answeredMs)} UTC. It tries again automatically.`]);
+    }
+    clearTimeout(due);
+    due = setTimeout(check, CHECK_INTERVAL_MS);
+  };
+  document.addEventListener("visibilitychange", check);
+  check();
+  return check;
+}

@@ -1,0 +1,313 @@
+// Shows the proof of a record, verified in this page. Receipt and genesis come from the node or from files, and every
+// step is computed here.
+
+import { ApiError, fetchJson, fetchText } from "../lib/api.js";
+import { factList, h, setContent, table } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { textOf } from "../protocol/json.js";
+import { signatureText, verifyReceipt } from "../protocol/receipt.js";
+import { toHex } from "../protocol/wire.js";
+
+const GENESIS_PATH = "v1/genesis";
+const HASH = /^[0-9a-f]{64}$/;
+const OFFLINE = "ledger-verify receipt receipt.json --genesis genesis.json";
+
+/** Add a stylesheet to the page, once; without a name that of these components. */
+export function addStyle(name = "proof.css") {
+  const { href } = new URL(`../styles/${name}`, import.meta.url);
+  if ([...document.querySelectorAll("link[rel=stylesheet]")].some((link) => link.href === href)) return;
+  document.head.append(h("link", { rel: "stylesheet", href }));
+}
+
+/** Return why this page cannot use WebCrypto, null if it can. */
+export function whyNotSecure() {
+  if (globalThis.isSecureContext && globalThis.crypto?.subtle) return null;
+  return h("div", { class: "banner warn", role: "alert" },
+    h("p", null, "Browsers keep their cryptography from pages that come over plain HTTP from another machine, and this is one."),
+    h("p", null, "Open it over HTTPS (a reverse proxy with a certificate in front of the node), or through a tunnel as ",
+      h("code", null, "ssh -L 8080:127.0.0.1:8080 HOST"), " at ", h("code", null, "http://127.0.0.1:8080"),
+      ". Or verify offline: ", h("code", null, OFFLINE)));
+}
+
+/**
+ * Show the proof of a record in `container` and verify it at once; without `tx_id`, ask for a receipt's file.
+ *
+ * shown: {record, member_id} as the page shows them, from the node's JSON. A valid receipt of any other record is
+ * reported as an error.
+ */
+export async function mountProof(container, { tx_id: txId = "", index = 0, shown = null } = {}) {
+  addStyle();
+  const insecure = whyNotSecure();
+  if (insecure) {
+    setContent(container, insecure);
+    return;
+  }
+  const shownRecord = txId ? { tx_id: txId, index, ...shown } : null;
+  const proof = new Proof(container, txId ? `v1/records/${txId}/${index}/receipt` : "", shownRecord);
+  await proof.fetch();
+}
+
+/** Return the bytes of a file: reading it as text could change them. */
+async function bytesOf(file) {
+  return new Uint8Array(await file.arrayBuffer());
+}
+
+/** Return whether a value in the node's JSON equals the proven value, with no field missing. */
+function isProven(value, proven) {
+  if (proven instanceof Uint8Array) return value === toHex(proven);
+  if (typeof proven === "bigint") return value === Number(proven);
+  if (proven === null || typeof proven !== "object") return value === proven;
+  return value !== null && typeof value === "object" && Object.keys(value).length === Object.keys(proven).length
+    && Object.entries(proven).every(([name, part]) => isProven(value[name], part));
+}
+
+class Proof {
+  constructor(container, receiptPath, shownRecord) {
+    this.receiptPath = receiptPath;
+    this.shownRecord = shownRecord;
+    this.receipt = "";
+    this.receiptName = "";
+    this.nodeGenesis = "";
+    this.ownGenesis = "";
+    this.run = 0;
+    this.hash = h("input", {
+      type: "text", name: "chain_id", maxlength: 80, autocomplete: "off", autocapitalize: "off", spellcheck: "false",
+      placeholder: "64 hexadecimal digits", oninput: () => this.verify(),
+    });
+    this.genesisFile = h("input", { type: "file", name: "genesis", accept: ".json", onchange: () => this.readChosenGenesis() });
+    this.receiptFile = h("input", { type: "file", name: "receipt", accept: ".json", onchange: () => this.readChosenReceipt() });
+    this.verdict = h("div", { class: "verdict", role: "status" });
+    this.steps = h("ol", { class: "steps" });
+    this.record = h("div");
+    setContent(container, this.form(), this.verdict, this.steps, this.record, this.downloadNote());
+    this.acceptDrops(container);
+  }
+
+  form() {
+    return h("div", { class: "proof-form" },
+      h("label", null, h("span", null, "Genesis hash that you trust"), this.hash,
+        h("span", { class: "note" }, "From the founders, or a member that you trust; not from this page.")),
+      h("label", null, h("span", null, "or its genesis file"), this.genesisFile),
+      h("label", null, h("span", null, this.receiptPath ? "Another receipt" : "Receipt"), this.receiptFile,
+        h("span", { class: "note" }, "Or drop it here. It does not leave this page.")));
+  }
+
+  downloadNote() {
+    if (!this.receiptPath) return h("p", { class: "note" }, "The same offline: ", h("code", null, OFFLINE));
+    return h("p", { class: "note" }, "Keep it: ", h("a", { href: this.receiptPath, download: "receipt.json" }, "receipt.json"),
+      ", ", h("a", { href: GENESIS_PATH, download: "genesis.json" }, "genesis.json"), ". The same offline: ",
+      h("code", null, OFFLINE));
+  }
+
+  acceptDrops(container) {
+    container.addEventListener("dragover", (event) => event.preventDefault());
+    container.addEventListener("drop", (event) => {
+      event.preventDefault();
+      const [file] = event.dataTransfer?.files ?? [];
+      if (file) this.readReceipt(file);
+    });
+  }
+
+  /** Fetch the genesis from the node, and the receipt if a record was requested. */
+  async fetch() {
+    try {
+      this.nodeGenesis = await fetchText(GENESIS_PATH);
+      if (this.receiptPath) this.receipt = await fetchText(this.receiptPath);
+    } catch (error) {
+      this.showVerdict("warn", "The node gave no proof.", error.message, error instanceof ApiError ? error.document.hint : "");
+    }
+    await this.verify();
+  }
+
+  async readChosenGenesis() {
+    const [file] = this.genesisFile.files;
+    this.ownGenesis = file ? await bytesOf(file) : "";
+    await this.verify();
+  }
+
+  async readChosenReceipt() {
+    const [file] = this.receiptFile.files;
+    if (file) await this.readReceipt(file);
+  }
+
+  async readReceipt(file) {
+    this.receipt = await bytesOf(file);
+    this.receiptName = file.name;
+    await this.verify();
+  }
+
+  showVerdict(kind, headline, ...sentences) {
+    setContent(this.verdict, h("div", { class: `said ${kind}` }, h("strong", null, headline),
+      sentences.filter(Boolean).map((sentence) => (sentence instanceof Node ? sentence : h("p", null, sentence)))));
+  }
+
+  /** Verify the present files again, and ignore the results of earlier runs. */
+  async verify() {
+    const genesis = this.ownGenesis || this.nodeGenesis;
+    if (!this.receipt || !genesis) return;
+    const mine = ++this.run;
+    setContent(this.record);
+    const hash = this.hash.value.trim().toLowerCase();
+    if (hash && !HASH.test(hash)) {
+      setContent(this.steps);
+      this.showVerdict("warn", "That is no genesis hash.", "It has 64 hexadecimal digits: 0 to 9 and a to f.");
+      return;
+    }
+    const items = new Map();
+    const result = await verifyReceipt(this.receipt, genesis, hash, (step) => {
+      if (mine !== this.run) return;
+      items.set(step.name, stepView(step));
+      setContent(this.steps, ...items.values());
+    });
+    if (mine !== this.run) return;
+    this.showResult(result, Boolean(hash || this.ownGenesis));
+    if (result.ok && this.receiptName) await this.showRecord(JSON.parse(textOf(this.receipt)).record, mine);
+  }
+
+  /** Show the proven record if it came from a file, because the page shows no other. */
+  async showRecord(record, mine) {
+    const { recordPanels } = await import("../calls/record_panels.js");
+    // The names of codecs are not proven: they come from the node.
+    const { codecs } = await fetchJson("v1/explore/codecs").catch(() => ({ codecs: [] }));
+    if (mine === this.run) setContent(this.record, h("h2", null, "The record that was proven"), ...recordPanels(record, codecs));
+  }
+
+  showResult(result, isTrusted) {
+    const of = this.receiptName ? `${this.receiptName}: ` : "";
+    if (!result.ok) {
+      const found = [["Expected", result.expected], ["Found", result.actual]].filter(([, text]) => text);
+      this.showVerdict("bad", `${of}Not proven.`, ...explainFailure(result.steps), this.receiptName && chainRecordButton(this.receipt, result.steps),
+        h("p", { class: "note" }, `${result.where}: ${result.what}.`, found.map(([label, text]) => [h("br"), `${label}: ${text}`])));
+      return;
+    }
+    const { verdict } = result;
+    // Only the node's own receipt must be of the record on the page; a file may prove any other record.
+    const isMeant = Object.entries(this.shownRecord ?? {}).every(([name, value]) => isProven(value, verdict[name]));
+    if (!this.receiptName && !isMeant) {
+      this.showVerdict("bad", "Proven, and not what is shown here.", `The receipt is a true one of record ${verdict.index} of `
+        + `${verdict.tx_id} by ${verdict.member_id}. What this page shows is something else: the node does not tell the truth.`);
+      return;
+    }
+    const counts = verdict.void
+      ? "It is void: its call and leg were recorded before, and it does not count."
+      : "It counts: no record of the same call and leg came before.";
+    const proven = verdict.void ? "Proven, and void" : "Proven";
+    this.showVerdict(isTrusted ? "good" : "warn",
+      `${of}${proven}${isTrusted ? "." : ", if this is the genesis that you trust."}`,
+      `Record ${verdict.index} of ${verdict.tx_id} was signed by ${verdict.member_id}, is in block ${verdict.height} of `
+        + `${utc(verdict.block_ms)}, and final: a quorum of voting set ${verdict.set_id} `
+        + `made block ${verdict.final_height} final, which has it in its history.`,
+      counts,
+      signaturesView(verdict.joint_call),
+      revealedFieldsView(result.steps),
+      isTrusted ? "" : "Which chain this is, only the node says so far. Paste the genesis hash that you trust.");
+  }
+}
+
+/** Return who signed a call that its ends stated together, null for other records. */
+function signaturesView(joint) {
+  if (!joint) return null;
+  return h("div", null, h("h3", null, joint.signatures.length === 2 ? "Both ends signed the call" : "Only one end signed the call"),
+    factList(["Caller", signatureText(joint.signatures, "caller")], ["Callee", signatureText(joint.signatures, "callee")]));
+}
+
+/** Return the revealed private fields of a receipt. */
+function revealedFieldsView(steps) {
+  const facts = steps.find((step) => step.name === "revealed")?.facts ?? [];
+  // What the ends of a call signed is shown above.
+  const found = steps.some((step) => step.name === "joint_call") ? facts.filter(([name]) => name !== "raw") : facts;
+  return found.length ? h("div", { class: "revealed" }, h("h3", null, "It shows, of this call"),
+    factList(...found.map(([name, value]) => [fieldName(name), h("b", null, value)]))) : null;
+}
+
+/** Return a link to the chain's record for a false receipt, null if the file names no record. */
+function chainRecordButton(receipt, steps) {
+  if (!steps.some((step) => step.name === "transaction")) return null;
+  try {
+    return differencesButton(JSON.parse(textOf(receipt)));
+  } catch {
+    return null;
+  }
+}
+
+function utc(ms) {
+  const form = { dateStyle: "medium", timeStyle: "medium", timeZone: "UTC" };
+  return `${new Date(Number(ms)).toLocaleString("en-GB", form)} UTC`;
+}
+
+const STEP_RESULTS = new Map([[null, ["…", ""]], [true, ["holds", "good"]], [false, ["fails", "bad"]]]);
+
+function stepView({ name, title, ok, facts: found }) {
+  const [word, kind] = STEP_RESULTS.get(ok);
+  return h("li", { class: kind, "data-step": name },
+    h("details", { open: ok === false },
+      h("summary", null, h("span", { class: `tag ${kind}` }, word), " ", title),
+      factList(...found.map(([label, value]) => [label, h("code", null, value)]))));
+}
+
+const ASK_FOR_FILE = "Ask whoever sent it for the file itself, not for a copied text.";
+const DO_NOT_TRUST = "Believe nothing that it says of the call.";
+
+const MEANINGS = {
+  genesis: ["The genesis file is not the one that you trust, or no genesis file.", "Get it from the founders, or from a member that you trust."],
+  file: ["This is no whole receipt: something in it is missing, misspelt or of another kind.", ASK_FOR_FILE],
+  chain_id: ["The receipt is of another chain than the genesis file.", "It may be true there: choose the genesis file of that chain."],
+  transaction: ["The call was changed after its carrier signed it: what stands here is not what was recorded.", DO_NOT_TRUST],
+  block: ["The block does not have this record as the receipt says: not there, not then, or not with that standing.", DO_NOT_TRUST],
+  key: ["The key that signed the record was not this carrier's, or not one for records.", DO_NOT_TRUST],
+  signature: ["The carrier did not sign this record: the signature is not by its key.", DO_NOT_TRUST],
+  history: ["The block that it names is not part of the chain.", DO_NOT_TRUST],
+  voting_sets: ["Who was to vote on the chain does not follow from its genesis: these voters were made up.", DO_NOT_TRUST],
+  final: ["Too few of the chain's producers signed the block: it was never final.", DO_NOT_TRUST],
+  joint_call: ["The call is a true record, but the signatures of caller and callee with it are not theirs, or of another call.", "Do not believe that they signed it."],
+  revealed: ["The call is a true record, but the numbers or names shown with it are not those of the call.", "Ask for a receipt that shows the true ones."],
+};
+
+/** Return an explanation of a failure, given the steps taken: what is wrong, and what to do. */
+export function explainFailure(steps) {
+  return MEANINGS[steps.find((step) => step.ok === false)?.name] ?? [];
+}
+
+const FIELDS = {
+  caller: "Caller", callee: "Callee", call_id: "Call-ID", from_tag: "From-tag", to_tag: "To-tag",
+  setup_ms: "Set up", answer_ms: "Answered", end_ms: "Ended", sip_code: "SIP response", q850_cause: "Q.850 cause", member_id: "Carrier",
+};
+
+/** Return the display name of a field. */
+function fieldName(name) {
+  const words = f.words(name.split(".").at(-1));
+  return FIELDS[name] ?? words[0].toUpperCase() + words.slice(1);
+}
+
+/** Return the values in a JSON object by their paths: {"quality.mean.mos_milli": 4100}. */
+function flattenFields(value, path = "") {
+  if (value === null || typeof value !== "object") return [[path, value]];
+  return Object.entries(value).flatMap(([name, part]) => flattenFields(part, path ? `${path}.${name}` : name));
+}
+
+const shown = (name, value) => (value === null || value === undefined ? "–"
+  : /^(setup|answer|end)_ms$/.test(name) && Number.isInteger(value) ? (value ? f.utc(value) : "never") : String(value));
+
+/** Return a button that fetches the record named by a false receipt, and shows the differences. */
+function differencesButton(receipt) {
+  const { tx_id: txId, index, record, envelope } = receipt;
+  if (!/^[0-9a-f]{64}$/.test(txId) || !Number.isInteger(index) || record === null || typeof record !== "object") return null;
+  const place = h("div");
+  const open = async () => {
+    try {
+      const found = await fetchJson(`v1/records/${txId}/${index}`);
+      const ours = new Map(flattenFields({ member_id: found.member_id, ...found.record }));
+      const theirs = new Map(flattenFields({ member_id: envelope?.member_id, ...record }));
+      const names = [...new Set([...ours.keys(), ...theirs.keys()])].filter((name) => ours.get(name) !== theirs.get(name));
+      setContent(place, names.length
+        ? table("What differs", [["Field"], ["In the file"], ["On the chain"]], names.map((name) =>
+          [fieldName(name), shown(name, theirs.get(name)), h("b", null, shown(name, ours.get(name)))]))
+        : "The call itself stands in the file as on the chain: its proof alone was changed.",
+      h("p", null, h("a", { href: `#/record/${txId}/${index}` }, "The record on the chain")));
+    } catch (error) {
+      setContent(place, `The chain has no such record, as far as this node knows: ${error.message}`);
+    }
+  };
+  const button = h("button", { type: "button", onclick: open }, "Compare with the chain");
+  return h("div", { class: "instead" }, button, place);
+}

@@ -1,0 +1,366 @@
+// A record of one's own WebRTC call: a key that never leaves the browser, admitted by a carrier; a call; its record,
+// signed here, handed in, and followed until it is final.
+// Source: docs/explorer.md, "A record of my own call".
+
+import { fetchJson, fetchText, savedToken, saveToken } from "../lib/api.js";
+import { dropKeys, loadCalls, loadKeys, saveCall, saveKeys } from "./browser_storage.js";
+import * as records from "../protocol/callrecord.js";
+import { field } from "../lib/components.js";
+import { factList, h, link, setContent } from "../lib/dom.js";
+import { readGenesis } from "../protocol/genesis.js";
+import { LoopbackCall } from "./loopback_call.js";
+import { generateKey, keyIdOf, publicKeyOf } from "../protocol/p256.js";
+import { addStyle, mountProof, whyNotSecure } from "../chain/proof.js";
+import { revealFields } from "../protocol/receipt.js";
+import { PRIVATE_FIELDS } from "../protocol/structs.js";
+import { toHex } from "../protocol/wire.js";
+
+const POLL_MS = 1_500;
+const STATES = ["stored", "accepted", "included", "final"];
+const END_STATES = ["final", "void", "expired"];
+
+/** Show the steps from creating a key to a final record in `container`. */
+export async function mountCall(container) {
+  addStyle();
+  const insecure = whyNotSecure();
+  if (insecure) {
+    setContent(container, insecure);
+    return;
+  }
+  const { chainId } = await readGenesis(await fetchText("v1/genesis"));
+  const page = new CallPage(container, chainId);
+  await page.show();
+}
+
+function wait(ms) {
+  return new Promise((resolve) => setTimeout(resolve, ms));
+}
+
+class CallPage {
+  constructor(container, chainId) {
+    this.container = container;
+    this.chainId = chainId;
+    this.chain = toHex(chainId);
+    // These boxes can have the focus: they get it when the pressed button is removed, so that it is not lost.
+    this.keyBox = h("div", { tabindex: "-1" });
+    this.callBox = h("div");
+    this.recordBox = h("div", { tabindex: "-1" });
+    this.savedCallsBox = h("div");
+    this.memberId = "";
+  }
+
+  async show() {
+    const part = (heading, box) => h("li", null, h("h2", null, heading), box);
+    setContent(this.container,
+      h("p", null, "A call between two ends in this page, recorded and signed by you: the way that an application of "
+        + "your own takes as well."),
+      h("ol", { class: "call-steps" },
+        part("1. My key", this.keyBox), part("2. My call", this.callBox), part("3. My record", this.recordBox),
+        part("My records so far", this.savedCallsBox)));
+    setContent(this.recordBox, h("p", { class: "note" }, "Once the call is over."));
+    await this.showKey(await loadKeys(this.chain));
+    await this.showSavedCalls();
+  }
+
+  // -- key
+
+  async showKey(keys) {
+    this.keys = keys;
+    if (!keys) {
+      setContent(this.keyBox,
+        h("p", null, "It signs your records. It is made in this browser and cannot be taken out of it, not even by you."),
+        h("button", { type: "button", class: "primary", onclick: () => this.makeKey() }, "Make a key"));
+      setContent(this.callBox, h("p", { class: "note" }, "Make a key first."));
+      return;
+    }
+    this.publicKey = await publicKeyOf(keys.pair);
+    this.keyId = toHex(await keyIdOf(this.publicKey));
+    this.showCallForm();
+    await this.showKeyStatus(await this.fetchKeyEntry());
+  }
+
+  async makeKey() {
+    const keys = { pair: await generateKey(), recordKey: await records.generateRecordKey() };
+    await this.showKey(await saveKeys(this.chain, keys));
+    this.keyBox.focus();
+  }
+
+  async forgetKey() {
+    if (!confirm("Forget this key for good? What it signed stays; your carrier should revoke it.")) return;
+    await dropKeys(this.chain);
+    await this.showKey(undefined);
+    this.keyBox.focus();
+  }
+
+  /** Return the chain's entry for this key, null if there is none or the node does not answer. */
+  async fetchKeyEntry() {
+    try {
+      const { keys } = await fetchJson("v1/keys");
+      return keys.find((key) => key.key_id === this.keyId) ?? null;
+    } catch {
+      return null;
+    }
+  }
+
+  async showKeyStatus(entry) {
+    const isGood = entry !== null && entry.standing === "active" && entry.roles.includes("submit");
+    this.memberId = isGood ? entry.member_id : "";
+    const standing = entry === null ? "not admitted yet" : `${entry.standing}, of ${entry.member_id}`;
+    setContent(this.keyBox,
+      factList(
+        ["Public key", h("code", { "data-public-key": true }, toHex(this.publicKey))],
+        ["Key id", h("code", null, this.keyId)],
+        ["Status", h("span", { class: `tag ${isGood ? "good" : ""}`, "data-standing": true }, standing)]),
+      isGood ? null : [
+        h("p", null, "Your carrier admits it with its govern key:"),
+        h("div", { class: "command" }, h("code", { "data-command": true }, this.admissionCommand()),
+          h("button", { type: "button", onclick: (event) => copy(this.admissionCommand(), event.target) }, "Copy")),
+        h("p", { class: "note", role: "status" }, "This page looks for it and goes on once it is there.")],
+      h("button", { type: "button", onclick: () => this.forgetKey() }, "Forget this key"));
+    if (this.submitButton) this.submitButton.disabled = !isGood;
+    if (!isGood) this.pollKeyStatus(this.keyId);
+  }
+
+  admissionCommand() {
+    return `ledgerctl key add ${toHex(this.publicKey)} --role submit --key govern.pem --node ${location.origin}`;
+  }
+
+  async pollKeyStatus(keyId) {
+    do await wait(POLL_MS);
+    while (document.hidden && this.container.isConnected);
+    if (!this.container.isConnected || keyId !== this.keyId || !this.keys) return;
+    const entry = await this.fetchKeyEntry();
+    if (keyId === this.keyId && this.keys) await this.showKeyStatus(entry);
+  }
+
+  // -- call
+
+  showCallForm() {
+    this.form = h("form", { class: "call-form", onsubmit: (event) => event.preventDefault() },
+      field("Caller", h("input", { name: "caller", value: "sip:me@browser.invalid", maxlength: 200 })),
+      field("Callee", h("input", { name: "callee", value: "sip:echo@browser.invalid", maxlength: 200 })),
+      field("Codec", h("select", { name: "codec" },
+        h("option", { value: "PCMU" }, "G.711 \u00b5-law: can be rated"),
+        h("option", { value: "PCMA" }, "G.711 A-law: can be rated"),
+        h("option", { value: "opus" }, "Opus: no confirmed values, so no MOS"))),
+      field("Sound", h("select", { name: "source" },
+        h("option", { value: "tone" }, "a tone"), h("option", { value: "microphone" }, "the microphone"))));
+    this.button = h("button", { type: "button", class: "primary", onclick: () => this.startCall() }, "Start the call");
+    this.meter = h("div", { "data-meter": true });
+    setContent(this.callBox, this.form, this.button, this.meter);
+  }
+
+  async startCall() {
+    this.formValues = Object.fromEntries(new FormData(this.form));
+    const { codec, source } = this.formValues;
+    this.call = new LoopbackCall({ codec, source, onStats: (report, ms) => this.showStats(report, ms) });
+    this.button.disabled = true;
+    try {
+      await this.call.start();
+    } catch (error) {
+      await this.call.end();
+      setContent(this.meter, h("p", { class: "warn" }, error.message));
+      this.button.disabled = false;
+      return;
+    }
+    const end = h("button", { type: "button", class: "primary", onclick: () => this.endCall() }, "Hang up");
+    this.button.replaceWith(end);
+    this.button = end;
+    end.focus();
+  }
+
+  showStats(report, ms) {
+    if (!this.container.isConnected) {
+      // The user opened another view, which has no button to hang up.
+      this.call.end();
+      return;
+    }
+    const of = (type) => report.find((one) => one.type === type && (one.kind ?? "audio") === "audio") ?? {};
+    const received = of("inbound-rtp");
+    setContent(this.meter, factList(
+      ["Talk", `${Math.round(ms / 1000)} s`],
+      ["Packets", h("span", { "data-packets": received.packetsReceived ?? 0 },
+        `${of("outbound-rtp").packetsSent ?? 0} sent, ${received.packetsReceived ?? 0} received, `
+          + `${received.packetsLost ?? 0} lost`)],
+      ["Jitter", `${((received.jitter ?? 0) * 1000).toFixed(1)} ms`]),
+    ms < 6000 ? h("p", { class: "note" }, "A call under five seconds, or 250 packets, is too short for a MOS.") : null);
+  }
+
+  async endCall() {
+    this.button.disabled = true;
+    const { call, formValues } = this;
+    const stats = await call.end();
+    this.private = records.makePrivatePart({
+      caller: formValues.caller,
+      callee: formValues.callee,
+      call_id: crypto.randomUUID(),
+      from_tag: toHex(crypto.getRandomValues(new Uint8Array(8))),
+      to_tag: toHex(crypto.getRandomValues(new Uint8Array(8))),
+    });
+    const { call_id: { value: callId }, from_tag: { value: fromTag } } = records.privateToJson(this.private);
+    this.record = records.recordFromStats(stats, {
+      leg: "originating",
+      setup_ms: call.setupMs,
+      answer_ms: call.answerMs,
+      end_ms: call.endMs,
+      released_by: "caller",
+      party_commitment: await records.partyCommitment(this.private),
+      call_commitment: await records.callCommitment(this.keys.recordKey, callId, fromTag),
+    });
+    this.showCallForm();
+    this.showRecord();
+    this.recordBox.focus();
+  }
+
+  // -- record
+
+  showRecord() {
+    const readable = records.readableRecord(this.record);
+    const { quality } = readable;
+    this.token = h("input", {
+      type: "password", name: "token", autocomplete: "off", value: savedToken(), placeholder: "lt_…", maxlength: 512,
+    });
+    this.submitButton = h("button", { type: "submit", class: "primary", disabled: !this.memberId }, "Sign and hand in");
+    const onsubmit = (event) => {
+      event.preventDefault();
+      this.submit();
+    };
+    this.said = h("div", { role: "status", "data-said": true });
+    setContent(this.recordBox,
+      factList(
+        ["Talk", `${((readable.end_ms - readable.answer_ms) / 1000).toFixed(1)} s`],
+        ["Packets", `${readable.packets_sent} sent, ${readable.packets_received} received`],
+        ["Quality", quality
+          ? `MOS ${(quality.mean.mos_milli / 1000).toFixed(2)}, R ${(quality.r_milli / 1000).toFixed(2)} by g107`
+          : "none: too short, or a codec without confirmed values. A missing MOS is not a bad one"],
+        ["Energy", "none: a browser cannot measure it"]),
+      h("details", null, h("summary", null, "The record as it will be signed"),
+        h("pre", { "data-record": true }, JSON.stringify(readable, null, 2))),
+      h("form", { onsubmit },
+        h("div", { class: "call-form" }, h("label", null, h("span", null, "Token of your carrier, with the role transactions"),
+          this.token, h("span", { class: "note" }, "Kept until this tab is closed."))),
+        this.submitButton),
+      this.said);
+  }
+
+  async submit() {
+    this.submitButton.disabled = true;
+    const token = this.token.value.trim();
+    saveToken(token);
+    const { said } = this;
+    const { txId, raw } = await this.sign();
+    try {
+      await postTransaction(raw, token);
+    } catch (error) {
+      setContent(said, h("p", { class: "warn", role: "alert" }, error.message));
+      this.submitButton.disabled = false;
+      return;
+    }
+    await this.showSavedCalls();
+    await this.followTransaction(txId, said);
+  }
+
+  /** Return the signed transaction: the same one each time, so that submitting it twice creates no second record. */
+  async sign() {
+    const { record, memberId, signed } = this;
+    const nowMs = Date.now();
+    if (signed && signed.record === record && nowMs < signed.expiresMs) return signed;
+    const made = await records.signRecord(record, { pair: this.keys.pair, memberId, chainId: this.chainId, nowMs });
+    // Saved before it is submitted: without the salts nobody can ever show whose call it was.
+    await saveCall(made.txId, {
+      chainId: this.chain, memberId, record: records.readableRecord(record), private: records.privateToJson(this.private),
+    });
+    this.signed = { ...made, record };
+    return this.signed;
+  }
+
+  async followTransaction(txId, said) {
+    for (;;) {
+      const { promises } = await fetchJson(`v1/promises?tx_ids=${txId}`).catch(() => ({ promises: [{ state: "unknown" }] }));
+      // `void` lists the numbers of the void records of a final transaction; this transaction has only record 0.
+      const state = promises[0].void?.includes(0) ? "void" : promises[0].state;
+      const reached = STATES.indexOf(state);
+      setContent(said,
+        h("ul", { class: "names" }, STATES.map((name, i) =>
+          h("li", null, h("span", { class: `tag ${i <= reached ? "good" : ""}`, "data-state": name }, name)))),
+        h("p", null, link(`record/${txId}/0`, `Record 0 of ${txId}`)));
+      if (END_STATES.includes(state)) {
+        await this.showOutcome(txId, state, said);
+        return;
+      }
+      await wait(POLL_MS);
+      if (!this.container.isConnected) return;
+    }
+  }
+
+  async showOutcome(txId, state, said) {
+    if (state !== "final") {
+      said.append(h("p", { class: "warn" }, state === "void" ? "It came twice: it does not count."
+        : "No block took it in time: sign it anew."));
+      return;
+    }
+    const place = h("div", { "data-proof-of": txId });
+    said.append(h("h3", null, "Its proof, verified in this page"), place);
+    await mountProof(place, { tx_id: txId, index: 0 });
+  }
+
+  async showSavedCalls() {
+    const calls = await loadCalls(this.chain);
+    setContent(this.savedCallsBox, calls.length
+      ? h("ul", { class: "kept" }, calls.map(([txId, call]) => savedCallView(txId, call)))
+      : h("p", { class: "note" }, "None. Numbers and salts stay in this browser; keep the private part, or nobody can "
+        + "ever show whose call it was."));
+  }
+}
+
+/** Show a record of the user's own call: its place on the chain, its private part, and a receipt. */
+function savedCallView(txId, { record, private: kept }) {
+  const boxes = PRIVATE_FIELDS.filter((name) => kept[name].value).map((name) =>
+    h("label", null, h("input", { type: "checkbox", name: "field", value: name }), " ", name.replace("_", " ")));
+  const said = h("div", { role: "status" });
+  const onsubmit = async (event) => {
+    event.preventDefault();
+    const names = new FormData(event.target).getAll("field");
+    setContent(said, names.length ? await partialReceiptView(txId, kept, names) : h("p", { class: "warn" }, "Choose what to show."));
+  };
+  return h("li", null,
+    link(`record/${txId}/0`, h("code", null, txId)), ` \u00b7 ${new Date(record.setup_ms).toLocaleString()} \u00b7 `,
+    h("a", { href: jsonFileUrl(JSON.stringify(kept, null, 2)), download: `private-${txId.slice(0, 16)}.json` }, "private part"),
+    h("details", null, h("summary", null, "Show some of it to somebody"),
+      h("form", { class: "fields", onsubmit }, boxes, h("button", { type: "submit" }, "Make the receipt")), said));
+}
+
+/** Return a link to a receipt that reveals the private fields `names`. */
+async function partialReceiptView(txId, kept, names) {
+  try {
+    const [receipt, genesis] = [await fetchText(`v1/records/${txId}/0/receipt`), await fetchText("v1/genesis")];
+    const made = await revealFields(receipt, kept, names, genesis);
+    return h("p", null, "It holds personal data: ",
+      h("a", { href: jsonFileUrl(made), download: `receipt-${txId.slice(0, 16)}.json` }, "receipt with ", names.join(", ")));
+  } catch (error) {
+    return h("p", { class: "warn", role: "alert" }, error.message);
+  }
+}
+
+/** Return a local URL for a JSON file, which only this browser can open. */
+function jsonFileUrl(text) {
+  return URL.createObjectURL(new Blob([text], { type: "application/json" }));
+}
+
+/** Copy a text to the clipboard, and confirm it on the button. */
+async function copy(text, button) {
+  await navigator.clipboard.writeText(text);
+  setContent(button, "Copied");
+}
+
+async function postTransaction(raw, token) {
+  const response = await fetch("v1/transactions", {
+    method: "POST",
+    credentials: "omit",
+    headers: { Authorization: `Bearer ${token}`, "Content-Type": "application/msgpack" },
+    body: raw,
+  });
+  if (response.ok) return;
+  const problem = await response.json().catch(() => ({}));
+  throw new Error([problem.detail ?? `The node answered ${response.status}`, problem.hint].filter(Boolean).join(". "));
+}

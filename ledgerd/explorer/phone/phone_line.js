@@ -1,0 +1,122 @@
+// Connects this browser to the carrier: registers the number at the node, hears of calls there, and keeps the connection to
+// the carrier's telephone server, over which calls are made and taken.
+// Source: docs/phone.md; docs/own-number.md.
+
+import { ApiError, fetchJson } from "../lib/api.js";
+import { LastingError, OwnNumber, wait } from "./own_number.js";
+
+const RETRY_PAUSE_MS = 3_000;
+const REGISTRATION_S = 600;
+const RECONNECT_S = { connection_recovery_min_interval: 1, connection_recovery_max_interval: 10 };
+
+export class PhoneLine {
+  /**
+   * account: of `loadAccount`. screens: the user refuses some calls, so each has to be answered at once.
+   * onState(state): {isReady, problem, isOver, detail} whenever it changes; isOver: there are no further attempts.
+   * onEvent(event): an event of `OwnNumber.calls`. onSession(session, request): a call that arrives.
+   */
+  constructor({ chainId, account, screens, onState, onEvent, onSession }) {
+    Object.assign(this, { account, screens, onState, onEvent, onSession });
+    // The true address comes from the node, before it is used.
+    this.own = new OwnNumber({ chainId, ...account, address: "sip:unknown@invalid" });
+    this.host = "";
+    this.ua = null;
+    this.stopping = new AbortController();
+  }
+
+  /** Return the time of the carrier's node: the clock of this device may be wrong. */
+  now() {
+    return Date.now() + this.own.clockOffsetMs;
+  }
+
+  /** Stay connected until `stop()`, or until there is a problem that lasts. */
+  async run() {
+    const { signal } = this.stopping;
+    while (!signal.aborted) {
+      try {
+        await this.askNode();
+        for await (const event of this.own.calls({ screens: this.screens, signal })) {
+          if (event.event === "listening") await this.connect();
+          else this.onEvent(event);
+        }
+      } catch (error) {
+        const isOver = error instanceof LastingError || (error instanceof ApiError && error.status < 500);
+        this.tell({ problem: error.message, isOver });
+        if (isOver) return;
+      }
+      if (!signal.aborted) await wait(RETRY_PAUSE_MS);
+    }
+  }
+
+  async askNode() {
+    const { phone } = await fetchJson("v1/registrations/own/challenge");
+    if (!phone) {
+      throw new LastingError("Your carrier has no telephone service for browsers at this address. Ask it for the right one.");
+    }
+    this.server = phone.url;
+    this.host = phone.address.replace(/:\d+$/, "");
+    this.own.address = `sip:${this.account.number}@${phone.address}`;
+  }
+
+  /** Connect to the telephone server; if this is connected to it, only register again with the latest password. */
+  async connect() {
+    if (!this.own.phone) throw new LastingError("Your number belongs to another carrier than this page. Open the link that your carrier gave you.");
+    if (this.ua) {
+      this.register();
+      return;
+    }
+    const { default: JsSIP } = await import("../vendor/jssip.js");
+    if (this.stopping.signal.aborted) return;
+    this.ua = new JsSIP.UA({
+      sockets: [new JsSIP.WebSocketInterface(this.server)],
+      uri: `sip:${this.account.number}@${this.host}`,
+      authorization_user: this.own.phone.username,
+      password: this.own.phone.password,
+      register_expires: REGISTRATION_S,
+      user_agent: "ledgerd phone",
+      ...RECONNECT_S,
+    });
+    this.ua.on("registrationExpiring", () => this.register());
+    this.ua.on("registered", () => this.tell({ isReady: true }));
+    this.ua.on("disconnected", () => this.tell({ problem: "Your carrier's telephone server does not answer. This page keeps trying." }));
+    this.ua.on("registrationFailed", ({ cause, response }) => {
+      this.tell({
+        problem: "Your carrier's telephone server does not accept this telephone. This page keeps trying; if it goes on, tell your carrier.",
+        detail: `REGISTER: ${response?.status_code ?? ""} ${cause}`,
+      });
+      // The proxy may refuse a password before it expires, after a link of this number was revoked.
+      setTimeout(() => this.own.register().catch(() => {}).then(() => this.register()), RETRY_PAUSE_MS);
+    });
+    this.ua.on("newRTCSession", ({ originator, session, request }) => {
+      if (originator === "remote") this.onSession(session, request);
+    });
+    this.ua.start();
+  }
+
+  /** Use the latest password: the node gives a new one with each registration there, before the earlier one ends. */
+  renewPassword() {
+    this.ua.set("authorization_user", this.own.phone.username);
+    this.ua.set("password", this.own.phone.password);
+  }
+
+  register() {
+    if (this.stopping.signal.aborted || !this.ua.isConnected()) return;
+    this.renewPassword();
+    this.ua.register();
+  }
+
+  tell({ isReady = false, problem = "", isOver = false, detail = "" }) {
+    if (!this.stopping.signal.aborted) this.onState({ isReady, problem, isOver, detail });
+  }
+
+  /** Begin a call with the microphone's sound; return its session. */
+  call(digits, options) {
+    this.renewPassword();
+    return this.ua.call(`sip:+${digits}@${this.host}`, options);
+  }
+
+  stop() {
+    this.stopping.abort();
+    this.ua?.stop();
+  }
+}

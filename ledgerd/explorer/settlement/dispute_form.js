@@ -1,0 +1,101 @@
+// The form that opens a dispute. It shows the calls that the claim contains, and lets the reader choose among them.
+
+import { queryString } from "../lib/api.js";
+import { emptyCell, field, pageHeading } from "../lib/components.js";
+import { h, setContent, table } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { commentField, options, readOnlyNote, select, showProblem, statusArea, submitForm, textInput } from "./forms.js";
+import { settlementPage } from "./frame.js";
+import { errorText, money, periodName, requestSettlement, signedMoney, sumAmounts } from "./settlement_api.js";
+
+const DAY_MS = 86_400_000;
+/** Number of past days that can be chosen individually. */
+const RECENT_DAYS = 35;
+/** Fields of the form that decide which calls are claimed. */
+const SELECTION_FIELDS = ["partner", "period", "reason", "outcome", "destination", "direction"];
+const OUTCOMES = [["", "selected by the reason"], ["differs", "that differ"], ["only-ours", "only you have"], ["only-theirs", "only they have"]];
+const DIRECTIONS = [["", "both"], ["outgoing", "outgoing"], ["incoming", "incoming"]];
+
+/** Show the form, filled with the values in the address. With a `record`, only its call is chosen. */
+export const showDisputeForm = settlementPage("Disputes", async (main, { query, session }, signal) => {
+  const [{ reasons }, { accounts }] = await Promise.all([requestSettlement("/disputes", { signal }), requestSettlement("/accounts", { signal })]);
+  const partners = [...new Set([...accounts.map((account) => account.partner), ...(query.partner ? [query.partner] : [])])].sort();
+  if (!partners.length || !session.maySign) {
+    setContent(main, pageHeading("Open a dispute"), session.maySign ? h("p", { class: "panel empty-note" }, "You have no agreement with a partner yet.") : readOnlyNote());
+    return "Open a dispute";
+  }
+  const list = h("div", { role: "group", "aria-label": "Calls in this claim" });
+  const form = h("form", { class: "panel own claim", "aria-label": "Open a dispute", onsubmit: (event) => {
+    event.preventDefault();
+    const { records: _, ...given } = Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, value.trim()]));
+    const ticks = [...list.querySelectorAll("[name=records]")];
+    const records = ticks.filter((tick) => tick.checked).map((tick) => tick.value);
+    // An empty list means all calls. Only a wrong price can be claimed without calls, by its amount.
+    if (ticks.length && !records.length && !(given.reason === "rate" && given.amount)) {
+      showProblem(form, "Choose at least one call.");
+      return;
+    }
+    submitForm(form, "/disputes", { ...given, records: records.length === ticks.length && list.querySelector("[data-more]") ? [] : records }, (dispute) => { location.hash = `#/settlement/dispute/${dispute.id}`; });
+  } },
+  h("p", null, "You claim that these calls are billed by your records. Only the partner sees the list of calls, and the arbiter if one is asked."),
+  h("div", { class: "fields-grid" },
+    field("Partner", select("partner", partners.map((name) => [name, name]), query.partner)),
+    field("Period", periodField(accounts, query.period)),
+    field("Reason", select("reason", Object.entries(reasons), query.reason ?? "duration"))),
+  h("details", { open: Boolean(query.destination || query.direction) }, h("summary", null, "Limit the calls, or claim another amount"),
+    h("div", { class: "fields-grid" },
+      field("Destination", textInput("destination", { value: query.destination ?? "" })), field("Direction", select("direction", DIRECTIONS, query.direction)),
+      field("Which calls", select("outcome", OUTCOMES, "")), field("Amount you claim", textInput("amount", { inputmode: "decimal", placeholder: "difference in money" })))),
+  list,
+  h("div", { class: "answer-fields" }, commentField()),
+  h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Open the dispute")),
+  statusArea());
+  setContent(main, pageHeading("Open a dispute"), form);
+  const currencyOf = (name) => {
+    const currencies = new Set(accounts.find((account) => account.partner === name)?.periods.flatMap((row) => row.payments.map((payment) => payment.currency)));
+    return currencies.size === 1 ? [...currencies][0] : "";
+  };
+  let last = null;
+  const look = async (only = "") => {
+    const asked = last = queryString(Object.fromEntries(SELECTION_FIELDS.map((name) => [name, form.elements[name].value.trim()])));
+    const found = await requestSettlement(`/claim${asked}`, { signal }).catch((error) => ({ error }));
+    // The answer to an earlier choice may arrive after this one.
+    if (!signal.aborted && asked === last) setContent(list, found.error ? h("p", { class: "banner warn", role: "alert" }, errorText(found.error)) : claimedCallsView(found, only, currencyOf(form.elements.partner.value)));
+  };
+  for (const name of SELECTION_FIELDS) form.elements[name].addEventListener("change", () => look());
+  await look(query.record);
+  return "Open a dispute";
+});
+
+/** Return the options of the period: billing periods that are over, and past days. */
+function periodField(accounts, chosen) {
+  const days = Array.from({ length: RECENT_DAYS }, (_, back) => f.utcDay(Date.now() - (back + 1) * DAY_MS));
+  const ended = accounts.flatMap((account) => account.periods).filter((row) => row.state !== "running").map((row) => row.period);
+  const periods = [...new Set([...ended, ...(chosen ? [chosen] : [])])].filter((period) => !days.includes(period)).sort().reverse();
+  const group = (label, names) => h("optgroup", { label }, options(names.map((name) => [name, periodName(name)]), chosen));
+  return h("select", { name: "period" }, group("Billing periods", periods), group("Days", days));
+}
+
+/** Return the calls of a claim with a tick for each, and their sum. `only`: the record of the only call that is ticked. */
+function claimedCallsView({ calls, total, unpriced, amount }, only, currency) {
+  if (!total) return h("p", { class: "empty-note" }, unpriced ? `The prices of ${f.plural(unpriced, "call")} are not known yet.` : "No calls for this reason. You can claim an amount of your own.");
+  const sum = h("p", { class: "lead", role: "status" });
+  const ticks = calls.map((call) => h("input", { type: "checkbox", name: "records", value: call.record_ours ?? call.record_theirs, onchange: () => add(),
+    checked: !only || [call.record_ours, call.record_theirs].includes(only), "aria-label": `Claim the call of ${f.utcSecond(Date.parse(call.start))}` }));
+  const add = () => {
+    const chosen = calls.filter((_, place) => ticks[place].checked);
+    const isAll = chosen.length === calls.length;
+    setContent(sum, h("strong", null, signedMoney(isAll ? amount : sumAmounts(chosen.map((call) => call.gain)), currency)),
+      ` for ${f.plural(isAll ? total : chosen.length, "call")}`, total > calls.length ? h("span", { class: "soft", "data-more": true }, `; the largest ${f.count(calls.length)} are listed`) : null);
+  };
+  const all = h("button", { type: "button", class: "plain", onclick: () => {
+    const isAny = ticks.some((tick) => tick.checked);
+    for (const tick of ticks) tick.checked = !isAny;
+    add();
+  } }, "All or none");
+  add();
+  const side = (seconds, price) => (seconds === null ? emptyCell() : `${f.count(seconds)}\u00a0s, ${money(price, "")}`);
+  return [sum, all, table("Calls in this claim", [["Claim"], ["Start, UTC"], ["Direction"], ["Destination"], ["Yours", "n"], ["Theirs", "n"], ["You gain", "n"]],
+    calls.map((call, place) => [ticks[place], f.utcSecond(Date.parse(call.start)), call.direction, call.destination || emptyCell(),
+      side(call.seconds_ours, call.price_ours), side(call.seconds_theirs, call.price_theirs), signedMoney(call.gain)]), { hidden: true })];
+}

@@ -1,0 +1,186 @@
+// The calls with partners: what they cost by each side's records, where the records differ, and why.
+
+import { queryString, viewUrl } from "../lib/api.js";
+import { shareBar } from "../lib/charts.js";
+import { choiceLinks, downloadButton, downloadButtons, muted, pageHeading, tile } from "../lib/components.js";
+import { h, setContent, table, update } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import {
+  errorText, isZero, monthName, money, periodName, reasonText, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts,
+} from "./settlement_api.js";
+import { settlementPage } from "./frame.js";
+import { statementPath } from "./parts.js";
+import { differencesPanel, downloadRows } from "./settlement_calls.js";
+import { qualityPanel } from "./settlement_quality.js";
+
+const DAY_MS = 86_400_000;
+/** Parameters of the address that filter and sort the listed calls. */
+const FILTERS = ["order", "trunk", "destination", "reason", "direction"];
+
+const today = () => f.utcDay(Date.now());
+
+/** Show settlement with all partners or one, for a day or a month; the latest month with calls if the address has no date. */
+export const showSettlement = settlementPage("Calls", async (main, { query }, signal) => {
+  const { partner = "", after = "" } = query;
+  const filters = Object.fromEntries(FILTERS.map((name) => [name, query[name] ?? ""]));
+  const request = (period) => requestSettlement(queryString({ period, partner, ...filters, after }), { signal });
+  let found = await request(query.period || "latest");
+  const { period } = found;
+  const chosen = { period, partner, ...filters };
+  const [sums, details] = [h("div"), h("div")];
+  const trouble = h("div", { role: "status" });
+  setContent(main, pageHeading(`Calls with ${partner || "partners"}`),
+    periodChoice(found, chosen, downloadButtons(`differences-${period}`, () => downloadRows(chosen, signal),
+      downloadButton("Excel", `settlement-${period}.xlsx`, () => requestFile(`/workbook${queryString({ period, partner })}`)))), trouble, sums, details);
+  const draw = () => {
+    update(sums, totals(found, chosen));
+    update(details, detailPanels(found, chosen));
+  };
+  draw();
+  // Disputes take longer to read, so the calls are shown first. Once it has read them, the service marks disputed calls.
+  requestSettlement("/disputes", { signal }).then(async ({ disputes }) => {
+    if (!disputes.length) return;
+    found = await request(period);
+    draw();
+  }).catch(() => {});
+  // Only a current day or month is updated: past ones hardly change.
+  if (today().startsWith(period)) {
+    refreshRegularly(signal, async () => {
+      try {
+        found = await request(period);
+        setContent(trouble);
+        draw();
+      } catch (error) {
+        if (!signal.aborted) setContent(trouble, h("p", { class: "banner warn" }, `${errorText(error)} This page shows the state at ${f.utcTime(found.time_ms)} UTC.`));
+      }
+    });
+  }
+  return "Calls with partners";
+});
+
+function periodChoice({ owed }, { period, partner }, files) {
+  const day = today();
+  const months = [...new Set([day.slice(0, 7), ...owed.map((row) => row.month)])].sort().reverse().slice(0, 3);
+  const named = [[day, "Today"], [f.utcDay(Date.now() - DAY_MS), "Yesterday"], ...months.map((month) => [month, monthName(month)])];
+  const all = named.some(([known]) => known === period) ? named : [...named, [period, periodName(period)]];
+  const field = h("input", { type: "date", value: /^[\d-]{10}$/.test(period) ? period : "", max: day, onchange: ({ target }) => {
+    if (target.value) location.hash = viewUrl("settlement", { period: target.value, partner });
+  } });
+  return h("div", { class: "tools" },
+    choiceLinks("Period, UTC", all.map(([value, text]) => [text, viewUrl("settlement", { period: value, partner }), value === period])),
+    h("label", { class: "day" }, h("span", null, "Another day"), field),
+    partner ? [h("a", { href: `#/${statementPath(partner, period)}` }, "Statement"), h("a", { href: viewUrl("settlement", { period }) }, "All partners")] : null, files);
+}
+
+const totals = (found, query) => [tiles(found, query.period), leftOutNote(found), reasonsView(found, query), found.owed.length ? amountsDue(found, query.partner) : null];
+
+function detailPanels(found, query) {
+  const { period } = query;
+  return [
+    found.lines.length ? statementPanel(found, period) : null,
+    differencesPanel(found, query),
+    qualityPanel(found.quality, query),
+    found.trunks.length + found.destinations.length ? h("div", { class: "grid two" },
+      largestDifferences("Trunks", "Your trunk", found.trunks, query, "Your CDRs have no trunks."), largestDifferences("Destinations", "Destination", found.destinations, query, "No destinations are known.")) : null,
+  ];
+}
+
+const LEFT_OUT = {
+  streaming: (count) => `${count} of streaming sessions, which name no partner`,
+  "no-partner": (count) => `${count} of calls with carriers that you have no agreement with`,
+};
+
+/** Return a note on how many of our own records of the period are about no partner. */
+function leftOutNote({ left_out: counts = {} }) {
+  const notes = Object.entries(counts).map(([why, count]) => LEFT_OUT[why](f.count(count)));
+  return notes.length ? h("p", { class: "note left-out" }, `Left out of your records: ${notes.join(", and ")}.`) : null;
+}
+
+/** Return rows grouped by currency, as a list of [currency, rows]. */
+const byCurrency = (rows) => [...Map.groupBy(rows.filter((row) => row.currency), (row) => row.currency)];
+
+const advantageText = (amount) => (isZero(amount) ? "both sides' records give the same amount" : `in ${amount.startsWith("-") ? "the partner's" : "your"} favour if your records are right`);
+
+function tiles({ outcomes, balances }, period) {
+  const calls = Object.values(outcomes).reduce((sum, count) => sum + count, 0);
+  const differing = calls - (outcomes.matched ?? 0) - (outcomes.waiting ?? 0);
+  const sums = byCurrency(balances).map(([currency, rows]) => [currency, sumAmounts(rows.map((row) => row.difference))]);
+  return h("section", { class: "tiles three", "aria-label": periodName(period) },
+    tile("Calls that differ", f.count(differing), calls ? `of ${f.count(calls)} with partners` : "no calls with partners"),
+    tile("Difference in money", sums.length ? sums.map(([currency, amount]) => h("span", { class: "sum" }, money(amount.replace("-", ""), currency))) : "–",
+      sums.length === 1 ? advantageText(sums[0][1]) : "between your records and the partners'"),
+    tile("Waiting", f.count(outcomes.waiting ?? 0), "for the partner's record"));
+}
+
+/** Return which kinds of differences the difference in money is made of. */
+function reasonsView({ balances }, query) {
+  const groups = byCurrency(balances).filter(([, rows]) => rows.some((row) => row.reasons.length));
+  return groups.map(([currency, rows]) => {
+    const reasons = [...Map.groupBy(rows.flatMap((row) => row.reasons), (one) => one.reason)];
+    const count = (ones, name) => ones.reduce((sum, one) => sum + one[name], 0);
+    const unpriced = count(rows.flatMap((row) => row.reasons), "unpriced");
+    const listed = (reason) => !["waiting", "tolerated"].includes(reason);
+    const name = (reason) => reasonText(reason).replace(/^./, (first) => first.toUpperCase());
+    return h("section", { class: "panel owed reasons", "aria-label": "Why the balances differ" },
+      h("div", { class: "panel-head" }, h("h2", null, "Why the balances differ"), muted(periodName(query.period))),
+      table("Difference in money, by reason", [["Reason", "long"], ["Calls", "n"], [`Difference, ${currency}`, "n"]], [
+        ...reasons.map(([reason, ones]) => [
+          listed(reason) ? h("a", { href: viewUrl("settlement", { ...query, reason }) }, name(reason)) : name(reason),
+          f.count(count(ones, "calls")), signedMoney(sumAmounts(ones.map((one) => one.amount)))]),
+        [h("strong", null, "Total"), "", h("strong", null, signedMoney(sumAmounts(rows.map((row) => row.difference))))],
+      ], { hidden: true }),
+      h("p", { class: "note" }, "Plus: by your records you are owed more, or pay less, than by the partner's.",
+        unpriced ? ` Without a price, and counted as zero: ${f.plural(unpriced, "call")}.` : ""));
+  });
+}
+
+/** Return who owes whom. */
+function whoPaysText(partner, { owed_to_us: amount, currency }) {
+  if (isZero(amount)) return "balanced";
+  return amount.startsWith("-") ? ["you pay ", h("strong", null, money(amount.slice(1), currency))] : [`${partner} pays `, h("strong", null, money(amount, currency))];
+}
+
+function amountsDue({ owed: rows }, partner) {
+  return h("section", { class: "panel owed", "aria-label": "Charges by month" }, h("h2", null, "Charges by month"),
+    table("Charges by month and partner",
+      [["Month"], ["Partner"], ["By your records", "long"], ["By the partner's", "long"], ["You charge", "n"], ["They charge", "n"], ["Calls", "n"], ["Differ", "n"]],
+      rows.map((row) => [
+        h("a", { href: viewUrl("settlement", { period: row.month, partner: row.partner }) }, monthName(row.month)),
+        row.partner === partner ? row.partner : h("a", { href: viewUrl("settlement", { partner: row.partner, period: row.month }) }, row.partner),
+        row.currency ? whoPaysText(row.partner, row.ours) : muted("no prices"),
+        !row.currency ? "–" : row.ours.owed_to_us === row.theirs.owed_to_us ? muted("the same") : whoPaysText(row.partner, row.theirs),
+        money(row.ours.we_charge, ""), money(row.ours.they_charge, ""), f.count(row.calls), f.count(row.differing),
+      ]), { hidden: true }),
+    h("p", { class: "note" }, "Answered calls that began in the month, UTC, before disputes and adjustments. The amounts to pay are under ", h("a", { href: viewUrl("settlement/statements", { partner }) }, "Statements"), "."));
+}
+
+/** Return what a partner and we charge each other for the period, by destination, with the sums. */
+function statementPanel({ lines, balances }, period) {
+  const both = (line, show) => {
+    const [ours, theirs] = [show(line.ours), show(line.theirs)];
+    return ours === theirs ? ours : [ours, h("span", { class: "theirs" }, ` / ${theirs}`)];
+  };
+  const amounts = (line) => [both(line, (side) => money(side.amount, "")), ` ${line.currency}`];
+  const row = (line) => [line.direction || "only recorded by the partner", line.destination || "–", both(line, (side) => f.count(side.calls)),
+    both(line, (side) => f.count(side.seconds)), amounts(line)];
+  const sum = (balance, name, key) => [h("strong", null, name), "", "", "", h("strong", null, amounts({
+    currency: balance.currency, ours: { amount: balance.ours[key] }, theirs: { amount: balance.theirs[key] } }))];
+  return h("section", { class: "panel owed", "aria-label": "Charges by destination" },
+    h("div", { class: "panel-head" }, h("h2", null, "Charges by destination"), muted(periodName(period))),
+    table("By direction and destination", [["Direction"], ["Destination", "long"], ["Calls", "n"], ["Seconds", "n"], ["Amount", "n"]], [
+      ...lines.map(row),
+      ...balances.filter((one) => one.currency).flatMap((one) => [sum(one, "You charge", "we_charge"), sum(one, "They charge", "they_charge"), sum(one, "Owed to you", "owed_to_us")]),
+    ], { hidden: true }),
+    h("p", { class: "note" }, "By your records. Where the partner's records differ, their figure follows the slash."));
+}
+
+function largestDifferences(heading, column, rows, { period, partner }, none) {
+  const calls = (row) => viewUrl("settlement", { period, partner: row.partner, order: "largest", [heading === "Trunks" ? "trunk" : "destination"]: row.name });
+  const most = Math.max(...rows.map((row) => Number(row.apart)), 0);
+  const part = (row) => (most ? Number(row.apart) / most : row.differing / Math.max(...rows.map((one) => one.differing)));
+  return h("section", { class: "panel worst", "aria-label": `${heading} with the largest differences` }, h("h2", null, `${heading} with the largest differences`),
+    !rows.length ? h("p", { class: "empty-note" }, none) : table(`${heading} whose calls differ most`,
+      [[column, "long"], ["Differ", "n"], ["Difference", "n"], ["", "wide"]],
+      rows.map((row) => [[h("a", { href: calls(row) }, row.name), partner ? null : muted(` ${row.partner}`)], `${f.count(row.differing)} of ${f.count(row.calls)}`, money(row.apart, row.currency), shareBar(part(row))]), { hidden: true }),
+    rows.length ? h("p", { class: "note" }, "Overcharges and undercharges are added without their signs.") : null);
+}

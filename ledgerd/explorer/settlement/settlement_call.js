@@ -1,0 +1,91 @@
+// Shows one call with a partner as both recorded it: seconds, price and differences, with the records and receipts that
+// prove it.
+
+import { fetchJson, viewUrl } from "../lib/api.js";
+import { recordedBeside } from "../calls/compare.js";
+import { muted, pageHeading, panel } from "../lib/components.js";
+import { factList, h, link, setContent } from "../lib/dom.js";
+import { loadChoices } from "../calls/filters.js";
+import * as f from "../lib/format.js";
+import { disputeTag } from "./settlement_calls.js";
+import { describeDifference, errorText, isOver, money, requestSettlement } from "./settlement_api.js";
+import { callCorrectionForm } from "./corrections.js";
+import { settlementPage } from "./frame.js";
+
+/** The dispute reason for each kind of difference. */
+const REASONS = { talk: "duration", "time-out": "duration", answered: "volume", "called number": "destination", origin: "rate", "only-ours": "volume", "only-theirs": "volume", duplicate: "double-count" };
+const SIDES = ["ours", "theirs"];
+
+/** Show the call to which the record at `tx` and `index` belongs. */
+export const showSettledCall = settlementPage("Calls", async (main, { tx, index, session }, signal) => {
+  const call = await requestSettlement(`/calls/${tx}/${index}`, { signal });
+  const places = SIDES.map((side) => call[`record_${side}`]);
+  const [choices, ...records] = await Promise.all([loadChoices(signal), ...places.map((place) => place && fetchJson(`v1/records/${place}`, { signal }))]);
+  const known = records.filter(Boolean);
+  const where = call.destination || call.prefix;
+  setContent(main, pageHeading(`A call with ${call.partner}`),
+    h("p", { class: "lead" }, h("span", { class: call.outcome === "matched" ? "tag good" : "tag bad" }, describeDifference(call)), disputeTag(call), " ",
+      `${f.utcSecond(Date.parse(call.start))} UTC`, call.direction ? `, ${call.direction}` : "", where ? ` to ${where}` : "", call.trunk ? muted(` over ${call.trunk}`) : null),
+    billedAmountsPanel(call, places), correctionNotes(call, records),
+    panel("Numbers and Call-ID", await partiesView(places[0], session, signal)),
+    known.length > 1 ? recordedBeside(known, choices.rows, null, calledNumber(call)) : onlyRecordView(known[0], call),
+    panel("Details", factList(
+      ["Records", places.map((place, side) => place && [side && places[0] ? " · " : null, link(`record/${place}`, side ? `${call.partner}'s` : "yours")])],
+      ["Receipts", [places.map((place, side) => place && [side && places[0] ? " · " : null,
+        h("a", { href: `v1/records/${place}/receipt`, download: `receipt-${side ? call.partner : "ours"}.json` }, side ? `${call.partner}'s` : "yours")]),
+      muted(" Each proves its record to anybody.")]],
+      ["Dispute", disputeLink(call)],
+      ["That day", h("a", { href: viewUrl("settlement", { period: call.start.slice(0, 10), partner: call.partner }) }, `Calls with ${call.partner} on ${f.dayName(call.start.slice(0, 10))}`)],
+    )), places[0] && session.maySign ? callCorrectionForm(call) : null);
+  return `A call with ${call.partner}`;
+});
+
+/** Return a note for each side whose billed duration is not that of its record. */
+const correctionNotes = (call, records) => records.map((found, side) => {
+  const recorded = found && f.billedSeconds(f.talkMs(found.record));
+  return found && recorded !== call[`seconds_${SIDES[side]}`] ? h("p", { class: "banner" },
+    `${side ? `${call.partner}'s` : "Your"} record on the ledger has ${f.count(recorded)}\u00a0s, and was changed by a `, link("settlement/corrections", "correction"), ".") : null;
+});
+
+/** Return the numbers and the Call-ID from our own record at `place`. They are never on the ledger. */
+async function partiesView(place, session, signal) {
+  const note = (text) => h("p", { class: "empty-note" }, text);
+  if (!place) return note("Only the partner has a record of this call, so its numbers are unknown.");
+  if (!session.roles.includes("private")) return note("Hidden. To see them, your token also needs the role private.");
+  const text = (value) => (value === null ? muted("erased") : value ? h("code", { class: "id" }, value) : muted("not recorded"));
+  return requestSettlement(`/calls/${place}/parties`, { signal }).then(
+    ({ caller, callee, call_id: callId }) => factList(["Calling number", text(caller)], ["Called number", text(callee)], ["Call-ID", text(callId)]),
+    (error) => note(errorText(error)));
+}
+
+/** Return the link to the form that claims this call alone; null if the records match. */
+function disputeLink(call) {
+  const day = call.start.slice(0, 10);
+  if (call.outcome === "matched" || call.outcome === "waiting" || call.dispute) return null;
+  if (!isOver(day)) return muted("possible once the day is over, in UTC");
+  return h("a", { href: viewUrl("settlement/open", { partner: call.partner, period: day, reason: REASONS[call.why ?? call.outcome], record: call.record_ours ?? call.record_theirs }) }, "Open a dispute");
+}
+
+/** Return the row for the called number. Records only contain a code of it, which is the same for the same number. */
+const calledNumber = ({ why, destination, prefix }) => (why !== "called number" ? []
+  : [{ name: "Called number", texts: [destination || prefix || "by your CDR", "another number"], differs: true }]);
+
+function billedAmountsPanel(call, places) {
+  const side = (name, at) => h("div", null, h("h2", null, name),
+    places[at] ? h("p", { class: "value" }, f.count(call[`seconds_${SIDES[at]}`]), h("span", { class: "unit" }, " s")) : h("p", { class: "value soft" }, "–"),
+    h("p", { class: "note" }, !places[at] ? "no record" : call[`price_${SIDES[at]}`] === null ? "no price" : money(call[`price_${SIDES[at]}`], call.currency)));
+  const { worth } = call;
+  const isAlike = worth === null || Number(worth) === 0;
+  return h("section", { class: "panel bill", "aria-label": "Billed amounts" }, side("You", 0), side(call.partner, 1),
+    h("div", { class: isAlike ? "" : "apart" }, h("h2", null, "Difference"),
+      h("p", { class: "value" }, worth === null ? "–" : money(worth.replace("-", ""), ""), worth === null ? null : h("span", { class: "unit" }, ` ${call.currency}`)),
+      h("p", { class: "note" }, worth === null ? "The price is unknown." : isAlike ? "Both bill the same amount." : `more by ${worth.startsWith("-") ? "your" : `${call.partner}'s`} record`)));
+}
+
+function onlyRecordView({ record, member_id: member }, call) {
+  const text = call.outcome === "duplicate" ? "This record is a duplicate and does not count."
+    : call.outcome === "waiting" ? "The partner's record is not final yet." : `${member === call.partner ? "You have" : `${call.partner} has`} no record of this call.`;
+  return panel(`What ${member} recorded`, h("p", null, text), factList(
+    ["Set up", `${f.utcSecond(record.setup_ms)} UTC`], ["Answered", record.answer_ms ? `${f.utcSecond(record.answer_ms)} UTC` : "never"],
+    ["Ended", `${f.utcSecond(record.end_ms)} UTC`], ["Talk", f.exactSeconds(f.talkMs(record))], ["SIP response", f.sip(record.sip_code)]));
+}

@@ -1,0 +1,32 @@
+// Shows how calls with partners sounded, day by day: by partner, trunk and destination.
+
+import { lineChart } from "../lib/charts.js";
+import { h, table } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+
+const GROUPS = [["partner", "Partner"], ["trunk", "Your trunk"], ["destination", "Destination"]];
+
+/** Return the panel, null if no call of the period has a MOS. MOS of different scales are in rows of their own. */
+export function qualityPanel(quality, { partner }) {
+  const scales = new Set(quality.map((one) => one.scale));
+  const shown = GROUPS.map(([by, title]) => [title, quality.filter((one) => one.by === by)]).filter(([, rows]) => rows.length);
+  return shown.length ? h("section", { class: "panel owed", "aria-label": "Voice quality" }, h("h2", null, "Voice quality"),
+    shown.map(([title, rows]) => table(`Voice quality by ${title.toLowerCase()}`,
+      [[title, "long"], ["Rated", "n"], ["Mean MOS", "n"], ["Below 3.6", "n"], ["Day by day", "wide"]],
+      rows.map((one) => [nameOf(one, partner, scales.size > 1), f.count(one.calls), f.milli(one.mos_milli), f.percent(one.poor, one.calls), trend(one)]), { hidden: true })),
+    h("p", { class: "note" }, "By your own records. Only MOS of the same method, kind and band can be compared.")) : null;
+}
+
+function nameOf({ by, partner, name, scale }, chosen, hasScales) {
+  const [method, kind, band] = scale.split(",");
+  const more = [by === "partner" || chosen ? "" : partner, hasScales ? `${f.kindName(kind)} by ${f.methodName(method)}, ${f.words(band)}` : ""].filter(Boolean);
+  return [name, more.length ? h("span", { class: "soft" }, ` ${more.join(", ")}`) : null];
+}
+
+function trend({ name, days }) {
+  const points = days.map((day) => day.mos_milli / 1000);
+  return days.length < 2 ? f.dayName(days[0].day) : lineChart({
+    points, least: 1, most: 5, height: 30, label: `Mean MOS of ${name}, ${days[0].day} to ${days.at(-1).day}`,
+    titles: days.map((day) => `${f.dayName(day.day)}: mean ${f.milli(day.mos_milli)} of ${f.count(day.calls)}`),
+  });
+}
