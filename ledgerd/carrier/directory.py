@@ -1,0 +1,268 @@
+"""The carrier's directory: where each file is, and what its two kinds of settings file contain.
+
+::
+
+    carrier.toml          CarrierSettings
+    govern.pem            governance key, to be taken offline; govern.pub stays
+    tls.pem, tls.key      certificate of the port for partners
+    secret                encrypts what the agent keeps before a call is assigned to a chain
+    tokens.json           hashes of all tokens, for every chain and for the agent
+    admin.token           token with every role, for commands on this machine
+    platform.token        token with the role cdr, for the telephone platform
+    agent.toml, agent/    how the platform is connected; the agent's spool
+    invitations/          invitations that were sent or received and are not complete
+    chains/NAME/          see Chain
+
+Source: docs/two-carriers.md, "The carrier's directory".
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import msgspec
+import tomlkit
+
+from ledger.codec import MemberId
+from ledger.crypto import PrivateKey
+from ledger.errors import ConfigError
+from ledger.genesis import Endpoint, Genesis, genesis_from_json, genesis_to_json
+from ledger.storage.durable_files import replace_file, sync_directory
+from ledgerd.carrier.location import HOME_VARIABLE, SETTINGS_FILE, home_path, is_initialised
+from ledgerd.runtime.keyfile import (
+    make_private_directory,
+    new_secret,
+    read_key,
+    read_secret,
+    read_small_file,
+    read_token,
+    write_key,
+    write_private,
+)
+from ledgerd.setup.config import parse_address, read_toml
+from ledgerd.setup.founding import parse_public_key
+from ledgerd.setup.option_values import convert_table
+
+S = TypeVar("S", bound=msgspec.Struct)
+_WILDCARDS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - nothing is bound here
+
+
+class CarrierSettings(msgspec.Struct, frozen=True, kw_only=True):
+    """The contents of ``carrier.toml``."""
+
+    name: MemberId
+    """The carrier's member name on all its chains."""
+    endpoint: Endpoint = ""
+    """Where partners reach ``listen``; empty for a carrier that can only dial out."""
+    listen: str = "0.0.0.0:9090"
+    """The one TLS port for the peers of all chains and for invitations."""
+    api: str = "127.0.0.1:8080"
+    agent_listen: str = "127.0.0.1:8090"
+    token_for_reading: bool = True
+    node: dict[str, Any] = {}
+    """Further options of node.toml, for the node of every chain."""
+    settlement: dict[str, Any] = {}
+    """Further options of ``ledger-settle run``, for every chain."""
+
+
+class ChainSettings(msgspec.Struct, frozen=True, kw_only=True):
+    """The contents of ``chain.toml``."""
+
+    shared: bool = False
+    """Whether this is a consortium chain, as opposed to the private chain of two carriers."""
+    peers: list[Endpoint] = []
+    """Addresses to dial; empty if the other members dial this one."""
+    await_admission: bool = False
+    """Whether this carrier joined after the genesis."""
+    partners: dict[str, dict[str, Any]] = {}
+    """How each partner's calls are recognised, as the agent's ``[partners.NAME]``."""
+    node: dict[str, Any] = {}
+    """Further options of node.toml; they override the carrier's."""
+
+
+@dataclass(frozen=True, slots=True)
+class ChainKeys:
+    """A carrier's secrets for one chain. No two chains share them, so that their records cannot be linked."""
+
+    node: PrivateKey
+    submit: PrivateKey
+    secret: bytes
+
+    @classmethod
+    def generate(cls) -> ChainKeys:
+        """Return new random keys."""
+        return cls(PrivateKey.generate(), PrivateKey.generate(), new_secret())
+
+    @classmethod
+    def read(cls, folder: Path) -> ChainKeys:
+        """Read the keys in a folder. Raises ConfigError."""
+        node, submit = (read_key(folder / name, is_dev=False) for name in ("node.pem", "submit.pem"))
+        return cls(node, submit, read_secret(folder / "secret"))
+
+    def write(self, folder: Path) -> None:
+        """Write the keys to new files in a folder. Raises ConfigError."""
+        write_key(folder / "node.pem", self.node)
+        write_key(folder / "submit.pem", self.submit)
+        write_private(folder / "secret", self.secret.hex().encode() + b"\n")
+
+
+class Chain:
+    """The directory ``chains/NAME``. NAME is local: the partner's name, or the name of a shared chain."""
+
+    def __init__(self, carrier: Carrier, name: str) -> None:
+        self.carrier = carrier
+        self.name = name
+        self.path = carrier.chains_path / name
+        self.settings_file = self.path / "chain.toml"
+        self.genesis_file = self.path / "genesis.json"
+        self.node_key = self.path / "node.pem"
+        self.submit_key = self.path / "submit.pem"
+        self.member_secret = self.path / "secret"
+        self.data = self.path / "data"
+        self.spool = self.path / "agent"
+        self.settlement = self.path / "settlement"
+
+    @property
+    def api_url(self) -> str:
+        """The URL of this chain's API, to which ``/v1/...`` is appended."""
+        return f"{self.carrier.api_url}/chains/{self.name}"
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether this carrier has closed the chain."""
+        return (self.data / "closed").exists()
+
+    def read_genesis(self) -> Genesis:
+        """Read the genesis. Raises ConfigError."""
+        return genesis_from_json(read_small_file(self.genesis_file, "genesis file"), where=str(self.genesis_file))
+
+    def read_settings(self) -> ChainSettings:
+        """Read ``chain.toml``. Raises ConfigError."""
+        return _read_settings(self.settings_file, ChainSettings)
+
+    @contextmanager
+    def edit_settings(self) -> Iterator[tomlkit.TOMLDocument]:
+        """Yield ``chain.toml`` for the caller to change, then check and save it with its comments."""
+        with locked(self.path):
+            self.read_settings()
+            document = tomlkit.parse(self.settings_file.read_text("utf-8-sig"))
+            yield document
+            convert_table(document.unwrap(), ChainSettings, where=str(self.settings_file))
+            replace_file(self.settings_file, tomlkit.dumps(document).encode())
+
+
+class Carrier:
+    """A carrier's directory."""
+
+    def __init__(self, path: Path, settings: CarrierSettings) -> None:
+        self.path = path
+        self.settings = settings
+        self.name = settings.name
+        self.settings_file = path / SETTINGS_FILE
+        self.govern_key = path / "govern.pem"
+        self.govern_public_key = path / "govern.pub"
+        self.tls_certificate = path / "tls.pem"
+        self.tls_key = path / "tls.key"
+        self.secret = path / "secret"
+        self.tokens = path / "tokens.json"
+        self.admin_token = path / "admin.token"
+        self.platform_token = path / "platform.token"
+        self.agent_config = path / "agent.toml"
+        self.spool = path / "agent"
+        self.invitations_path = path / "invitations"
+        self.chains_path = path / "chains"
+
+    @classmethod
+    def open(cls, home: Path | None = None) -> Carrier:
+        """Read the directory ``home``, or else the one that the environment names. Raises ConfigError."""
+        path = home_path(home)
+        if not is_initialised(path):
+            raise ConfigError(
+                "not a carrier's directory, or not readable by this user",
+                where=str(path),
+                hint=f"Create one with ledgerctl init, or name yours with --home or {HOME_VARIABLE}",
+            )
+        return cls(path, _read_settings(path / SETTINGS_FILE, CarrierSettings))
+
+    @property
+    def api_url(self) -> str:
+        """The URL at which programs on this machine reach the service's API and page."""
+        return _local_url(self.settings.api, f"{self.settings_file}: api")
+
+    @property
+    def agent_url(self) -> str:
+        """The URL at which programs on this machine post CDRs."""
+        return _local_url(self.settings.agent_listen, f"{self.settings_file}: agent_listen")
+
+    def read_admin_token(self) -> str:
+        """Return the token for commands on this machine. Raises ConfigError."""
+        return read_token(self.admin_token)
+
+    def read_govern_public_key(self) -> bytes:
+        """Return the public half of the governance key. Raises ConfigError."""
+        return parse_public_key(str(self.govern_public_key), where=str(self.govern_public_key))
+
+    def chains(self) -> list[Chain]:
+        """Return the chains that are in the directory now, closed ones included, ordered by name."""
+        names = (file.parent.name for file in self.chains_path.glob("*/chain.toml"))
+        return [Chain(self, name) for name in sorted(names) if not name.startswith(".")]
+
+    def chain(self, name: str = "") -> Chain:
+        """Return the chain with a name; without one, the only open chain. Raises ConfigError."""
+        chains = self.chains()
+        if not chains:
+            hint = "Start one with ledgerctl invite PARTNER, or ledgerctl join CODE"
+            raise ConfigError(f"{self.name} has no chain yet", where=str(self.chains_path), hint=hint)
+        if name:
+            found = [each for each in chains if each.name == name]
+        else:
+            found = [each for each in chains if not each.is_closed] or chains
+        if len(found) != 1:
+            what = "no such chain" if name else f"{self.name} has several chains, so --chain is required"
+            raise ConfigError(what, where="--chain", expected=" | ".join(each.name for each in chains), actual=name)
+        return found[0]
+
+    def add_chain(self, name: str, genesis: Genesis, keys: ChainKeys, settings: ChainSettings) -> Chain:
+        """Create a chain's directory. It appears complete or not at all. Raises ConfigError if it exists."""
+        chain, staging = Chain(self, name), self.chains_path / f".{name}"
+        with locked(self.chains_path):
+            if chain.path.exists():
+                raise ConfigError("a chain with this name already exists", where=str(chain.path))
+            shutil.rmtree(staging, ignore_errors=True)
+            make_private_directory(staging)
+            keys.write(staging)
+            write_private(staging / chain.genesis_file.name, genesis_to_json(genesis))
+            stated = {key: value for key, value in msgspec.to_builtins(settings).items() if value != {}}
+            write_private(staging / chain.settings_file.name, tomlkit.dumps(stated).encode())
+            sync_directory(staging)
+            staging.rename(chain.path)
+            sync_directory(self.chains_path)
+        return chain
+
+
+@contextmanager
+def locked(folder: Path) -> Iterator[None]:
+    """Hold a folder's lock, for which other processes and threads wait."""
+    handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        fcntl.flock(handle, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(handle)
+
+
+def _read_settings(file: Path, kind: type[S]) -> S:
+    return convert_table(read_toml(file), kind, where=str(file))
+
+
+def _local_url(text: str, where: str) -> str:
+    address = parse_address(text, where=where)
+    host = _WILDCARDS.get(address.host, address.host)
+    return f"http://[{host}]:{address.port}" if ":" in host else f"http://{host}:{address.port}"

@@ -1,0 +1,23 @@
+"""Finds the carrier's directory. Every command imports this module, so it imports nothing heavy."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Final
+
+HOME_VARIABLE: Final = "LEDGERD_HOME"
+CHAIN_VARIABLE: Final = "LEDGERD_CHAIN"
+DEFAULT_HOME: Final = "~/.ledgerd"
+SETTINGS_FILE: Final = "carrier.toml"
+
+
+def home_path(option: Path | None = None) -> Path:
+    """Return the carrier's directory, which need not exist: ``--home``, else ``LEDGERD_HOME``, else the default."""
+    # Unlike Path.expanduser, this does not raise for a user without a home directory.
+    return Path(os.path.expanduser(option or os.environ.get(HOME_VARIABLE) or DEFAULT_HOME)).absolute()  # noqa: PTH111
+
+
+def is_initialised(home: Path) -> bool:
+    """Return whether ``ledgerctl init`` has completed in a directory that this user can read."""
+    return os.path.isfile(home / SETTINGS_FILE)  # noqa: PTH113 - Path.is_file raises without permission

@@ -1,0 +1,58 @@
+"""Carriers' directories with common chains, as ``ledgerctl init``, ``invite`` and ``join`` leave them."""
+
+import socket
+from contextlib import ExitStack
+
+import msgspec
+
+from ledgerd.carrier.creation import create_carrier
+from ledgerd.carrier.directory import CarrierSettings, ChainKeys, ChainSettings
+from ledgerd.runtime.clock import now_ms
+from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
+
+FAST = msgspec.structs.replace(DEFAULT_PARAMETERS, slot_ms=250)
+
+
+def free_addresses(count):
+    with ExitStack() as stack:
+        servers = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [f"127.0.0.1:{server.getsockname()[1]}" for server in servers]
+
+
+def make_carrier(folder, name, *, dial_out=False, **settings):
+    """Create the carrier ``folder/name``, with free ports on loopback."""
+    listen, api, agent = free_addresses(3)
+    addresses = {"endpoint": "" if dial_out else f"wss://{listen}", "listen": listen, "api": api, "agent_listen": agent}
+    return create_carrier(folder / name, CarrierSettings(name=name, **addresses | settings))
+
+
+def make_chain(*carriers, shared="", parameters=FAST, partners=None):
+    """Give the carriers a common chain; return each one's Chain.
+
+    shared: the name of a consortium chain. partners: for a carrier's name, its ``[partners]`` tables.
+    """
+    keys = {each.name: ChainKeys.generate() for each in carriers}
+    founders = [
+        Founder(
+            each.name,
+            100,
+            keys[each.name].node.public_key,
+            keys[each.name].submit.public_key,
+            each.read_govern_public_key(),
+            each.settings.endpoint,
+        )
+        for each in carriers
+    ]
+    genesis = make_genesis(shared or "-".join(sorted(keys)), founders, genesis_time_ms=now_ms(), parameters=parameters)
+    chains = []
+    for carrier in carriers:
+        others = [each for each in carriers if each is not carrier]
+        peers = [each.settings.endpoint for each in others if each.settings.endpoint]
+        settings = ChainSettings(shared=bool(shared), peers=peers, partners=(partners or {}).get(carrier.name, {}))
+        chains.append(carrier.add_chain(shared or others[0].name, genesis, keys[carrier.name], settings))
+    return chains
+
+
+def two_carriers(folder, **options):
+    """Return alpha's and beta's Chain of a new private chain; ``chain.carrier`` is the directory."""
+    return make_chain(make_carrier(folder, "alpha"), make_carrier(folder, "beta"), **options)

@@ -1,0 +1,69 @@
+"""The carrier's directory: how it is created, found, read and changed."""
+
+import pytest
+
+from ledger.errors import ConfigError, StoreError
+from ledgerd.carrier import creation
+from ledgerd.carrier.directory import Carrier, CarrierSettings, ChainKeys
+from ledgerd.http.certificates import read_certificate
+from tests.carrier_kit import make_carrier, make_chain, two_carriers
+
+
+def test_a_new_directory_is_private_and_is_found_by_the_environment(tmp_path, monkeypatch):
+    made = make_carrier(tmp_path, "alpha", api="0.0.0.0:8000", node={"region": "GB"})
+    monkeypatch.setenv("LEDGERD_HOME", str(made.path))
+    found = Carrier.open()
+    assert (made.settings, "http://127.0.0.1:8000") == (found.settings, found.api_url)
+    assert [file for file in (made.path, *made.path.rglob("*")) if file.stat().st_mode & 0o077] == []
+    read_certificate(found.tls_certificate, found.tls_key)
+
+
+def test_existing_files_are_never_overwritten(tmp_path):
+    key = make_carrier(tmp_path, "alpha").govern_key
+    before = key.read_bytes()
+    with pytest.raises(ConfigError, match="already initialised"):
+        make_carrier(tmp_path, "alpha")
+    key.with_name("carrier.toml").unlink()
+    with pytest.raises(ConfigError, match="not empty"):
+        make_carrier(tmp_path, "alpha")
+    assert before == key.read_bytes()
+
+
+@pytest.mark.parametrize("failing", ["govern.pub", "carrier.toml"])
+def test_an_interrupted_creation_can_be_repeated(tmp_path, monkeypatch, failing):
+    write = creation.replace_file
+
+    def fail(path, data):
+        if path.name == failing:
+            raise OSError(28, "No space left on device")
+        write(path, data)
+
+    with monkeypatch.context() as patch, pytest.raises(StoreError):
+        patch.setattr(creation, "replace_file", fail)
+        creation.create_carrier(tmp_path, CarrierSettings(name="alpha"))
+    creation.create_carrier(tmp_path, CarrierSettings(name="alpha"))
+    assert Carrier.open(tmp_path).name == "alpha"
+
+
+def test_a_chain_must_be_named_once_there_are_several(tmp_path):
+    with_beta, _ = two_carriers(tmp_path)
+    alpha = with_beta.carrier
+    assert alpha.chain().name == "beta"
+    with_gamma, _ = make_chain(alpha, make_carrier(tmp_path, "gamma"))
+    with pytest.raises(ConfigError, match=r"--chain is required.*beta \| gamma"):
+        alpha.chain()
+    with pytest.raises(ConfigError, match="no such chain"):
+        alpha.chain("../beta")
+    with pytest.raises(ConfigError, match="already exists"):
+        alpha.add_chain("gamma", with_gamma.read_genesis(), ChainKeys.generate(), with_gamma.read_settings())
+
+
+def test_edits_keep_comments_and_are_checked(tmp_path):
+    chain, _ = two_carriers(tmp_path)
+    chain.settings_file.write_text("# ask Accounts first\n" + chain.settings_file.read_text())
+    with chain.edit_settings() as document:
+        document.setdefault("partners", {})["beta"] = {"address": ["203.0.113.0/24"]}
+    with pytest.raises(ConfigError, match="peers"), chain.edit_settings() as document:
+        document["peers"] = 7
+    assert chain.read_settings().partners == {"beta": {"address": ["203.0.113.0/24"]}}
+    assert chain.settings_file.read_text().startswith("# ask Accounts first\n")
