@@ -366,6 +366,30 @@ async def test_withheld_number_is_in_no_contact(tmp_path: Path) -> None:
         assert await parties(proxy, call) == (ANNA, BEN)
 
 
+@pytest.mark.parametrize("method", ["UPDATE", "BYE"])
+async def test_withheld_number_is_not_in_a_request_that_overtakes_the_ack(tmp_path: Path, method: str) -> None:
+    async with browsers(tmp_path, 1) as (proxy, node, (ben,)):
+        node.answer = {"verdict": "unknown"}
+        assert await ben.register(BEN, *credentials(BEN)) == 200
+        gateway, at_ben, receive = phone_at(STRANGER, proxy), [], ben.datagram_received
+        await gateway.open()
+        ben.datagram_received = lambda data, address: (at_ben.append(data), receive(data, address))
+        acks, transmit = [], gateway.send
+        gateway.send = lambda message, *to: acks.append(message) if message.method == "ACK" else transmit(message, *to)
+        try:
+            call, headers = call_from(ANNA, BEN), [("Privacy", "id")]
+            assert (await send(gateway, "INVITE", call, headers, sdp(9))).status == 200
+            assert (await send(gateway, method, replace(call, cseq=2), headers)).status == 200
+            transmit(acks[0])
+            await eventually(lambda: any(data.startswith(b"ACK ") for data in at_ben))
+            if method != "BYE":
+                assert (await send(gateway, "BYE", replace(call, cseq=3), headers)).status == 200
+        finally:
+            gateway.close()
+        assert [data for data in at_ben if ANNA.encode() in data] == []
+        assert await parties(proxy, call) == (ANNA, BEN)
+
+
 async def test_signed_call_has_the_date_of_its_signature(tmp_path: Path) -> None:
     with StubNode() as node:
         date = "Fri, 25 Dec 2026 21:00:00 GMT"
