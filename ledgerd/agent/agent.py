@@ -12,7 +12,11 @@ import asyncio
 import contextlib
 import random
 import shutil
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from itertools import groupby
+from operator import itemgetter
+from ledgerd.agent.spool_service import SpoolService, VaultLocation
+from ledgerd.cdr.partner_references import PartnerReferences
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -80,6 +84,8 @@ class AgentSettings:
     times: JoinTimeouts = field(default_factory=JoinTimeouts)
     why_not_trusted: Callable[[str, str], str] = lambda _url, reason: reason
     """Returns what to log about a node whose certificate was refused, from its address and the reason; may block."""
+    collect: Callable[[], Awaitable[None]] | None = None
+    """Returns when the documents that have arrived are to be built; None: after ``PACK_S``."""
 
 
 PACK_S: Final = 0.05
@@ -98,20 +104,8 @@ RETAIN_S: Final = 3_600.0
 """How often the retention policy is applied."""
 
 
-class Agent:
-    """An agent with its spool, vault and outbox; ``start`` begins the work.
-
-    Attributes:
-        counters: dead letters since the start, and how many were retried.
-        build_counters: records signed since the start.
-        delivery_counters: records delivered since the start.
-        adapters: parse the documents of each platform.
-        intake: stores the CDRs that proxies send.
-        vault: stores the private parts of the records built.
-        vault_damaged: returns the number of damaged places found in the vault.
-        failure: the error that stopped the agent, None while it runs.
-        ended: set when the agent has stopped.
-    """
+class Agent(SpoolService):
+    """An agent with its spool, vault and outbox; ``start`` begins the work."""
 
     def __init__(self, settings: AgentSettings, vault: Vault | None = None) -> None:
         """Open spool and vault.
@@ -119,58 +113,22 @@ class Agent:
         vault: an open vault, which the caller closes; None: the agent opens and closes its own. Raises StoreLocked or
         another StoreError, ConfigError for a wrong member secret or option.
         """
-        self.failure: BaseException | None = None
-        self.vault_damaged: Callable[[], int] = int
-        self.ended = asyncio.Event()
-        self.adapters = Adapters(settings.sources)
-        self._log = structlog.get_logger().bind(part="agent")
         self._settings = settings
         self._node_client = NodeClient(settings.token, settings.why_not_trusted)
-        self._tasks: list[asyncio.Task[None]] = []
-        with contextlib.ExitStack() as stack:
-            self._spool = Spool(settings.spool, reserve_bytes=settings.reserve_bytes)
-            stack.callback(self._spool.close)
-            self._dead_letters = DeadLetterQueue(settings.spool)
-            stack.callback(self._dead_letters.close)
-            if self._spool.has_room:
-                self._dead_letters.compact()
-                self._dead_letters.retry_by_reason(BY_OLD_RULES, now_ms())
-            if vault is None:
-                vault = Vault(settings.vault, settings.profile.record_key, self._log.warning)
-                stack.callback(vault.close)
-            self.vault = self._vault = vault
-            self._outbox, self._waiting = Outbox(vault), PendingDocuments(vault)
-            try:
-                id_ = spool_id(settings.spool)
-            except OSError as error:
-                raise store_error_of(error, settings.spool) from error
-            align_spool_with_outbox(self._spool, self._outbox, id_)
-            self._close = stack.pop_all().close
-        for notice in self._spool.notices:
-            self._log.warning("spool: repaired at start", notice=notice)
-        self._build_thread = ThreadPoolExecutor(1, thread_name_prefix="builder")
-        self._writer = SpoolWriter(self._spool, now_ms)
-        sensitive = settings.profile.sensitive
-        self._letter_handler = DeadLetterHandler(
-            self._dead_letters, self._writer, self.adapters.by_kind, now_ms, sensitive
-        )
-        self.counters = self._letter_handler.counters
         self._urgent = EmergencyDocuments(settings.profile.region, now_ms)
-        self.intake = Intake(
-            self._writer,
-            add_dead_letters=self._letter_handler.add_rejected,
-            has_room=lambda: self.has_room,
-            where=settings.spool,
+        self._collected_until = 0
+        super().__init__(
+            settings.spool,
+            vault or VaultLocation(settings.vault, settings.profile.record_key),
+            adapters=Adapters(settings.sources),
+            sensitive=settings.profile.sensitive,
+            reserve_bytes=settings.reserve_bytes,
             on_stored=self._urgent.add_possible,
-            sensitive=sensitive,
         )
-        self._create_builder_and_delivery(id_)
+        self._create_builder_and_delivery()
 
-    def _create_builder_and_delivery(self, id_: bytes) -> None:
-        """Create the objects that build and deliver records, and those that check the rules and the signing key.
-
-        id_: the spool's id, under which the outbox stores how far the spool was processed.
-        """
+    def _create_builder_and_delivery(self) -> None:
+        """Create the objects that build and deliver records, and those that check the rules and the signing key."""
         settings, genesis = self._settings, self._settings.genesis
         # Random numbers only spread retries over time; no secret depends on them.
         self._node_selector = NodeSelector(settings.nodes, random.random)
@@ -195,7 +153,7 @@ class Agent:
             self._spool,
             self._outbox,
             self._waiting,
-            spool_id=id_,
+            spool_id=self._spool_id,
             adapters=self.adapters.by_kind,
             profile=self._make_profile(in_force),
             chain=compile_chain_rules(in_force),
@@ -219,7 +177,7 @@ class Agent:
         )
         self._key_check = SubmitKeyCheck(signer, self._node_selector, ask=self._node_client.ask, steady_ms=steady_ms)
         self._erasure_reporter = ErasureReporter(
-            self._vault.erasure_reports,
+            self.vault.erasure_reports,
             self._node_selector,
             signer=signer,
             clock=clock,
@@ -252,39 +210,41 @@ class Agent:
         self._log.info(
             "delivery started", nodes=self._settings.nodes, backlog=self.backlog, dead=len(self._dead_letters)
         )
-        self._tasks = [
-            asyncio.create_task(self._build_transactions(), name="builder"),
-            asyncio.create_task(self._build_emergency_calls(), name="emergency calls"),
-            asyncio.create_task(self._delivery.run(), name="delivery"),
-            asyncio.create_task(self._rules_monitor.run(), name="rules"),
-            asyncio.create_task(self._key_check.run(), name="submit key"),
-            asyncio.create_task(self._letter_handler.retry_marked(), name="retries"),
-            asyncio.create_task(self._apply_retention(), name="retention"),
-            asyncio.create_task(self._erasure_reporter.run(), name="erasures"),
-        ]
-        for task in self._tasks:
-            task.add_done_callback(self._request_stop_on_task_end)
+        self._start_tasks(
+            {
+                "builder": self._build_transactions(),
+                "emergency calls": self._build_emergency_calls(),
+                "delivery": self._delivery.run(),
+                "rules": self._rules_monitor.run(),
+                "submit key": self._key_check.run(),
+                "retention": self._apply_retention(),
+                "erasures": self._erasure_reporter.run(),
+            }
+        )
 
-    def _request_stop_on_task_end(self, task: asyncio.Task[None]) -> None:
-        """Store the error of a background task that failed, and set ``ended``, so that the agent is stopped."""
-        if not task.cancelled() and self.failure is None:
-            self.failure = task.exception()
-        self.ended.set()
-
-    async def stop(self) -> None:
-        """Stop the agent. Everything is on disk, and the next start continues from there."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
-        await self.intake.close()
+    async def _finish_work(self) -> None:
         await asyncio.get_running_loop().run_in_executor(self._build_thread, self._builder.stop_workers)
-        await asyncio.to_thread(self._build_thread.shutdown)
-        await self._clean_spool()
-        await self._writer.close()
-        await asyncio.to_thread(self._letter_handler.close)
         await self._node_client.close()
-        self._log.info("stopped", backlog=self.backlog)
-        self._close()
+
+    async def add_documents(self, documents: Sequence[tuple[int, bytes]]) -> None:
+        """Store ``(kind, document)`` pairs that another intake has validated. Raises StoreError."""
+        if self._is_stopping:
+            raise StoreError("the agent is stopping", where=str(self.directory))
+        await self._writer.append(documents)
+        self.intake.counters.spooled += len(documents)
+        for kind, group in groupby(documents, itemgetter(0)):
+            self._urgent.add_possible(kind, [document for _, document in group])
+
+    @property
+    def profile(self) -> CarrierProfile:
+        """The carrier's present settings for building records."""
+        return self._settings.profile
+
+    async def set_partner_references(self, linking: PartnerReferences) -> None:
+        """Recognise partners and make their references with ``linking`` from the next record on."""
+        profile = replace(self.profile, linking=linking, sensitive=replace(self.profile.sensitive, linking=linking))
+        self._settings = replace(self._settings, profile=profile)
+        await self._rules_monitor.apply_again()
 
     async def _build_transactions(self) -> None:
         """Build transactions from the documents in the spool, in the builder's own thread."""
@@ -299,8 +259,7 @@ class Agent:
                 if self._unbuilt_count == 0:
                     await self._clean_spool()
                     await self._stop_idle_workers()
-            if 0 < self._unbuilt_count < PACK_DOCUMENTS:
-                await asyncio.sleep(PACK_S)
+            await self._collect_documents()
             await self._wait_for_full_transaction()
             await self._pause_for_intake()
             try:
@@ -312,6 +271,16 @@ class Agent:
             except StoreError as error:
                 self._log.error("building records failed", error=error.sentence())
                 await asyncio.sleep(BACKOFF_MS_MAX / 1000)
+
+    async def _collect_documents(self) -> None:
+        """Wait for further documents, so that their records share a transaction."""
+        collect = self._settings.collect
+        if collect is None:
+            if 0 < self._unbuilt_count < PACK_DOCUMENTS:
+                await asyncio.sleep(PACK_S)
+        elif self._unbuilt_count and self._builder.position.sequence >= self._collected_until:
+            await collect()
+            self._collected_until = self._spool.end.sequence
 
     async def _build_emergency_calls(self) -> None:
         """Build transactions with the records of emergency calls at once, before the rest of the spool."""
@@ -353,13 +322,6 @@ class Agent:
                 break
             await asyncio.sleep(REST_S)
 
-    async def _clean_spool(self) -> None:
-        """Delete processed CDRs from the spool, which is not encrypted; the vault keeps them encrypted."""
-        try:
-            await self._writer.delete_if_processed()
-        except StoreError as error:
-            self._log.error("spool: deleting delivered CDRs failed", error=error.sentence())
-
     def _build_batch(self) -> bool:
         """Build the records of the next batch; return whether there was one. Raises StoreError, or StoreFull."""
         # Half of the reserve is kept free for dead letters and the cursor, however many documents the spool has.
@@ -391,7 +353,7 @@ class Agent:
         # Deletion is final, so a wrong clock, of this machine or of a single node, must not cause it.
         if not self._clock.is_confirmed:
             return
-        time_ms, erasure = min(self._clock.now_ms(), now_ms()), self._vault.erasure
+        time_ms, erasure = min(self._clock.now_ms(), now_ms()), self.vault.erasure
         for month in erasure.apply_retention(time_ms):
             self._log.info("retention: month deleted", month=month.what, records=month.records, held=month.held)
         reader = DocumentParser(self.adapters.by_kind, self._settings.profile.region)
@@ -399,18 +361,6 @@ class Agent:
             self._log.info("retention: dead letters deleted", count=count)
 
     # -- state -------------------------------------------------------------------------------------------------------
-
-    @property
-    def has_room(self) -> bool:
-        """Return whether the disk has space for more CDRs."""
-        with contextlib.suppress(OSError):
-            return self._spool.has_room
-        return False
-
-    @property
-    def disk_free_bytes(self) -> int:
-        """Return the free space on the disk of the spool, 0 if it is not known."""
-        return free_bytes(self._settings.spool)
 
     @property
     def _unbuilt_count(self) -> int:
@@ -421,16 +371,6 @@ class Agent:
     def backlog(self) -> int:
         """Return the number of documents and records that are not final yet."""
         return self._unbuilt_count + self._waiting.count + self._outbox.records
-
-    @property
-    def unjoined_document_count(self) -> int:
-        """Return the number of documents that wait for other documents of the same call."""
-        return self._waiting.count
-
-    @property
-    def dead_letter_count(self) -> int:
-        """Return the number of open dead letters."""
-        return len(self._dead_letters)
 
     @property
     def oldest_age_ms(self) -> int:

@@ -64,7 +64,7 @@ class DeadLetterHandler:
         sensitive: SensitiveCallDetector = NO_LIST,
     ) -> None:
         """writer: writes retried documents to the spool. adapters: the adapter for each kind of document."""
-        self._sensitive = sensitive
+        self.sensitive = sensitive
         self.counters = DeadLetterCounters()
         self._letters = letters
         self._writer = writer
@@ -78,7 +78,7 @@ class DeadLetterHandler:
         await self._in_thread(
             self._add_dead_letters,
             [
-                DeadLetter(empty_if_sensitive(self._sensitive, document), kind, "intake", reason)
+                DeadLetter(empty_if_sensitive(self.sensitive, document), kind, "intake", reason)
                 for document, reason in dead
             ],
         )
@@ -132,7 +132,7 @@ class DeadLetterHandler:
             document, fault = retry.document, None
             if adapter is not None and not is_reduced(document):
                 one = remove_sensitive_parties(
-                    self._sensitive, adapter, validate_document(adapter, FoundDocument(document))
+                    self.sensitive, adapter, validate_document(adapter, FoundDocument(document))
                 )
                 document, fault = one.document, one.fault
             if adapter is not None and fault is None:

@@ -26,7 +26,7 @@ from prometheus_client.core import (
 )
 
 from ledger.errors import FieldError, LedgerError
-from ledgerd.agent.agent import Agent
+from ledgerd.agent.spool_service import SpoolService
 from ledgerd.agent.intake.intake import IntakeResult
 from ledgerd.agent.intake.watches import Watch, WatchCounters
 from ledgerd.cdr.invalid_record_limit import too_many_invalid_error
@@ -90,7 +90,7 @@ class AgentHttpApi:
 
     body_bytes_max: Final = BODY_BYTES_MAX
 
-    def __init__(self, agent: Agent, tokens: Sequence[KnownToken], watches: Sequence[Watch] = ()) -> None:
+    def __init__(self, agent: SpoolService, tokens: Sequence[KnownToken], watches: Sequence[Watch] = ()) -> None:
         self._agent = agent
         self._watches = watches
         self._adapters = {f"{INGEST_PATH}{name}".encode(): adapter for name, adapter in agent.adapters.by_name.items()}
@@ -100,7 +100,7 @@ class AgentHttpApi:
         ProcessCollector(registry=self._registry)
         self.answer_s = Histogram(ANSWER_S)
         self._registry.register(Metrics(agent, watches, self.answer_s))
-        self._pages = {b"/healthz": self._health, b"/metrics": self._metrics}
+        self._pages = {b"/healthz": self.health, b"/metrics": self._metrics}
 
     def set_tokens(self, tokens: Sequence[KnownToken]) -> None:
         """Replace the accepted tokens."""
@@ -154,7 +154,8 @@ class AgentHttpApi:
             return internal_error_reply(result)
         return reply_to_post(result)
 
-    def _health(self) -> Reply:
+    def health(self) -> Reply:
+        """Return the reply to ``GET /healthz``."""
         agent = self._agent
         is_well = agent.has_room and agent.failure is None
         health: dict[str, Any] = {
@@ -223,7 +224,7 @@ def _check_ingest_query(query: bytes) -> None:
 class Metrics:
     """The agent's metrics in the format of Prometheus."""
 
-    def __init__(self, agent: Agent, watches: Sequence[Watch] = (), answer_s: Histogram | None = None) -> None:
+    def __init__(self, agent: SpoolService, watches: Sequence[Watch] = (), answer_s: Histogram | None = None) -> None:
         """``answer_s`` has how long answers to posts took, in seconds."""
         self._agent = agent
         self._watches = watches

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ledger.errors import ConfigError, EncodingError
-from ledgerd.agent.agent import Agent, AgentSettings
+from ledgerd.agent.spool_service import SpoolService
 from ledgerd.agent.intake.call_journal import CallJournal
 from ledgerd.agent.intake.database_cdrs import adapter_for_mapping
 from ledgerd.agent.intake.document_reader import check_supports_growing_files
@@ -113,15 +113,18 @@ class ConfiguredSources:
             import_aiokafka()
             consumer_group(kafka_config, "")
 
-    def open(self, agent: Agent, settings: AgentSettings) -> list[Watch]:
-        """Open and return the sources, which then pass their CDRs to ``agent``."""
-        return [self._open_source(one, agent, settings) for one in self._settings]
+    def open(self, agent: SpoolService, group: str) -> list[Watch]:
+        """Open and return the sources, which then pass their CDRs to ``agent``.
 
-    def _open_source(self, source: SourceSettings, agent: Agent, settings: AgentSettings) -> Watch:
+        group: the default consumer group. Agents in one group share the messages of a topic.
+        """
+        return [self._open_source(one, agent, group) for one in self._settings]
+
+    def _open_source(self, source: SourceSettings, agent: SpoolService, default_group: str) -> Watch:
         keep = agent.intake.keep
         if isinstance(source, DatabaseSettings):
             chosen = {name: adapter for name, adapter in self._by_name.items() if name == source.source}
-            return DatabaseWatch(source, {**self._built_in, **chosen}, keep, directory=settings.spool / "watch")
+            return DatabaseWatch(source, {**self._built_in, **chosen}, keep, directory=agent.directory / "watch")
         if isinstance(source, HepSettings | RadiusSettings):
             # The agent writes these documents itself, so a mapping of the same name does not apply.
             adapter = self._built_in[HEP_OPTION if isinstance(source, HepSettings) else RADIUS]
@@ -130,16 +133,14 @@ class ConfiguredSources:
         if isinstance(source, FolderSettings):
             return WatchedFolder(source, adapter, keep, steady_ms=steady_ms)
         if isinstance(source, HepSettings):
-            is_private = settings.profile.sensitive.is_listed_party
-            journal = CallJournal(settings.spool / f"calls-{source.name}", agent.vault, is_private)
+            is_private = agent.intake.sensitive.is_listed_party
+            journal = CallJournal(agent.directory / f"calls-{source.name}", agent.vault, is_private)
             return HepReceiver(source, adapter, keep, journal)
         if isinstance(source, FollowedFileSettings):
-            return FileFollower(source, adapter, keep, steady_ms=steady_ms, directory=settings.spool / "watch")
+            return FileFollower(source, adapter, keep, steady_ms=steady_ms, directory=agent.directory / "watch")
         if isinstance(source, RadiusSettings):
             return RadiusServer(source, adapter, keep)
-        # Agents of one member on one chain share the messages of a topic.
-        usual = f"ledger-agent.{settings.genesis.name}.{settings.member_id}"
-        group = source.group or consumer_group(self._kafka_config, usual)
+        group = source.group or consumer_group(self._kafka_config, default_group)
         return KafkaTopicReader(
             source,
             adapter,

@@ -177,14 +177,14 @@ async def serving_agent(
     """
     watched = ConfiguredSources(watch or {}, Adapters(settings.sources), kafka_config)
     agent = Agent(settings, vault)
-    watches = Watches(watched.open(agent, settings))
+    watches = Watches(watched.open(agent, f"ledger-agent.{settings.genesis.name}.{settings.member_id}"))
     app = AgentHttpApiWithQueries(agent, tokens.value, watches.watches, settings.profile)
     server = HttpServer(app)
     following = run_in_background(watch_file(tokens, "tokens of proxies", app.set_tokens))
     try:
         agent.start()
         watches.start()
-        yield agent, await _listen(server, listen, option)
+        yield agent, await start_server(server, listen, option)
     finally:
         following.cancel()
         # First accept no more CDRs, then finish those that were received.
@@ -193,7 +193,8 @@ async def serving_agent(
         await agent.stop()
 
 
-async def _listen(server: HttpServer, address: Address, option: str) -> Address:
+async def start_server(server: HttpServer, address: Address, option: str) -> Address:
+    """Listen at ``address``; return it with the actual port. Raises ConfigError that names ``option``."""
     try:
         return Address(address.host, await server.start(address.host, address.port))
     except OSError as error:

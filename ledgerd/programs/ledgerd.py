@@ -10,12 +10,12 @@ import signal
 import ssl
 import sys
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from aiohttp import web
 
@@ -125,6 +125,26 @@ class RunningNode:
     agent_listen: Address | None = None
 
 
+class ServeApp(Protocol):
+    """Makes an application reachable, as ``serve_app`` does."""
+
+    async def __call__(
+        self,
+        stack: AsyncExitStack,
+        app: web.Application,
+        address: Address,
+        option: str,
+        tls: ssl.SSLContext | None = None,
+        limits: PortLimits = FOR_CLIENTS,
+        clients: ClientLimits | None = None,
+    ) -> Address:
+        """Serve ``app`` until ``stack`` is closed; return its address. Raises ConfigError."""
+
+
+StartAgent = Callable[[Node, Vault], AbstractAsyncContextManager["Agent"]]
+"""Returns a context that runs the agent of a node, with the node's vault."""
+
+
 def run_node(config: NodeConfig, reread: Callable[[], NodeConfig] | None = None) -> int:
     """Run a node until SIGTERM or SIGINT; return the exit status. Raises LedgerError if it cannot start.
 
@@ -221,12 +241,19 @@ async def _serve_until_stopped(
 
 
 @asynccontextmanager
-async def running_node(config: NodeConfig, stop: asyncio.Event | None = None) -> AsyncIterator[RunningNode]:
+async def running_node(
+    config: NodeConfig,
+    stop: asyncio.Event | None = None,
+    *,
+    serve: ServeApp | None = None,
+    start_agent: StartAgent | None = None,
+) -> AsyncIterator[RunningNode]:
     """Run a node while the context is open. Raises ConfigError or StoreError.
 
     stop: set when the process is to end. If the node is still fetching a snapshot then, raises Stopped.
+    serve, start_agent: for a node that shares its ports and its intake with the nodes of other chains.
     """
-    genesis = read_genesis(config)
+    genesis, serve = read_genesis(config), serve or serve_app
     if config.key is None:
         raise ConfigError("a node needs a key", where="--key", hint="Make one with: ledgerctl keygen FILE")
     key = read_key(config.key, is_dev=config.dev)
@@ -241,7 +268,7 @@ async def running_node(config: NodeConfig, stop: asyncio.Event | None = None) ->
         store = LevelStore(config.data)
         stack.callback(store.close)
         if needs_snapshot(config, store):
-            api = await join_by_snapshot(config, genesis, store, key, serve_app, stop or asyncio.Event())
+            api = await join_by_snapshot(config, genesis, store, key, serve, stop or asyncio.Event())
             config = replace(config, api=api)
         node = Node(
             genesis,
@@ -258,14 +285,14 @@ async def running_node(config: NodeConfig, stop: asyncio.Event | None = None) ->
         await asyncio.to_thread(delete_leftovers, config.data, keep_replaced=config.rebuild != "yes")
         _run_in_background(stack, _measure_disk_usage(node, config.data))
         _run_in_background(stack, measure_loop_lag(node.counters.loop_lag_s))
-        listen, transport, renew_certificate = await _serve_peers(stack, config, node)
+        listen, transport, renew_certificate = await _serve_peers(stack, config, node, serve)
         stack.push_async_callback(node.stop)
         apply_config, calls = await _serve_calls(stack, config, node, renew_certificate)
         # Before the driver starts: after a crash, missing vault entries are restored from pending transactions.
         vault = _open_vault(stack, config, node)
         for_agent, agent_token = new_token("agent", ["transactions"])
         own = [agent_token] if config.agent_spool is not None else []
-        api, public_api = await _serve_api(stack, config, node, tokens, own, vault)
+        api, public_api = await _serve_api(stack, config, node, tokens, own, vault, serve)
         # Connect to peers only after everything else has started.
         node.driver.attach(transport)
         await transport.start()
@@ -279,18 +306,32 @@ async def running_node(config: NodeConfig, stop: asyncio.Event | None = None) ->
                 # An agent in this process uses the same vault, and reports its erasures.
                 _run_in_background(stack, report_erasures(vault, node))
         stack.enter_context(serve_backups(BackupParts("node", config.data, store, vault, config.agent_spool)))
-        agent, agent_listen = None, None
-        if config.agent_spool is not None:
-            from ledgerd.programs.agent_in_node import agent_in_node
-
-            profile_of = partial(_make_record_settings, config, node)
-            agent, agent_listen = await stack.enter_async_context(
-                agent_in_node(config, node, api, for_agent, vault, profile_of)
-            )
-            if node.scrubber is not None:
-                agent.vault_damaged = partial(node.scrubber.count_damaged_places, "vault")
+        agent, agent_listen = await _start_agent(stack, config, node, vault, (api, for_agent), start_agent)
         save_spool_path(config.data, config.agent_spool)
         yield RunningNode(node, api, listen, apply_config, index_damage, public_api, calls, agent, agent_listen)
+
+
+async def _start_agent(
+    stack: AsyncExitStack,
+    config: NodeConfig,
+    node: Node,
+    vault: Vault | None,
+    access: tuple[Address, str],
+    start_agent: StartAgent | None,
+) -> tuple[Agent | None, Address | None]:
+    """Run the node's agent, if it has one; return it and its address. access: the API's address and a token."""
+    if config.agent_spool is None:
+        return None, None
+    if start_agent is not None and vault is not None:
+        agent, listen = await stack.enter_async_context(start_agent(node, vault)), None
+    else:
+        from ledgerd.programs.agent_in_node import agent_in_node
+
+        profile_of = partial(_make_record_settings, config, node)
+        agent, listen = await stack.enter_async_context(agent_in_node(config, node, *access, vault, profile_of))
+    if node.scrubber is not None:
+        agent.vault_damaged = partial(node.scrubber.count_damaged_places, "vault")
+    return agent, listen
 
 
 def _run_in_background(stack: AsyncExitStack, work: Coroutine[object, object, None]) -> None:
@@ -371,7 +412,7 @@ async def serve_app(
 
 
 async def _serve_peers(
-    stack: AsyncExitStack, config: NodeConfig, node: Node
+    stack: AsyncExitStack, config: NodeConfig, node: Node, serve: ServeApp
 ) -> tuple[Address, Transport, Callable[[NodeConfig], None]]:
     """Listen for peers; return the address, the transport, and a function that applies a changed TLS certificate.
 
@@ -396,7 +437,7 @@ async def _serve_peers(
             get_log("peering").warning(
                 "certificate expired", file=str(tls.file), certificate=describe_certificate(tls.first)
             )
-    listen = await serve_app(stack, app, config.listen, "--listen", context, FOR_PEERS)
+    listen = await serve(stack, app, config.listen, "--listen", context, FOR_PEERS)
     # With port 0, the actual port is only known now.
     endpoint = config.endpoint or f"{'wss' if tls else 'ws'}://{listen}"
     transport = make_transport(node, config, endpoint, tls.der if tls else None)
@@ -479,6 +520,7 @@ async def _serve_api(
     tokens: ReloadableFile[list[Token]] | None,
     own: Sequence[Token],
     vault: Vault | None,
+    serve: ServeApp,
 ) -> tuple[Address, Address | None]:
     """Serve the API and the public API; return their addresses. ``own``: tokens in addition to those of the file."""
     profile = _make_record_settings(config, node, node.member_secret) if node.member_secret is not None else None
@@ -504,9 +546,9 @@ async def _serve_api(
         _run_in_background(
             stack, watch_file(tokens, "tokens", lambda found: app[CONTEXT].tokens.set_tokens([*found, *own]))
         )
-    api = await serve_app(stack, app, config.api, "--api")
+    api = await serve(stack, app, config.api, "--api")
     if config.public_api is None:
         return api, None
     clients = ClientLimits(config.trusted_proxies)
     public = make_public_app(app, clients)
-    return api, await serve_app(stack, public, config.public_api, "--public-api", None, FOR_CUSTOMERS, clients)
+    return api, await serve(stack, public, config.public_api, "--public-api", None, FOR_CUSTOMERS, clients)

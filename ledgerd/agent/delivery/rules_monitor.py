@@ -88,6 +88,11 @@ class RulesMonitor:
             # Early releases of the node do not have this path, and answer with 404.
             return answer.status in {200, 404}
 
+    async def apply_again(self) -> None:
+        """Adopt the rules in force again, because the carrier's own settings have changed."""
+        async with self._looking:
+            await self._take(self.in_force)
+
     async def _adopt(self, found: RulesInForce) -> None:
         try:
             await self._take(found)

@@ -191,7 +191,7 @@ class Intake:
         self._has_room = has_room
         self._where = where
         self._on_stored = on_stored
-        self._sensitive = sensitive
+        self.sensitive = sensitive
         self._tasks: set[asyncio.Task[None]] = set()
         self._unpacking = asyncio.Lock()
 
@@ -202,7 +202,7 @@ class Intake:
         if the body is not the platform's, and StoreError if the disk fails: then the sender has to keep all documents.
         """
         self.counters.posts += 1
-        is_unmarked = not self._sensitive.may_occur_in(body)
+        is_unmarked = not self.sensitive.may_occur_in(body)
         if is_unmarked and adapter.is_ordinary(body):
             self.figures.add_ordinary(adapter, body)
             self._write_post(int(adapter.kind), [body], (), _ONE_STORED, answer)
@@ -329,7 +329,7 @@ class Intake:
         """
         kind = int(adapter.kind)
         validated = found if are_good else await _validate_all(adapter, found)
-        validated = [remove_sensitive_parties(self._sensitive, adapter, one) for one in validated]
+        validated = [remove_sensitive_parties(self.sensitive, adapter, one) for one in validated]
         good = [one for one in validated if one.fault is None]
         bad = [(one.document, describe_fault(one.fault, one.line)) for one in validated if one.fault is not None]
         try:

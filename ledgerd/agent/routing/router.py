@@ -1,0 +1,288 @@
+"""The router: accepts a carrier's CDRs once, and passes each call to the agents of its partners' chains.
+
+A step first writes calls to the chains' spools, and then commits its own position, the held calls and the counts. After
+a crash between the two, the step is repeated, and the chains' agents recognise the documents that they already have.
+
+Source: docs/service.md, "Where a call goes".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import sqlite3
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+
+from ledger.errors import LedgerError, StoreError
+from ledgerd.agent.building.call_assembly import JoinTimeouts
+from ledgerd.agent.dead_letters.erasure import DocumentParser, erase_expired_letters
+from ledgerd.agent.routing.held_calls import Documents, HeldCalls, RoutedCall
+from ledgerd.agent.routing.seen_trunks import SeenTrunk, SeenTrunks
+from ledgerd.agent.routing.sorter import CallSorter, SortedCalls
+from ledgerd.agent.routing.table import HOLD_MS, CarrierReferences, RoutingTable
+from ledgerd.agent.routing.trunks import Trunk
+from ledgerd.agent.spool.frames import HEADER_BYTES
+from ledgerd.agent.spool.spool import GROUP_BYTES_MAX, RESERVE_BYTES
+from ledgerd.agent.spool_service import SpoolService, VaultLocation
+from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector
+from ledgerd.runtime.clock import now_ms, steady_ms
+from ledgerd.runtime.spool_files import SpoolPosition
+
+T = TypeVar("T")
+
+READ_DOCUMENTS: Final = 2_000
+READ_BYTES: Final = GROUP_BYTES_MAX // 2
+GATHER_S: Final = 0.05
+"""How long documents are collected, so that a step's disk syncs serve many."""
+IDLE_S: Final = 1.0
+RETRY_S: Final = 5.0
+"""The pause after the disk has failed, and before calls are offered again to a chain that refused them."""
+UPKEEP_S: Final = 600.0
+"""How often expired calls and trunks are deleted, and waiting calls are checked against their deadline."""
+COLLECT_S: Final = 0.5
+COLLECT_MAX_S: Final = 10.0
+"""The shortest and the longest time for which a chain's agent collects calls, see ``Router.wait_until_routed``."""
+
+AddDocuments = Callable[[Sequence[tuple[int, bytes]]], Awaitable[None]]
+"""Stores ``(kind, document)`` pairs in a chain's spool. Raises StoreError."""
+
+
+@dataclass(frozen=True, slots=True)
+class RouterSettings:
+    """The settings of a router."""
+
+    spool: Path
+    secret: bytes
+    """Encrypts held calls."""
+    adapters: Adapters = field(default_factory=lambda: Adapters({}))
+    times: JoinTimeouts = field(default_factory=JoinTimeouts)
+    sensitive: SensitiveCallDetector = NO_LIST
+    reserve_bytes: int = RESERVE_BYTES
+    now_ms: Callable[[], int] = now_ms
+
+
+class Router(SpoolService):
+    """Passes calls to the agents of chains; ``start`` begins the work.
+
+    Attributes:
+        table: the present trunks and destinations.
+        held: the calls that are held, and the counts of all.
+    """
+
+    def __init__(self, settings: RouterSettings, table: RoutingTable) -> None:
+        """Open spool and vault. Raises StoreError, ConfigError."""
+        super().__init__(
+            settings.spool,
+            VaultLocation(settings.spool / "vault", settings.secret),
+            adapters=settings.adapters,
+            sensitive=settings.sensitive,
+            reserve_bytes=settings.reserve_bytes,
+        )
+        self._settings = settings
+        self.held, self._seen = HeldCalls(self.vault), SeenTrunks(self.vault)
+        self._sorter = CallSorter(settings.adapters.by_kind, self._waiting, settings.times)
+        self._position = self._spool.cursor
+        self._oldest_ms: int | None = None
+        self._examine_after: int | None = None
+        """While held calls are examined again, the number of the last one so far."""
+        self._examines_all = False
+        """Whether all held calls are examined, or only those that wait for a chain."""
+        self._examine_due_ms = 0
+        self._examined_table: RoutingTable | None = None
+        self.set_routes(table, {})
+
+    def set_routes(self, table: RoutingTable, chains: Mapping[str, AddDocuments]) -> None:
+        """Route by ``table`` from now on, held calls too. chains: the running chains, by name."""
+        self.table, self._chains = table, chains
+        # Without the carrier's own trunks: a sensitive call keeps a partner's address, but never a customer's.
+        partners = tuple(each for each in table.references.partners if each.member_id != table.carrier)
+        sensitive = replace(self._settings.sensitive, linking=CarrierReferences(partners, ()))
+        self.intake.sensitive = self._letter_handler.sensitive = sensitive
+        self._writer.grown.set()
+
+    def start(self) -> None:
+        """Start routing."""
+        self._start_tasks({"router": self._run(), "upkeep": self._run_upkeep()})
+
+    async def _finish_work(self) -> None:
+        """Do nothing: the router has only tasks."""
+
+    async def wait_until_routed(self) -> None:
+        """Wait for the calls that are on their way to a chain's agent.
+
+        The router passes on a large file in pieces. If each piece became a transaction, its size would show the partner
+        which share of the carrier's calls is theirs.
+        """
+        until_ms = steady_ms() + round(1000 * COLLECT_MAX_S)
+        await asyncio.sleep(COLLECT_S)
+        while (self._unread_count or self._examine_after is not None) and steady_ms() < until_ms:  # noqa: ASYNC110 - no single event
+            await asyncio.sleep(GATHER_S)
+
+    def seen_trunks(self) -> list[SeenTrunk]:
+        """Return the trunks of recent calls with their partners, the busiest first. Blocks; raises StoreError."""
+        table = self.table
+        return [
+            msgspec.structs.replace(seen, partner=table.owner_of(Trunk(seen.field, seen.value, seen.direction)))
+            for seen in self._seen.read()
+        ]
+
+    async def _run(self) -> None:
+        grown = self._writer.grown
+        while True:
+            grown.clear()
+            try:
+                if await self.step():
+                    if 0 < self._unread_count < READ_DOCUMENTS:
+                        await asyncio.sleep(GATHER_S)
+                    continue
+            except StoreError as error:
+                self._log.error("routing calls failed", error=error.sentence())
+                await asyncio.sleep(RETRY_S)
+                continue
+            await self._clean_spool()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(IDLE_S):
+                    await grown.wait()
+
+    async def step(self) -> bool:
+        """Route the next documents and held calls; return whether there was anything to do. Raises StoreError."""
+        result, chains = SortedCalls(self.table, self._settings.now_ms()), self._chains
+        end, examined = await self._in_thread(partial(self._sort, result))
+        is_busy = end != self._position or self._examine_after is not None or result.changes_parts
+        if is_busy:
+            await asyncio.gather(*(self._deliver(name, chains[name], result) for name in result.deliveries))
+            await self._in_thread(partial(self._commit, result, end, examined))
+        return is_busy
+
+    def _sort(self, result: SortedCalls) -> tuple[SpoolPosition, int | None]:
+        """Fill ``result``; return the position after its documents, and the next value of ``_examine_after``."""
+        batch = self._spool.read(self._position, count_max=READ_DOCUMENTS, bytes_max=READ_BYTES)
+        self._oldest_ms = batch.frames[0].time_ms if batch.frames else None
+        self._sorter.sort_new(batch, result)
+        self._begin_examination(result.table)
+        if self._examine_after is None:
+            return batch.end, None
+        if self._examines_all:
+            calls = self.held.read(self._examine_after)
+            last = calls[-1].number if calls else None
+        else:
+            calls, last = self.held.read_ready(self._examine_after, partial(result.table.accepts, now_ms=result.now_ms))
+        self._sorter.sort_held(calls, result)
+        return batch.end, last
+
+    def _begin_examination(self, table: RoutingTable) -> None:
+        """Examine the held calls from the first one on, if the table has changed or it is time."""
+        if table is self._examined_table and (self._examine_after is not None or steady_ms() < self._examine_due_ms):
+            return
+        self._examines_all = not self.held.are_examined_with(table.assignments)
+        if self._examines_all:
+            self.held.mark_examined(None)
+        self._examined_table, self._examine_after = table, 0
+        self._examine_due_ms = steady_ms() + round(1000 * UPKEEP_S)
+
+    async def _deliver(self, chain: str, add: AddDocuments, result: SortedCalls) -> None:
+        """Write a chain's calls to its spool. If that fails, they wait for the chain."""
+        deliveries = result.deliveries[chain]
+        try:
+            for group in _groups_of([call for call, _ in deliveries]):
+                await add(group)
+        except LedgerError as error:
+            self._log.warning("calls held: their chain did not take them", chain=chain, error=error.sentence())
+            self._examine_due_ms = min(self._examine_due_ms, steady_ms() + round(1000 * RETRY_S))
+            for call, partners in deliveries:
+                call.waits_for |= frozenset(partners)
+        else:
+            for call, partners in deliveries:
+                call.sent |= frozenset(partners)
+
+    def _commit(self, result: SortedCalls, end: SpoolPosition, examined: int | None) -> None:
+        parts, change = self._waiting, 0
+
+        def save(db: sqlite3.Connection) -> None:
+            nonlocal change
+            self.held.save(db, result.calls, result.table.carrier, result.ambiguous)
+            self._seen.add(db, result.trunks, result.now_ms)
+            if result.changes_parts:
+                change = parts.add(db, result.parts) - parts.remove(db, result.removed)
+                change -= parts.finish(db, result.finished, result.now_ms + self._settings.times.keep_ms)
+                parts.postpone(db, result.postponed)
+                parts.purge_finished(db, result.now_ms)
+
+        if result.dead:
+            self._letter_handler.add_dead_letters(result.dead)
+        has_read = end != self._position
+        if has_read or result.calls or result.changes_parts:
+            self._outbox.put([], [], spool=self._spool_id, position=end, also=save)
+        parts.count += change
+        if examined is None and self._examine_after is not None and self._examines_all:
+            self.held.mark_examined(result.table.assignments)
+        self._position, self._examine_after, self._oldest_ms = end, examined, None
+        if has_read:
+            self._spool.advance(end)
+
+    async def _run_upkeep(self) -> None:
+        while True:
+            # Not at once: after a long stop, trunks that were assigned meanwhile first get their calls.
+            await asyncio.sleep(UPKEEP_S)
+            try:
+                await self.delete_expired()
+            except StoreError as error:
+                self._log.error("retention: deletion failed", error=error.sentence())
+
+    async def delete_expired(self) -> None:
+        """Delete held calls, trunks and dead letters that are too old. Raises StoreError."""
+        time_ms, expired, is_more = self._settings.now_ms(), 0, True
+        # Never during an examination, whose step may have read the same calls.
+        while is_more and self._examine_after is None:
+            count, is_more = await self._in_thread(partial(self._expire_unless_examining, time_ms - HOLD_MS))
+            expired += count
+        if expired:
+            self._log.info("calls without a partner expired", count=expired)
+        await self._in_thread(partial(self._seen.prune, time_ms - HOLD_MS))
+        reader = DocumentParser(self.adapters.by_kind, self._settings.sensitive.region)
+        if count := await asyncio.to_thread(erase_expired_letters, self.directory, reader, self.vault.erasure, time_ms):
+            self._log.info("retention: dead letters deleted", count=count)
+
+    def _expire_unless_examining(self, before_ms: int) -> tuple[int, bool]:
+        return self.held.expire(before_ms) if self._examine_after is None else (0, False)
+
+    async def _in_thread(self, work: Callable[[], T]) -> T:
+        return await asyncio.get_running_loop().run_in_executor(self._build_thread, work)
+
+    @property
+    def _unread_count(self) -> int:
+        return int(self._spool.end.sequence - self._position.sequence)
+
+    @property
+    def backlog(self) -> int:
+        """Return the number of documents that are not routed yet."""
+        return self._unread_count + self._waiting.count
+
+    @property
+    def oldest_age_ms(self) -> int:
+        """Return the age of the oldest document that is being routed, 0 if there is none."""
+        oldest_ms = self._oldest_ms
+        return 0 if oldest_ms is None else max(now_ms() - oldest_ms, 0)
+
+
+def _groups_of(calls: Sequence[RoutedCall]) -> Iterator[Documents]:
+    """Yield the documents of calls in groups that a spool writes at once. A call is split only if it exceeds one."""
+    group: Documents = []
+    size = 0
+    for call in calls:
+        sizes = [HEADER_BYTES + len(document) for _, document in call.documents]
+        for place, (document, own) in enumerate(zip(call.documents, sizes, strict=True)):
+            if group and size + (own if place else sum(sizes)) > GROUP_BYTES_MAX:
+                yield group
+                group, size = [], 0
+            group.append(document)
+            size += own
+    if group:
+        yield group

@@ -1,0 +1,78 @@
+"""Counts the calls of each trunk, so that an operator can choose a partner's trunks from a list.
+
+A trunk may be the address or extension of a person, so it is stored encrypted, and deleted once it has been unused for
+some weeks.
+
+Source: docs/service.md, "Assign trunks".
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+
+from ledgerd.agent.routing.trunks import Direction, Trunk
+from ledgerd.vault.vault import Vault
+
+TRUNKS_MAX: Final = 1_000
+"""The most trunks that are kept. Those with the fewest calls are deleted first."""
+
+_SCHEMA: Final = """CREATE TABLE IF NOT EXISTS seen_trunk (
+    name BLOB PRIMARY KEY,      -- keyed hash of the trunk
+    trunk BLOB NOT NULL,        -- encrypted
+    calls INTEGER NOT NULL,
+    first_ms INTEGER NOT NULL,
+    last_ms INTEGER NOT NULL
+) WITHOUT ROWID"""
+_ADD: Final = """INSERT INTO seen_trunk VALUES (?, ?, ?, ?, ?)
+    ON CONFLICT DO UPDATE SET calls = calls + excluded.calls, last_ms = excluded.last_ms"""
+_ORDER: Final = "ORDER BY calls DESC, last_ms DESC"
+
+
+class SeenTrunk(msgspec.Struct, frozen=True):
+    """A trunk with the number of its calls, and when the first and the last of them arrived."""
+
+    field: str
+    value: str
+    direction: Direction
+    calls: int
+    first_ms: int
+    last_ms: int
+    partner: str = ""
+    """Empty if the trunk is not assigned."""
+
+
+class SeenTrunks:
+    """The trunks of recent calls, in a vault's database. Methods raise StoreError."""
+
+    def __init__(self, vault: Vault) -> None:
+        self._vault = vault
+        with vault.transaction() as db:
+            db.execute(_SCHEMA)
+
+    def add(self, db: sqlite3.Connection, calls: Mapping[Trunk, int], now_ms: int) -> None:
+        """Add the number of new calls of each trunk, in the open transaction of ``db``."""
+        for trunk, count in calls.items():
+            data = msgspec.json.encode(trunk)
+            name = self._vault.content_hash(b"trunk/" + data)
+            db.execute(_ADD, (name, self._vault.encrypt_with_member_secret(data, name), count, now_ms, now_ms))
+
+    def prune(self, before_ms: int) -> None:
+        """Delete the trunks without calls since ``before_ms``, and those beyond ``TRUNKS_MAX``."""
+        with self._vault.transaction() as db:
+            db.execute("DELETE FROM seen_trunk WHERE last_ms < ?", (before_ms,))
+            busiest = f"SELECT name FROM seen_trunk {_ORDER} LIMIT ?"  # noqa: S608 - constants only
+            db.execute(f"DELETE FROM seen_trunk WHERE name NOT IN ({busiest})", (TRUNKS_MAX,))  # noqa: S608 - the same
+
+    def read(self) -> list[SeenTrunk]:
+        """Return the trunks, those with the most calls first."""
+        with self._vault.read_connection() as db:
+            rows = db.execute(f"SELECT * FROM seen_trunk {_ORDER} LIMIT ?", (TRUNKS_MAX,)).fetchall()  # noqa: S608 - constants only
+        seen = []
+        for name, sealed, *figures in rows:
+            trunk = msgspec.json.decode(self._vault.decrypt_with_member_secret(sealed, name), type=Trunk)
+            seen.append(SeenTrunk(trunk.field, trunk.value, trunk.direction, *figures))
+        return seen

@@ -1,0 +1,160 @@
+"""Reads documents as calls, and sorts the calls by the chains that they go to.
+
+The documents of a call are joined here, because a quality report does not name a trunk. They are passed on unchanged
+and together, and the chain's agent builds the record from them. All methods block.
+
+Source: docs/service.md, "Where a call goes".
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from ledger.codec import encode
+from ledger.errors import LedgerError
+from ledgerd.agent.building.call_assembly import JoinTimeouts, assemble_calls, document_role
+from ledgerd.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocument, PendingDocuments
+from ledgerd.agent.dead_letters.queue import DeadLetter
+from ledgerd.agent.routing.held_calls import Documents, RoutedCall
+from ledgerd.agent.routing.table import RoutingTable
+from ledgerd.agent.routing.trunks import Trunk, trunks_of_call
+from ledgerd.agent.spool.spool import Batch
+from ledgerd.cdr.platforms.base import TIME_MS_MAX, Adapter
+from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, decode_call, merge_key
+from ledgerd.cdr.sensitive_calls import parse_stored
+
+CALLS_DUE: Final = 1_000
+"""The most calls whose parts are joined in one step."""
+
+
+@dataclass(slots=True)
+class SortedCalls:
+    """The results of one step, which are committed together after the chains' spools have the calls."""
+
+    table: RoutingTable
+    now_ms: int
+    calls: list[RoutedCall] = field(default_factory=list)
+    deliveries: dict[str, list[tuple[RoutedCall, list[str]]]] = field(default_factory=dict)
+    """For each chain, its calls with the partners that each is sent for."""
+    trunks: Counter[Trunk] = field(default_factory=Counter)
+    ambiguous: int = 0
+    dead: list[DeadLetter] = field(default_factory=list)
+    parts: list[NewDocument] = field(default_factory=list)
+    """New documents that wait for others of their call."""
+    finished: list[int] = field(default_factory=list)
+    removed: list[int] = field(default_factory=list)
+    postponed: list[tuple[int, int]] = field(default_factory=list)
+
+    @property
+    def changes_parts(self) -> bool:
+        """Whether documents that wait for others of their call are added, changed or removed."""
+        return bool(self.parts or self.finished or self.removed or self.postponed)
+
+    def add(self, routed: RoutedCall, call: SourceCall) -> None:
+        """Route a new or a held call."""
+        trunks = trunks_of_call(call)
+        route = self.table.route(call, trunks, routed.sent, self.now_ms)
+        if not routed.number:
+            self.trunks.update(trunks)
+            self.ambiguous += route.is_ambiguous
+        elif route.is_open and not route.chains and (route.sent, route.waits_for) == (routed.sent, routed.waits_for):
+            return
+        routed.sent, routed.waits_for, routed.is_open = route.sent, route.waits_for, route.is_open
+        self.calls.append(routed)
+        for chain, partners in route.chains.items():
+            self.deliveries.setdefault(chain, []).append((routed, partners))
+
+    def reject(self, part: PendingDocument, reason: str) -> None:
+        """Make a waiting document a dead letter."""
+        self.dead.append(DeadLetter(part.document, part.kind, "building", reason))
+        self.removed.append(part.number)
+
+
+class CallSorter:
+    """Adds the calls in new, waiting and held documents to ``SortedCalls``."""
+
+    def __init__(self, adapters: Mapping[int, Adapter], parts: PendingDocuments, times: JoinTimeouts) -> None:
+        self._adapters = adapters
+        self._parts = parts
+        self._times = times
+
+    def sort_new(self, batch: Batch, result: SortedCalls) -> None:
+        """Route the complete calls in a batch of the spool, and the calls whose parts have waited long enough."""
+        # During a backlog, reports that arrived in time may still be in the spool.
+        self._sort_joined(min(result.now_ms, batch.frames[0].time_ms) if batch.frames else result.now_ms, result)
+        for damage in batch.damages:
+            reason = f"{damage.error.sentence()}: {damage.records} records"
+            result.dead.append(DeadLetter(damage.data, 0, "spool", reason))
+        for frame in batch.frames:
+            kind, document = frame.kind, frame.document
+            source = decode_call(frame.reading, document) if frame.reading else self._parse(kind, document)
+            if isinstance(source, str):
+                result.dead.append(DeadLetter(document, kind, "building", source))
+            elif isinstance(source, SourceCall) and not self._times.call_wait_ms(source):
+                result.add(RoutedCall([(kind, document)], frame.time_ms, source.end_ms), source)
+            else:
+                key, due_ms = encode(list(merge_key(source))), frame.time_ms + self._wait_ms(source)
+                result.parts.append(NewDocument(key, document_role(source), kind, frame.time_ms, due_ms, document))
+
+    def sort_held(self, calls: Iterable[RoutedCall], result: SortedCalls) -> None:
+        """Route held calls again. One that the platform's settings no longer allow to be read becomes a dead letter."""
+        for routed in calls:
+            call = self._join(routed.documents)
+            if isinstance(call, SourceCall):
+                result.add(routed, call)
+                continue
+            result.dead += [DeadLetter(document, kind, "building", call) for kind, document in routed.documents]
+            routed.waits_for = frozenset()
+            result.calls.append(routed)
+
+    def _sort_joined(self, due_ms: int, result: SortedCalls) -> None:
+        for parts in self._parts.due_calls(due_ms, CALLS_DUE):
+            sources = []
+            for part in parts:
+                source = self._parse(part.kind, part.document)
+                if isinstance(source, str):
+                    result.reject(part, source)
+                else:
+                    sources.append((part, source))
+            assembled = assemble_calls(sources, times=self._times, now_ms=due_ms)
+            for part, reason in assembled.dead:
+                result.reject(part, reason)
+            result.postponed += assembled.postponed
+            for call, _, own in assembled.calls:
+                documents = [(part.kind, part.document) for part in own]
+                result.add(RoutedCall(documents, own[0].taken_ms, call.end_ms), call)
+                result.finished += [part.number for part in own]
+
+    def _join(self, documents: Documents) -> SourceCall | str:
+        """Return the call in the documents of a held call, or why there is none."""
+        sources: list[tuple[PendingDocument, Source]] = []
+        for number, (kind, document) in enumerate(documents):
+            source = self._parse(kind, document)
+            if isinstance(source, str) or (isinstance(source, SourceCall) and len(documents) == 1):
+                return source
+            sources.append((PendingDocument(number, b"", document_role(source), kind, 0, document), source))
+        calls = assemble_calls(sources, times=JoinTimeouts(), now_ms=TIME_MS_MAX).calls
+        return calls[0].call if calls else "the documents of a held call no longer form a call"
+
+    def _wait_ms(self, source: Source) -> int:
+        """Return how long a document waits before its call is examined."""
+        if document_role(source) is DocumentRole.QUALITY:
+            return self._times.keep_ms
+        call = source if isinstance(source, SourceCall) else source.call
+        return self._times.report_wait_ms(source.platform) if call is None else self._times.call_wait_ms(call)
+
+    def _parse(self, kind: int, document: bytes) -> Source | str:
+        """Return a parsed document, or why it cannot be parsed."""
+        adapter = self._adapters.get(kind)
+        if adapter is None:
+            return f"no adapter for kind {kind}"
+        try:
+            return parse_stored(adapter, document)
+        except LedgerError as error:
+            return error.sentence()
+        except (ArithmeticError, LookupError, TypeError, ValueError) as error:
+            # An adapter's error must not affect the documents that follow.
+            return f"a fault of this program: {type(error).__name__} in adapter {adapter.name}"

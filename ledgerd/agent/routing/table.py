@@ -1,0 +1,176 @@
+"""Decides which chains a call goes to. No I/O.
+
+Source: docs/service.md, "Where a call goes".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from ledger.partner_references import DAY_MS
+from ledgerd.agent.routing.trunks import Trunk, call_document
+from ledgerd.cdr.partner_references import ADDRESS_FIELD, CallPartners, PartnerReferences, parse_partners
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+
+HOLD_MS: Final = 35 * DAY_MS
+"""How long a call is held for a trunk that is not assigned: as long as a chain accepts it by default."""
+AGREEMENT_WAIT_MS: Final = HOLD_MS - DAY_MS
+"""How long after its end a call waits for an agreement. Then it is recorded without a partner reference."""
+_CACHED_TRUNKS_MAX: Final = 4_096
+
+
+@dataclass(frozen=True, slots=True)
+class CarrierReferences(PartnerReferences):
+    """Recognises all partners of a carrier, also in a CDR that was joined with other documents."""
+
+    def find_partners(self, address: str, raw: str) -> CallPartners:
+        """Return the partners at the ends of a call."""
+        return PartnerReferences.find_partners(self, address, call_document(raw))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ChainReferences(PartnerReferences):
+    """Recognises the partners on one chain. To that chain, a call with anyone else looks like a customer's call.
+
+    Attributes:
+        everyone: recognises all partners, and the carrier's own trunks.
+        sole_partner: the other member of a private chain, which receives no other calls; else empty.
+    """
+
+    everyone: PartnerReferences
+    sole_partner: str = ""
+
+    def partners_of(self, call: SourceCall) -> CallPartners:
+        """Return the partners on this chain at the ends of a call."""
+        return CallPartners(self.sole_partner) if self.sole_partner else self._on_chain(self.everyone.partners_of(call))
+
+    def find_partners(self, address: str, raw: str) -> CallPartners:
+        """Return the partners on this chain at the ends of a call."""
+        if self.sole_partner:
+            return CallPartners(self.sole_partner)
+        return self._on_chain(self.everyone.find_partners(address, raw))
+
+    def is_from_partner(self, member_id: str, address: str, raw: str) -> bool:
+        """Return whether a call came from a partner. The other end of a transit call may show this."""
+        return self.everyone.is_from_partner(member_id, address, call_document(raw))
+
+    def _on_chain(self, found: CallPartners) -> CallPartners:
+        members = {partner.member_id for partner in self.partners}
+        first, onward, *_ = (*(name for name in found[:2] if name in members), "", "")
+        return CallPartners(first, onward)
+
+
+class Destination(NamedTuple):
+    """The running chain that receives a partner's calls."""
+
+    chain: str
+    has_agreement: bool
+
+
+class Route(NamedTuple):
+    """What to do with a call now."""
+
+    chains: dict[str, list[str]]
+    """The chains to send it to, each with the partners that it is sent for."""
+    sent: frozenset[str]
+    """The partners that need no further delivery."""
+    waits_for: frozenset[str]
+    """The partners whose chain is not running, or who have no agreement."""
+    is_open: bool
+    """Whether assigning another trunk may give the call a further partner."""
+    is_ambiguous: bool = False
+    """Whether a second partner matches, but it is unknown which end each is at. Only the first gets the call."""
+
+
+@dataclass(frozen=True)
+class RoutingTable:
+    """The trunks of all partners, and the chain of each.
+
+    The carrier's own name stands for calls without a partner: its trunks are known not to be a partner's, and its
+    destination is the chain for other calls.
+
+    Attributes:
+        carrier: the carrier's own name.
+        tables: the table ``[partners.NAME]`` of each partner.
+        destinations: by partner; a partner whose chain is not running has none.
+        keeps_other_calls: whether calls without a partner go to a chain, which may not be running.
+    """
+
+    carrier: str
+    tables: Mapping[str, Mapping[str, Any]]
+    destinations: Mapping[str, Destination] = field(default_factory=dict)
+    keeps_other_calls: bool = False
+    references: PartnerReferences = field(init=False, compare=False)
+    _owners: dict[Trunk, str] = field(init=False, compare=False, default_factory=dict)
+
+    def __post_init__(self) -> None:
+        """Parse the tables. Raises ConfigError."""
+        # The first partner that matches a field gets the call, so the carrier's own trunks come last.
+        partners = sorted(parse_partners(self.tables), key=lambda partner: partner.member_id == self.carrier)
+        object.__setattr__(self, "references", CarrierReferences(tuple(partners), ()))
+
+    @property
+    def assignments(self) -> bytes:
+        """A value that changes whenever a call may get other partners."""
+        return msgspec.json.encode(self.tables)
+
+    def owner_of(self, trunk: Trunk) -> str:
+        """Return the partner, or the carrier itself, that a trunk of a call is assigned to; empty if there is none."""
+        if trunk.field == ADDRESS_FIELD:
+            return self.references.partner_at(trunk.value)
+        if (owner := self._owners.get(trunk)) is None:
+            if len(self._owners) >= _CACHED_TRUNKS_MAX:
+                self._owners.clear()
+            path = tuple(trunk.field.split("."))
+            owners = (
+                partner.member_id
+                for partner in self.references.partners
+                for each in partner.fields
+                if each.path == path and each.pattern.match(example_of(trunk.value))
+            )
+            owner = self._owners[trunk] = next(owners, "")
+        return owner
+
+    def accepts(self, partner: str, end_ms: int, now_ms: int) -> bool:
+        """Return whether a partner's chain can take a call that ended at ``end_ms``."""
+        destination = self.destinations.get(partner)
+        return destination is not None and (destination.has_agreement or now_ms - end_ms >= AGREEMENT_WAIT_MS)
+
+    def route(self, call: SourceCall, trunks: Sequence[Trunk], sent: Collection[str], now_ms: int) -> Route:
+        """Return what to do with a call. trunks: from ``trunks_of_call``. sent: the partners that already have it."""
+        found = self.references.partners_of(call)
+        ends = [name for name in found[:2] if name]
+        partners = [name for name in ends if name != self.carrier]
+        if not partners and not sent and self.keeps_other_calls:
+            partners = [self.carrier]
+        by_chain: dict[str, list[str]] = {}
+        for partner in partners:
+            destination = self.destinations.get(partner)
+            by_chain.setdefault(destination.chain if destination else "", []).append(partner)
+        chains, done, waits_for = {}, set(sent), set[str]()
+        for chain, members in by_chain.items():
+            new = [name for name in members if name not in sent]
+            if not all(self.accepts(name, call.end_ms, now_ms) for name in new):
+                waits_for.update(new)
+            elif new == members[:1] != members:
+                # The chain has the call with the partner that it went to. Sending it again would record that twice.
+                done.update(new)
+            elif new:
+                chains[chain] = new
+        is_open = len(ends) < 2 and not call.is_sensitive and (not ends or self._has_unassigned_end(trunks))
+        return Route(chains, frozenset(done), frozenset(waits_for), is_open, found.is_ambiguous)
+
+    def _has_unassigned_end(self, trunks: Sequence[Trunk]) -> bool:
+        assigned = {trunk.direction for trunk in trunks if self.owner_of(trunk)} - {""}
+        return any(trunk.direction not in assigned and not self.owner_of(trunk) for trunk in trunks)
+
+
+def example_of(pattern: str) -> str:
+    """Return a value that a pattern from ``trunks_of_call`` matches."""
+    if pattern.endswith("-*"):
+        pattern = pattern.removesuffix("*") + "00000001"
+    return pattern.replace("[*]", "*").replace("[?]", "?").replace("[[]", "[")

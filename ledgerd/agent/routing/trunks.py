@@ -1,0 +1,102 @@
+"""Trunks: the addresses and CDR fields that show who is at each end of a call.
+
+Source: docs/service.md, "Assign trunks".
+"""
+
+from __future__ import annotations
+
+import glob
+import re
+from collections.abc import Iterable, Mapping
+from functools import lru_cache
+from typing import Annotated, Any, Final, Literal
+
+import msgspec
+from msgspec import Meta
+
+from ledgerd.cdr.joining import first_document
+from ledgerd.cdr.partner_references import ADDRESS_FIELD, INCOMING, OUTGOING, TRUNK_CHARACTERS_MAX
+from ledgerd.cdr.platforms.freeswitch_encodings import parse_json_or_xml_cdr
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+
+Direction = Literal["", "incoming", "outgoing"]
+
+_TRUNK_FIELD: Final = re.compile(
+    r"(?!.*(?:header|sip_[a-z]{0,2}h_|\.))(?:.*(?:trunk|gateway|carrier|realm|remote.address|DeviceName).*|(?:dst)?channel)",
+    re.IGNORECASE,
+)
+"""Matches the names of fields that may name a trunk. SIP headers are left out, because callers choose them."""
+_INCOMING_FIELD: Final = re.compile(r"^channel$|ingress|incoming|inbound|^(?:in_|src|orig|source)", re.IGNORECASE)
+_OUTGOING_FIELD: Final = re.compile(r"egress|outgoing|outbound|^(?:out_|dst|dest|term)", re.IGNORECASE)
+_CHANNEL_NUMBER: Final = re.compile(r"-[0-9a-f]{1,8}(?:;[12])?\Z")
+"""The end of an Asterisk channel's name, which differs for each call."""
+
+
+class Trunk(msgspec.Struct, frozen=True, forbid_unknown_fields=True, order=True):
+    """An address, or a value of a CDR's field, that identifies one end of a call."""
+
+    field: Annotated[str, Meta(min_length=1, max_length=200)]
+    """``address``, or the name of a field; a dot separates the names of nested fields."""
+    value: Annotated[str, Meta(min_length=1, max_length=500)]
+    """An IP address or network, or a pattern with ``*``."""
+    direction: Direction = ""
+    """The end that the field describes, if it is known. An assigned address applies to both."""
+
+
+def trunks_in(table: Mapping[str, Any], direction: Direction = "") -> list[Trunk]:
+    """Return the trunks in a valid table ``[partners.NAME]``."""
+    trunks = []
+    for name, values in table.items():
+        if isinstance(values, Mapping):
+            trunks += trunks_in(values, INCOMING if name == INCOMING else OUTGOING)
+        else:
+            trunks += [Trunk(name, value, direction) for value in (values if isinstance(values, list) else [values])]
+    return trunks
+
+
+def table_of(trunks: Iterable[Trunk]) -> dict[str, Any]:
+    """Return the table ``[partners.NAME]`` with these trunks. ``parse_partners`` validates it."""
+    sections: dict[str, dict[str, list[str]]] = {"": {}}
+    for trunk in trunks:
+        section = sections.setdefault("" if trunk.field == ADDRESS_FIELD else trunk.direction, {})
+        values = section.setdefault(trunk.field, [])
+        if trunk.value not in values:
+            values.append(trunk.value)
+    return {**sections.pop(""), **sections}
+
+
+def call_document(raw: str) -> str:
+    """Return the CDR itself from ``SourceCall.raw``, which may also contain other parts and quality reports."""
+    return first_document(raw.encode("utf-8", "replace")).decode() if raw.startswith('{"call":[') else raw
+
+
+def trunks_of_call(call: SourceCall) -> list[Trunk]:
+    """Return the addresses and fields of a call that an operator might assign to a partner."""
+    if call.is_sensitive:
+        return []
+    trunks = [Trunk(ADDRESS_FIELD, call.source_address, INCOMING)] if call.source_address else []
+    document = parse_json_or_xml_cdr(call_document(call.raw)) or {}
+    if isinstance(target := document.get("dst_ip"), str) and 0 < len(target) <= TRUNK_CHARACTERS_MAX:
+        trunks.append(Trunk(ADDRESS_FIELD, target, OUTGOING))
+    for prefix, fields in (("", document), ("variables.", document.get("variables"))):
+        if not isinstance(fields, Mapping):
+            continue
+        for name, direction in _trunk_fields(tuple(fields)):
+            value = fields[name]
+            if isinstance(value, str | int) and 0 < len(str(value)) <= TRUNK_CHARACTERS_MAX:
+                trunks.append(Trunk(prefix + name, _pattern_for(name, str(value)), direction))
+    return trunks
+
+
+@lru_cache(maxsize=256)
+def _trunk_fields(names: tuple[str, ...]) -> list[tuple[str, Direction]]:
+    return [
+        (name, INCOMING if _INCOMING_FIELD.search(name) else OUTGOING if _OUTGOING_FIELD.search(name) else "")
+        for name in names
+        if len(name) <= TRUNK_CHARACTERS_MAX and _TRUNK_FIELD.fullmatch(name)
+    ]
+
+
+def _pattern_for(name: str, value: str) -> str:
+    pattern = glob.escape(value)
+    return _CHANNEL_NUMBER.sub("-*", pattern) if name.endswith("channel") else pattern

@@ -1,0 +1,189 @@
+"""What an agent and the router of a carrier's service have in common: intake, spool, dead letters and a vault.
+
+Source: docs/agent.md, "What delivery promises".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Coroutine, Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import NamedTuple
+
+import structlog
+
+from ledger.errors import StoreError
+from ledger.storage.durable_files import store_error_of
+from ledgerd.agent.building.pending_documents import PendingDocuments
+from ledgerd.agent.dead_letter_handler import DeadLetterHandler
+from ledgerd.agent.dead_letters.queue import DeadLetterQueue
+from ledgerd.agent.delivery.delivery import BY_OLD_RULES, DeliveryCounters
+from ledgerd.agent.delivery.outbox import Outbox
+from ledgerd.agent.intake.intake import Intake
+from ledgerd.agent.spool.spool import Spool
+from ledgerd.agent.spool.writer import SpoolWriter
+from ledgerd.agent.spool_processor import BuildCounters, align_spool_with_outbox
+from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cdr.sensitive_calls import SensitiveCallDetector
+from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.disk_usage import free_bytes
+from ledgerd.runtime.spool_files import spool_id
+from ledgerd.vault.vault import Vault
+
+
+class VaultLocation(NamedTuple):
+    """The directory of a vault that is not open yet, and its secret."""
+
+    directory: Path
+    secret: bytes
+
+
+class SpoolService(ABC):
+    """Accepts CDRs and stores them in a spool, which a subclass processes.
+
+    Attributes:
+        directory: the spool's directory.
+        counters: dead letters since the start, and how many were retried.
+        build_counters: records signed since the start.
+        delivery_counters: records delivered since the start.
+        adapters: parse the documents of each platform.
+        intake: stores the CDRs that proxies send.
+        vault: stores private data, and how far the spool was processed.
+        vault_damaged: returns the number of damaged places found in the vault.
+        failure: the error that stopped the service, None while it runs.
+        ended: set when the service has stopped.
+    """
+
+    def __init__(
+        self,
+        directory: Path,
+        vault: Vault | VaultLocation,
+        *,
+        adapters: Adapters,
+        sensitive: SensitiveCallDetector,
+        reserve_bytes: int,
+        on_stored: Callable[[int, Iterable[bytes]], None] = lambda _kind, _documents: None,
+    ) -> None:
+        """Open spool and vault. The caller closes a vault that was already open.
+
+        Raises StoreLocked or another StoreError, ConfigError for a wrong secret.
+        """
+        self.directory, self.adapters = directory, adapters
+        self.failure: BaseException | None = None
+        self.vault_damaged: Callable[[], int] = int
+        self.ended = asyncio.Event()
+        self.build_counters, self.delivery_counters = BuildCounters(), DeliveryCounters()
+        self._log = structlog.get_logger().bind(part="agent")
+        self._tasks: list[asyncio.Task[None]] = []
+        self._is_stopping = False
+        with contextlib.ExitStack() as stack:
+            self._spool = Spool(directory, reserve_bytes=reserve_bytes)
+            stack.callback(self._spool.close)
+            self._dead_letters = DeadLetterQueue(directory)
+            stack.callback(self._dead_letters.close)
+            if self._spool.has_room:
+                self._dead_letters.compact()
+                self._dead_letters.retry_by_reason(BY_OLD_RULES, now_ms())
+            if isinstance(vault, VaultLocation):
+                vault = Vault(vault.directory, vault.secret, self._log.warning)
+                stack.callback(vault.close)
+            self.vault = vault
+            self._outbox, self._waiting = Outbox(vault), PendingDocuments(vault)
+            try:
+                self._spool_id = spool_id(directory)
+            except OSError as error:
+                raise store_error_of(error, directory) from error
+            align_spool_with_outbox(self._spool, self._outbox, self._spool_id)
+            self._close = stack.pop_all().close
+        for notice in self._spool.notices:
+            self._log.warning("spool: repaired at start", notice=notice)
+        self._build_thread = ThreadPoolExecutor(1, thread_name_prefix="builder")
+        self._writer = SpoolWriter(self._spool, now_ms)
+        self._letter_handler = DeadLetterHandler(self._dead_letters, self._writer, adapters.by_kind, now_ms, sensitive)
+        self.counters = self._letter_handler.counters
+        self.intake = Intake(
+            self._writer,
+            add_dead_letters=self._letter_handler.add_rejected,
+            has_room=lambda: self.has_room,
+            where=directory,
+            on_stored=on_stored,
+            sensitive=sensitive,
+        )
+
+    def _start_tasks(self, work: Mapping[str, Coroutine[object, object, None]]) -> None:
+        """Run each coroutine as a task with its name, and retry dead letters. If one ends, ``ended`` is set."""
+        named = {**work, "retries": self._letter_handler.retry_marked()}
+        self._tasks = [asyncio.create_task(coroutine, name=name) for name, coroutine in named.items()]
+        for task in self._tasks:
+            task.add_done_callback(self._request_stop_on_task_end)
+
+    def _request_stop_on_task_end(self, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and self.failure is None:
+            self.failure = task.exception()
+        self.ended.set()
+
+    async def stop(self) -> None:
+        """Stop the service. Everything is on disk, and the next start continues from there."""
+        self._is_stopping = True
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self.intake.close()
+        await self._finish_work()
+        await asyncio.to_thread(self._build_thread.shutdown)
+        await self._clean_spool()
+        await self._writer.close()
+        await asyncio.to_thread(self._letter_handler.close)
+        self._log.info("stopped", backlog=self.backlog)
+        self._close()
+
+    @abstractmethod
+    async def _finish_work(self) -> None:
+        """Release what the subclass holds, after its tasks have ended."""
+
+    async def _clean_spool(self) -> None:
+        """Delete processed CDRs from the spool, which is not encrypted; the vault keeps them encrypted."""
+        try:
+            await self._writer.delete_if_processed()
+        except StoreError as error:
+            self._log.error("spool: deleting delivered CDRs failed", error=error.sentence())
+
+    @property
+    @abstractmethod
+    def backlog(self) -> int:
+        """Return the number of documents and records that are not finished yet."""
+
+    @property
+    @abstractmethod
+    def oldest_age_ms(self) -> int:
+        """Return the age of the oldest document that is not finished yet, 0 if there is none."""
+
+    @property
+    def failure_counts(self) -> dict[str, int]:
+        """Return the number of consecutive failures of each node."""
+        return {}
+
+    @property
+    def has_room(self) -> bool:
+        """Return whether the disk has space for more CDRs."""
+        with contextlib.suppress(OSError):
+            return self._spool.has_room
+        return False
+
+    @property
+    def disk_free_bytes(self) -> int:
+        """Return the free space on the disk of the spool, 0 if it is not known."""
+        return free_bytes(self.directory)
+
+    @property
+    def unjoined_document_count(self) -> int:
+        """Return the number of documents that wait for other documents of the same call."""
+        return self._waiting.count
+
+    @property
+    def dead_letter_count(self) -> int:
+        """Return the number of open dead letters."""
+        return len(self._dead_letters)
