@@ -19,6 +19,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from ledger.batch_crypto import hmac_each
 from ledger.codec import encode
 from ledger.crypto import hmac_sha256
+from ledger.time_units import MINUTE_MS
 
 TAG_BYTES: Final = 8
 CALL_BYTES: Final = 8
@@ -28,8 +29,6 @@ NUMBER_DIGITS: Final = (5, 15)
 """How many digits a valid caller's number has, with its country code."""
 LINK_BYTES: Final = TAG_BYTES + TOKENS_BYTES
 SECRET_BYTES: Final = 32
-DAY_MS: Final = 86_400_000
-MINUTE_MS: Final = 60_000
 SHORT_NUMBER_BYTES: Final = 10
 """Length of the called number's hash in a reference that also has the caller's origin; otherwise it is longer."""
 ORIGIN_SINCE: Final = 3

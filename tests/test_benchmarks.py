@@ -95,7 +95,7 @@ from benchmarks.load import percentile  # noqa: E402
 from benchmarks.processes import run_python  # noqa: E402
 from benchmarks.report import Figure, print_table, write_json  # noqa: E402
 from benchmarks.side_by_side import Group, Measured, figures_of, print_groups  # noqa: E402
-from synthetic_records import Traffic, generate_records  # noqa: E402
+from harness.synthetic_records import Traffic, generate_records  # noqa: E402
 
 from ledger.cdr import CallRecord, QualityMethod, record_key_of  # noqa: E402
 from ledger.codec import decode  # noqa: E402

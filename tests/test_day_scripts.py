@@ -16,9 +16,9 @@ from ledgerd.cdr.platforms.registry import Adapters
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "scripts"))
 
-from day_chain import ChainRecords, differences
-from day_documents import DAY_MS, PLATFORMS, Document, key_of, make_day
-from day_main import plan_kills
+from demos.day.chain import ChainRecords, differences
+from demos.day.documents import DAY_MS, PLATFORMS, Document, key_of, make_day
+from demos.day.main import plan_kills
 
 SECRET = bytes(range(32))
 START_MS = 20_000 * DAY_MS

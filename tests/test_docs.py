@@ -208,7 +208,8 @@ def test_the_architecture_has_the_order_that_is_checked() -> None:
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
     layers = {contract["name"]: contract.get("layers") for contract in contracts}
     libraries = [name for name in layers["Dependencies point down"] if name != "ledgerd"]
-    assert packages_in_order() == [*(f"ledgerd/{name}" for name in layers["The packages of ledgerd"]), *libraries]
+    packages = [f"ledgerd/{name}" for layer in layers["The packages of ledgerd"] for name in layer.split(" | ")]
+    assert packages_in_order() == [*packages, *libraries]
 
 
 def test_sections_that_modules_name_as_their_source_exist() -> None:

@@ -167,7 +167,9 @@ def test_every_package_has_a_folder_of_tests() -> None:
 
 def test_the_locks_agree_and_name_no_index() -> None:
     runtime, dev = ((ROOT / name).read_text() for name in ("requirements.lock", "requirements-dev.lock"))
-    assert set(runtime.splitlines()) - set(dev.splitlines()) == set()
+    # A development tool may need on every platform what the programs need on one only.
+    pins = [{line.partition(" ; ")[0].removesuffix(" \\") for line in lock.splitlines()} for lock in (runtime, dev)]
+    assert pins[0] - pins[1] == set()
     for lock in (runtime, dev):
         assert "://" not in lock
         assert re.findall(r"^-.*", lock, flags=re.MULTILINE) == []

@@ -5,9 +5,9 @@ from __future__ import annotations
 from itertools import islice, pairwise
 
 import pytest
+from harness.synthetic_records import HOURLY_WEIGHTS, Traffic, _exponential, generate_records
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from synthetic_records import HOURLY_WEIGHTS, Traffic, _exponential, generate_records
 
 from ledger.cdr import CallRecord, QualityMethod, record_key_of
 from ledger.codec import decode, encode

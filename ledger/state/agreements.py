@@ -22,6 +22,7 @@ from ledger.state.governance_payloads import TransactionContext
 from ledger.state.state import State
 from ledger.state_entries import AgreementEntry, AgreementNumber, Day, DisputeRules, MailboxEntry
 from ledger.storage.store import KeySpace
+from ledger.time_units import DAY_MS
 
 LETTER_BYTES_MAX: Final = 64 * 1024
 """Longest encrypted contents of a message."""
@@ -32,7 +33,6 @@ LETTER_PREFIX: Final = KeySpace.META.value + b"letter/"
 """Beginning of the keys of rows by which encrypted messages are found: height (8 bytes) and id (32 bytes) of the
 transaction -> sender and recipient.
 """
-DAY_MS: Final = 86_400_000
 
 
 class Mailbox(Wire, frozen=True):

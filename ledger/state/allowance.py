@@ -13,10 +13,10 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from ledger.genesis import Role
-from ledger.state.daily_record_digests import DAY_MS
 from ledger.state.protocol_versions import role_of
 from ledger.state.state import State, StateKey
 from ledger.state_entries import ALL_MEMBERS, AllowanceEntry, DailyUsageEntry
+from ledger.time_units import DAY_MS
 from ledger.transaction import Envelope, Kind
 
 SINCE_VERSION: Final = 3

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from ledger.codec import Bytes32, Bytes64, MemberId, TimeMs, Wire
 from ledger.crypto import hash_of, is_valid_signature
 from ledger.errors import InvalidTransaction, UnusableTransaction
-from ledger.state.agreements import DAY_MS, check_members, pair_of
+from ledger.state.agreements import check_members, pair_of
 from ledger.state.governance_payloads import TransactionContext
 from ledger.state.state import State
 from ledger.state_entries import (
@@ -37,6 +37,7 @@ from ledger.state_entries import (
     StatementEntry,
 )
 from ledger.storage.store import KeySpace
+from ledger.time_units import DAY_MS
 
 KEPT_MS: Final = 90 * DAY_MS
 """How long the state keeps a dispute after its end."""

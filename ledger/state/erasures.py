@@ -17,8 +17,8 @@ from ledger.errors import FieldError, UnusableTransaction
 from ledger.state.governance_payloads import TransactionContext
 from ledger.state.state import State
 from ledger.storage.store import KeySpace
+from ledger.time_units import DAY_MS
 
-DAY_MS: Final = 86_400_000
 REQUEST: Final = "request"
 """The rule of an erasure at a person's request; other rules are retention times."""
 RECORDS_LEAST: Final = 100

@@ -48,8 +48,9 @@ from ledger.state.governance_payloads import TransactionContext
 from ledger.state.protocol_versions import apply_non_record_payload
 from ledger.state.record_index import RecordsOnBranch
 from ledger.state.state import State
-from ledger.state.validation import EDGE_MS, MINUTE_MS, CheckedTransaction, record_keys
+from ledger.state.validation import EDGE_MS, CheckedTransaction, record_keys
 from ledger.state_entries import PAYLOADS_PER_BLOCK_MAX
+from ledger.time_units import MINUTE_MS
 from ledger.transaction import Envelope, Kind
 
 PAYLOADS_PER_MEMBER_MAX = 8

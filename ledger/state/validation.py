@@ -40,6 +40,7 @@ from ledger.signatures import SignatureToVerify
 from ledger.state.protocol_versions import is_in_use, read_payload, role_of, shorten_payload
 from ledger.state.state import State
 from ledger.state_entries import KeyEntry
+from ledger.time_units import MINUTE_MS
 from ledger.transaction import (
     LIFETIME_MS_MAX,
     TRANSACTION_BYTES_MAX,
@@ -53,7 +54,6 @@ from ledger.transaction import (
 if TYPE_CHECKING:
     from ledger import _records
 
-MINUTE_MS = 60_000
 EDGE_MS = 5_000
 """A second record of a call may differ this much in its setup time and still be found as a duplicate."""
 

@@ -16,10 +16,9 @@ from typing import Final
 from ledger.codec import Count, Wire, encode
 from ledger.storage.durable_files import replace_file, store_error_of
 from ledger.storage.leveldb import LevelStore
+from ledgerd.runtime.control_socket import SOCKET_NAME
 from ledgerd.vault.vault import Vault
 
-SOCKET_NAME: Final = "backup.sock"
-"""Name of the socket in the directory of a running node or agent (see ``live_backup``)."""
 SPOOL_PATH_FILE: Final = "agent-spool"
 """Name of the file in a node's directory that has the path of its agent's spool."""
 ROW_GROUP_BYTES: Final = 4 << 20

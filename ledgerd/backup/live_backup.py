@@ -33,7 +33,6 @@ from ledger.storage import data_directory
 from ledger.storage.durable_files import store_error_of
 from ledger.storage.leveldb import LevelStore
 from ledgerd.backup.files_to_copy import (
-    SOCKET_NAME,
     SPOOL_PATH_FILE,
     BackupParts,
     FileList,
@@ -44,6 +43,7 @@ from ledgerd.backup.files_to_copy import (
     read_spool_path,
     spool_files,
 )
+from ledgerd.runtime.control_socket import SOCKET_NAME, socket_address
 from ledgerd.runtime.file_limit import raise_file_limit
 from ledgerd.runtime.logs import get_log
 from ledgerd.runtime.spool_files import FORMAT_LINE, lock_spool
@@ -52,16 +52,6 @@ OPEN_TIMEOUT_S: Final = 10.0
 """Time limit for opening the short-lived files. It is short, because the vault stays locked until they are open."""
 RESPONSE_TIMEOUT_S: Final = 120.0
 """Time limit for the next message of the other process."""
-
-
-@contextmanager
-def socket_address(directory: Path) -> Iterator[str]:
-    """Yield a short address for the socket in a directory, whose path may exceed the 107 bytes that Linux allows."""
-    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        yield f"/proc/self/fd/{fd}/{SOCKET_NAME}"
-    finally:
-        os.close(fd)
 
 
 @contextmanager

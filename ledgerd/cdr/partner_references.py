@@ -22,7 +22,6 @@ import msgspec
 from ledger.cdr import CallRecord, LinkedRecord, StreamRecord
 from ledger.errors import ConfigError
 from ledger.partner_references import (
-    DAY_MS,
     LINK_BYTES,
     UNKNOWN_ORIGIN,
     ReferencedCall,
@@ -32,6 +31,7 @@ from ledger.partner_references import (
     make_references,
     secret_on_day,
 )
+from ledger.time_units import DAY_MS
 from ledgerd.cdr.platforms.freeswitch.encodings import parse_json_or_xml_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 

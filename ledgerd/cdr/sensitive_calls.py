@@ -17,6 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError, EncodingError, LedgerError
+from ledger.time_units import MINUTE_MS
 from ledgerd.cdr.emergency import is_emergency_call
 from ledgerd.cdr.numbers import normalize_party
 from ledgerd.cdr.partner_references import PartnerReferences, announcement_id
@@ -25,7 +26,6 @@ from ledgerd.cdr.platforms.fields import UNSET, decode_object
 from ledgerd.cdr.platforms.freeswitch.encodings import parse_json_or_xml_cdr
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, SourcePart
 
-MINUTE_MS: Final = 60_000
 PRICE_STEP_MS: Final = 900_000
 """Prices change at full hours of local time, and time zones differ from UTC by multiples of a quarter of an hour."""
 MARKING_FIELD: Final = b"sensitive"

@@ -15,11 +15,11 @@ from typing import Any, TypeVar
 import msgspec
 
 from ledger.errors import ConfigError
+from ledger.time_units import DAY_MS
 from ledgerd.cdr.numbers import check_region
 
 _KEY_ID = re.compile(r"[0-9a-f]{40}")
 _AGE = re.compile(r"([0-9]{1,6})\s*(d|h)(?:ays?|ours?)?")
-DAY_MS = 86_400_000
 Parser = Callable[..., Any]
 """Converts the value of an option from a file, flag or variable. Its argument ``where`` names the option in errors."""
 T = TypeVar("T")

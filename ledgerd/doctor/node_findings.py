@@ -9,11 +9,12 @@ from collections.abc import Iterator
 from statistics import median_low
 from typing import Final
 
+from ledger.time_units import DAY_MS
 from ledgerd.doctor.answers import Answers, NodeAnswers
 from ledgerd.doctor.findings import Finding, bad, bytes_text, duration_text, good, warn
 from ledgerd.node.monitoring.clock_skew import REFUSE_PART, WARN_PART
 from ledgerd.runtime.count_format import format_count
-from ledgerd.runtime.disk_usage import DAY_MS, DiskUsage
+from ledgerd.runtime.disk_usage import DiskUsage
 
 NEAR_BLOCKS: Final = 3
 """The final blocks of healthy nodes may differ by this many heights, because some get a block later than others."""

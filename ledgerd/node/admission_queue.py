@@ -24,12 +24,12 @@ from ledger.errors import (
 )
 from ledger.state.allowance import SINCE_VERSION, allowance_of, daily_byte_limit, usage_of
 from ledger.state.block_eligibility import BlockTransactionChecker
-from ledger.state.daily_record_digests import DAY_MS
 from ledger.state.decision import SignedDecision
 from ledger.state.protocol_versions import role_of
 from ledger.state.state import State
 from ledger.state.transition import check_payload
 from ledger.state.validation import CheckedTransaction
+from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, read_envelope, tx_id_of
 from ledgerd.node.record_packer import Overloaded, Submission
 from ledgerd.node.transaction_checks import BYTES_MIN

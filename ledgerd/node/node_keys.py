@@ -6,6 +6,7 @@ Source: docs/members.md, "Sign a change".
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from pathlib import Path
 from typing import Final
 
 from consensus.engine import Engine
@@ -15,7 +16,9 @@ from ledger.genesis import Role
 from ledger.state.governance import keys_in_office
 from ledger.state.state import State
 from ledger.state_entries import KeyEntry
+from ledgerd.audit.transparency_log.signed_notes import LogKey
 from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.keyfile import read_small_file
 from ledgerd.runtime.logs import get_log
 
 BEHIND_HEARTBEATS: Final = 2
@@ -138,3 +141,9 @@ def node_key_in(state: State, key_id: bytes) -> KeyEntry | None:
     """Return a key by its id if a peer may use it: an active node key, or one still in the voting set; else None."""
     entry = state.key_with_role(key_id, Role.NODE)
     return state.keys[key_id] if entry is None and key_id in keys_in_office(state) else entry
+
+
+def read_transparency_log_key(path: Path) -> LogKey:
+    """Read the key that signs a transparency log's checkpoints from a PEM file. Raises ConfigError with a hint."""
+    data = read_small_file(path, "log key", "Make one with: ledgerctl keygen --log " + str(path))
+    return LogKey.from_pem(data, where=str(path))

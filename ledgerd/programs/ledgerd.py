@@ -30,7 +30,7 @@ from ledgerd.api.public_api import make_public_app
 from ledgerd.audit.archive.storage import ArchiveStorage, FolderStorage, open_storage
 from ledgerd.audit.transparency_log.chain_notes import log_name_of
 from ledgerd.audit.transparency_log.signed_notes import COSIGNATURE, parse_note_key
-from ledgerd.backup.files_to_copy import SOCKET_NAME, SPOOL_PATH_FILE, BackupParts, save_spool_path
+from ledgerd.backup.files_to_copy import SPOOL_PATH_FILE, BackupParts, save_spool_path
 from ledgerd.backup.live_backup import serve_backups
 from ledgerd.calls.service.call_options import CallOptions
 from ledgerd.calls.service.fraud_monitor import FILE as USUAL_CALLS
@@ -43,6 +43,7 @@ from ledgerd.config.reloading import ConfigReloader, watch_file
 from ledgerd.http.client_limits import ClientLimits
 from ledgerd.http.connection_limits import PortLimits, PortListener
 from ledgerd.http.http_server import listen_error
+from ledgerd.node.node_keys import read_transparency_log_key
 from ledgerd.node.scrubber import describe_damage
 from ledgerd.node_service.call_supervisor import CallSupervisor
 from ledgerd.node_service.maintenance import maintenance_tasks
@@ -53,6 +54,7 @@ from ledgerd.node_service.store_rebuild import can_rebuild, rebuild_store
 from ledgerd.node_service.vault_maintenance import apply_retention, report_erasures
 from ledgerd.runtime.c_modules import log_missing_modules
 from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.control_socket import SOCKET_NAME
 from ledgerd.runtime.disk_usage import DiskMonitor, warn_world_readable
 from ledgerd.runtime.file_limit import raise_file_limit
 from ledgerd.runtime.keyfile import (
@@ -64,7 +66,6 @@ from ledgerd.runtime.keyfile import (
     read_secret,
     read_small_file,
     read_tokens,
-    read_transparency_log_key,
 )
 from ledgerd.runtime.logs import get_log, run_in_background
 from ledgerd.runtime.node_counters import measure_loop_lag

@@ -16,6 +16,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from ledger.time_units import DAY_MS
 from ledgerd.runtime.clock import steady_ms
 
 LOOK_S: Final = 60
@@ -23,7 +24,6 @@ SAMPLE_MS: Final = 10 * 60_000
 """Shortest interval between two samples. Over less time, compactions of the database would hide the growth."""
 SAMPLES_MAX: Final = 145
 """Maximum number of samples to keep: those of a day."""
-DAY_MS: Final = 86_400_000
 
 
 @dataclass(frozen=True, slots=True)

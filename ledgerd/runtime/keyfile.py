@@ -21,7 +21,6 @@ import msgspec
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file
-from ledgerd.audit.transparency_log.signed_notes import LogKey
 
 ROLES: Final = {
     "cdr": "submit CDRs and call records, which the node or agent signs",
@@ -79,12 +78,6 @@ def read_key(path: Path, *, is_dev: bool) -> PrivateKey:
             hint="Make one of your own with: ledgerctl keygen FILE",
         )
     return PrivateKey.from_pem(data[data.find(b"-----BEGIN") :] if b"-----BEGIN" in data else data, where=str(path))
-
-
-def read_transparency_log_key(path: Path) -> LogKey:
-    """Read the key that signs a transparency log's checkpoints from a PEM file. Raises ConfigError with a hint."""
-    data = read_small_file(path, "log key", "Make one with: ledgerctl keygen --log " + str(path))
-    return LogKey.from_pem(data, where=str(path))
 
 
 def write_key(path: Path, key: PrivateKey, *, comment: str = "") -> None:

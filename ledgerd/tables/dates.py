@@ -11,6 +11,7 @@ from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Final, Literal, NamedTuple
 
 from ledger.errors import FieldError
+from ledger.time_units import DAY_MS, MINUTE_MS
 from ledgerd.tables.cell_values import mask_text
 
 DAY_S: Final = 86_400
@@ -129,8 +130,6 @@ def _merge_date_and_time(text: str) -> str:
 DateOrder = Literal["", "dmy", "mdy"]
 """The order of day and month in dates that end with the year; empty if unknown."""
 
-MINUTE_MS: Final = 60_000
-DAY_MS: Final = 86_400_000
 
 _TIME_OF_DAY: Final = (
     r"(?P<hour>[0-9]{1,2})[:.](?P<minute>[0-9]{2})(?:[:.](?P<second>[0-9]{2})(?:[.,](?P<fraction>[0-9]{1,9}))?)?"

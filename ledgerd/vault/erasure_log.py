@@ -12,7 +12,8 @@ from collections.abc import Mapping
 from itertools import groupby
 from typing import Final
 
-from ledger.state.erasures import DAY_MS, REQUEST, ErasureNote, make_erasure_note
+from ledger.state.erasures import REQUEST, ErasureNote, make_erasure_note
+from ledger.time_units import DAY_MS
 
 _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS shredding_rule (  -- of those that nobody asked for

@@ -34,6 +34,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from ledger.errors import ConfigError, StoreDamaged, StoreError, StoreFull
 from ledger.storage.durable_files import replace_file, sync_directory
+from ledger.time_units import DAY_MS
 from ledgerd.vault.key_lines import (
     DATA_KEY_BYTES,
     ERASED_LINE,
@@ -61,7 +62,6 @@ KEYS_CACHED_MAX: Final = 16_384
 """Number of decrypted keys after which the older half of a file's cache is dropped. Each takes 170 bytes."""
 HELD_FILE: Final = "held"
 """Name of the key file for records under a hold, in place of a month."""
-DAY_MS: Final = 86_400_000
 
 _PERIOD: Final = re.compile(r"(19[7-9][0-9]|20[0-9]{2})-(0[1-9]|1[0-2])", re.ASCII)
 

@@ -13,7 +13,8 @@ from datetime import UTC, datetime
 from typing import Final
 
 from ledger.errors import ConfigError
-from ledgerd.vault.key_files import DAY_MS, end_of_month_ms
+from ledger.time_units import DAY_MS
+from ledgerd.vault.key_files import end_of_month_ms
 
 YEARS_MAX: Final = 100
 EXPECTED_FORMAT: Final = 'a time as "18 months", "2 years" or "400 days", "bill", or both as "6 months, bill"'

@@ -16,7 +16,7 @@ from benchmarks.scale import scaled
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
 
-from demo_phone import BEN, make_phone_cluster, phone_carriers
+from demos.demo.phone import BEN, make_phone_cluster, phone_carriers
 from siplab.programs import NEEDED_MODULES, PHONE_MODULES, missing_packages
 
 RINGS: Final = scaled(15, 1)

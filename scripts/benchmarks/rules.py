@@ -12,8 +12,8 @@ from collections.abc import Callable
 from itertools import islice
 from random import Random
 
+from harness.synthetic_records import Traffic, generate_records
 from msgspec.structs import replace
-from synthetic_records import Traffic, generate_records
 
 from benchmarks.scale import scaled
 from ledger.cdr import CallRecord, Leg, QualityMethod, ReleasedBy, StreamRecord, StreamRecordService, talk_ms

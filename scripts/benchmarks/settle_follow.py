@@ -24,15 +24,9 @@ from ledger.cdr import CallRecord, Leg, LinkedRecord, read_records
 from ledger.codec import ZERO32, encode
 from ledger.crypto import PrivateKey
 from ledger.genesis import Genesis, chain_id_of
-from ledger.partner_references import (
-    DAY_MS,
-    MINUTE_MS,
-    ReferencedCall,
-    ReferenceSecret,
-    compute_reference_tokens,
-    make_references,
-)
+from ledger.partner_references import ReferencedCall, ReferenceSecret, compute_reference_tokens, make_references
 from ledger.state.validation import record_keys
+from ledger.time_units import DAY_MS, MINUTE_MS
 from ledger.transaction import make_transaction
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.settlement.documents.terms import PriceRow

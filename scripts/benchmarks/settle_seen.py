@@ -21,8 +21,8 @@ import msgspec
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from ledger.errors import LedgerError
-from ledger.partner_references import DAY_MS
 from ledger.state_entries import DisputeRules, OverdueOutcome
+from ledger.time_units import DAY_MS
 from ledgerd.remote import Client
 from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.runtime.clock import now_ms

@@ -19,7 +19,7 @@ from multiprocessing import get_context
 from pathlib import Path
 
 import msgspec
-from synthetic_records import Traffic, generate_records
+from harness.synthetic_records import Traffic, generate_records
 
 from benchmarks.scale import scaled
 from ledger.codec import encode

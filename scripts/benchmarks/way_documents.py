@@ -14,9 +14,9 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Final, NamedTuple
 
-import day_documents
 import msgspec
-from synthetic_records import Traffic, generate_records
+from demos.day import documents as day_documents
+from harness.synthetic_records import Traffic, generate_records
 
 from ledger.cdr import CallRecord, ReleasedBy
 

@@ -6,7 +6,7 @@ import argparse
 import secrets
 from pathlib import Path
 
-from stage import play
+from harness.stage import play
 
 from chaoslab.run import NAMES, Chaos, Options
 

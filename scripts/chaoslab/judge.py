@@ -9,8 +9,9 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from day_chain import differences, export_of
-from stage import held
+from demos.day.chain import differences, export_of
+from harness.stage import held
+from harness.warm_start import run_program
 
 from chaoslab.machines import Machine
 from ledger.block import BodyItem, is_void
@@ -19,7 +20,6 @@ from ledger.codec import decode
 from ledger.errors import LedgerError
 from ledger.transaction import Kind, Transaction
 from ledgerd.audit.chain.export import ExportReader
-from tests.integration.warm_start import run_program
 
 NEVER: Final = {
     "request failed": "a fault of the program",

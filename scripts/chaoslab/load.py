@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import Final
 
-from synthetic_records import Traffic, generate_records
+from harness.synthetic_records import Traffic, generate_records
 
 from chaoslab.machines import Machine
 from ledger.cdr import record_key_of

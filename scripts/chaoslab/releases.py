@@ -9,11 +9,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import IO, Any, Final
 
+from harness import wall_clock
+
 from ledger.errors import ConfigError
 from ledger.genesis import genesis_from_json
 from ledgerd.config.options import parse_address
 from ledgerd.setup.cluster import Cluster, ClusterNode
-from tests.integration import wall_clock
 
 PYTHONS: Final = ("bin/python", ".venv/bin/python")
 """Where a folder has the interpreter that finds the release: an environment, or a project's folder with one in it."""

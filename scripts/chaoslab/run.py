@@ -14,7 +14,7 @@ from statistics import median
 from typing import Final
 
 import msgspec
-from stage import NotHeld, Screen, held
+from harness.stage import NotHeld, Screen, held
 
 from chaoslab import plan
 from chaoslab.judge import Logs, audit, check_history, check_promises, final_points

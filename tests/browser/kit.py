@@ -12,8 +12,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from harness.synthetic_records import Traffic, generate_records
+from harness.warm_start import run_program, start_speaking
 from playwright.async_api import Page, Route
-from synthetic_records import Traffic, generate_records
 
 from ledger.codec import encode
 from ledger.crypto import PrivateKey
@@ -22,7 +23,6 @@ from ledger.transaction import make_transaction, tx_id_of
 from ledgerd.api.explorer.page import CONTENT_SECURITY_POLICY
 from ledgerd.remote import Client
 from ledgerd.runtime.keyfile import read_key
-from tests.integration.warm_start import run_program, start_speaking
 
 ROOT = Path(__file__).parent.parent.parent
 MEMBER = "dev"

@@ -12,14 +12,14 @@ from typing import NamedTuple
 
 import pytest
 import pytest_asyncio
+from harness.warm_start import run_program
 from playwright.async_api import Browser, Page, expect
 
 from tests.browser.conftest import PATIENCE_MS
 from tests.browser.kit import BROWSER
 from tests.integration.proxy_kit import NEEDS_PROGRAMS
-from tests.integration.warm_start import run_program
 
-from demo_phone import ANNA, BEN, Customer, PhoneCarrier, make_phone_cluster, phone_carriers  # isort: skip - see proxy_kit
+from demos.demo.phone import ANNA, BEN, Customer, PhoneCarrier, make_phone_cluster, phone_carriers  # isort: skip - see proxy_kit
 from siplab.programs import NEEDED_MODULES, PHONE_MODULES, missing_packages  # isort: skip
 from siplab.sip import Caller  # isort: skip
 

@@ -12,7 +12,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import msgspec
-from synthetic_records import Traffic, generate_records
+from harness.synthetic_records import Traffic, generate_records
+from harness.warm_start import start_program
 
 from ledger.codec import encode
 from ledger.genesis import chain_id_of
@@ -21,7 +22,6 @@ from ledgerd.runtime.keyfile import read_key
 from ledgerd.setup.cluster import Cluster, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import LocalAgent, LocalNode, LocalProcess, stop_all
-from tests.integration.warm_start import start_program
 
 MEMBERS = ("alpha", "beta", "gamma", "delta")
 HOUR_MS = 3_600_000

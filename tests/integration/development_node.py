@@ -7,9 +7,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from harness.warm_start import start_program
+
 from ledgerd.setup.cluster import free_ports
 from tests.integration.cluster_kit import wait_until
-from tests.integration.warm_start import start_program
 
 
 @contextmanager

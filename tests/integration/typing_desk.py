@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from harness.warm_start import run_program
 from msgspec.structs import replace
 
 from ledger.crypto import PrivateKey
@@ -20,7 +21,6 @@ from ledgerd.setup.local_processes import stop_all
 from tests.integration.cluster_kit import WarmAgent, WarmNode, post, wait_until, wall_ms
 from tests.integration.documented_commands import ROOT
 from tests.integration.typed_commands import Terminal
-from tests.integration.warm_start import run_program
 
 CALLER, CALL_ID = "+442071838750", "1f0a-77@10.0.0.5"
 

@@ -21,8 +21,8 @@ def load(name: str) -> dict[str, Any]:
 
 @pytest.mark.slow
 def test_every_file_is_what_make_vectors_writes() -> None:
-    command = [sys.executable, str(ROOT / "scripts" / "make-vectors"), "--check"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    command = [sys.executable, "-m", "tests.vector_makers", "--check"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=120, check=False)
     assert (done.returncode, done.stderr) == (0, "")
 
 

@@ -21,6 +21,7 @@ from typing import Any, Final, TypeVar
 import structlog
 
 from ledger.errors import LedgerError, StoreError
+from ledger.time_units import HOUR_MS
 from ledgerd.agent.intake.database_cdrs import adapter_for_mapping, rows_to_documents
 from ledgerd.agent.intake.followed_table import RowBatch, TableFollower
 from ledgerd.agent.intake.table_progress import RowTally, TableProgress
@@ -41,7 +42,6 @@ STOP_S: Final = 5.0
 """How long a query may take to finish when the agent stops."""
 COUNT_S: Final = 10
 """The interval at which the unread rows are counted."""
-HOUR_MS: Final = 3_600_000
 
 _OPTIONS: Final = frozenset({"database", "source"})
 

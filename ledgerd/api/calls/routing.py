@@ -15,6 +15,7 @@ from msgspec import Meta
 
 from ledger.errors import ConfigError, EncodingError, FieldError, LedgerError
 from ledger.readable_json import from_readable, to_readable
+from ledger.time_units import HOUR_MS
 from ledgerd.api.calls.call_endpoints import read_json_body
 from ledgerd.api.context import CONTEXT, Context
 from ledgerd.api.query_parameters import number_in
@@ -41,7 +42,6 @@ QUALITY_AGE_S_MAX: Final = 60.0
 """Age at which the cached quality of points of interconnection is refreshed."""
 QUALITY_WAIT_S: Final = 0.04
 """How long a response waits for the refresh. It is short, because a call may be waiting for the response."""
-HOUR_MS: Final = 3_600_000
 MINUTES_MAX: Final = 60
 _QUALITY: Final = """SELECT member_id, grid_zone, mos_method, mos_kind, mos_band, sum(mos_milli), count(*),
     coalesce(sum(co2_ug), 0), sum(CASE WHEN co2_ug > 0 THEN end_ms - answer_ms ELSE 0 END) FROM record

@@ -21,6 +21,7 @@ from ledger.errors import EncodingError, LedgerError
 from ledger.models.tables import CODECS
 from ledger.readable_json import to_readable
 from ledger.state.transition import block_time_ms
+from ledger.time_units import MINUTE_MS
 from ledger.transaction import Kind
 from ledgerd.api import views
 from ledgerd.api.backend import Backend
@@ -32,7 +33,6 @@ from ledgerd.audit.proofs.final_block import read_headers
 from ledgerd.audit.proofs.voting_sets import genesis_voting_set
 from ledgerd.http.json_responses import json_response
 from ledgerd.node.monitoring.block_statistics import (
-    MINUTE_MS,
     BlockFigures,
     BlockStatistics,
     MosFigures,

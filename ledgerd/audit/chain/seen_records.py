@@ -18,8 +18,8 @@ from ledger.errors import StoreError
 from ledger.state.final_keys import FinalKeys
 from ledger.state.record_index import Overlay
 from ledger.state.record_pages import Row
-from ledger.state.validation import MINUTE_MS
 from ledger.storage.store import MemoryStore, Store, WriteBatch
+from ledger.time_units import MINUTE_MS
 from ledgerd.audit.frames import HEADER_BYTES, FrameHeader, make_frame
 
 UNWRITTEN_KEYS_MAX: Final = 100_000

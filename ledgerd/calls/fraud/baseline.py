@@ -10,7 +10,8 @@ from typing import Final
 
 import msgspec
 
-HOUR_MS: Final = 3_600_000
+from ledger.time_units import HOUR_MS
+
 WEEK_HOURS: Final = 168
 BASELINE_MS: Final = 30 * 24 * HOUR_MS
 """In this time, the weight of a call in a baseline falls to a third."""

@@ -8,9 +8,6 @@ from typing import Final, Generic, NamedTuple, TypeVar
 
 import msgspec
 
-MINUTE_MS: Final = 60_000
-HOUR_MS: Final = 60 * MINUTE_MS
-DAY_MS: Final = 24 * HOUR_MS
 SURPRISE_MIN: Final = 6.0
 """Least result of ``surprise`` for an alarm: one in a million, or one false alarm in some days for 10,000 customers."""
 EXAMPLES_MAX: Final = 5

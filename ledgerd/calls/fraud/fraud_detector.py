@@ -9,10 +9,11 @@ from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from ledger.time_units import DAY_MS
 from ledgerd.calls.fraud.baseline import WeekProfile
 from ledgerd.calls.fraud.baseline_file import Baselines
 from ledgerd.calls.fraud.countries import country_code_of
-from ledgerd.calls.fraud.detector_types import DAY_MS, Finding, LRUTable, ObservedCall
+from ledgerd.calls.fraud.detector_types import Finding, LRUTable, ObservedCall
 from ledgerd.calls.fraud.false_answers import FalseAnswerDetector
 from ledgerd.calls.fraud.irsf import IrsfDetector
 from ledgerd.calls.fraud.robocalls import RobocallDetector

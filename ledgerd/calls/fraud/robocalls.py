@@ -7,8 +7,9 @@ from typing import Final
 
 import msgspec
 
+from ledger.time_units import MINUTE_MS
 from ledgerd.calls.fraud.baseline import BASELINE_MS, DecayingSum, WeekProfile, surprise
-from ledgerd.calls.fraud.detector_types import MINUTE_MS, SURPRISE_MIN, Finding, LRUTable, ObservedCall, add_example
+from ledgerd.calls.fraud.detector_types import SURPRISE_MIN, Finding, LRUTable, ObservedCall, add_example
 
 COLD_CALLS: Final = "cold-calls"
 CALLERS_MAX: Final = 200_000

@@ -14,6 +14,7 @@ from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Final, NamedTuple
 
 from ledger.errors import FieldError
+from ledger.time_units import HOUR_MS
 from ledgerd.cdr.platforms.local_times import possible_times
 from ledgerd.tables.dates import DateOrder
 
@@ -29,7 +30,6 @@ rang."""
 FAR_MS: Final = 27 * 3_600_000
 """More than the greatest difference between two time zones. If the times differ by more, the identifier does not
 contain a time."""
-HOUR_MS: Final = 3_600_000
 
 OTHER_ZONE: Final = (
     "the identifier of the call tells that its times are of another time zone than configured: that one taken"

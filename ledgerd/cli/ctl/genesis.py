@@ -21,13 +21,14 @@ from ledger.genesis import (
     genesis_to_json,
     rule_set_id_of,
 )
+from ledger.time_units import DAY_MS
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import print_facts, print_json, print_line, print_rows, read_file, write_new_file
 from ledgerd.runtime.clock import now_ms, parse_time_ms
 from ledgerd.setup.cluster import make_cluster
-from ledgerd.setup.founding import DAY_MS, DEFAULT_PARAMETERS, Founder, make_genesis, parse_public_key
+from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis, parse_public_key
 
 genesis_app = command_group("Found a chain, or look at one.")
 network_app = command_group("Make a whole test network on this machine.")

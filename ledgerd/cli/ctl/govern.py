@@ -20,6 +20,7 @@ from ledger.errors import ConfigError, EncodingError
 from ledger.genesis import Candidate, MemberKey
 from ledger.state.governance_payloads import Approval, CandidateChange, DelegationPart, Delegations
 from ledger.state_entries import Proposal, ProposalAction
+from ledger.time_units import DAY_MS
 from ledger.transaction import TRANSACTION_BYTES_MAX, Kind, Transaction
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
@@ -28,7 +29,7 @@ from ledgerd.cli.common.output import print_json, read_file
 from ledgerd.cli.ctl.signing import Change, EffectOnElection, Timeout, Wait, signing_command
 from ledgerd.remote.governance import TransactionSubmitter, not_final_error, submit_to_any, wait_until_final
 from ledgerd.runtime.count_format import format_count
-from ledgerd.setup.founding import DAY_MS, member_keys, parse_public_key
+from ledgerd.setup.founding import member_keys, parse_public_key
 
 candidate_app = command_group("Stand for a seat, or withdraw.")
 propose_app = command_group("Propose a new member, a weight, or another change.")

@@ -22,6 +22,7 @@ from ledger.crypto import PrivateKey, check_public_key
 from ledger.errors import BadSignature, ConfigError
 from ledger.number_entries import PREFIX_DIGITS_MAX
 from ledger.readable_json import to_readable
+from ledger.time_units import DAY_MS
 from ledgerd.calls.numbers import digits_of
 from ledgerd.calls.registrations import NumberCertificate, make_certificate
 from ledgerd.calls.revoked_certificates import FILE_BYTES_MAX, Revocation, read_revocations
@@ -30,7 +31,6 @@ from ledgerd.cli.common.options import Nodes
 from ledgerd.cli.common.output import print_json, print_line
 from ledgerd.cli.ctl.signing import GenesisFile, MemberName, SubmitKeyFile, SubmitKeyOptions, open_signer
 from ledgerd.http.access import LOOPBACK_HOSTS
-from ledgerd.setup.founding import DAY_MS
 
 CERTIFICATE_DAYS_MAX: Final = 366
 LINK_PATH: Final = "#/phone/take/"

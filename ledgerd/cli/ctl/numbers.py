@@ -14,6 +14,7 @@ from ledger.errors import ConfigError, EncodingError
 from ledger.number_entries import CallCapacity, InterconnectionPoint, WarningReason
 from ledger.readable_json import from_readable
 from ledger.state.numbering import PREFIXES_MAX, AnnouncingChange, Grant, InterconnectionChange, WarningChange
+from ledger.time_units import DAY_MS
 from ledger.transaction import Kind
 from ledgerd.calls.prefixes import format_prefix, parse_prefix
 from ledgerd.cli.common.command_groups import command_group
@@ -23,7 +24,6 @@ from ledgerd.cli.ctl.number_certificates import certificate, revoke_certificate
 from ledgerd.cli.ctl.number_lists import REASONS, list_numbers, lookup
 from ledgerd.cli.ctl.signing import Change, SubmitKeyOptions, signing_command
 from ledgerd.remote.governance import TransactionSubmitter
-from ledgerd.setup.founding import DAY_MS
 
 numbers_app = command_group("Show and change who serves which telephone numbers.")
 

@@ -15,10 +15,11 @@ from ledger.codec import decode, encode
 from ledger.errors import ConfigError, EncodingError
 from ledger.rules.written_rule_compiler import FIELDS, RuleNode, parse_rule
 from ledger.state_entries import RuleEffect, WrittenRule
+from ledger.time_units import DAY_MS
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.ctl.signing import GovernanceOptions, KeyFile
-from ledgerd.cli.ctl.upgrade import DAY_MS, approve_decision, print_trial
+from ledgerd.cli.ctl.upgrade import approve_decision, print_trial
 from ledgerd.remote.decision_text import DEEDS, rule_text
 from ledgerd.remote.decisions import RuleChangeRequest, make_decision
 from ledgerd.remote.rule_trial import WrittenRuleCheck, try_rules

@@ -11,6 +11,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from ledger.state.decision import Decision
+from ledger.time_units import DAY_MS
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import expand_option_classes
@@ -23,7 +24,6 @@ from ledgerd.remote.rule_trial import RuleTrial, rules_after, try_rules
 
 upgrade_app = command_group("Decide with the other members on the version, the rules and the parameters of the chain.")
 
-DAY_MS: Final = 86_400_000
 LATEST_MS: Final = 253_402_300_799_000
 """The last second of the year 9999. It is shown instead of any later time, for which Python has no date."""
 DecisionId = Annotated[str, typer.Argument(metavar="ID", help="The decision's id, or its first characters.")]

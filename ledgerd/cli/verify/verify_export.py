@@ -18,6 +18,7 @@ import msgspec
 from ledger.block import BodyItem
 from ledger.codec import decode
 from ledger.errors import ConfigError, LedgerError
+from ledger.time_units import DAY_MS
 from ledgerd.api.records.columns import BLOCK_BITS, COLUMNS, EXPORTED_COLUMNS, make_types_sql
 from ledgerd.api.records.duckdb_import import encode_rows, read_rows_sql
 from ledgerd.api.records.filters import Condition, Filters, read_filters, read_time_ms
@@ -38,7 +39,6 @@ if TYPE_CHECKING:
 MEMORY_MIB: Final = 512
 ROWS_BYTES: Final = 64 << 20
 """Number of bytes of the rows that are collected before they are loaded into the table."""
-DAY_MS: Final = 86_400_000
 _TEXT_COLUMNS: Final = ", ".join(f"\"{name}\": 'VARCHAR'" for name in EXPORTED_COLUMNS)
 READERS: Final = {
     "parquet": "read_parquet({})",

@@ -15,10 +15,9 @@ from typing import Final, NamedTuple
 
 from ledger.block import Totals, is_void
 from ledger.models.rounding import divide_half_up
+from ledger.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.node.monitoring.lean_records import LeanEnergy, LeanQuality, decode_record
 
-MINUTE_MS: Final = 60_000
-HOUR_MS: Final = 60 * MINUTE_MS
 MINUTES_KEPT: Final = 60
 HOURS_KEPT: Final = 24
 RECENT_BLOCKS_MAX: Final = 1_200

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import ConfigError
+from ledger.time_units import DAY_MS, MINUTE_MS
 from ledgerd.settlement.comparison.call_columns import CALL_COLUMNS
 from ledgerd.settlement.comparison.column_contents import FIRST_CELLS, Column, Sample
 from ledgerd.settlement.comparison.column_roles import CALL_TIMES, ColumnRoles, have_same_numbers, is_named_utc
@@ -26,7 +27,6 @@ from ledgerd.settlement.comparison.talk_sources import (
 from ledgerd.settlement.reading.assumptions import Alternative, Guess
 from ledgerd.settlement.reading.file_reading import ColumnReading, FileReading
 from ledgerd.tables.column_names import find_columns
-from ledgerd.tables.dates import DAY_MS, MINUTE_MS
 from ledgerd.tables.phone_numbers import DialPlan, dialled_digits_sql
 from ledgerd.tables.table_file import Files, open_table
 from ledgerd.tables.time_columns import NUMERIC_DATE, find_date_orders, time_column_sql

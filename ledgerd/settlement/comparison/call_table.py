@@ -26,11 +26,11 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ledger.errors import ConfigError
+from ledger.time_units import DAY_MS
 from ledgerd.settlement.call_matching import RINGING_MS_MAX
 from ledgerd.settlement.comparison.call_labels import TIMED_OUT, direction_sql, is_answered_sql
 from ledgerd.settlement.reading.reconciliation import INBOUND, INTERNAL, OTHER_TRUNK, UNREADABLE
 from ledgerd.tables.cell_lookup import NO_VALUE
-from ledgerd.tables.dates import DAY_MS
 from ledgerd.tables.phone_numbers import EXTENSION_DIGITS_MAX, dialled_digits_sql, last_digits_sql
 from ledgerd.tables.time_columns import NO_TIME
 

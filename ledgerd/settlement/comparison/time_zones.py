@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
+from ledger.time_units import HOUR_MS
 from ledgerd.settlement.reading.assumptions import Alternative, Guess
 
 if TYPE_CHECKING:
@@ -15,7 +16,6 @@ if TYPE_CHECKING:
     from ledgerd.settlement.reading.choices import Choices
 
 TIME_ZONE: Final = "time zone"
-HOUR_MS: Final = 3_600_000
 ZONE_STEP_MS: Final = HOUR_MS // 4
 """Time zones differ by multiples of this."""
 ZONE_MS_MAX: Final = 14 * HOUR_MS

@@ -11,9 +11,9 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Final
 
-from ledger.partner_references import DAY_MS
 from ledger.state.agreements import pair_of
 from ledger.state.disputes import is_over
+from ledger.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis, Books, RateChange
 from ledgerd.settlement.accounts.entries import SIDES, Cause, Entry

@@ -15,12 +15,13 @@ from ledger.codec import decode
 from ledger.crypto import PrivateKey, is_valid_signature
 from ledger.errors import ConfigError, EncodingError, InvalidProof
 from ledger.genesis import Genesis, chain_id_of
-from ledger.partner_references import DAY_MS, ReferenceTokens, read_references
+from ledger.partner_references import ReferenceTokens, read_references
 from ledger.readable_json import from_readable, parse_json, to_readable
 from ledger.state.agreements import EncryptedMessage
 from ledger.state.disputes import DisputeStep, Step, award_digest
 from ledger.state.validation import record_keys
 from ledger.state_entries import AgreementEntry, DisputeEntry, DisputeStage, DisputeState, KeyEntry
+from ledger.time_units import DAY_MS
 from ledger.transaction import tx_id_of
 from ledgerd.audit.receipts.receipt import ReceiptFacts, verify_receipt
 from ledgerd.remote.state_proofs import verify_state_answer

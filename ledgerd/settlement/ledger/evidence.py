@@ -18,12 +18,13 @@ from msgspec.structs import replace
 from ledger.cdr import LinkedRecord
 from ledger.codec import Bytes32, Bytes64, Wire, decode, encode
 from ledger.errors import ConfigError, LedgerError
-from ledger.partner_references import DAY_MS, ReferenceSecret, read_references
+from ledger.partner_references import ReferenceSecret, read_references
 from ledger.readable_json import from_readable, to_readable
 from ledger.state.agreements import EncryptedMessage
 from ledger.state.disputes import DisputeStep
 from ledger.state.validation import record_keys
 from ledger.state_entries import Day
+from ledger.time_units import DAY_MS
 from ledger.transaction import Envelope
 from ledgerd.audit.receipts.receipt_file import read_member_and_record
 from ledgerd.settlement.accounts.books import Basis

@@ -13,8 +13,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple
 
-from ledger.partner_references import DAY_MS, move_secrets_forward
+from ledger.partner_references import move_secrets_forward
 from ledger.state.disputes import is_over
+from ledger.time_units import DAY_MS
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.documents.encrypted_messages import MessageContents, ReferenceKeyDeletionNotice
 from ledgerd.settlement.ledger.key_store import KeyStore

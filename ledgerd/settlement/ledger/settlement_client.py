@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from ledger.codec import decode, encode
 from ledger.errors import ConfigError, LedgerError
-from ledger.partner_references import DAY_MS, ORIGIN_SINCE
+from ledger.partner_references import ORIGIN_SINCE
 from ledger.readable_json import from_readable
 from ledger.state.agreements import AcceptedOffer, Agreement, EncryptedMessage, Mailbox, Offer, offer_digest, pair_of
 from ledger.state.decision import KeySignature
@@ -33,6 +33,7 @@ from ledger.state_entries import (
     StatementEntry,
 )
 from ledger.storage.durable_files import replace_file
+from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, tx_id_of
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.governance import TransactionSubmitter, not_final_error

@@ -30,7 +30,8 @@ from threading import Lock
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ledger.errors import ConfigError, StoreError, StoreLocked
-from ledger.partner_references import DAY_MS, ReferenceSecret
+from ledger.partner_references import ReferenceSecret
+from ledger.time_units import DAY_MS
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ledger.cdr import Leg
 from ledger.errors import StoreError
-from ledger.partner_references import DAY_MS, NO_CALLER_NUMBER, UNKNOWN_ORIGIN
+from ledger.partner_references import NO_CALLER_NUMBER, UNKNOWN_ORIGIN
+from ledger.time_units import DAY_MS, MINUTE_MS
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.call_matching import difference_reason_sql, match_calls
 from ledgerd.settlement.clock_offset import measure_clock_offset
@@ -42,7 +43,6 @@ CLOCK_TOLERANCE_MS: Final = 3_600_000
 """Records are compared even if their times differ by this much more than the terms allow."""
 PURGE_MS: Final = 60_000
 """Pause between deletions of old matched records."""
-MINUTE_MS: Final = 60_000
 OUTGOING: Final = "outgoing"
 INCOMING: Final = "incoming"
 STREAMING: Final = "streaming"

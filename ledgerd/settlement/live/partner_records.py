@@ -15,18 +15,12 @@ from ledger.block import BodyItem, SealedHeader, is_void
 from ledger.cdr import CallRecord, LinkedRecord, Quality, StreamRecord, read_records, talk_ms
 from ledger.codec import decode
 from ledger.genesis import Genesis
-from ledger.partner_references import (
-    DAY_MS,
-    UNKNOWN_ORIGIN,
-    ReferenceSecret,
-    ReferenceTokens,
-    read_references,
-    secret_on_day,
-)
+from ledger.partner_references import UNKNOWN_ORIGIN, ReferenceSecret, ReferenceTokens, read_references, secret_on_day
 from ledger.state.agreements import Agreement
 from ledger.state.statements import StatementDigest
 from ledger.state.transition import block_time_ms
 from ledger.state.validation import record_keys
+from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, Transaction, tx_id_of
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.cdr.platforms.hangup_causes import TIMER_EXPIRED

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledger.errors import ConfigError
-from ledger.partner_references import DAY_MS
+from ledger.time_units import DAY_MS
 from ledgerd.settlement.documents.rate_notices import SentNotice, rates_at
 from ledgerd.settlement.documents.terms import PriceConditions, PriceRow, conditions_from_terms
 from ledgerd.settlement.live.bulk_insert import create_table

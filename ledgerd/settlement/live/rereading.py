@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from ledger.partner_references import DAY_MS
+from ledger.time_units import DAY_MS
 from ledgerd.settlement.live.bulk_insert import create_table
 from ledgerd.settlement.live.call_database import FOR_EVER_MS, CallDatabase, DatabaseReader
 from ledgerd.settlement.live.partner_records import RecordToMatch

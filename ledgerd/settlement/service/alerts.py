@@ -21,8 +21,8 @@ from urllib.parse import urlsplit
 import msgspec
 
 from ledger.errors import ConfigError
-from ledger.partner_references import DAY_MS
 from ledger.storage.durable_files import replace_file
+from ledger.time_units import DAY_MS
 from ledgerd.client.blocking_http import BlockingHttp
 from ledgerd.client.errors import NoAnswer, WrongArgument
 from ledgerd.client.node_requests import Request

@@ -20,8 +20,7 @@ from typing import Any, Final
 import msgspec
 
 from ledger.errors import LedgerError, StoreError, StoreLocked
-from ledgerd.backup.files_to_copy import SOCKET_NAME
-from ledgerd.backup.live_backup import socket_address
+from ledgerd.runtime.control_socket import SOCKET_NAME, socket_address
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.accounts.views import Gap
 from ledgerd.settlement.ledger.account_state import SYNC_WAIT_S

@@ -15,7 +15,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, InfoM
 from prometheus_client.registry import Collector
 
 from ledger.errors import ConfigError
-from ledger.partner_references import DAY_MS
+from ledger.time_units import DAY_MS
 from ledgerd.config.options import Address
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.program_version import program_version

@@ -14,8 +14,8 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from ledgerd.backup.live_backup import socket_address
 from ledgerd.http.errors import ServiceDown
+from ledgerd.runtime.control_socket import socket_address
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.live.overview import CallQuery
 from ledgerd.settlement.periods import Days

@@ -9,6 +9,7 @@ from fractions import Fraction
 from typing import Final, NamedTuple, Self
 
 from ledger.errors import ConfigError
+from ledger.time_units import HOUR_MS
 from ledgerd.runtime.count_format import format_count
 from ledgerd.settlement.comparison.call_file_pricing import PricedFiles, rate_calls
 from ledgerd.settlement.comparison.comparison import Comparison
@@ -33,7 +34,7 @@ from ledgerd.settlement.supplier_invoices.invoice_file import NAMED_MAX, UNKNOWN
 from ledgerd.settlement.supplier_invoices.invoice_table import InvoiceLine
 from ledgerd.settlement.supplier_invoices.line_groups import LineGroup, group_lines
 from ledgerd.settlement.supplier_invoices.line_kinds import CALLS, CHARGE_KINDS, OTHER_CURRENCY
-from ledgerd.settlement.supplier_invoices.period_choice import HOUR_MS, HourSums, choose_period, span_of
+from ledgerd.settlement.supplier_invoices.period_choice import HourSums, choose_period, span_of
 from ledgerd.settlement.supplier_invoices.totals import reconcile
 from ledgerd.tables.table_file import Files
 

@@ -11,6 +11,7 @@ from operator import add
 from typing import Final, NamedTuple
 
 from ledger.errors import ConfigError
+from ledger.time_units import HOUR_MS
 from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.settlement.reading.assumptions import Alternative, Guess
 from ledgerd.settlement.reading.choices import Choices
@@ -20,7 +21,6 @@ from ledgerd.settlement.supplier_invoices.invoice_table import InvoiceLine
 PERIOD: Final = "period"
 INVOICE_ZONE: Final = "time zone of the invoice"
 """The subjects of the guesses."""
-HOUR_MS: Final = 3_600_000
 OFFSETS_H: Final = range(-12, 15)
 ALTERNATIVES_MAX: Final = 3
 CLEAR_RANK: Final = 2

@@ -25,6 +25,7 @@ from typing import Any
 import aiohttp
 import pytest
 from aiohttp import web
+from harness.warm_start import run_program, start_speaking
 
 from ledger.errors import ConfigError, StoreLocked
 from ledger.genesis import genesis_to_json
@@ -41,7 +42,6 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import edit_tokens
 from ledgerd.setup.cluster import free_ports
 from ledgerd.setup.development import make_development_chain
-from tests.integration.warm_start import run_program, start_speaking
 from tests.ledgerd.agent.agent_kit import GENESIS, KEY, MEMBER, NODES, SECRET, World, record_key
 from tests.tls_kit import write_certificate
 from tests.waiting import WAIT_S, end_serving, until

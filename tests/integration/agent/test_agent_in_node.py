@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from harness.warm_start import start_speaking
 from typer.testing import CliRunner
 
 from ledger.errors import ConfigError
@@ -20,7 +21,6 @@ from ledgerd.programs.ledgerd import running_node
 from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.development import make_development_chain
 from tests.integration.cluster_kit import wait_until
-from tests.integration.warm_start import start_speaking
 
 ROOT = Path(__file__).parents[3]
 WAIT_S = 90.0

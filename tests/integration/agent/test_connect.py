@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from harness.warm_start import run_program, start_speaking
 
 from ledgerd.config.options import load_agent_config, read_toml
 from ledgerd.programs.ledger_agent import running_agent
@@ -19,7 +20,6 @@ from tests.integration.agent.test_agent import FakeNode, configure, serving
 from tests.integration.agent.test_radius import NOW_S, SECRET, radclient, stop
 from tests.integration.database_kit import PASSWORD, USER, MariaDB, missing_programs
 from tests.integration.platform_tables import TABLES
-from tests.integration.warm_start import run_program, start_speaking
 from tests.ledgerd.agent.agent_kit import World
 from tests.waiting import until
 

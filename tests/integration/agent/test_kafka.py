@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 from aiokafka import AIOKafkaProducer, TopicPartition
+from harness.warm_start import run_program
 
 from ledgerd.agent.intake.kafka_topic import KafkaTopicReader, parse_topic_settings
 from ledgerd.audit.receipts.receipt import verify_receipt
@@ -28,7 +29,6 @@ from ledgerd.setup.local_processes import AGENT, LocalProcess, stop_all
 from tests.integration.cluster_kit import Warm, WarmAgent, WarmNode, get, post, wait_until, wall_ms
 from tests.integration.kafka_kit import Broker, why_no_broker
 from tests.integration.operations.test_runbook import Machine, Operator, commands
-from tests.integration.warm_start import run_program
 
 pytestmark = [
     pytest.mark.slow,

@@ -8,8 +8,9 @@ import time
 import urllib.request
 from pathlib import Path
 
+from harness.warm_start import run_program, start_speaking
+
 from tests.browser.kit import running_node, wait_until
-from tests.integration.warm_start import run_program, start_speaking
 
 FIXTURES = Path(__file__).parents[2] / "ledgerd" / "fixtures" / "streaming"
 CONFIG = """

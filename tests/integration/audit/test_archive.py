@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
-from synthetic_records import Traffic, generate_records
+from harness.synthetic_records import Traffic, generate_records
 from typer.testing import CliRunner, Result
 
 from ledger.cdr import CallRecord

@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from harness.warm_start import run_program
 
 from ledger.genesis import chain_id_of
 from ledger.readable_json import from_readable
@@ -21,7 +22,6 @@ from ledgerd.setup.cluster import ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, wait_until, wall_ms
-from tests.integration.warm_start import run_program
 
 ROOT = Path(__file__).parents[3]
 pytestmark = pytest.mark.xdist_group("cluster")

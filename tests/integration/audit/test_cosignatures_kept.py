@@ -7,13 +7,13 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from harness.warm_start import run_program
 
 from ledgerd.audit.transparency_log.signed_notes import COSIGNATURE, LogKey, parse_note, parse_tree_head
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import stop_all
 from tests.integration.cluster_kit import Feeder, WarmNode, is_final, post, wait_until, wall_ms
-from tests.integration.warm_start import run_program
 
 ROOT = Path(__file__).parents[3]
 NAME = "witness.example/w1"

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 from aiohttp.test_utils import TestServer
-from synthetic_records import Traffic, generate_records
+from harness.synthetic_records import Traffic, generate_records
 
 from consensus.rows import JOINED, JoinedSnapshotRow
 from ledger.codec import encode

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from synthetic_records import Traffic, generate_records
+from harness.synthetic_records import Traffic, generate_records
 
 from ledger.genesis import genesis_to_json
 from ledger.readable_json import to_readable

@@ -10,10 +10,12 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from harness.stage import EQUIVOCATOR
+from harness.warm_start import run_program
 
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
-from ledgerd.setup.local_processes import EQUIVOCATOR, LocalNode, stop_all
+from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import (
     MEMBERS,
     Feeder,
@@ -27,7 +29,6 @@ from tests.integration.cluster_kit import (
 )
 from tests.integration.fault_kit import assert_clean_log, events, set_option
 from tests.integration.operations.test_runbook import commands
-from tests.integration.warm_start import run_program
 
 pytestmark = pytest.mark.xdist_group("cluster")
 

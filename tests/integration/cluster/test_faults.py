@@ -19,7 +19,7 @@ import aiohttp
 import msgpack
 import msgspec
 import pytest
-from synthetic_records import Traffic, generate_records
+from harness.synthetic_records import Traffic, generate_records
 
 from consensus.election import elect
 from consensus.epochs import compute_schedule, producer_at

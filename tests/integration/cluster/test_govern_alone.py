@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from harness.warm_start import run_program, start_speaking
 
 from ledger.codec import decode
 from ledger.crypto import PrivateKey
 from ledger.transaction import Kind, Transaction
 from ledgerd.remote import Client
 from tests.integration.openapi_check import check_answer
-from tests.integration.warm_start import run_program, start_speaking
 
 ROOT = Path(__file__).parents[3]
 GUIDE = (ROOT / "docs" / "members.md").read_text()

@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from harness.warm_start import run_program
 
 from ledgerd.config.options import Address
 from ledgerd.setup.cluster import Cluster, ClusterNode, free_ports
 from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, running_cluster, wait_until
-from tests.integration.warm_start import run_program
 
 ROOT = Path(__file__).parents[3]
 SLOT_MS = 400

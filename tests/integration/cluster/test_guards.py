@@ -12,11 +12,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from harness.warm_start import start_program
 
 from ledgerd.setup.local_processes import LocalNode
 from tests.integration.cluster_kit import Feeder, get, is_final, metric, running_cluster, wait_until
 from tests.integration.fault_kit import assert_clean_log, events
-from tests.integration.warm_start import start_program
 
 SLOT_MS = 500
 EPOCH_SLOTS = 20

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Self
 
 import pytest
+from harness.warm_start import run_program
 
 from ledger.block import Header, SealedHeader
 from ledger.codec import decode
@@ -22,7 +23,6 @@ from ledgerd.runtime.keyfile import read_key
 from ledgerd.setup import founding
 from ledgerd.setup.local_processes import LocalNode
 from tests.integration.cluster_kit import Feeder, get, is_final, running_cluster, statuses, wait_until, wall_ms
-from tests.integration.warm_start import run_program
 from tests.unpacking import unpack_commit
 
 FIRST = "4fea4c1"

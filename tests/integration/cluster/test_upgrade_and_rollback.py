@@ -22,11 +22,11 @@ from chaoslab.judge import check_promises  # noqa: E402
 from chaoslab.load import Sender  # noqa: E402
 from chaoslab.machines import Machine  # noqa: E402
 from chaoslab.releases import Release  # noqa: E402
+from harness.warm_start import run_program  # noqa: E402
 
 from ledgerd.setup.local_processes import stop_all  # noqa: E402
 from tests.integration.cluster_kit import MEMBERS, get, is_final, wait_until  # noqa: E402
 from tests.integration.documented_commands import blocks_of, logical_lines  # noqa: E402
-from tests.integration.warm_start import run_program  # noqa: E402
 from tests.unpacking import unpack_commit  # noqa: E402
 
 RELEASES = "4fea4c1", "33aa0435"

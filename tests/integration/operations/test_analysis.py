@@ -16,7 +16,7 @@ import duckdb
 import msgspec
 import pytest
 from aiohttp.test_utils import TestServer
-from synthetic_records import Traffic, generate_records
+from harness.synthetic_records import Traffic, generate_records
 from typer.testing import CliRunner
 
 from ledger.cdr import CallRecord, Leg, talk_ms

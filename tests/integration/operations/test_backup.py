@@ -15,9 +15,10 @@ from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import WriteBatch
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.backup.backup import restore_backup, write_backup
-from ledgerd.backup.files_to_copy import SOCKET_NAME, BackupParts
+from ledgerd.backup.files_to_copy import BackupParts
 from ledgerd.backup.live_backup import serve_backups
 from ledgerd.cli import ledgerctl
+from ledgerd.runtime.control_socket import SOCKET_NAME
 from ledgerd.vault.vault import Vault
 from tests.ledgerd.vault.test_vault import SECRET, entry, key
 

@@ -14,7 +14,7 @@ import duckdb
 import fsspec
 import pytest
 from aiohttp.test_utils import TestServer
-from synthetic_records import Traffic, generate_records
+from harness.synthetic_records import Traffic, generate_records
 from typer.testing import CliRunner, Result
 
 from consensus.rows import JOINED, JoinedSnapshotRow

@@ -17,7 +17,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from synthetic_records import Traffic, generate_records
+from harness.synthetic_records import Traffic, generate_records
+from harness.warm_start import run_program
 
 from ledger.commitment import make_private_part, party_commitment
 from ledger.readable_json import to_readable
@@ -25,7 +26,6 @@ from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import WarmNode
-from tests.integration.warm_start import run_program
 
 ROOT = Path(__file__).parents[3]
 pytestmark = pytest.mark.xdist_group("cluster")

@@ -21,6 +21,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from harness.warm_start import run_program
 
 from ledger.block import Vote, vote_digest
 from ledger.crypto import PrivateKey
@@ -32,7 +33,6 @@ from p2p.messages import Votes
 from tests.integration.cluster_kit import Feeder, WarmAgent, is_final, running_cluster, wait_until
 from tests.integration.fault_kit import Loop, OddPeer, events, fill, flip, set_option, small_disk
 from tests.integration.operations.test_monitoring import rules
-from tests.integration.warm_start import run_program
 
 ROOT = Path(__file__).parents[3]
 sys.path.insert(0, str(ROOT / "scripts"))

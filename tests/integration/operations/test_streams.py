@@ -13,12 +13,12 @@ from urllib.request import urlopen
 
 import duckdb
 import pytest
+from harness.warm_start import run_program
 
 import ledgerd
 from ledger.cdr import StreamRecord
 from ledger.readable_json import to_readable
 from tests.browser.kit import DevNode, running_node
-from tests.integration.warm_start import run_program
 from tests.ledger.stream_samples import good_stream
 
 HOUR_MS = 3_600_000

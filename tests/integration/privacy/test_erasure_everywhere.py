@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
+from harness.warm_start import run_program
 
 from ledgerd.config.options import load_agent_config
 from ledgerd.programs.ledger_agent import running_agent
@@ -21,7 +22,6 @@ from tests.integration.database_kit import PostgreSQL, missing_programs
 from tests.integration.development_node import development_node
 from tests.integration.privacy.test_private import forms
 from tests.integration.privacy.test_sensitive_calls import post
-from tests.integration.warm_start import run_program
 from tests.ledgerd.kafka.stand_in import TOPIC, Cluster
 from tests.waiting import until
 

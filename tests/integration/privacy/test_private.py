@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from harness.warm_start import run_program, start_speaking
 
 from ledgerd.runtime.keyfile import new_token, read_secret
 from ledgerd.setup.cluster import Cluster, ClusterNode
@@ -30,7 +31,6 @@ from ledgerd.setup.local_processes import LocalNode, stop_all
 from ledgerd.vault.keyed_hashes import KeyedHashes
 from tests.integration.cluster_kit import get, running_cluster, wait_until
 from tests.integration.fault_kit import Loop, Relays, lead_through
-from tests.integration.warm_start import run_program, start_speaking
 
 ROOT = Path(__file__).parents[3]
 CALLER, CALLEE, ADDRESS = "+447700900123", "+447700900987", "203.0.113.147"

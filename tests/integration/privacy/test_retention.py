@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from ledger.commitment import PrivatePart, make_private_part
+from ledger.time_units import DAY_MS
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue, dead_letter_event
 from ledgerd.api.settlement.messages_and_disputes import find_erasures
 from ledgerd.config.options import Address, NodeConfig
@@ -16,7 +17,7 @@ from ledgerd.programs.ledgerd import running_node
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_secret
 from ledgerd.setup.development import make_development_chain, newest_version_decision
-from ledgerd.vault.key_files import DAY_MS, month_of
+from ledgerd.vault.key_files import month_of
 from ledgerd.vault.retention import Retention
 from ledgerd.vault.vault import Vault, VaultEntry
 from tests.integration.agent.test_agent import FakeNode, agent_on, configure, serving, until

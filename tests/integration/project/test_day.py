@@ -8,12 +8,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from harness.warm_start import run_program
 
 from tests.integration.project.test_demo import interrupt, left_running
-from tests.integration.warm_start import run_program
 
 ROOT = Path(__file__).parents[3]
-DAY = str(ROOT / "scripts" / "day_main.py")
+DAY = str(ROOT / "scripts" / "demos" / "day" / "main.py")
 RECORDS = 40_000
 """As many as the ordinary suite has time for; where the whole day runs, it takes this one's place."""
 DAY_RECORDS = 170_000

@@ -14,12 +14,12 @@ from pathlib import Path
 from tempfile import TemporaryFile
 
 import pytest
+from harness.warm_start import run_program, start_speaking
 
 from tests.integration.cluster_kit import wait_until
-from tests.integration.warm_start import run_program, start_speaking
 
 ROOT = Path(__file__).parents[3]
-PROGRAM = str(ROOT / "scripts" / "demo_main.py")
+PROGRAM = str(ROOT / "scripts" / "demos" / "demo" / "main.py")
 DEMO = [PROGRAM, "--records", "300"]
 sys.path.insert(0, str(ROOT / "scripts"))
 

@@ -11,17 +11,17 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from harness.warm_start import run_program
 
 from tests.integration.project.test_demo import interrupt, left_running
-from tests.integration.warm_start import run_program
 
 sys.path.insert(0, str(Path(__file__).parents[3] / "scripts"))
 
-from scenario_feed import OfficeWatch
-from stage import Screen
+from demos.scenario.feed import OfficeWatch
+from harness.stage import Screen
 
 ROOT = Path(__file__).parents[3]
-SCENARIO = str(ROOT / "scripts" / "scenario_main.py")
+SCENARIO = str(ROOT / "scripts" / "demos" / "scenario" / "main.py")
 SECONDS = 400
 """It takes a minute and a half where it has two cores to itself."""
 

@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
+from harness.warm_start import run_program
 
 from ledger.partner_references import read_references, secret_on_day
 from ledgerd.runtime.keyfile import read_secret
@@ -20,7 +21,6 @@ from ledgerd.setup.cluster import Cluster, ClusterAgent, add_agent
 from ledgerd.setup.local_processes import LocalNode, stop_all
 from ledgerd.vault.reference_secrets import read_reference_secrets
 from tests.integration.cluster_kit import WarmAgent, get, running_cluster, wait_until
-from tests.integration.warm_start import run_program
 
 pytestmark = pytest.mark.xdist_group("carriers")
 

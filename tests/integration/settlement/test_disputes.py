@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from harness.warm_start import run_program
 
 from ledger.codec import encode
 from ledger.crypto import PrivateKey
@@ -25,7 +26,6 @@ from ledgerd.settlement.ledger.evidence import Evidence
 from tests.integration.cluster_kit import get, wait_until
 from tests.integration.settlement.test_agreements import Carrier
 from tests.integration.settlement.test_settle_run import post_calls, settling, two_carriers
-from tests.integration.warm_start import run_program
 from tests.ledgerd.settlement.days import DAY_MS, YESTERDAY, Call, Day, as_yesterday, make_day, write_deck
 
 pytestmark = pytest.mark.xdist_group("carriers")

@@ -14,6 +14,7 @@ from pathlib import Path
 import duckdb
 import msgspec
 import pytest
+from harness.warm_start import run_program
 
 from ledgerd.runtime.keyfile import new_token, read_tokens
 from ledgerd.settlement.periods import format_day
@@ -21,7 +22,6 @@ from ledgerd.setup.cluster import Cluster, ClusterAgent, add_agent
 from ledgerd.setup.local_processes import LocalProcess, LocalSettlement, stop_all
 from tests.integration.cluster_kit import Warm, WarmAgent, get, running_cluster, wait_until, wall_ms
 from tests.integration.settlement.test_agreements import Carrier
-from tests.integration.warm_start import run_program
 from tests.ledgerd.settlement.days import DAY_MS, Call, Day, as_yesterday, date_of, make_day, write_deck
 
 pytestmark = pytest.mark.xdist_group("carriers")

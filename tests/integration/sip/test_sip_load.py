@@ -21,7 +21,7 @@ from tests.integration.sip.test_sip_lab import needs_programs
 
 sys.path.insert(0, str(Path(__file__).parents[3] / "scripts"))
 
-from day_chain import differences, read_chain
+from demos.day.chain import differences, read_chain
 from siplab.load import INVITE_CSEQ, Load, Proxy, is_installed, make_calls, running_proxy
 
 WAIT_S = 120.0

@@ -9,10 +9,10 @@ from random import Random
 from typing import Any
 
 import pytest
+from harness.synthetic_records import Traffic, generate_records
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
-from synthetic_records import Traffic, generate_records
 
 from ledger.cdr import CallRecord, record_type_of_json
 from ledger.readable_json import from_readable

@@ -11,7 +11,6 @@ from ledger.errors import InvalidBlock
 from ledger.genesis import chain_id_of
 from ledger.state.agreements import EncryptedMessage, Mailbox
 from ledger.state.allowance import BlockUsage, allowance_of, usage_of
-from ledger.state.daily_record_digests import DAY_MS
 from ledger.state.governance_payloads import Approval
 from ledger.state.protocol_versions import TransactionContext, apply_non_record_payload
 from ledger.state.record_index import Overlay, RecordIndex, RecordsOnBranch
@@ -20,6 +19,7 @@ from ledger.state.transition import BodyBuilder, apply_block, genesis_chain, mak
 from ledger.state.validation import CheckedTransaction, check_transaction
 from ledger.state_entries import AllowanceEntry, DailyUsageEntry, Proposal, ProposalAction
 from ledger.storage.store import MemoryStore
+from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, make_transaction
 from tests.ledger.ledger_samples import (
     GENESIS,

@@ -12,15 +12,7 @@ from hypothesis import strategies as st
 from ledger.codec import decode, encode
 from ledger.errors import FieldError, InvalidTransaction, UnusableTransaction
 from ledger.genesis import Role
-from ledger.state.erasures import (
-    DAY_MS,
-    REQUEST,
-    ErasureNote,
-    ErasureNotes,
-    check_erasures,
-    make_erasure_note,
-    round_records,
-)
+from ledger.state.erasures import REQUEST, ErasureNote, ErasureNotes, check_erasures, make_erasure_note, round_records
 from ledger.state.protocol_versions import (
     TransactionContext,
     apply_non_record_payload,
@@ -29,6 +21,7 @@ from ledger.state.protocol_versions import (
     role_of,
 )
 from ledger.state.state import genesis_state
+from ledger.time_units import DAY_MS
 from ledger.transaction import Kind
 from tests.ledger.ledger_samples import CHAIN_ID, GENESIS
 

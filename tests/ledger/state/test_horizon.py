@@ -13,7 +13,6 @@ from ledger.rules.ruleset import default_rule_set_pin
 from ledger.state.block_eligibility import check_for_block
 from ledger.state.daily_record_digests import (
     CALL_MS_MAX,
-    DAY_MS,
     UsedTransaction,
     add_counted_records,
     day_entry_key,
@@ -27,6 +26,7 @@ from ledger.state.transition import BodyBuilder
 from ledger.state.validation import CheckedTransaction, check_transaction
 from ledger.state_entries import ProtocolEntry, RetentionEntry, UsedTransactionsEntry
 from ledger.storage.store import MemoryStore
+from ledger.time_units import DAY_MS
 from tests.ledger.ledger_samples import (
     CHAIN_ID,
     GENESIS,

@@ -33,8 +33,9 @@ from ledgerd.cli.common.output import flatten, format_cell, print_columns, print
 from ledgerd.cli.ctl.submit import parse_documents, print_summary, refuse_kamailio
 from ledgerd.config.energy_options import parse_energy_profile
 from ledgerd.config.options import NodeConfig, load_config
+from ledgerd.node.node_keys import read_transparency_log_key
 from ledgerd.remote import ApiFault, Client, problem_message, read_events, response_fault
-from ledgerd.runtime.keyfile import read_key, read_secret, read_tokens, read_transparency_log_key
+from ledgerd.runtime.keyfile import read_key, read_secret, read_tokens
 from ledgerd.setup import cluster as clusters
 from ledgerd.setup.cluster import free_ports, make_cluster
 from ledgerd.setup.development import make_development_chain

@@ -6,7 +6,7 @@ import pytest
 
 from ledger.errors import AllowanceExceeded
 from ledger.state import allowance
-from ledger.state.daily_record_digests import DAY_MS
+from ledger.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.simulator.sim_chain import SimChain
 from p2p.messages import Transactions

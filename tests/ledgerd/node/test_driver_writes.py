@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from itertools import islice
 
 import pytest
-from synthetic_records import Traffic, generate_records
+from harness.synthetic_records import Traffic, generate_records
 
 from ledger.codec import encode
 from ledger.crypto import PrivateKey

@@ -13,8 +13,9 @@ from hypothesis import strategies as st
 
 from ledger.block import Vote
 from ledger.rules.record_flags import FLAGS
+from ledger.time_units import DAY_MS
 from ledgerd.runtime import disk_usage, node_counters
-from ledgerd.runtime.disk_usage import DAY_MS, SAMPLE_MS, SAMPLES_MAX, DiskMonitor, DiskUsage, size_of
+from ledgerd.runtime.disk_usage import SAMPLE_MS, SAMPLES_MAX, DiskMonitor, DiskUsage, size_of
 from ledgerd.runtime.histogram import Histogram
 from ledgerd.runtime.node_counters import VOTERS_MAX, NodeCounters
 from ledgerd.runtime.program_version import program_version

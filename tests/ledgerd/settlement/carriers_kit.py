@@ -23,12 +23,13 @@ from ledger.block import EMPTY_TOTALS, BodyItem, Header, SealedHeader
 from ledger.cdr import CallRecord, Leg, LinkedRecord
 from ledger.codec import ZERO32, decode, encode
 from ledger.crypto import PrivateKey
-from ledger.partner_references import DAY_MS, ReferencedCall, compute_reference_tokens, make_references, secret_on_day
+from ledger.partner_references import ReferencedCall, compute_reference_tokens, make_references, secret_on_day
 from ledger.readable_json import to_readable
 from ledger.state import agreements, disputes, statements
 from ledger.state.governance_payloads import TransactionContext
 from ledger.state.validation import record_keys
 from ledger.state_entries import DisputeRules, KeyEntry, KeyStatus, MemberEntry, OverdueOutcome
+from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, Transaction, make_transaction, tx_id_of
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.cdr.partner_references import PartnerReferences, parse_partners

@@ -9,8 +9,9 @@ import pytest
 
 from ledger.cdr import read_record, record_key_of
 from ledger.errors import FieldError
-from ledger.partner_references import MINUTE_MS, ReferencedCall, compute_reference_tokens
+from ledger.partner_references import ReferencedCall, compute_reference_tokens
 from ledger.rules.ruleset import RuleSet
+from ledger.time_units import MINUTE_MS
 from ledgerd.agent.building.build_results import BuiltRecord
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import ChainRules, RecordBuilder

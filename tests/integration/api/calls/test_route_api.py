@@ -7,8 +7,8 @@ from itertools import islice
 from typing import Any
 
 import pytest
+from harness.synthetic_records import Traffic, generate_records
 from msgspec.structs import replace
-from synthetic_records import Traffic, generate_records
 
 from ledger.cdr import CallRecord, Leg, QualityMethod
 from ledger.codec import encode

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
+from harness.warm_start import start_speaking
 from typer.testing import CliRunner
 
 from ledger import merkle
@@ -49,7 +50,6 @@ from ledgerd.remote.witness import WitnessClient, WitnessRefused, cosign_newest_
 from ledgerd.runtime.keyfile import new_token
 from tests.integration.api.chain.test_light_api import ChainNode
 from tests.integration.openapi_check import check_answer
-from tests.integration.warm_start import start_speaking
 from tests.ledger.ledger_samples import consistency_of
 from tests.ledgerd.audit.chains import FIVE, Cluster, govern, make_genesis, make_raw
 from tests.ledgerd.audit.transparency_log.test_tiles import root_by_tiles

@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 import duckdb
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
-from synthetic_records import Traffic, generate_records
+from harness.synthetic_records import Traffic, generate_records
 
 from ledger.cdr import CallRecord, talk_ms
 from ledger.codec import encode

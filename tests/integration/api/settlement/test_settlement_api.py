@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ledgerd.backup.files_to_copy import SOCKET_NAME
+from ledgerd.runtime.control_socket import SOCKET_NAME
 from ledgerd.runtime.keyfile import new_token
 from ledgerd.settlement.ledger.disputes import Dispute
 from ledgerd.settlement.service import page_signing

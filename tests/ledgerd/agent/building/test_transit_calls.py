@@ -8,8 +8,9 @@ import pytest
 
 from ledger.cdr import Leg, read_records, record_key_of
 from ledger.codec import decode
-from ledger.partner_references import DAY_MS, ReferenceSecret, read_references
+from ledger.partner_references import ReferenceSecret, read_references
 from ledger.rules.ruleset import RuleSet
+from ledger.time_units import DAY_MS
 from ledger.transaction import Transaction
 from ledgerd.agent.building.record_builder import ChainRules
 from ledgerd.cdr.builder import CarrierProfile

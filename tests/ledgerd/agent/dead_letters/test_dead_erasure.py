@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 
 from ledger.commitment import make_private_part
 from ledger.errors import StoreFull
+from ledger.time_units import DAY_MS
 from ledgerd.agent.dead_letters import queue as dead_letters
 from ledgerd.agent.dead_letters.erasure import (
     AS_PARTY,
@@ -36,7 +37,7 @@ from ledgerd.agent.dead_letters.queue import DeadLetterQueue, QueueEvent, dead_l
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.vault.dispute_holds import ActiveHoldTargets
-from ledgerd.vault.key_files import DAY_MS, end_of_month_ms
+from ledgerd.vault.key_files import end_of_month_ms
 from ledgerd.vault.retention import Retention
 from ledgerd.vault.vault import Vault, VaultEntry
 

@@ -13,9 +13,9 @@ from random import Random
 import duckdb
 import msgspec
 import pytest
+from harness.synthetic_records import Traffic, generate_records
 from msgspec.structs import replace
 from structlog.testing import capture_logs
-from synthetic_records import Traffic, generate_records
 
 from ledger.block import BodyItem
 from ledger.codec import encode

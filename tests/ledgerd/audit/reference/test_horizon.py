@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 
 from ledger.codec import encode
 from ledger.genesis import Genesis, chain_id_of
-from ledger.state.daily_record_digests import DAY_MS
 from ledger.state.decision import Decision
 from ledger.state.governance_payloads import DelegationPart, Delegations
 from ledger.state.state import State
 from ledger.storage.store import KeySpace, Store, space_range
+from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, make_transaction
 from tests.ledger.ledger_samples import days_of_index
 from tests.ledgerd.audit.chains import (

@@ -7,10 +7,11 @@ from collections.abc import Iterator
 import pytest
 
 from ledger.errors import EncodingError
+from ledger.time_units import DAY_MS, HOUR_MS, MINUTE_MS
 from ledgerd.calls.fraud.baseline import DecayingSum, surprise, surprise_of_share
 from ledgerd.calls.fraud.baseline_file import decode_baselines, encode_baselines
 from ledgerd.calls.fraud.countries import country_code_of, number_block_of, region_country_code
-from ledgerd.calls.fraud.detector_types import DAY_MS, HOUR_MS, MINUTE_MS, Finding
+from ledgerd.calls.fraud.detector_types import Finding
 from ledgerd.calls.fraud.fraud_detector import FraudDetector
 
 BEGIN_MS = 1_796_601_600_000

@@ -5,18 +5,17 @@ from __future__ import annotations
 from itertools import islice
 
 import pytest
+from harness.synthetic_records import Traffic, generate_records
 from hypothesis import given
 from hypothesis import strategies as st
-from synthetic_records import Traffic, generate_records
 
 from ledger.block import Totals, totals_of, void_bitmap
 from ledger.cdr import CallRecord, talk_ms
 from ledger.codec import encode
 from ledger.models.rounding import divide_half_up
+from ledger.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.node.monitoring.block_statistics import (
-    HOUR_MS,
     HOURS_KEPT,
-    MINUTE_MS,
     MINUTES_KEPT,
     MOS_BINS,
     OTHER_ZONES,

@@ -6,7 +6,7 @@ import asyncio
 from itertools import islice
 
 import pytest
-from synthetic_records import Traffic, generate_records
+from harness.synthetic_records import Traffic, generate_records
 
 from ledger.codec import encode
 from ledger.errors import StoreDamaged, StoreError

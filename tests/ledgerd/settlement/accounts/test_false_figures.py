@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from ledger.partner_references import DAY_MS
 from ledger.state.statements import StatementDigest
+from ledger.time_units import DAY_MS
 from ledgerd.settlement.accounts.books import (
     Basis,
     BilledStatement,

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from ledger.partner_references import DAY_MS
 from ledger.state.disputes import award_digest
+from ledger.time_units import DAY_MS
 from ledgerd.settlement.accounts.books import (
     Basis,
     BilledStatement,

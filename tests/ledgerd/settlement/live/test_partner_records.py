@@ -5,15 +5,16 @@ from __future__ import annotations
 from itertools import islice
 from random import Random
 
+from harness.synthetic_records import Traffic, generate_records
 from msgspec.structs import replace
-from synthetic_records import Traffic, generate_records
 
 from ledger.block import EMPTY_TOTALS, BodyItem, Header, SealedHeader, void_bitmap
 from ledger.cdr import CallRecord, LinkedRecord
 from ledger.codec import ZERO32, encode
 from ledger.crypto import PrivateKey
-from ledger.partner_references import DAY_MS, ReferencedCall, ReferenceSecret, compute_reference_tokens, make_references
+from ledger.partner_references import ReferencedCall, ReferenceSecret, compute_reference_tokens, make_references
 from ledger.state.validation import record_keys
+from ledger.time_units import DAY_MS
 from ledger.transaction import make_transaction, tx_id_of
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.settlement.live.partner_records import RecordsToMatchReader, RecordToMatch

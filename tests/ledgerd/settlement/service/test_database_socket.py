@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from ledger.errors import StoreError
-from ledgerd.backup.files_to_copy import SOCKET_NAME
+from ledgerd.runtime.control_socket import SOCKET_NAME
 from ledgerd.settlement.service import database_socket as serve_socket
 from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 from tests.ledgerd.settlement.days import make_day

@@ -23,9 +23,21 @@ from pathlib import Path
 from typing import Any, Final
 
 import msgspec
-from demo_calls import ADDRESSES, COUNTRIES, KINDS, NAMES, ONLY_BETA, PRICES, TWICE, Day, Kind, make_day, price_list
-from stage import Screen, held, start, until
+from harness.stage import Screen, held, start, until
 
+from demos.demo.calls import (
+    ADDRESSES,
+    COUNTRIES,
+    KINDS,
+    NAMES,
+    ONLY_BETA,
+    PRICES,
+    TWICE,
+    Day,
+    Kind,
+    make_day,
+    price_list,
+)
 from ledgerd.runtime.keyfile import write_private
 from ledgerd.setup.cluster import ClusterAgent, ClusterNode, add_agent, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS

@@ -6,7 +6,6 @@ from hashlib import sha256
 from typing import Any
 
 import msgspec
-from record_vectors import GENESIS_MS, typical_record
 
 from consensus.election import founding_state
 from consensus.epochs import (
@@ -52,6 +51,7 @@ from ledger.state.validation import CheckedTransaction, check_transaction
 from ledger.state_entries import KeyEntry, MemberEntry
 from ledger.storage.store import MemoryStore
 from ledger.transaction import make_transaction, tx_id_of
+from tests.vector_makers.record_vectors import GENESIS_MS, typical_record
 
 MEMBERS = ("alba", "bora", "cima", "dora")
 NODE_KEYS = {name: PrivateKey.from_seed(f"node {name}".encode()) for name in MEMBERS}

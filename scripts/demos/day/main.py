@@ -17,15 +17,15 @@ from itertools import cycle
 from pathlib import Path
 from random import Random
 
-ROOT = Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(ROOT))
+ROOT = Path(__file__).resolve().parents[3]
+sys.path[:0] = [str(ROOT), str(ROOT / "scripts")]
 
 import msgspec  # noqa: E402
-from day_chain import ChainRecords, differences, read_chain  # noqa: E402
-from day_documents import DAY_MS, PLATFORMS, key_of, make_day  # noqa: E402
-from day_proxies import CONNECTIONS, Proxy, Rate  # noqa: E402
-from stage import NotHeld, Screen, final_height, held, play, start  # noqa: E402
+from harness.stage import NotHeld, Screen, final_height, held, play, start  # noqa: E402
 
+from demos.day.chain import ChainRecords, differences, read_chain  # noqa: E402
+from demos.day.documents import DAY_MS, PLATFORMS, key_of, make_day  # noqa: E402
+from demos.day.proxies import CONNECTIONS, Proxy, Rate  # noqa: E402
 from ledger.errors import LedgerError  # noqa: E402
 from ledgerd.runtime.keyfile import read_secret  # noqa: E402
 from ledgerd.setup.cluster import Cluster, add_agent, make_cluster  # noqa: E402

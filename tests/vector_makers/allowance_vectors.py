@@ -4,19 +4,18 @@ from __future__ import annotations
 
 from typing import Any
 
-from governance_vectors import Steps, amendment, proposal, refused_cases
-from ledger_vectors import GENESIS_MS, sample_genesis
-
 from consensus.election import founding_state
 from ledger.codec import ZERO32, encode
 from ledger.genesis import chain_id_of
 from ledger.state.allowance import BlockUsage
-from ledger.state.daily_record_digests import DAY_MS
 from ledger.state.decision import Decision
 from ledger.state.governance_payloads import Approval
 from ledger.state.state import State, StateKey, state_changes
 from ledger.state_entries import AllowanceEntry, DailyUsageEntry, ProposalAction, ProtocolEntry
+from ledger.time_units import DAY_MS
 from ledger.transaction import TRANSACTION_BYTES_MAX, Envelope, Kind
+from tests.vector_makers.governance_vectors import Steps, amendment, proposal, refused_cases
+from tests.vector_makers.ledger_vectors import GENESIS_MS, sample_genesis
 
 DAY = GENESIS_MS // DAY_MS
 MIDNIGHT_MS = (DAY + 1) * DAY_MS

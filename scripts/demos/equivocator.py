@@ -1,6 +1,6 @@
 """A producer that equivocates on command: the real node, whose engine signs more than it may when it is told to.
 
-For tests and demonstrations of evidence. Start it as ``python scripts/equivocator_main.py --config NODE.toml`` in the
+For tests and demonstrations of evidence. Start it as ``python scripts/demos/equivocator.py --config NODE.toml`` in the
 place of ``ledgerd --config NODE.toml`` (``LocalNode(place, program=EQUIVOCATOR)``), and tell it by signals:
 
 * ``SIGUSR1``: beside its next vote it signs another for the same height (E1); with ``--surround`` one around it (E2).
@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-ROOT = Path(__file__).resolve().parent.parent
-sys.path.insert(0, str(ROOT))
+ROOT = Path(__file__).resolve().parents[2]
+sys.path[:0] = [str(ROOT), str(ROOT / "scripts")]
 
 from consensus.engine import Engine  # noqa: E402
 from consensus.engine_output import StepOutput  # noqa: E402

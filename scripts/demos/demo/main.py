@@ -18,18 +18,18 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(ROOT))
+ROOT = Path(__file__).resolve().parents[3]
+sys.path[:0] = [str(ROOT), str(ROOT / "scripts")]
 
 import msgspec  # noqa: E402
-from demo_arranged import Arranged  # noqa: E402
-from demo_forgery import forge_receipt, forge_record  # noqa: E402
-from demo_phone import Phones  # noqa: E402
-from demo_settle import CALLS, CALLS_MAX, CALLS_MIN, Settlement  # noqa: E402
+from harness.stage import STEP_SECONDS, NotHeld, Screen, final_height, held, play, start, until  # noqa: E402
+from harness.synthetic_records import Traffic, generate_records  # noqa: E402
 from siplab.programs import NEEDED_MODULES, PHONE_MODULES, missing_packages  # noqa: E402
-from stage import STEP_SECONDS, NotHeld, Screen, final_height, held, play, start, until  # noqa: E402
-from synthetic_records import Traffic, generate_records  # noqa: E402
 
+from demos.demo.forgery import forge_receipt, forge_record  # noqa: E402
+from demos.demo.phone import Phones  # noqa: E402
+from demos.demo.settle import CALLS, CALLS_MAX, CALLS_MIN, Settlement  # noqa: E402
+from demos.demo.verified_calls import Arranged  # noqa: E402
 from ledger.errors import LedgerError  # noqa: E402
 from ledger.readable_json import to_readable  # noqa: E402
 from ledgerd.cli.common.formatting import energy_wh, method_name, sum_totals, summarize_totals  # noqa: E402

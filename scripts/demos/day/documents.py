@@ -17,7 +17,7 @@ from typing import Any, Final
 from urllib.parse import quote, unquote
 
 import msgspec
-from synthetic_records import Traffic, generate_records
+from harness.synthetic_records import Traffic, generate_records
 
 from ledger.cdr import CallRecord, Leg, ReleasedBy, call_commitment
 from ledger.crypto import hash_of

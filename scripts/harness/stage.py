@@ -17,6 +17,7 @@ from typing import Protocol
 from ledger.errors import LedgerError
 from ledgerd.setup.local_processes import LocalNode, LocalProcess, stop_all
 
+EQUIVOCATOR = (str(Path(__file__).parents[1] / "demos" / "equivocator.py"),)
 STEP_SECONDS = 90.0
 """No step waits longer."""
 INTERRUPTIONS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)

@@ -9,8 +9,8 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from stage import NotHeld, Screen
-from synthetic_records import Traffic, generate_records
+from harness.stage import NotHeld, Screen
+from harness.synthetic_records import Traffic, generate_records
 
 from ledger.codec import encode
 from ledger.errors import LedgerError

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from typing import Any
 
 import msgspec
-from ledger_vectors import GENESIS_MS, NODE_KEYS, SUBMIT_KEY, sample_genesis
 
 from consensus.election import founding_state
 from consensus.votes import Checkpoint, Link, digest_of
@@ -19,7 +18,7 @@ from ledger.readable_json import to_readable
 from ledger.state.agreements import Agreement, EncryptedMessage, Mailbox
 from ledger.state.decision import Decision, KeySignature, SignedDecision, decision_id_of
 from ledger.state.disputes import DisputeStep
-from ledger.state.erasures import DAY_MS, REQUEST, ErasureNote, ErasureNotes, make_erasure_note
+from ledger.state.erasures import REQUEST, ErasureNote, ErasureNotes, make_erasure_note
 from ledger.state.governance_payloads import (
     Approval,
     CandidateChange,
@@ -37,7 +36,9 @@ from ledger.state.protocol_versions import TransactionContext, apply_non_record_
 from ledger.state.state import State, state_changes, state_path
 from ledger.state.statements import StatementDigest
 from ledger.state_entries import Proposal, ProposalAction, RuleEffect, WrittenRule
+from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, make_transaction, tx_id_of
+from tests.vector_makers.ledger_vectors import GENESIS_MS, NODE_KEYS, SUBMIT_KEY, sample_genesis
 
 CHAIN_ID = chain_id_of(sample_genesis())
 HOUR_MS = 3_600_000
@@ -307,7 +308,7 @@ def refused_cases(wrong: Sequence[tuple[str, AnyPayload]]) -> list[dict[str, Any
             read_payload(KINDS[type(payload)], [encode(payload)], CHAIN_ID)
         except InvalidTransaction as error:
             where = error.where
-        except Exception as error:  # noqa: BLE001 - FieldError and BadSignature name a field as well
+        except Exception as error:
             where = getattr(error, "where", "")
         else:
             raise AssertionError(why)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from governance_vectors import CHAIN_ID, EDDA, HOUR_MS, AnyPayload, Steps, amendment, proposal, refused_cases
-from ledger_vectors import GENESIS_MS, NODE_KEYS, SUBMIT_KEY, secret_of
 from msgspec.structs import replace
 
 from ledger import partner_references as links
@@ -26,6 +24,17 @@ from ledgerd.settlement.documents.encrypted_messages import (
     make_message,
 )
 from ledgerd.settlement.documents.terms import PriceRow, price_list_digest
+from tests.vector_makers.governance_vectors import (
+    CHAIN_ID,
+    EDDA,
+    HOUR_MS,
+    AnyPayload,
+    Steps,
+    amendment,
+    proposal,
+    refused_cases,
+)
+from tests.vector_makers.ledger_vectors import GENESIS_MS, NODE_KEYS, SUBMIT_KEY, secret_of
 
 FIRST_DAY: Final = GENESIS_MS // 86_400_000
 MAILBOXES: Final = {name: PrivateKey.from_seed(f"mailbox {name}".encode()) for name in NODE_KEYS}

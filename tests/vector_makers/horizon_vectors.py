@@ -5,20 +5,14 @@ from __future__ import annotations
 from hashlib import sha256
 from typing import Any
 
-from ledger_vectors import GENESIS_MS, sample_genesis
-
 from consensus.election import founding_state
 from ledger.codec import encode
-from ledger.state.daily_record_digests import (
-    DAY_MINUTES,
-    DAY_MS,
-    add_counted_records,
-    drop_old_days,
-    earliest_setup_minute,
-)
+from ledger.state.daily_record_digests import DAY_MINUTES, add_counted_records, drop_old_days, earliest_setup_minute
 from ledger.state.record_index import Overlay
 from ledger.state.state import State, state_changes
 from ledger.state_entries import ProtocolEntry
+from ledger.time_units import DAY_MS
+from tests.vector_makers.ledger_vectors import GENESIS_MS, sample_genesis
 
 DAY = GENESIS_MS // DAY_MS
 BLOCKS: list[tuple[int, int, dict[int, list[int]], dict[int, int]]] = [

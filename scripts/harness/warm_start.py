@@ -25,7 +25,7 @@ from typing import IO, Any
 
 from typer.testing import CliRunner
 
-from tests.integration.wall_clock import follow_clock
+from harness.wall_clock import follow_clock
 
 ROOT = Path(__file__).parents[2]
 REQUEST_BYTES_MAX = 1 << 20
@@ -110,7 +110,7 @@ class Original:
 def original() -> Original:
     """Return the one of this process, begun when it is first asked for."""
     near, far = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    path = os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH", "")]))
+    path = os.pathsep.join(filter(None, [str(ROOT), str(ROOT / "scripts"), os.environ.get("PYTHONPATH", "")]))
     with far:
         command = [sys.executable, __file__, str(far.fileno())]
         process = subprocess.Popen(
@@ -227,7 +227,7 @@ def main() -> None:
     for name in IMPORTED_LATE:
         import_module(name)
     # It needs this module, so it cannot be imported above.
-    run_script = import_module("tests.integration.warm_script").run_script
+    run_script = import_module("harness.warm_script").run_script
     # Misses an argument, so it does nothing; but what reads arguments is there then.
     CliRunner().invoke(programs["ledgerd.cli.ledgerctl"].app, ["keygen"])
     signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -241,7 +241,7 @@ def main() -> None:
     if trusts_others and CLOCK not in os.environ:
         # Whom a process trusts is settled when it imports its HTTP client. A node, which alone has a clock, needs none.
         os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH", "")]))
-        os.execv(sys.executable, [sys.executable, "-m", name, *arguments])
+        os.execv(sys.executable, [sys.executable, "-m", name, *arguments])  # noqa: S606 - this interpreter
     if CLOCK in os.environ:
         follow_clock(os.environ[CLOCK])
     program = programs[name]

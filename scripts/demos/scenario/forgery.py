@@ -14,8 +14,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from harness.stage import NotHeld, held
 from msgspec.structs import replace
-from stage import NotHeld, held
 
 from consensus.voting_set_proof import VotingProof
 from ledger import merkle

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from governance_vectors import AnyPayload, Steps, amendment, proposal, refused_cases
-from ledger_vectors import GENESIS_MS, SUBMIT_KEY
-
 from ledger.number_entries import CallCapacity, InterconnectionPoint, WarningReason
 from ledger.state.decision import Decision
 from ledger.state.governance_payloads import Approval
 from ledger.state.numbering import NUMBER_VOTE_MS, AnnouncingChange, Grant, InterconnectionChange, WarningChange
 from ledger.state_entries import ProposalAction
+from tests.vector_makers.governance_vectors import AnyPayload, Steps, amendment, proposal, refused_cases
+from tests.vector_makers.ledger_vectors import GENESIS_MS, SUBMIT_KEY
 
 LONDON = InterconnectionPoint("lon-1", "sip:gw1.alba.example:5060;transport=tcp", "GB", CallCapacity.HUNDREDS)
 PARIS = InterconnectionPoint("par-1", "sips:[2001:db8::1]:5061", "", CallCapacity.TEN_THOUSANDS)

@@ -14,8 +14,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import IO, Any
 
-from tests.integration import warm_start
-from tests.integration.warm_start import PROGRAMS, Copy, Original
+from harness import warm_start
+from harness.warm_start import PROGRAMS, Copy, Original
 
 INTERRUPTIONS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 begin_anew = subprocess.Popen

@@ -9,7 +9,7 @@ import time
 from typing import Final
 from urllib.parse import urlsplit
 
-from day_documents import Document
+from demos.day.documents import Document
 
 PER_POST: Final = {"kamailio": 50, "freeswitch": 1, "asterisk-json": 20}
 """Kamailio empties its queue in batches, FreeSWITCH posts each call as it ends, Asterisk's file comes in pieces."""

@@ -21,13 +21,13 @@ from typing import Any, Final
 from urllib.parse import urlencode
 
 import msgspec
-from demo_settle import Carrier
+from harness.stage import NotHeld, Screen, held, start, until
 from siplab.border import Border, Heard
 from siplab.places import Place, own_addresses, places_for
 from siplab.sip import Caller, LabError, Message
 from siplab.transit import Transit
-from stage import NotHeld, Screen, held, start, until
 
+from demos.demo.settle import Carrier
 from ledgerd.cdr.partner_references import announcement_id
 from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 from ledgerd.setup.cluster import ClusterAgent, ClusterNode, add_agent, free_ports, make_cluster

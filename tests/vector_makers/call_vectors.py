@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from governance_vectors import CHAIN_ID
-from ledger_vectors import GENESIS_MS, NODE_KEYS, SUBMIT_KEY, secret_of
 from msgspec import convert
 from msgspec.structs import replace
 
@@ -21,6 +19,8 @@ from ledgerd.client.json_structs import protocol_values
 from p2p.call_messages import Notice
 from p2p.messages import encode_message
 from p2p.notices import notice_digest
+from tests.vector_makers.governance_vectors import CHAIN_ID
+from tests.vector_makers.ledger_vectors import GENESIS_MS, NODE_KEYS, SUBMIT_KEY, secret_of
 
 ONE, OTHER = (NODE_KEYS[name] for name in ("alba", "bora"))
 SEEDS: Final = {ONE.key_id: b"calls alba", OTHER.key_id: b"calls bora"}

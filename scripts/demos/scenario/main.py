@@ -18,19 +18,27 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(ROOT))
+ROOT = Path(__file__).resolve().parents[3]
+sys.path[:0] = [str(ROOT), str(ROOT / "scripts")]
 
 import msgspec  # noqa: E402
-from scenario_feed import LOOK_S, Feeder, FinalityWatch, OfficeWatch, wait_for  # noqa: E402
-from stage import Screen, final_height, held, play, start, uninterrupted  # noqa: E402
+from harness.stage import (  # noqa: E402
+    EQUIVOCATOR,
+    Screen,
+    final_height,
+    held,
+    play,
+    start,
+    uninterrupted,
+)
 
+from demos.scenario.feed import LOOK_S, Feeder, FinalityWatch, OfficeWatch, wait_for  # noqa: E402
 from ledger.crypto import PrivateKey  # noqa: E402
 from ledger.errors import LedgerError  # noqa: E402
 from ledgerd.runtime.keyfile import read_key, write_key  # noqa: E402
 from ledgerd.setup.cluster import Cluster, add_member_node, make_cluster  # noqa: E402
 from ledgerd.setup.founding import DEFAULT_PARAMETERS  # noqa: E402
-from ledgerd.setup.local_processes import EQUIVOCATOR, LocalNode, stop_all  # noqa: E402
+from ledgerd.setup.local_processes import LocalNode, stop_all  # noqa: E402
 
 FOUNDERS = ("alpha", "beta", "gamma", "delta")
 NEWCOMERS = ("epsilon", "zeta", "eta")
@@ -254,7 +262,7 @@ class Scenario:
 
     def judge(self) -> None:
         """Audit the chain, follow it, and forge it."""
-        from scenario_forgery import take_chain, try_forgeries
+        from demos.scenario.forgery import take_chain, try_forgeries
 
         self.screen.title("Whoever trusts no node")
         followed = ["alpha", "epsilon"]

@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
+from harness.stage import INTERRUPTIONS, STEP_SECONDS, NotHeld, Screen, held, start
 from siplab.border import ROUTING, Border
 from siplab.places import own_addresses
 from siplab.sip import LabError
-from stage import INTERRUPTIONS, STEP_SECONDS, NotHeld, Screen, held, start
 
 from ledgerd.runtime.keyfile import write_private
 from ledgerd.setup.cluster import Cluster, ClusterNode, free_ports, make_cluster

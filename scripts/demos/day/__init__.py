@@ -1,0 +1,1 @@
+"""``./scripts/day``: a carrier's day through an agent and four nodes that are killed at random."""

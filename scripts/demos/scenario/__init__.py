@@ -1,0 +1,1 @@
+"""``./scripts/scenario``: a network that grows, changes keys, and meets a dishonest producer."""
