@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from ledger.partner_references import DAY_MS
+from ledger.time_units import DAY_MS
 from ledgerd.agent.routing.trunks import Trunk, call_document
 from ledgerd.cdr.partner_references import ADDRESS_FIELD, CallPartners, PartnerReferences, parse_partners
 from ledgerd.cdr.platforms.parsed_calls import SourceCall

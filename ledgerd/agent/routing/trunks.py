@@ -16,7 +16,7 @@ from msgspec import Meta
 
 from ledgerd.cdr.joining import first_document
 from ledgerd.cdr.partner_references import ADDRESS_FIELD, INCOMING, OUTGOING, TRUNK_CHARACTERS_MAX
-from ledgerd.cdr.platforms.freeswitch_encodings import parse_json_or_xml_cdr
+from ledgerd.cdr.platforms.freeswitch.encodings import parse_json_or_xml_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 Direction = Literal["", "incoming", "outgoing"]
