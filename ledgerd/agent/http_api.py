@@ -85,6 +85,7 @@ class AgentHttpApi:
     """Handles the requests to an agent. A request that sends CDRs needs one of ``tokens``, with the role ``cdr``.
 
     Attributes:
+        metrics: the agent's metrics, without those of the process.
         answer_s: duration of posts, from the last byte received to the answer, in seconds.
     """
 
@@ -99,8 +100,9 @@ class AgentHttpApi:
         self._registry = CollectorRegistry()
         ProcessCollector(registry=self._registry)
         self.answer_s = Histogram(ANSWER_S)
-        self._registry.register(Metrics(agent, watches, self.answer_s))
-        self._pages = {b"/healthz": self.health, b"/metrics": self._metrics}
+        self.metrics = Metrics(agent, watches, self.answer_s)
+        self._registry.register(self.metrics)
+        self._pages = {b"/healthz": self.health, b"/metrics": self.metrics_page}
 
     def set_tokens(self, tokens: Sequence[KnownToken]) -> None:
         """Replace the accepted tokens."""
@@ -174,7 +176,8 @@ class AgentHttpApi:
             health["watches"] = {watch.name: _watch_status(watch.counters) for watch in self._watches}
         return Reply(200 if is_well else 503, msgspec.json.encode(health))
 
-    def _metrics(self) -> Reply:
+    def metrics_page(self) -> Reply:
+        """Return the reply to ``GET /metrics``."""
         return Reply(200, generate_latest(self._registry), b"text/plain; version=0.0.4; charset=utf-8")
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any, Literal
 
 import typer
 
@@ -39,6 +39,32 @@ def run(context: typer.Context, config: ConfigFile = None, _version: Version = F
     """
     if context.invoked_subcommand is None:
         sys.exit(_run(flags, config))
+
+
+@app.command()
+def serve(
+    home: Annotated[
+        Path | None, typer.Option(help="The carrier's directory. [default: LEDGERD_HOME, else ~/.ledgerd]")
+    ] = None,
+    log_level: Annotated[
+        Literal["debug", "info", "warning", "error"], typer.Option(envvar="LEDGERD_LOG_LEVEL", help="Lowest level to log.")
+    ] = "info",
+    log_format: Annotated[
+        Literal["auto", "text", "json"], typer.Option(envvar="LEDGERD_LOG_FORMAT", help="auto: text on a terminal.")
+    ] = "auto",
+) -> None:
+    """Run the node, agent and settlement of every chain in a carrier's directory."""
+    import_structlog()
+    from ledgerd.carrier.directory import Carrier
+    from ledgerd.carrier_service.main import run_service
+    from ledgerd.runtime.logs import set_up_logs
+
+    set_up_logs(log_level, log_format)
+    try:
+        sys.exit(run_service(Carrier.open(home)))
+    except LedgerError as error:
+        typer.echo(f"ledgerd: {error.sentence()}", err=True)
+        sys.exit(1)
 
 
 @app.command(

@@ -19,6 +19,7 @@ from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.http.messages import Head, KnownToken, Reply, TokenCheck, check_query
 from ledgerd.runtime.keyfile import Token
+from ledgerd.vault.vault import Vault
 from ledgerd.vault.call_destinations import find_destinations, find_parties, parse_query
 
 READING_ROLE: Final = "private"
@@ -28,6 +29,25 @@ PARTIES_PATH: Final = b"/v1/records/parties"
 _NO_PARTNERS: Final = PartnerReferences((), ())
 
 
+def _search(vault: Vault, profile: CarrierProfile, body: bytes) -> bytes:
+    # Imported late: it loads the whole API of a node.
+    from ledgerd.api.records.agent_vault_search import find_calls
+
+    return find_calls(vault, profile.region, body)
+
+
+def _find_destinations(vault: Vault, profile: CarrierProfile, body: bytes) -> bytes:
+    return msgspec.json.encode(find_destinations(vault, profile.linking or _NO_PARTNERS, parse_query(body)))
+
+
+QUERIES: Final[dict[bytes, Callable[[Vault, CarrierProfile, bytes], bytes]]] = {
+    FIND_PATH: _search,
+    CALLED_PATH: _find_destinations,
+    PARTIES_PATH: lambda vault, _profile, body: msgspec.json.encode(find_parties(vault, body)),
+}
+"""For each path, a function that returns the JSON response to a request's body. It blocks, and raises LedgerError."""
+
+
 class AgentHttpApiWithQueries(AgentHttpApi):
     """The HTTP endpoints of an agent, and those that search calls or return their destinations and numbers."""
 
@@ -35,14 +55,8 @@ class AgentHttpApiWithQueries(AgentHttpApi):
         self, agent: Agent, tokens: Sequence[Token], watches: Sequence[Watch], profile: CarrierProfile
     ) -> None:
         super().__init__(agent, tokens, watches)
-        self._vault, self._region = agent.vault, profile.region
-        self._linking = profile.linking or _NO_PARTNERS
+        self._vault, self._profile = agent.vault, profile
         self._reading_check = TokenCheck(tokens, READING_ROLE)
-        self._answers: dict[bytes, Callable[[bytes], bytes]] = {
-            FIND_PATH: self._search,
-            CALLED_PATH: self._find_destinations,
-            PARTIES_PATH: lambda body: msgspec.json.encode(find_parties(self._vault, body)),
-        }
 
     def set_tokens(self, tokens: Sequence[KnownToken]) -> None:
         """Replace the valid tokens."""
@@ -51,7 +65,7 @@ class AgentHttpApiWithQueries(AgentHttpApi):
 
     def check_head(self, head: Head) -> None:
         """Raise LedgerError if a request is refused because of its URL or headers."""
-        if head.method == "POST" and head.path in self._answers:
+        if head.method == "POST" and head.path in QUERIES:
             self._reading_check.check(head.headers.get(b"authorization", b""))
             check_query(head.query, ())
         else:
@@ -59,7 +73,7 @@ class AgentHttpApiWithQueries(AgentHttpApi):
 
     def handle(self, head: Head, body: bytes, answer: Callable[[Reply], None]) -> None:
         """Answer a request; searches run in a thread, so that proxies do not wait for them."""
-        look = self._answers.get(head.path)
+        look = QUERIES.get(head.path)
         if look is None:
             super().handle(head, body, answer)
             return
@@ -72,13 +86,4 @@ class AgentHttpApiWithQueries(AgentHttpApi):
             except Exception as error:  # noqa: BLE001 - the last line of defence; logged under an id
                 answer(internal_error_reply(error))
 
-        asyncio.get_running_loop().run_in_executor(None, look, bytes(body)).add_done_callback(send_result)
-
-    def _search(self, body: bytes) -> bytes:
-        # Imported late: it loads the whole API of a node.
-        from ledgerd.api.records.agent_vault_search import find_calls
-
-        return find_calls(self._vault, self._region, body)
-
-    def _find_destinations(self, body: bytes) -> bytes:
-        return msgspec.json.encode(find_destinations(self._vault, self._linking, parse_query(body)))
+        asyncio.get_running_loop().run_in_executor(None, look, self._vault, self._profile, bytes(body)).add_done_callback(send_result)

@@ -73,6 +73,7 @@ class Router(SpoolService):
 
     Attributes:
         table: the present trunks and destinations.
+        chains: stores calls in the spool of each running chain, by name.
         held: the calls that are held, and the counts of all.
     """
 
@@ -100,7 +101,7 @@ class Router(SpoolService):
 
     def set_routes(self, table: RoutingTable, chains: Mapping[str, AddDocuments]) -> None:
         """Route by ``table`` from now on, held calls too. chains: the running chains, by name."""
-        self.table, self._chains = table, chains
+        self.table, self.chains = table, chains
         # Without the carrier's own trunks: a sensitive call keeps a partner's address, but never a customer's.
         partners = tuple(each for each in table.references.partners if each.member_id != table.carrier)
         sensitive = replace(self._settings.sensitive, linking=CarrierReferences(partners, ()))
@@ -153,7 +154,7 @@ class Router(SpoolService):
 
     async def step(self) -> bool:
         """Route the next documents and held calls; return whether there was anything to do. Raises StoreError."""
-        result, chains = SortedCalls(self.table, self._settings.now_ms()), self._chains
+        result, chains = SortedCalls(self.table, self._settings.now_ms()), self.chains
         end, examined = await self._in_thread(partial(self._sort, result))
         is_busy = end != self._position or self._examine_after is not None or result.changes_parts
         if is_busy:

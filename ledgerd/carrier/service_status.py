@@ -1,0 +1,54 @@
+"""The response to ``GET /v1/chains``: the state of a carrier's service.
+
+Source: docs/service.md, "The API".
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+
+class ChainStatus(msgspec.Struct, kw_only=True):
+    """The state of one chain. The fields from ``sync`` on are set only while it is running."""
+
+    name: str
+    kind: str
+    """``private``, ``shared`` or ``own``."""
+    partners: list[str]
+    state: str
+    """``starting``, ``running``, ``failed`` or ``closed``."""
+    chain_id: str = ""
+    error: str = ""
+    settlement_error: str = ""
+    agreements: list[str] = []
+    """The partners with whom there is, or was, an agreement."""
+    sync: str = ""
+    peers: int = 0
+    final_height: int = 0
+    final_age_ms: int = 0
+    backlog: int = 0
+    dead_letters: int = 0
+
+
+class WaitingStatus(msgspec.Struct, frozen=True):
+    """The calls that wait for a partner."""
+
+    calls: int
+    oldest_age_ms: int
+    reason: str
+    """``no chain``, ``not running`` or ``no agreement``."""
+
+
+class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """The state of the service."""
+
+    member: str
+    version: str
+    chains: list[ChainStatus]
+    calls: dict[str, int]
+    """The number of routed calls in each state."""
+    waiting: dict[str, WaitingStatus]
+    without_trunks: list[str]
+    """The partners that get no calls, because no trunk is assigned to them."""
+    problems: list[str]
+    """Settings that are not in use because they are invalid."""

@@ -1,0 +1,287 @@
+"""Runs the node, agent and settlement of one chain, and starts them again after a failure.
+
+Source: docs/service.md, "When a chain fails".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final, Protocol
+
+import structlog
+from aiohttp import web
+
+from ledger.errors import LedgerError, StoreDamaged
+from ledger.genesis import Genesis
+from ledger.partner_references import ReferenceSecret
+from ledgerd.agent.agent import Agent
+from ledgerd.agent.routing.table import ChainReferences, RoutingTable
+from ledgerd.api.context import CONTEXT
+from ledgerd.carrier.directory import Chain
+from ledgerd.carrier_service.chain_settings import agent_settings, node_config, read_links, settlement_settings
+from ledgerd.cdr.partner_references import Partner
+from ledgerd.config.options import Address, AgentConfig, NodeConfig
+from ledgerd.http.client_limits import ClientLimits
+from ledgerd.http.connection_limits import PortLimits
+from ledgerd.node_service.node import Node
+from ledgerd.node_service.snapshot_start import Stopped
+from ledgerd.node_service.store_rebuild import can_rebuild, rebuild_store
+from ledgerd.programs.ledgerd import FOR_CLIENTS, STOP_SECONDS, RunningNode, running_node, serve_app
+from ledgerd.programs.settlement_service import SettlementControl, serve_settlement
+from ledgerd.runtime.keyfile import Token, make_private_directory, read_secret
+from ledgerd.runtime.logs import get_log
+from ledgerd.runtime.threads import run_in_thread
+from ledgerd.vault.vault import Vault
+
+RESTART_MIN_S: Final = 1.0
+RESTART_MAX_S: Final = 60.0
+POLL_S: Final = 1.0
+"""How often a running chain checks for new agreements, members and trunks."""
+
+
+class ChainHost(Protocol):
+    """What a chain needs from the service."""
+
+    api: Address
+    listen: Address
+    certificate: bytes
+    own_token: str
+    tokens_in_force: Sequence[Token]
+    trunks: RoutingTable
+    """The trunks of all partners, without destinations."""
+    routes_changed: asyncio.Event
+
+    @property
+    def local_url(self) -> str:
+        """The URL at which the service's own parts reach its API."""
+
+    async def wait_until_routed(self) -> None:
+        """Wait for the calls that are on their way to a chain's agent."""
+
+
+class ChainRunner:
+    """One chain of the service.
+
+    Attributes:
+        genesis: None until it has been read.
+        is_shared: whether the chain is a consortium's, or has come to have more than two members.
+        partners: the other members, as far as they are known.
+        error: why the chain is not running; empty while it runs or first starts.
+        settlement_error: why its settlement is not running.
+        running: the node and its agent; None while they are not running.
+        api: serves the requests to the chain's API; None while nothing does.
+        linking: the partners and agreements with which the agent builds records.
+    """
+
+    def __init__(self, chain: Chain, platform: AgentConfig, host: ChainHost) -> None:
+        self.chain, self.platform = chain, platform
+        self.genesis: Genesis | None = None
+        # Until its files can be read, a chain counts as the private one of the partner that it is named after.
+        self.is_shared, self.partners = False, frozenset({chain.name} - {chain.carrier.name})
+        self.error = self.settlement_error = ""
+        self.running: RunningNode | None = None
+        self.api: web.AppRunner | None = None
+        self.linking: ChainReferences | None = None
+        self.settlement = SettlementControl()
+        self.config: NodeConfig | None = None
+        self.stop = asyncio.Event()
+        self._host = host
+        self._is_declared_shared = False
+        self._url = f"{host.local_url}/chains/{chain.name}"
+        self._log = get_log("service").bind(chain=chain.name)
+        with contextlib.suppress(LedgerError):
+            self._read_files()
+
+    @property
+    def agent(self) -> Agent | None:
+        """The chain's agent, while it can take calls."""
+        return None if self.running is None or self.stop.is_set() else self.running.agent
+
+    @property
+    def agreements(self) -> list[str]:
+        """The partners with whom there is, or was, an agreement on this chain."""
+        return sorted({link.member_id for link in self.linking.links}) if self.linking is not None else []
+
+    def set_tokens(self) -> None:
+        """Give the chain's API the service's present tokens."""
+        if self.api is not None and CONTEXT in self.api.app:
+            self.api.app[CONTEXT].tokens.set_tokens(self._host.tokens_in_force)
+
+    async def run(self) -> None:
+        """Run the chain until ``stop`` is set."""
+        structlog.contextvars.bind_contextvars(chain=self.chain.name)
+        await self._keep_running(self._run_once, self.stop, self._report_failure)
+
+    async def _keep_running(
+        self, work: Callable[[], Awaitable[None]], stop: asyncio.Event, report: Callable[[Exception], None]
+    ) -> None:
+        """Repeat ``work`` until ``stop`` is set, with a growing pause after each failure."""
+        pause_s, clock = RESTART_MIN_S, asyncio.get_running_loop().time
+        while not stop.is_set():
+            began_s = clock()
+            try:
+                await work()
+            except Stopped:
+                return
+            except Exception as error:  # noqa: BLE001 - whatever ends one chain must not end the others
+                report(error)
+                pause_s = RESTART_MIN_S if clock() - began_s > RESTART_MAX_S else pause_s
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(pause_s):
+                        await stop.wait()
+                pause_s = min(2 * pause_s, RESTART_MAX_S)
+
+    def _report_failure(self, error: Exception) -> None:
+        self.error = _describe(error)
+        self._log.error("chain failed, restarting it", error=self.error, **_traceback_of(error))
+
+    def _report_settlement_failure(self, error: Exception) -> None:
+        self.settlement_error = _describe(error)
+        self._log.error("settlement failed, restarting it", error=self.settlement_error, **_traceback_of(error))
+
+    def _read_files(self) -> None:
+        self._is_declared_shared = self.chain.read_settings().shared
+        self.genesis = self.chain.read_genesis()
+        self._set_members([member.member_id for member in self.genesis.members])
+
+    def _set_members(self, members: Sequence[str]) -> None:
+        self.partners = frozenset(members) - {self.chain.carrier.name}
+        self.is_shared = self._is_declared_shared or len(self.partners) > 1
+
+    async def _run_once(self) -> None:
+        is_rebuild_off = self.config is not None and self.config.rebuild == "no"
+        self._read_files()
+        config = node_config(self.chain, self.platform)
+        self.config = config = replace(config, rebuild="no") if is_rebuild_off else config
+        try:
+            await self._run_node(config)
+        except StoreDamaged as damage:
+            if self.genesis is None or not can_rebuild(config, damage):
+                raise
+            self.error = "its store is damaged, and is being rebuilt from its peers"
+            if not await rebuild_store(config, self.genesis, damage, self._serve, self.stop):
+                # Not tried again as long as the damaged index works: the chain lacks a node during each attempt.
+                self.config = replace(config, rebuild="no")
+
+    async def _run_node(self, config: NodeConfig) -> None:
+        async with running_node(config, self.stop, serve=self._serve, start_agent=self._running_agent) as running:
+            assert running.agent is not None
+            assert running.node.driver.transport is not None
+            # The port still has the certificate that it started with, even if the file was replaced since.
+            running.node.driver.transport.certificate = self._host.certificate
+            ending = asyncio.Event()
+            settlement = asyncio.create_task(
+                self._keep_running(partial(self._run_settlement, ending), ending, self._report_settlement_failure)
+            )
+            self.running, self.error = running, ""
+            self._host.routes_changed.set()
+            self._log.info("chain started", partners=sorted(self.partners))
+            try:
+                await self._watch(running, running.agent)
+            finally:
+                self.running = None
+                self._host.routes_changed.set()
+                ending.set()
+                self.settlement.stop()
+                await settlement
+
+    async def _watch(self, running: RunningNode, agent: Agent) -> None:
+        """Keep the agent's partners up to date until the chain is to stop. Raises what has ended one of its parts."""
+        node, driver = running.node, running.node.start()
+        events = [asyncio.create_task(event.wait()) for event in (self.stop, agent.ended)]
+        ends: set[asyncio.Future[Any]] = {driver, running.index_damage, *events}
+        try:
+            while not (await asyncio.wait(ends, timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED))[0]:
+                before = self.linking
+                linking = self._read_linking(node, agent.profile.record_key)
+                if linking != before or before is None or linking.everyone is not before.everyone:
+                    await agent.set_partner_references(linking)
+                    # Only now may the router send calls that need them.
+                    self.linking = linking
+                    self._host.routes_changed.set()
+        finally:
+            for event in events:
+                event.cancel()
+        failure = running.index_damage.result() if running.index_damage.done() else node.driver.failure
+        failure = failure or agent.failure or (driver.exception() if driver.done() else None)  # type: ignore[assignment]
+        if failure is not None:
+            raise failure
+
+    def _read_linking(self, node: Node, secret: bytes) -> ChainReferences:
+        self._set_members(list(node.state.members))
+        everyone, links = self._host.trunks.references, read_links(self.chain, secret)
+        return ChainReferences(
+            _partners_among(everyone.partners, self.partners),
+            links,
+            self.is_shared and self.platform.links_on == "all",
+            everyone=everyone,
+            sole_partner="" if self.is_shared else next(iter(self.partners), ""),
+        )
+
+    @asynccontextmanager
+    async def _running_agent(self, node: Node, vault: Vault) -> AsyncIterator[Agent]:
+        self.linking = self._read_linking(node, read_secret(self.chain.member_secret))
+        settings = agent_settings(self.chain, self.platform, self.linking, url=self._url, token=self._host.own_token)
+        agent = Agent(replace(settings, collect=self._host.wait_until_routed), vault)
+        try:
+            agent.start()
+            yield agent
+        finally:
+            await agent.stop()
+
+    async def _run_settlement(self, ending: asyncio.Event) -> None:
+        self.settlement = control = SettlementControl()
+        if ending.is_set():
+            return
+
+        def serve() -> None:
+            structlog.contextvars.bind_contextvars(chain=self.chain.name)
+            make_private_directory(self.chain.settlement)
+            settings = settlement_settings(self.chain, url=self._url, token=self._host.own_token)
+            serve_settlement(settings, control)
+
+        try:
+            await run_in_thread(serve)
+        finally:
+            control.stop()
+
+    async def _serve(
+        self,
+        stack: AsyncExitStack,
+        app: web.Application,
+        address: Address,
+        option: str,
+        tls: ssl.SSLContext | None = None,
+        limits: PortLimits = FOR_CLIENTS,
+        clients: ClientLimits | None = None,
+    ) -> Address:
+        """Serve a node's API under the service's port. Peers reach the node through ``peer_port``."""
+        if option == "--listen":
+            return self._host.listen
+        if option != "--api":
+            return await serve_app(stack, app, address, option, tls, limits, clients)
+        runner = web.AppRunner(app, shutdown_timeout=STOP_SECONDS)
+        await runner.setup()
+        stack.push_async_callback(runner.cleanup)
+        self.api = runner
+        stack.callback(setattr, self, "api", None)
+        self.set_tokens()
+        return self._host.api
+
+
+def _partners_among(partners: Sequence[Partner], members: frozenset[str]) -> tuple[Partner, ...]:
+    return tuple(partner for partner in partners if partner.member_id in members)
+
+
+def _describe(error: Exception) -> str:
+    return error.sentence() if isinstance(error, LedgerError) else f"internal error: {type(error).__name__}"
+
+
+def _traceback_of(error: Exception) -> dict[str, Exception]:
+    return {} if isinstance(error, LedgerError) else {"exc_info": error}

@@ -1,0 +1,180 @@
+"""Derives the settings of each chain's node, agent and settlement from the carrier's directory.
+
+Source: docs/service.md, "Settings".
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from dataclasses import replace
+from decimal import Decimal
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal
+
+import msgspec
+
+from ledger.cdr import Leg, Service
+from ledger.errors import ConfigError
+from ledger.genesis import chain_id_of
+from ledger.partner_references import ReferenceSecret
+from ledger.state.rule_set_cache import RuleInputs
+from ledgerd.agent.agent import AgentSettings
+from ledgerd.agent.building.record_builder import genesis_rules
+from ledgerd.carrier.directory import Carrier, Chain, ChainKeys
+from ledgerd.cdr.builder import CarrierProfile
+from ledgerd.cdr.energy_profile import EnergyProfile
+from ledgerd.cdr.partner_references import PartnerReferences
+from ledgerd.cdr.sensitive_calls import parse_sensitive
+from ledgerd.config.energy_options import parse_energy_profile
+from ledgerd.config.option_values import convert_table
+from ledgerd.config.options import NO_ENDPOINT, OPTIONS, AgentConfig, NodeConfig, load_agent_config, load_config, read_toml
+from ledgerd.programs.ledger_agent import MIB, read_join_timeouts
+from ledgerd.programs.settlement_service import SettleSettings
+from ledgerd.remote import Client
+from ledgerd.remote.governance import TransactionSubmitter
+from ledgerd.runtime.spelling import suggest_name
+from ledgerd.settlement.ledger.settlement_client import SettlementClient
+from ledgerd.settlement.money import format_amount, parse_amount
+from ledgerd.settlement.service.alerts import read_webhook
+from ledgerd.vault.reference_secrets import read_reference_secrets
+
+SETTLEMENT_POLL_S: Final = 10.0
+"""How often settlement asks the node without cause. A final block wakes it at once."""
+_OWN_NODE_OPTIONS: Final = frozenset({
+    "genesis", "data", "key", "submit_key", "member_secret", "listen", "api", "endpoint", "peers", "await_admission",
+    "tokens", "tls_certificate", "tls_key", "agent_spool", "agent_listen", "settle_folder", "dev", "region", "energy",
+    "sensitive", "sources", "watch",
+})  # fmt: skip
+_OWN_AGENT_OPTIONS: Final = frozenset({
+    "listen", "spool", "nodes", "genesis", "member", "submit_key", "member_secret", "vault", "token_file", "ca_file",
+    "ingest_tokens", "links",
+})  # fmt: skip
+"""With ``_OWN_NODE_OPTIONS``, the options that the service sets itself."""
+
+
+class SettlementOptions(msgspec.Struct, frozen=True):
+    """The table ``[settlement]`` of ``carrier.toml``: options of ``ledger-settle run``."""
+
+    wait: Annotated[int, msgspec.Meta(ge=1, le=86_400)] = 300
+    alert_over: str = ""
+    webhook_file: str = ""
+    webhook_format: Literal["auto", "json", "slack", "teams", "google-chat", "mattermost"] = "auto"
+    balances: Literal["", "day", "month", "cycle"] = ""
+    tolerance: str = "0.00"
+
+
+def read_platform(carrier: Carrier) -> AgentConfig:
+    """Return how the platform is connected, from ``agent.toml`` and the environment. Raises ConfigError."""
+    file = carrier.agent_config if carrier.agent_config.exists() else None
+    if file is not None and (own := read_toml(file).keys() & _OWN_AGENT_OPTIONS):
+        raise ConfigError("the service sets this option itself", where=f"{file}: {min(own)}", hint="Remove it")
+    return replace(load_agent_config({}, os.environ, file), spool=carrier.spool)
+
+
+def node_options(options: Mapping[str, Any], file: Path) -> dict[str, Any]:
+    """Return a table ``[node]`` of ``file``. Raises ConfigError if it has an invalid option."""
+    for name, value in options.items():
+        where = f"{file}: node.{name}"
+        if name in _OWN_NODE_OPTIONS:
+            raise ConfigError("the service sets this option itself", where=where, hint="See docs/service.md, Settings")
+        if name not in OPTIONS:
+            raise ConfigError("unknown option", where=where, expected=suggest_name(name, OPTIONS))
+        try:
+            load_config({name: value}, {})
+        except ConfigError as error:
+            raise ConfigError(error.what, where=where, expected=error.expected, actual=error.actual) from None
+    return dict(options)
+
+
+def node_config(chain: Chain, platform: AgentConfig | None = None) -> NodeConfig:
+    """Return the configuration of a chain's node. Raises ConfigError."""
+    carrier, settings = chain.carrier, chain.read_settings()
+    platform = platform or read_platform(carrier)
+    options = node_options(carrier.settings.node, carrier.settings_file) | node_options(settings.node, chain.settings_file)
+    addresses = {"listen": carrier.settings.listen, "api": carrier.settings.api, "peers": settings.peers}
+    return replace(
+        load_config(options | addresses, {}),
+        genesis=chain.genesis_file,
+        data=chain.data,
+        key=chain.node_key,
+        submit_key=chain.submit_key,
+        member_secret=chain.member_secret,
+        await_admission=settings.await_admission,
+        endpoint=carrier.settings.endpoint or NO_ENDPOINT,
+        tls_certificate=carrier.tls_certificate,
+        tls_key=carrier.tls_key,
+        agent_spool=chain.spool,
+        settle_folder=chain.settlement,
+        region=platform.region,
+        energy=platform.energy,
+        sensitive=platform.sensitive,
+    )
+
+
+def read_links(chain: Chain, secret: bytes) -> tuple[ReferenceSecret, ...]:
+    """Return the secrets of a chain's agreements, which its settlement writes. Raises ConfigError, StoreDamaged."""
+    return tuple(read_reference_secrets(chain.links, secret))
+
+
+def agent_settings(
+    chain: Chain, platform: AgentConfig, linking: PartnerReferences | None, *, url: str, token: str
+) -> AgentSettings:
+    """Return the settings of a chain's agent, which delivers to the node at ``url``. Raises ConfigError."""
+    genesis, keys = chain.read_genesis(), ChainKeys.read(chain.path)
+    times = read_join_timeouts(platform.sources, platform.incomplete_call_timeout_s)
+
+    def energy_on(terms: RuleInputs) -> EnergyProfile | None:
+        return parse_energy_profile(platform.energy, carbon_basis=terms.carbon_basis, rules=terms.rules)
+
+    return AgentSettings(
+        spool=chain.spool,
+        nodes=(url,),
+        genesis=genesis,
+        member_id=chain.carrier.name,
+        submit_key=keys.submit,
+        profile=CarrierProfile(
+            keys.secret,
+            leg=Leg[platform.leg.upper()],
+            service=Service[platform.service.upper()],
+            region=platform.region,
+            energy=energy_on(genesis_rules(genesis).terms),
+            linking=linking,
+            sensitive=parse_sensitive(platform.sensitive, platform.region, linking),
+        ),
+        energy_on=energy_on,
+        vault=chain.data / "vault",
+        token=lambda: token,
+        reserve_bytes=platform.reserve_mib * MIB,
+        sources=platform.sources,
+        # The router has already waited for a call's documents, and passes them on together.
+        times=replace(times, wait_ms={name: min(wait_ms, 1) for name, wait_ms in times.wait_ms.items()}),
+    )
+
+
+def settlement_options(carrier: Carrier) -> SettlementOptions:
+    """Return the table ``[settlement]``. Raises ConfigError."""
+    return convert_table(carrier.settings.settlement, SettlementOptions, where=f"{carrier.settings_file}: settlement")
+
+
+def settlement_settings(chain: Chain, *, url: str, token: str) -> SettleSettings:
+    """Return the settings of a chain's settlement, which reads from the node at ``url``. Raises ConfigError."""
+    carrier, keys = chain.carrier, ChainKeys.read(chain.path)
+    options, where = settlement_options(carrier), f"{carrier.settings_file}: settlement"
+    signer = TransactionSubmitter(
+        [Client(url, token)], keys.submit, chain_id=chain_id_of(chain.read_genesis()), member_id=carrier.name
+    )
+    limit = options.alert_over and format_amount(parse_amount(options.alert_over, f"{where}.alert_over"))
+    hook = options.webhook_file and read_webhook(carrier.path / options.webhook_file, options.webhook_format)
+    return SettleSettings(
+        settlement=SettlementClient(signer, signer, chain.settlement, keys.secret),
+        folder=chain.settlement,
+        agents=[Client(f"{url}/agent", token)],
+        wait_ms=1000 * options.wait,
+        alert_over=Decimal(limit) if limit else None,
+        webhook=hook or None,
+        balances=options.balances or None,
+        tolerance=parse_amount(options.tolerance, f"{where}.tolerance"),
+        govern_key=carrier.govern_key,
+        look_s=SETTLEMENT_POLL_S,
+    )

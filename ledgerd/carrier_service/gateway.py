@@ -1,0 +1,178 @@
+"""The service's API port: its own routes, and each chain's API and agent under ``/chains/NAME``.
+
+Source: docs/service.md, "The API".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Collection
+from functools import partial
+from types import SimpleNamespace
+from typing import Annotated, Any, Final, cast
+
+import msgspec
+from aiohttp import hdrs, web
+from aiohttp.typedefs import Handler
+from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
+from yarl import URL
+
+from ledger.errors import ConfigError, FieldError
+from ledgerd.agent.agent import Agent
+from ledgerd.agent.http_api import AgentHttpApi
+from ledgerd.agent.routing.held_calls import UNASSIGNED
+from ledgerd.agent.routing.trunks import Trunk, trunks_in
+from ledgerd.carrier.trunks_file import write_trunks
+from ledgerd.carrier_service.chain_runner import ChainRunner
+from ledgerd.carrier_service.extensions import api_routes
+from ledgerd.carrier_service.service import SERVICE, CarrierService
+from ledgerd.carrier_service.status import collect_metrics, service_status
+from ledgerd.http.access import BODY_MEMORY, BodyMemory, host_check_middleware, read_body
+from ledgerd.http.errors import NotFound, ServiceDown, Unauthorized
+from ledgerd.http.json_responses import json_response, problem_middleware, raw_response
+from ledgerd.programs.agent_call_queries import QUERIES, READING_ROLE
+
+BODY_BYTES_MAX: Final = 1024 * 1024
+_OPEN_PATH: Final = re.compile(r"(?:/chains/[^/]+)?(?:/|/healthz|/explorer/.+)?")
+"""Matches the paths that need no token: the files of web pages, and health checks."""
+
+
+class _Assignment(msgspec.Struct, forbid_unknown_fields=True):
+    """The body of ``PUT /v1/trunks/PARTNER``."""
+
+    trunks: Annotated[list[Trunk], msgspec.Meta(max_length=1_000)]
+
+
+def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Application:
+    """Return the application of the API port. hosts: its names besides those of loopback. Raises ConfigError."""
+    app = web.Application(middlewares=[problem_middleware, host_check_middleware(hosts), _require_token])
+    app[SERVICE], app[BODY_MEMORY] = service, BodyMemory()
+    app.router.add_routes(
+        [
+            web.get("/v1/chains", get_chains),
+            web.get("/v1/trunks", get_trunks),
+            web.put("/v1/trunks/{partner}", put_trunks),
+            web.get("/healthz", get_health),
+            web.get("/metrics", get_metrics),
+            web.get("/chains/{chain}", _add_slash),
+            web.get("/chains/{chain}/agent/{page:healthz|metrics}", get_agent_page),
+            web.post("/chains/{chain}/agent/v1/records/{query}", post_agent_query),
+            web.route("*", "/chains/{chain}/{rest:.*}", forward_to_chain),
+            *api_routes(),
+        ]
+    )
+    return app
+
+
+@web.middleware
+async def _require_token(request: web.Request, handler: Handler) -> web.StreamResponse:
+    service = request.app[SERVICE]
+    is_open = request.method in {hdrs.METH_GET, hdrs.METH_HEAD} and _OPEN_PATH.fullmatch(request.rel_url.raw_path)
+    if service.carrier.settings.token_for_reading and not is_open and service.tokens.roles_of(request) is None:
+        raise Unauthorized("a token is required", where="Authorization", expected="Bearer TOKEN")
+    return await handler(request)
+
+
+async def get_chains(request: web.Request) -> web.Response:
+    """Return the state of the service and of each chain."""
+    return json_response(await service_status(request.app[SERVICE]))
+
+
+async def get_health(request: web.Request) -> web.Response:
+    """Return whether the service accepts CDRs. A chain that has failed does not make it unhealthy."""
+    router = request.app[SERVICE].router
+    status = "failed" if router.failure is not None else "ok" if router.has_room else "full"
+    return json_response({"status": status}, status=200 if status == "ok" else 503)
+
+
+async def get_metrics(request: web.Request) -> web.Response:
+    """Return the metrics of all chains."""
+    metrics = await collect_metrics(request.app[SERVICE])
+    body = await asyncio.to_thread(generate_latest, cast("Any", SimpleNamespace(collect=lambda: metrics)))
+    return web.Response(body=body, headers={hdrs.CONTENT_TYPE: CONTENT_TYPE_LATEST})
+
+
+async def get_trunks(request: web.Request) -> web.Response:
+    """Return the assigned trunks, those seen in recent calls, and how many calls are held."""
+    service = request.app[SERVICE]
+    service.tokens.require(request, "settle-read")
+    router = service.router
+    seen, counts, waiting = await asyncio.to_thread(
+        lambda: (router.seen_trunks(), router.held.counts(), router.held.waiting())
+    )
+    held = {UNASSIGNED: counts[UNASSIGNED], "waiting": {partner: each.calls for partner, each in waiting.items()}}
+    assigned = {partner: trunks_in(table) for partner, table in service.trunks.tables.items()}
+    return json_response({"assigned": assigned, "seen": seen, "held": held})
+
+
+async def put_trunks(request: web.Request) -> web.Response:
+    """Replace the trunks of a partner."""
+    service, partner = request.app[SERVICE], request.match_info["partner"]
+    service.tokens.require(request, "settle")
+    body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
+    try:
+        trunks = msgspec.json.decode(body, type=_Assignment).trunks
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise FieldError(f"invalid request: {error}", where="body") from None
+    known = {service.carrier.name, *service.trunks.tables, *(name for each in service.chain_facts() for name in each.partners)}
+    if partner not in known:
+        raise NotFound("no such partner", where="partner", expected=" | ".join(sorted(known)), actual=partner)
+    try:
+        await asyncio.to_thread(write_trunks, service.carrier, partner, trunks)
+        service.reload_trunks()
+    except ConfigError as error:
+        raise FieldError(
+            error.what, where=error.where, expected=error.expected, actual=error.actual, hint=error.hint
+        ) from None
+    return await get_trunks(request)
+
+
+async def _add_slash(request: web.Request) -> web.StreamResponse:
+    raise web.HTTPFound(f"{_runner_of(request).chain.name}/")
+
+
+async def forward_to_chain(request: web.Request) -> web.StreamResponse:
+    """Pass a request to a chain's API, without ``/chains/NAME`` in its path."""
+    runner, url = _runner_of(request), request.rel_url
+    if runner.api is None or runner.api.server is None:
+        raise _not_running(runner)
+    path = "/" + url.raw_path.split("/", 3)[3]
+    inner = request.clone(rel_url=URL.build(path=path, query_string=url.raw_query_string, encoded=True))
+    return await runner.api.server.request_handler(inner)
+
+
+async def get_agent_page(request: web.Request) -> web.Response:
+    """Return the health or the metrics of a chain's agent."""
+    api = AgentHttpApi(_agent_of(request), ())
+    reply = api.health() if request.match_info["page"] == "healthz" else api.metrics_page()
+    return web.Response(status=reply.status, body=reply.body, headers={hdrs.CONTENT_TYPE: reply.content_type.decode()})
+
+
+async def post_agent_query(request: web.Request) -> web.Response:
+    """Answer a query about the calls in a chain's vault."""
+    request.app[SERVICE].tokens.require(request, READING_ROLE)
+    agent, query = _agent_of(request), QUERIES.get(f"/v1/records/{request.match_info['query']}".encode())
+    if query is None:
+        raise web.HTTPNotFound
+    body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
+    return raw_response(await asyncio.to_thread(partial(query, agent.vault, agent.profile, body)))
+
+
+def _runner_of(request: web.Request) -> ChainRunner:
+    service, name = request.app[SERVICE], request.match_info["chain"]
+    runner = service.chains.get(name)
+    if runner is None:
+        raise NotFound("this chain is closed" if name in service.closed else "no such chain", where="chain", actual=name)
+    return runner
+
+
+def _agent_of(request: web.Request) -> Agent:
+    runner = _runner_of(request)
+    if runner.running is None or runner.running.agent is None:
+        raise _not_running(runner)
+    return runner.running.agent
+
+
+def _not_running(runner: ChainRunner) -> ServiceDown:
+    return ServiceDown("this chain is not running", where=runner.chain.name, hint="Retry in a few seconds")

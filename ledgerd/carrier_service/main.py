@@ -1,0 +1,96 @@
+"""Starts the service with its ports and signal handlers.
+
+Source: docs/service.md, "Start it".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import ssl
+import sys
+from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import Final
+
+from aiohttp import web
+
+from ledger.errors import ConfigError
+from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier_service.chain_settings import node_options, settlement_options
+from ledgerd.carrier_service.extensions import peer_routes
+from ledgerd.carrier_service.gateway import make_gateway
+from ledgerd.carrier_service.peer_port import PeerPort
+from ledgerd.carrier_service.service import CarrierService
+from ledgerd.config.options import load_config, parse_address
+from ledgerd.http.certificates import read_certificate
+from ledgerd.programs.ledgerd import FOR_PEERS, serve_app
+from ledgerd.runtime.c_modules import log_missing_modules
+from ledgerd.runtime.disk_usage import warn_world_readable
+from ledgerd.runtime.file_limit import raise_file_limit
+from ledgerd.runtime.logs import get_log
+from ledgerd.runtime.python_process import run_main
+from p2p.transport import PATH
+
+THREADS_MAX: Final = 256
+"""Threads for blocking work, started as needed. With the default of a few, one slow chain could occupy them all."""
+
+
+def run_service(carrier: Carrier) -> int:
+    """Run the service until SIGTERM or SIGINT; return the exit status. Raises LedgerError if it cannot start."""
+    os.umask(0o077)
+    raise_file_limit()
+    return run_main(_serve(carrier))
+
+
+async def _serve(carrier: Carrier) -> int:
+    log, stop, loop = get_log("service"), asyncio.Event(), asyncio.get_running_loop()
+    loop.set_default_executor(ThreadPoolExecutor(THREADS_MAX))
+    had_terminal = sys.stderr.isatty()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, stop.set)
+    # Files are reloaded without a signal, so SIGHUP only matters if the terminal was closed.
+    loop.add_signal_handler(signal.SIGHUP, lambda: stop.set() if had_terminal and not sys.stderr.isatty() else None)
+    async with running_service(carrier) as service:
+        log_missing_modules("ledgerd")
+        warn_world_readable([carrier.path])
+        log.info(
+            "ready",
+            api=service.local_url,
+            listen=f"wss://{service.listen}",
+            agent=f"http://{service.intake.listen}",
+            member=carrier.name,
+        )
+        if not service.intake.listen.is_loopback:
+            log.warning("CDRs come in unencrypted from other machines", listen=str(service.intake.listen))
+        sys.stdout.write(f"{service.local_url}/\n")
+        sys.stdout.flush()
+        await service.run(stop)
+        log.info("stopping", reason="signal")
+    return 0
+
+
+@asynccontextmanager
+async def running_service(carrier: Carrier) -> AsyncIterator[CarrierService]:
+    """Open the ports and the intake; the chains start with ``run``. Raises ConfigError or StoreError."""
+    settings, file = carrier.settings, carrier.settings_file
+    listen = parse_address(settings.listen, where=f"{file}: listen")
+    api = parse_address(settings.api, where=f"{file}: api")
+    hosts = load_config(node_options(settings.node, file), {}).allowed_hosts
+    settlement_options(carrier)
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    service = CarrierService(carrier)
+    certificate = read_certificate(carrier.tls_certificate, carrier.tls_key)
+    certificate.load_into(tls)
+    service.certificate = certificate.der
+    peers = web.Application()
+    peers.router.add_routes([web.get(PATH, PeerPort(service.transport_of).handle), *peer_routes(carrier)])
+    async with AsyncExitStack() as ports, AsyncExitStack() as stack:
+        stack.push_async_callback(service.close)
+        # The intake first: its lock tells a second service on this directory why it cannot start.
+        await service.start()
+        service.api = await serve_app(ports, make_gateway(service, (*hosts, api.host)), api, f"{file}: api")
+        service.listen = await serve_app(ports, peers, listen, f"{file}: listen", tls, FOR_PEERS)
+        yield service

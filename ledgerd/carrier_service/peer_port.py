@@ -1,0 +1,64 @@
+"""Accepts the peers of all chains on one port.
+
+A peer that dials sends its hello at once, and that names its chain. So the port reads the hello, and passes the
+connection to the node of that chain. The protocol is unchanged, and nothing is sent that names another chain.
+
+Source: docs/service.md, "Ports".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+
+import aiohttp
+from aiohttp import WSMessage, WSMsgType, web
+
+from ledger.errors import EncodingError, PeerError
+from p2p.connection import CloseReason, HandshakeLimiter, HandshakeReadBuffer, close, receive_frame
+from p2p.handshake import Side
+from p2p.messages import CloseCode, Hello, decode_message
+from p2p.transport import SOCKET_OPTIONS, Transport
+
+
+class _SocketWithHello(web.WebSocketResponse):
+    """A WebSocket whose first frame can be put back after it was read."""
+
+    hello: bytes | None = None
+
+    async def receive(self, timeout: float | None = None) -> WSMessage:  # noqa: ASYNC109 - aiohttp's signature
+        """Return the next message."""
+        if self.hello is None:
+            return await super().receive(timeout)
+        hello, self.hello = self.hello, None
+        return WSMessage(WSMsgType.BINARY, hello, None)
+
+
+class PeerPort:
+    """Passes each connection to the transport of the chain that the peer names."""
+
+    def __init__(self, transport_of: Callable[[bytes], Transport | None]) -> None:
+        """transport_of: returns the transport of the running chain with an id."""
+        self._transport_of = transport_of
+        self._handshakes = HandshakeLimiter()
+
+    async def handle(self, request: web.Request) -> web.StreamResponse:
+        """Serve a peer's connection until it ends."""
+        ws = _SocketWithHello(**SOCKET_OPTIONS)
+        await ws.prepare(request)
+        transport = None
+        with contextlib.suppress(TimeoutError, EncodingError, PeerError, OSError, aiohttp.ClientError):
+            async with self._handshakes.begin(Side.ACCEPTOR):
+                reader = HandshakeReadBuffer(ws)
+                ws.hello = await receive_frame(ws)
+            message = decode_message(ws.hello)
+            transport = self._transport_of(message.chain_id) if isinstance(message, Hello) else None
+            if transport is not None:
+                reader.release()
+        if transport is None:
+            ws.hello = None
+            await close(ws, CloseReason("this chain is not running here", CloseCode.HANDSHAKE))
+        else:
+            await transport.accept(request, ws)
+        return ws

@@ -1,0 +1,256 @@
+"""The service: keeps the running chains, the intake and the routes in step with the carrier's directory.
+
+Source: docs/service.md.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Iterator, Sequence
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from aiohttp import web
+
+from ledger.errors import ConfigError, LedgerError
+from ledgerd.agent.routing.router import Router
+from ledgerd.agent.routing.table import RoutingTable
+from ledgerd.agent.routing.trunks import table_of, trunks_in
+from ledgerd.carrier.directory import Carrier, Chain, ChainKeys, ChainSettings
+from ledgerd.carrier.trunks_file import read_trunks
+from ledgerd.carrier_service.chain_runner import ChainRunner
+from ledgerd.carrier_service.chain_settings import read_platform
+from ledgerd.carrier_service.destinations import ChainFacts, destinations_of
+from ledgerd.carrier_service.platform import RunningIntake, running_intake
+from ledgerd.cdr.partner_references import parse_partners
+from ledgerd.config.options import Address, AgentConfig
+from ledgerd.http.access import Tokens
+from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.keyfile import Token, new_token, read_tokens
+from ledgerd.runtime.logs import get_log
+from ledgerd.setup.founding import Founder, make_genesis
+from p2p.transport import Transport
+
+POLL_S: Final = 1.0
+"""How often the directory is checked for changes."""
+
+
+class _Started(NamedTuple):
+    """The task of a chain, and the contents of its ``chain.toml`` when it was started."""
+
+    task: asyncio.Task[None]
+    settings: bytes
+
+
+class CarrierService:
+    """The chains and the intake of a carrier. Set ``api``, ``listen`` and ``certificate`` before ``run``.
+
+    Attributes:
+        chains: the open chains, by name.
+        closed: the closed chains, by name.
+        tokens: the tokens in ``tokens.json``, and that of the service's own agents and settlement.
+        trunks: the trunks of all partners.
+        problems: by file, why its latest contents are not in use.
+    """
+
+    api: Address
+    listen: Address
+    certificate: bytes
+    """The TLS certificate (DER) of ``listen``."""
+    intake: RunningIntake
+
+    def __init__(self, carrier: Carrier) -> None:
+        """Read the directory. Raises ConfigError."""
+        self.carrier = carrier
+        self.chains: dict[str, ChainRunner] = {}
+        self.closed: dict[str, ChainFacts] = {}
+        self.problems: dict[Path, str] = {}
+        self.routes_changed = asyncio.Event()
+        self.own_token, self._own_entry = new_token("service", ["transactions", "private"])
+        self._contents = self._read_files()
+        self.tokens_in_force: Sequence[Token] = [*read_tokens(carrier.tokens), self._own_entry]
+        self.tokens = Tokens(self.tokens_in_force, now_ms)
+        self.platform = read_platform(carrier)
+        self.trunks = self._read_trunks(self.platform)
+        self._started: dict[str, _Started] = {}
+        self._intake_stack = AsyncExitStack()
+        self._log = get_log("service")
+
+    @property
+    def router(self) -> Router:
+        """The router, which is replaced when ``agent.toml`` changes."""
+        return self.intake.router
+
+    @property
+    def local_url(self) -> str:
+        """The URL at which the service's own parts reach its API."""
+        return f"{self.carrier.api_url.rpartition(':')[0]}:{self.api.port}"
+
+    async def wait_until_routed(self) -> None:
+        """Wait for the calls that are on their way to a chain's agent."""
+        await self.router.wait_until_routed()
+
+    def transport_of(self, chain_id: bytes) -> Transport | None:
+        """Return the transport of the running chain with an id."""
+        nodes = (runner.running.node for runner in self.chains.values() if runner.running is not None)
+        return next((node.driver.transport for node in nodes if node.chain_id == chain_id), None)
+
+    def chain_facts(self) -> Iterator[ChainFacts]:
+        """Yield the facts about each chain, closed ones included."""
+        yield from self.closed.values()
+        for runner in self.chains.values():
+            is_current = runner.linking is not None and runner.linking.everyone is self.trunks.references
+            yield _facts_of(runner)._replace(is_ready=is_current and runner.agent is not None)
+
+    async def start(self) -> None:
+        """Start the intake. Raises ConfigError or StoreError."""
+        if self.carrier.settings.other_calls == self.carrier.name:
+            _found_own_chain(self.carrier)
+        await self._open_intake(self.platform)
+
+    async def run(self, stop: asyncio.Event) -> None:
+        """Follow the directory until ``stop`` is set. Raises what has ended the router."""
+        while not stop.is_set():
+            self.routes_changed.clear()
+            if self.router.failure is not None:
+                raise self.router.failure
+            await self._apply_files()
+            self._start_and_stop_chains()
+            self._update_routes()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(POLL_S):
+                    await self.routes_changed.wait()
+
+    async def close(self) -> None:
+        """Accept no more CDRs, and then stop all chains."""
+        await self._intake_stack.aclose()
+        for runner in self.chains.values():
+            runner.stop.set()
+        await asyncio.gather(*(started.task for started in self._started.values()))
+
+    def reload_trunks(self) -> None:
+        """Read the trunks again. Raises ConfigError."""
+        trunks = self._read_trunks(self.platform)
+        if trunks != self.trunks:
+            self.trunks = trunks
+            self._update_routes()
+
+    def _read_trunks(self, platform: AgentConfig) -> RoutingTable:
+        parse_partners(platform.partners)
+        trunks = read_trunks(self.carrier)
+        for partner, table in platform.partners.items():
+            trunks[partner] = [*trunks.get(partner, []), *trunks_in(table)]
+        tables = {partner: table_of(own) for partner, own in trunks.items()}
+        return RoutingTable(self.carrier.name, tables, keeps_other_calls=bool(self.carrier.settings.other_calls))
+
+    def _read_files(self) -> dict[Path, bytes]:
+        carrier = self.carrier
+        return {file: _contents_of(file) for file in (carrier.tokens, carrier.agent_config, carrier.trunks)}
+
+    async def _apply_files(self) -> None:
+        """Apply the files that have changed. If one is invalid, its earlier contents stay in use."""
+        before, self._contents = self._contents, self._read_files()
+        for file in [file for file, contents in self._contents.items() if contents != before[file]]:
+            try:
+                if file == self.carrier.tokens:
+                    self._reload_tokens()
+                elif file == self.carrier.trunks:
+                    self.reload_trunks()
+                else:
+                    await self._reload_platform()
+            except LedgerError as error:
+                self.problems[file] = error.sentence()
+                self._log.warning("file reload failed, keeping previous contents", what=file.name, error=error.sentence())
+            else:
+                self.problems.pop(file, None)
+                self._log.info("file reloaded", what=file.name, file=str(file))
+
+    def _reload_tokens(self) -> None:
+        self.tokens_in_force = [*read_tokens(self.carrier.tokens), self._own_entry]
+        self.tokens.set_tokens(self.tokens_in_force)
+        self.intake.api.set_tokens(self.tokens_in_force)
+        for runner in self.chains.values():
+            runner.set_tokens()
+
+    async def _reload_platform(self) -> None:
+        """Restart the intake with the new ``agent.toml``. The chains follow, unless only its sources have changed."""
+        fresh = read_platform(self.carrier)
+        trunks = self._read_trunks(fresh)
+        await self._intake_stack.aclose()
+        try:
+            await self._open_intake(fresh)
+        except LedgerError:
+            await self._open_intake(self.platform)
+            raise
+        self.platform, self.trunks = fresh, trunks
+
+    async def _open_intake(self, platform: AgentConfig) -> None:
+        intake = running_intake(self.carrier, platform, self.trunks, self.tokens_in_force)
+        self.intake = await self._intake_stack.enter_async_context(intake)
+
+    def _start_and_stop_chains(self) -> None:
+        chains = self.carrier.chains()
+        wanted = {chain.name: chain for chain in chains if not chain.is_closed}
+        self.closed = {
+            chain.name: self.closed.get(chain.name) or self._closed_facts(chain)
+            for chain in chains
+            if chain.name not in wanted
+        }
+        for name, (task, settings) in list(self._started.items()):
+            runner = self.chains[name]
+            if task.done():
+                del self._started[name], self.chains[name]
+            elif (
+                name not in wanted
+                or settings != _contents_of(runner.chain.settings_file)
+                or _for_chains(runner.platform) != _for_chains(self.platform)
+            ):
+                runner.stop.set()
+        for name in sorted(wanted.keys() - self.chains.keys()):
+            settings = _contents_of(wanted[name].settings_file)
+            self.chains[name] = runner = ChainRunner(wanted[name], self.platform, self)
+            self._started[name] = _Started(asyncio.create_task(runner.run(), name=f"chain {name}"), settings)
+            self._started[name].task.add_done_callback(lambda _: self.routes_changed.set())
+
+    def _closed_facts(self, chain: Chain) -> ChainFacts:
+        return _facts_of(ChainRunner(chain, self.platform, self))._replace(is_closed=True)
+
+    def _update_routes(self) -> None:
+        facts = [each for each in self.chain_facts() if each.is_closed or each.name not in self.closed]
+        destinations = destinations_of(facts, self.carrier.name, self.carrier.settings.other_calls)
+        agents = {name: runner.agent.add_documents for name, runner in self.chains.items() if runner.agent is not None}
+        present = self.router.table
+        if (present.tables, present.destinations, self.router.chains) != (self.trunks.tables, destinations, agents):
+            self.router.set_routes(replace(self.trunks, destinations=destinations), agents)
+
+
+SERVICE: Final = web.AppKey("service", CarrierService)
+
+
+def _facts_of(runner: ChainRunner) -> ChainFacts:
+    founded_ms = runner.genesis.genesis_time_ms if runner.genesis is not None else 0
+    return ChainFacts(runner.chain.name, runner.is_shared, runner.partners, founded_ms, runner.agreements)
+
+
+def _for_chains(platform: AgentConfig) -> AgentConfig:
+    """Return the platform's settings without those that only the intake uses."""
+    return replace(platform, watch={}, partners={})
+
+
+def _contents_of(file: Path) -> bytes:
+    try:
+        return file.read_bytes()
+    except OSError:
+        return b""
+
+
+def _found_own_chain(carrier: Carrier) -> None:
+    """Create the chain that has only this carrier, unless it exists. Raises ConfigError."""
+    if Chain(carrier, carrier.name).path.exists():
+        return
+    keys = ChainKeys.generate()
+    founder = Founder(carrier.name, 100, keys.node.public_key, keys.submit.public_key, carrier.read_govern_public_key(), "")
+    carrier.add_chain(carrier.name, make_genesis(carrier.name, [founder], genesis_time_ms=now_ms()), keys, ChainSettings())

@@ -1,0 +1,137 @@
+"""The state of the service and its chains, for the API, the doctor and Prometheus.
+
+Source: docs/service.md, "The API".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Iterator
+
+from prometheus_client import ProcessCollector
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from ledger.errors import LedgerError
+from ledger.genesis import chain_id_of
+from ledgerd.agent.http_api import Metrics as AgentMetrics
+from ledgerd.agent.routing.held_calls import AMBIGUOUS
+from ledgerd.api.context import CONTEXT
+from ledgerd.carrier.service_status import ChainStatus, ServiceStatus, WaitingStatus
+from ledgerd.carrier_service.chain_runner import ChainRunner
+from ledgerd.carrier_service.destinations import chain_of_each_partner, takes_other_calls
+from ledgerd.carrier_service.service import CarrierService
+from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.program_version import program_version
+
+
+async def service_status(service: CarrierService) -> ServiceStatus:
+    """Return the state of the service. Raises StoreError."""
+    held, carrier, facts = service.router.held, service.carrier, list(service.chain_facts())
+    counts, waiting = await asyncio.to_thread(lambda: (held.counts(), held.waiting()))
+    chains = [_chain_status(runner) for runner in service.chains.values() if runner.chain.name not in service.closed]
+    chains += [
+        ChainStatus(name=name, kind=_kind(each.is_shared, each.partners), partners=sorted(each.partners), state="closed")
+        for name, each in service.closed.items()
+    ]
+    chosen, problems = chain_of_each_partner(facts), list(service.problems.values())
+    if other_calls := carrier.settings.other_calls:
+        own = next((each for each in facts if each.name == other_calls and takes_other_calls(each)), None)
+        if own is None:
+            problems.append(f"{carrier.settings_file}: other_calls must be {carrier.name} or an open shared chain")
+        else:
+            chosen[carrier.name] = own
+
+    def reason_of(partner: str) -> str:
+        chain = chosen.get(partner)
+        if chain is None:
+            return "no chain"
+        return "no agreement" if chain.is_ready and partner not in {*chain.agreements, carrier.name} else "not running"
+
+    return ServiceStatus(
+        member=carrier.name,
+        version=program_version(),
+        chains=sorted(chains, key=lambda chain: chain.name),
+        calls=counts,
+        waiting={
+            partner: WaitingStatus(calls, max(0, now_ms() - oldest_end_ms), reason_of(partner))
+            for partner, (calls, oldest_end_ms) in sorted(waiting.items())
+        },
+        without_trunks=sorted(
+            name
+            for name, chain in chosen.items()
+            if name not in {*service.trunks.tables, carrier.name} and (not chain.is_shared or name in chain.agreements)
+        ),
+        problems=problems,
+    )
+
+
+def _kind(is_shared: bool, partners: Iterable[str]) -> str:
+    return "shared" if is_shared else "private" if partners else "own"
+
+
+def _chain_status(runner: ChainRunner) -> ChainStatus:
+    running = runner.running
+    status = ChainStatus(
+        name=runner.chain.name,
+        kind=_kind(runner.is_shared, runner.partners),
+        partners=sorted(runner.partners),
+        state="running" if running is not None else "failed" if runner.error else "starting",
+        chain_id=chain_id_of(runner.genesis).hex() if runner.genesis is not None else "",
+        error=runner.error,
+        settlement_error=runner.settlement_error if runner.settlement.metrics is None else "",
+        agreements=runner.agreements,
+    )
+    if running is not None and running.agent is not None:
+        node = running.node.status()
+        status.sync, status.peers = node.sync.state, node.peers
+        status.final_height, status.final_age_ms = node.final.height, node.final_age_ms
+        status.backlog, status.dead_letters = running.agent.backlog, running.agent.dead_letter_count
+    return status
+
+
+async def collect_metrics(service: CarrierService) -> list[Metric]:
+    """Return the metrics of the process, the router, and each chain's parts with the label ``chain``."""
+    families: dict[str, Metric] = {}
+
+    def add(metrics: Iterable[Metric], **labels: str) -> None:
+        for metric in metrics:
+            family = families.setdefault(metric.name, Metric(metric.name, metric.documentation, metric.type))
+            family.samples += [sample._replace(labels=sample.labels | labels) for sample in metric.samples]
+
+    add(ProcessCollector(registry=None).collect())
+    add(_service_metrics(await service_status(service)))
+    add(service.intake.api.metrics.collect())
+    for name, runner in list(service.chains.items()):
+        if runner.api is not None and CONTEXT in runner.api.app:
+            own = runner.api.app[CONTEXT].metrics.registry.collect()
+            add((metric for metric in own if metric.name.startswith("ledger")), chain=name)
+        if runner.agent is not None:
+            add(AgentMetrics(runner.agent).collect(), chain=name)
+        add(await asyncio.to_thread(_settlement_metrics, runner), chain=name)
+    return list(families.values())
+
+
+def _settlement_metrics(runner: ChainRunner) -> list[Metric]:
+    collector = runner.settlement.metrics
+    try:
+        return [] if collector is None else list(collector.collect())
+    except LedgerError:
+        # Settlement is stopping, which ledgerd_service_chain_up shows.
+        return []
+
+
+def _service_metrics(status: ServiceStatus) -> Iterator[Metric]:
+    up = GaugeMetricFamily("ledgerd_service_chain_up", "1 while all parts of an open chain run.", labels=["chain"])
+    for chain in status.chains:
+        if chain.state != "closed":
+            up.add_metric([chain.name], int(chain.state == "running" and not chain.settlement_error))
+    calls = GaugeMetricFamily("ledgerd_service_calls", "Routed calls, by state.", labels=["state"])
+    for state, count in status.calls.items():
+        if state != AMBIGUOUS:
+            calls.add_metric([state], count)
+    age = GaugeMetricFamily(
+        "ledgerd_service_waiting_age_seconds", "Age of the oldest call that waits for a partner.", labels=["partner"]
+    )
+    for partner, waiting in status.waiting.items():
+        age.add_metric([partner], waiting.oldest_age_ms / 1000)
+    yield from (up, calls, age)
