@@ -2,7 +2,7 @@
 
 Nodes and audits use the same functions. ``ledger.state.transition`` checks the transactions.
 
-Source: docs/consensus.md, "Blocks".
+Source: docs/spec/consensus.md, "Blocks".
 """
 
 from __future__ import annotations

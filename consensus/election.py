@@ -2,7 +2,7 @@
 
 The results depend only on the blocks of a branch, so all nodes that follow it agree on them.
 
-Source: docs/consensus.md, "Elections".
+Source: docs/spec/consensus.md, "Elections".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A state machine without I/O and without a clock. Time is an argument, and ``take_ready`` returns first what has to be
 written, then what has to be sent. The same class runs in a node and in the simulator.
 
-Source: docs/consensus.md.
+Source: docs/spec/consensus.md.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ LATEST_SEAL = 2, 3
 """Latest time in a slot to seal a block, as a fraction of the slot: two thirds.
 
 The rest of the slot is for sending the block to the next producer, which takes at most a quarter of a slot; see
-docs/consensus.md, "Slot length and distance".
+docs/spec/consensus.md, "Slot length and distance".
 """
 STALL_SLOTS = 20
 """The chain is stalled if nothing has become final for this many slots, although a transaction could have."""

@@ -3,7 +3,7 @@
 The voting sets that must sign a block are in the state of its parent: the current set and, while a change is pending,
 the new one as well.
 
-Source: docs/consensus.md, "Slots", "Elections" and "Changing the voting set".
+Source: docs/spec/consensus.md, "Slots", "Elections" and "Changing the voting set".
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ and no lower source (rules V1 and V2). Two votes that break these rules are the 
 never contradict each other. So a new vote is compared with only two of them: the one with the next lower target, and
 the one with the same or the next higher target.
 
-Source: docs/consensus.md, "Faults and evidence".
+Source: docs/spec/consensus.md, "Faults and evidence".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The blocks that a node knows on all branches, and the keys, voting sets and transactions on them.
 
-Source: docs/protocol.md, "Transaction".
+Source: docs/spec/protocol.md, "Transaction".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Puts pending transactions into new blocks, and drops those that no block can contain.
 
-Source: docs/consensus.md, "Pending transactions".
+Source: docs/spec/consensus.md, "Pending transactions".
 """
 
 from __future__ import annotations

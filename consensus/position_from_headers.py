@@ -4,7 +4,7 @@ Each header has the hashes of the header before it and of its certificate. So he
 genuine, whoever sent them. A few are enough to find out which blocks can still get a certificate, and whose votes count
 for them.
 
-Source: docs/protocol.md, "Snapshots".
+Source: docs/spec/protocol.md, "Snapshots".
 """
 
 from __future__ import annotations

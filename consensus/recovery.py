@@ -1,6 +1,6 @@
 """Stores the data that a node needs about the latest final block, and restores them after a restart.
 
-Source: docs/protocol.md, "Storage".
+Source: docs/spec/protocol.md, "Storage".
 """
 
 from __future__ import annotations

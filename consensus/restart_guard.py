@@ -9,7 +9,7 @@ that contradicts an earlier one. So a key may vote only when
 
 This module uses no clock, disk or network.
 
-Source: docs/consensus.md, "After a start"; docs/adr/0008-silence-after-a-lost-vote-record.md.
+Source: docs/spec/consensus.md, "After a start"; docs/adr/0008-silence-after-a-lost-vote-record.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The rows that the engine keeps in the store: their keys, their contents, and how they are read.
 
-Source: docs/protocol.md, "Storage".
+Source: docs/spec/protocol.md, "Storage".
 """
 
 from __future__ import annotations

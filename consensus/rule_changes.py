@@ -4,7 +4,7 @@ A decision takes effect in a block of its own. Any producer may seal that block 
 the programs of the producer and of a quorum support the new rules. Nodes report which decisions they support. A false
 report endangers nothing, because every block needs the votes of a quorum.
 
-Source: docs/consensus.md, "Changing the rules".
+Source: docs/spec/consensus.md, "Changing the rules".
 """
 
 from __future__ import annotations

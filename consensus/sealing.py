@@ -1,6 +1,6 @@
 """Decides when a producer seals an empty block, and makes the block.
 
-Source: docs/consensus.md, "When a block is sealed".
+Source: docs/spec/consensus.md, "When a block is sealed".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Decides which keys of this node may sign now, and remembers what all keys have signed, to report it to peers.
 
-Source: docs/consensus.md, "After a start".
+Source: docs/spec/consensus.md, "After a start".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ The genesis file proves the voting sets, the latest voting set proves the final 
 proves everything else. So a node that joins by a snapshot trusts only the genesis file. Until the last write, the store
 is marked as incomplete, so that no node starts from a part of a snapshot.
 
-Source: docs/protocol.md, "Snapshots".
+Source: docs/spec/protocol.md, "Snapshots".
 """
 
 from __future__ import annotations

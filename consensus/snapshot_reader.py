@@ -2,7 +2,7 @@
 
 The receiver can verify all of it against one final header, see ``consensus.snapshot``.
 
-Source: docs/protocol.md, "Snapshots".
+Source: docs/spec/protocol.md, "Snapshots".
 """
 
 from __future__ import annotations

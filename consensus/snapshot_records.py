@@ -4,7 +4,7 @@ The state has a digest of each day's record keys, computed block by block. But t
 day can be verified only when all its rows are on disk. A verified day is kept even if the transfer of the snapshot
 fails: the next transfer continues after it.
 
-Source: docs/protocol.md, "Counted days".
+Source: docs/spec/protocol.md, "Counted days".
 """
 
 from __future__ import annotations

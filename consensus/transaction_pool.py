@@ -1,6 +1,6 @@
 """Holds pending transactions, which are checked and on disk but not final, and limits each member's share of them.
 
-Source: docs/protocol.md, "Transaction".
+Source: docs/spec/protocol.md, "Transaction".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The tree of blocks above the final one, the choice of the branch to follow, and blocks whose parents are missing.
 
-Source: docs/consensus.md, "Votes, certificates, finality".
+Source: docs/spec/consensus.md, "Votes, certificates, finality".
 """
 
 from __future__ import annotations

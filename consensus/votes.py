@@ -4,7 +4,7 @@ A vote is for one block, the target. It also names a source: the highest earlier
 carries a certificate. So all votes for a target name the same source; the two blocks are called a link. Genesis is
 *justified*, and so is every block that has a certificate and a justified source.
 
-Source: docs/consensus.md, "Quorum" and "Votes, certificates, finality".
+Source: docs/spec/consensus.md, "Quorum" and "Votes, certificates, finality".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ The state after a final block shows the current voting set and, while a change i
 that made the block final has the votes of a quorum of the current set. So a client that trusts the current set can
 verify the next one.
 
-Source: docs/consensus.md, "Changing the voting set".
+Source: docs/spec/consensus.md, "Changing the voting set".
 """
 
 from __future__ import annotations

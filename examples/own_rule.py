@@ -3,7 +3,7 @@
     python examples/own_rule.py
 
 `ledgerctl rule try` checks the calls of a chain with a rule, and `ledgerctl rule propose` has the members decide on it:
-see docs/members.md, "Write a rule".
+see docs/operate/members.md, "Write a rule".
 """
 
 from ledger.cdr import CallRecord, Leg, ReleasedBy, Service

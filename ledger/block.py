@@ -1,6 +1,6 @@
 """Blocks: each has a header, a body that names transactions, and maybe a certificate for an earlier block.
 
-Source: docs/protocol.md, "Block".
+Source: docs/spec/protocol.md, "Block".
 """
 
 from __future__ import annotations

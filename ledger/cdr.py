@@ -6,7 +6,7 @@ hashes instead: with one the carrier can prove private fields, by the other it r
 Quantities are integers with the unit last in the name; times are UTC milliseconds since 1970. Names follow
 RFC 3261 (SIP), RFC 3611 (voice metrics), ITU-T Q.850 (causes), G.107 and P.800.1 (quality).
 
-Source: docs/protocol.md, "Call record".
+Source: docs/spec/protocol.md, "Call record".
 """
 
 from __future__ import annotations

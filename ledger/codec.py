@@ -4,7 +4,7 @@ Everything that is hashed, signed, stored or sent is a fixed array of integers, 
 and arrays of those. Decoding checks types and bounds, encodes again and compares: if a value had two encodings, nodes
 could disagree about its hash.
 
-Source: docs/protocol.md, "Encoding".
+Source: docs/spec/protocol.md, "Encoding".
 """
 
 from __future__ import annotations

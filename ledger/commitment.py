@@ -4,7 +4,7 @@ Each field is a leaf of a Merkle tree and has its own 32-byte random salt. So a 
 showing the callee, and erase one of them without losing the proof of the other. A plain hash of a phone number would
 protect nothing: all numbers of a numbering plan can be hashed in minutes.
 
-Source: docs/protocol.md, "Private part".
+Source: docs/spec/protocol.md, "Private part".
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ and computes the same hash itself. A signature is ``r || s``, 64 bytes. Only the
 each signature has one form. This program signs with the deterministic nonces of RFC 6979, but verifies signatures with
 any nonce.
 
-Source: docs/protocol.md, "Hashes, keys, signatures".
+Source: docs/spec/protocol.md, "Hashes, keys, signatures".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Only short transactions without other calls count. Producers follow this voluntarily: a block in another order is valid
 too.
 
-Source: docs/consensus.md, "When a block is sealed".
+Source: docs/spec/consensus.md, "When a block is sealed".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 ``genesis.json`` is the readable form; ``chain_id = H("genesis", canonical MessagePack)``.
 
-Source: docs/protocol.md, "Genesis".
+Source: docs/spec/protocol.md, "Genesis".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """State entries about telephone numbers: who serves them, points of interconnection, and warnings.
 
-Source: docs/protocol.md, "Numbers".
+Source: docs/spec/protocol.md, "Numbers".
 """
 
 from __future__ import annotations

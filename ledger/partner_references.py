@@ -4,7 +4,7 @@ Two carriers share a secret, from which a key for each day is derived. Without t
 references to the same number or call have nothing in common. With the key of a day, the partner finds the records of
 that day and reads their references. Keys of earlier days cannot be derived from later ones.
 
-Source: docs/protocol.md, "Links".
+Source: docs/spec/protocol.md, "Links".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The same functions serve every type: records, blocks, genesis, receipts.
 
-Source: docs/protocol.md, "For people and other programs".
+Source: docs/spec/protocol.md, "For people and other programs".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The types of the entries in the state of a chain, except for those in ``ledger.genesis``.
 
-Source: docs/protocol.md, "State".
+Source: docs/spec/protocol.md, "State".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 All players report the same: which versions of the video were shown and for how long, interruptions, and the size of the
 screen. These are the inputs of ITU-T P.1203, summed up over the session.
 
-Source: docs/protocol.md, "Streams".
+Source: docs/spec/protocol.md, "Streams".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 All kinds have the same form, so that one proof format serves all: items are byte strings, the envelope has their Merkle
 root, and the id does not depend on the signature.
 
-Source: docs/protocol.md, "Transaction".
+Source: docs/spec/protocol.md, "Transaction".
 """
 
 from __future__ import annotations

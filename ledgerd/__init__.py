@@ -2,7 +2,7 @@
 
 Nothing else of the project is imported from here, so whatever a program's own modules are called, this one works.
 
-Source: docs/client.md.
+Source: docs/develop/client.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Calls to one's own number, for programs: ``from ledgerd.own_number import OwnNumber``.
 
-Source: docs/own-number.md.
+Source: docs/connect/own-number.md.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ A block contains only the ids of its transactions. Missing ones may still be pus
 requested from the block's sender, then from all peers. A block that stays incomplete is dropped; sync fetches it later
 if it is part of the chain.
 
-Source: docs/protocol.md, "Peering".
+Source: docs/spec/protocol.md, "Peering".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Stores the certificates of the keys with which messages about calls are encrypted. Does no I/O.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

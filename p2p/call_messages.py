@@ -2,7 +2,7 @@
 
 They are processed at once, and do not wait for messages about the chain, which may have to wait for the disk.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

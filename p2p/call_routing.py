@@ -3,7 +3,7 @@
 Each node reports to its peers to which nodes it is connected, and relays encrypted messages between them. A message is
 relayed only once.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

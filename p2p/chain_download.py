@@ -3,7 +3,7 @@
 Complete blocks are returned in order of height. Everything is checked against the request and the headers before it is
 kept: parent ids, producers' signatures, body roots. The number and size of the blocks held are limited.
 
-Source: docs/protocol.md, "Peering".
+Source: docs/spec/protocol.md, "Peering".
 """
 
 from __future__ import annotations

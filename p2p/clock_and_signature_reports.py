@@ -4,7 +4,7 @@ Does no I/O. A message that says 12:00:00 and arrives at 12:00:01 comes from a s
 two apart, each side measures this difference and reports it. Half of the difference between the two reports is the
 clock skew, provided that messages take equally long in both directions.
 
-Source: docs/protocol.md, "Peering"; for clocks RFC 5905, section 8.
+Source: docs/spec/protocol.md, "Peering"; for clocks RFC 5905, section 8.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Each node sends all proposed changes and signatures that it has, so a node that was offline gets them from any peer.
 
-Source: docs/protocol.md, "Peering".
+Source: docs/spec/protocol.md, "Peering".
 """
 
 from __future__ import annotations

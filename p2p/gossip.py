@@ -5,7 +5,7 @@ send, transactions to check and store, complete blocks and votes for the engine.
 ``GossipOutput.transactions`` with ``transactions_stored`` or ``transaction_refused``, and every accepted block and vote
 with ``block_accepted`` and ``vote_accepted``: only checked ones are forwarded.
 
-Source: docs/protocol.md, "Peering".
+Source: docs/spec/protocol.md, "Peering".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Both sides send a hello at once, answer the other's hello with a signed proof, a
 signature covers the side, against reflection; both nonces, against replay; and under TLS the fingerprints of the
 certificates, against a man in the middle.
 
-Source: docs/protocol.md, "Peering".
+Source: docs/spec/protocol.md, "Peering".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ The node that received a transaction from its submitter sends (pushes) it to all
 id. A node that lacks a transaction requests it from one peer at a time, and has at most one open request to each peer.
 An answer may be partial; the rest is requested again, from the same or another peer. ``p2p.limits`` has all limits.
 
-Source: docs/protocol.md, "Peering".
+Source: docs/spec/protocol.md, "Peering".
 """
 
 from __future__ import annotations

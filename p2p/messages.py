@@ -3,7 +3,7 @@
 Decoding is strict, and limits sizes first; it returns a message or raises EncodingError, whatever the bytes.
 Transactions are raw bytes here, as signed and stored.
 
-Source: docs/protocol.md, "Peering".
+Source: docs/spec/protocol.md, "Peering".
 """
 
 from __future__ import annotations

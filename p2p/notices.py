@@ -3,7 +3,7 @@
 New notices are forwarded from peer to peer. Peers also compare digests and request what they lack, so that a node that
 connects later gets all notices.
 
-Source: docs/protocol.md, "Notices".
+Source: docs/spec/protocol.md, "Notices".
 """
 
 from __future__ import annotations

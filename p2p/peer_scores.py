@@ -1,6 +1,6 @@
 """Counts penalty points of peers that misbehave, and the CPU time that they waste. Does no I/O; time is an argument.
 
-Source: docs/protocol.md, "Peering".
+Source: docs/spec/protocol.md, "Peering".
 """
 
 from __future__ import annotations

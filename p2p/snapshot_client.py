@@ -3,7 +3,7 @@
 Uses no network or clock. If another peer has to continue, the verified rows are kept. Received rows are written in a
 thread (``SnapshotClient.write``), while the next part is being transferred.
 
-Source: docs/protocol.md, "Snapshots".
+Source: docs/spec/protocol.md, "Snapshots".
 """
 
 from __future__ import annotations

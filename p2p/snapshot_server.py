@@ -3,7 +3,7 @@
 A snapshot is a consistent view of the store, read in parts. Each part is a task for a thread. A rate limit leaves
 enough CPU time and bandwidth for the node's own work.
 
-Source: docs/protocol.md, "Snapshots".
+Source: docs/spec/protocol.md, "Snapshots".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Headers come from one peer, the leader; bodies and transactions from all peers t
 requests are repeated to other peers; peers that send invalid data are penalised. No progress is stored: after a
 restart, the download begins above the final block and skips what is on disk.
 
-Source: docs/protocol.md, "Peering".
+Source: docs/spec/protocol.md, "Peering".
 """
 
 from __future__ import annotations

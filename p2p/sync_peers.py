@@ -1,6 +1,6 @@
 """Tracks which blocks each peer has, and how reliably it serves them. Does no I/O.
 
-Source: docs/protocol.md, "Peering".
+Source: docs/spec/protocol.md, "Peering".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Counts messages and bytes between peers, by direction and type of message.
 
-Source: docs/metrics.md.
+Source: docs/reference/metrics.md.
 """
 
 from __future__ import annotations

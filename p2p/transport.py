@@ -4,7 +4,7 @@ One binary frame is one message. After the handshake, every message is passed to
 in turn. Messages to send wait in a limited queue; a peer that is too slow is disconnected. If two nodes dial each
 other, they keep only the connection that was dialled by the node with the lower key id.
 
-Source: docs/protocol.md, "Peering".
+Source: docs/spec/protocol.md, "Peering".
 """
 
 from __future__ import annotations

@@ -201,7 +201,7 @@ def test_every_key_is_measured_by_a_part_and_explained() -> None:
         )
     }
     assert measured == KEYS
-    document = (ROOT / "docs" / "benchmarks.md").read_text()
+    document = (ROOT / "docs" / "develop" / "benchmarks.md").read_text()
     assert [key for key in sorted(KEYS) if f"`{key}`" not in document] == []
     assert [part for part in PARTS if f"### `{part}`" not in document] == []
     assert all(callable(import_module(f"benchmarks.{module}").run) for module in modules)

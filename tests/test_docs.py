@@ -24,11 +24,12 @@ from ledger.storage.store import FORMAT_VERSION, KeySpace
 from ledgerd.calls.messages import TYPE_BYTES as CALL_TYPES
 from p2p import messages
 from tests.ledger import ledger_samples
-from tests.test_project import PACKAGES
+from tests.manual import DOCS
+from tests.test_project import PACKAGES, named, tracked_files
 
 ROOT = Path(__file__).parent.parent
-PROTOCOL = (ROOT / "docs" / "protocol.md").read_text()
-ARCHITECTURE = (ROOT / "docs" / "architecture.md").read_text()
+PROTOCOL = (ROOT / "docs" / "spec" / "protocol.md").read_text()
+ARCHITECTURE = (ROOT / "docs" / "develop" / "architecture.md").read_text()
 MODULES = (
     agreements,
     block,
@@ -160,24 +161,29 @@ def test_every_entry_of_the_state_has_its_line() -> None:
     assert kinds == {str(key[0]) for key in state_changes(EMPTY_STATE, state)} | {"proposal", "struck"}
 
 
-def test_documents_that_are_referred_to_exist() -> None:
-    """Those of other parts of the project may come later than this one; a wrong name never passes."""
-    named = set(re.findall(r"`(docs/[\w/.-]+\.md)`", PROTOCOL + ARCHITECTURE))
-    known = {f"docs/{name}.md" for name in ("protocol", "consensus", "rules", "architecture", "operations", "kamailio")}
-    assert {name for name in named if not (ROOT / name).exists()} - known == set()
+def test_pages_that_files_name_exist() -> None:
+    """Hints, alerts, comments and configurations name pages by their path."""
+    missing = {
+        (named(path), page)
+        for path in tracked_files()
+        if path.name not in {"CHANGELOG.md", "released_links.txt"} and path != DOCS / "README.md"
+        for page in re.findall(rb"\bdocs/[\w/-]+\.md", path.read_bytes())
+        if not (ROOT / page.decode()).exists()
+    }
+    assert missing == set()
 
 
 def test_what_documents_import_is_there() -> None:
     """Programs were written against these names, and go on."""
     documents = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-    named = {
+    imported = {
         (module, name.strip())
         for path in documents
         for module, names in re.findall(r"\bfrom (ledgerd[\w.]*) import ([\w, ]+)", path.read_text())
         for name in names.split(",")
     }
-    assert named >= {("ledgerd.remote", "Client"), ("ledgerd.audit.light", "LightClient")}
-    assert [(module, name) for module, name in sorted(named) if not hasattr(import_module(module), name)] == []
+    assert imported >= {("ledgerd.remote", "Client"), ("ledgerd.audit.light", "LightClient")}
+    assert [(module, name) for module, name in sorted(imported) if not hasattr(import_module(module), name)] == []
 
 
 def test_modules_that_documents_run_are_there() -> None:
@@ -212,15 +218,16 @@ def test_the_architecture_has_the_order_that_is_checked() -> None:
     assert packages_in_order() == [*packages, *libraries]
 
 
+def headings_of(path: Path) -> set[str]:
+    return {title.replace("`", "") for title in re.findall(r"^#+ (.+)$", path.read_text(), flags=re.MULTILINE)}
+
+
 def test_sections_that_modules_name_as_their_source_exist() -> None:
-    headings = {
-        path.stem: {title.replace("`", "") for title in re.findall(r"^#+ (.+)$", path.read_text(), flags=re.MULTILINE)}
-        for path in (ROOT / "docs").glob("*.md")
-    }
+    headings = {path.relative_to(ROOT).as_posix(): headings_of(path) for path in (ROOT / "docs").rglob("*.md")}
     missing = []
     for package in PACKAGES:
         for path in (ROOT / package).rglob("*.py"):
-            for name, section in re.findall(r'docs/([\w-]+)\.md, "([^"]+)"', path.read_text()):
+            for name, section in re.findall(r'(docs/[\w/-]+\.md), "([^"]+)"', path.read_text()):
                 if section.replace("`", "") not in headings.get(name, ()):
                     missing.append(f"{path.relative_to(ROOT)}: {name}, {section}")
     assert missing == []

@@ -1,4 +1,4 @@
-"""The steps of docs/learn.md, typed in their order, print what the page says, and every name in its table exists."""
+"""The steps of learn.md, typed in their order, print what the page says, and every name in its table exists."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from importlib import import_module
 
 from tests.test_project import ROOT
 
-PAGE = (ROOT / "docs/learn.md").read_text("utf-8")
+PAGE = (ROOT / "docs/develop/learn.md").read_text("utf-8")
 
 
 def test_the_steps_print_what_the_page_says() -> None:

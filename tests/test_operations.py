@@ -15,6 +15,7 @@ from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.cli.ledgerd import app as ledgerd
 from ledgerd.config.options import ENVIRONMENT_PREFIX, OPTIONS, TABLES, NodeConfig
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
+from tests.manual import read_page
 
 ROOT = Path(__file__).parents[1]
 PAGES = (
@@ -30,7 +31,7 @@ PAGES = (
     "troubleshooting",
     "messages",
 )
-TEXT = "\n".join((ROOT / "docs" / f"{page}.md").read_text() for page in PAGES)
+TEXT = "\n".join(read_page(page) for page in PAGES)
 OPTION_ROWS = {
     cells[0].strip("`"): cells[1:]
     for line in TEXT.split("\n## Options\n")[1].split("\n## ")[0].splitlines()

@@ -200,13 +200,11 @@ def test_no_file_names_somebodys_machine() -> None:
 
 
 def anchors_of(path: Path) -> set[str]:
-    """Return the anchors to which links into a document may lead: those of its headings, and those that it sets."""
+    """Return the anchors to which links into a document may lead: those of its headings."""
     text = prose_of(path.read_text())
     headings = re.findall(r"^#+ (.+)$", text, flags=re.MULTILINE)
     plain = [re.sub(r"\[([^]]*)\]\([^)]*\)", r"\1", heading).strip().lower() for heading in headings]
-    return {re.sub(r"[^\w -]", "", heading).replace(" ", "-") for heading in plain} | set(
-        re.findall(r'<a name="([^"]+)"', text)
-    )
+    return {re.sub(r"[^\w -]", "", heading).replace(" ", "-") for heading in plain}
 
 
 def test_links_lead_somewhere() -> None:

@@ -1,5 +1,5 @@
 # Severity page wakes somebody, ticket can wait until the morning.
-# docs/metrics.md explains each rule, and alerts-test.yml tests it: promtool test rules alerts-test.yml
+# docs/reference/metrics.md explains each rule, and alerts-test.yml tests it: promtool test rules alerts-test.yml
 groups:
   - name: ledgerd
     rules:
@@ -10,7 +10,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          description: "Check whether the process runs, and the end of its log. The chain continues while a quorum is up. docs/install.md, Start and stop."
+          description: "Check whether the process runs, and the end of its log. The chain continues while a quorum is up. docs/start/install.md, Start and stop."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-program-is-down"
 
       - alert: LedgerFinalityStalled
@@ -20,7 +20,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.instance }}: records are waiting and nothing has become final for {{ $value | humanizeDuration }}"
-          description: "Run ledgerctl doctor with the addresses of all nodes: it says who does not vote. Start the missing producers; nothing else is needed. docs/troubleshooting.md, The node lags."
+          description: "Run ledgerctl doctor with the addresses of all nodes: it says who does not vote. Start the missing producers; nothing else is needed. docs/operate/troubleshooting.md, The node lags."
           runbook_url: "https://wiki.example/ledgerd/runbook#nothing-becomes-final"
 
       - alert: LedgerNodeBehind
@@ -30,7 +30,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.instance }} lacks {{ $value }} blocks and does not catch up"
-          description: "Check the peers with ledgerctl doctor, and look for 'peer connection failed' and 'peer message rejected' in the log. docs/troubleshooting.md, The node lags."
+          description: "Check the peers with ledgerctl doctor, and look for 'peer connection failed' and 'peer message rejected' in the log. docs/operate/troubleshooting.md, The node lags."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-is-cut-off-or-behind"
 
       - alert: LedgerTooFewPeers
@@ -40,7 +40,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} peers, which is too few to see finality"
-          description: "Check its option peers, the firewall, and the lines with 'peer connection failed' in its log. docs/troubleshooting.md, The node lags."
+          description: "Check its option peers, the firewall, and the lines with 'peer connection failed' in its log. docs/operate/troubleshooting.md, The node lags."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-is-cut-off-or-behind"
 
       - alert: LedgerNotSigning
@@ -50,7 +50,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.instance }} does not vote, or seals no blocks"
-          description: "ledgerctl status says why and until when. Meanwhile the chain tolerates one failure less, so do not stop another producer. docs/troubleshooting.md, The node does not sign."
+          description: "ledgerctl status says why and until when. Meanwhile the chain tolerates one failure less, so do not stop another producer. docs/operate/troubleshooting.md, The node does not sign."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-does-not-sign"
 
       - alert: LedgerVoterSilent
@@ -60,7 +60,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.producer }} has not voted for {{ $value }} blocks, according to {{ $labels.instance }}"
-          description: "The chain tolerates one failure less. Tell the member; ledgerctl doctor shows since which height, and whether its node is connected. docs/troubleshooting.md, Run the doctor."
+          description: "The chain tolerates one failure less. Tell the member; ledgerctl doctor shows since which height, and whether its node is connected. docs/operate/troubleshooting.md, Run the doctor."
           runbook_url: "https://wiki.example/ledgerd/runbook#nothing-becomes-final"
 
       - alert: LedgerClockOff
@@ -70,7 +70,7 @@ groups:
           severity: page
         annotations:
           summary: "The clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}"
-          description: "Repair NTP on that machine and leave the node running. Above half a slot, it seals no blocks. docs/upkeep.md, The clock."
+          description: "Repair NTP on that machine and leave the node running. Above half a slot, it seals no blocks. docs/operate/upkeep.md, The clock."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-clock-is-wrong"
 
       - alert: LedgerFaultProven
@@ -79,7 +79,7 @@ groups:
           severity: page
         annotations:
           summary: "A producer was proven faulty: {{ $labels.fault }}"
-          description: "ledgerctl evidence shows whose key signed what. If it is yours, find the second process or the old copy and stop it. docs/troubleshooting.md, A producer was ejected."
+          description: "ledgerctl evidence shows whose key signed what. If it is yours, find the second process or the old copy and stop it. docs/operate/troubleshooting.md, A producer was ejected."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-producer-is-proven-faulty"
 
       - alert: LedgerDiskFull
@@ -88,7 +88,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.instance }} has no disk space: nothing can be stored"
-          description: "Free some space. The node then continues by itself, and nothing that it confirmed is lost. docs/upkeep.md, The disk."
+          description: "Free some space. The node then continues by itself, and nothing that it confirmed is lost. docs/operate/upkeep.md, The disk."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-disk-is-full"
 
       - alert: LedgerStoreDamaged
@@ -98,7 +98,7 @@ groups:
           severity: page
         annotations:
           summary: "The store of {{ $labels.instance }} is damaged"
-          description: "It has not mended itself yet. The log names the file, and says what the node waits for. docs/troubleshooting.md, The store is damaged."
+          description: "It has not mended itself yet. The log names the file, and says what the node waits for. docs/operate/troubleshooting.md, The store is damaged."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-disk-is-damaged"
 
       - alert: LedgerStoreRefuses
@@ -108,7 +108,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.instance }} keeps refusing records"
-          description: "Agents keep the records and try other nodes; other senders must send them again. The log and ledgerctl status say why. docs/api.md, Errors."
+          description: "Agents keep the records and try other nodes; other senders must send them again. The log and ledgerctl status say why. docs/develop/api.md, Errors."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-refuses-or-delays-records"
 
       - alert: LedgerDiskFillsUp
@@ -118,7 +118,7 @@ groups:
           severity: ticket
         annotations:
           summary: "At this rate, the disk of {{ $labels.instance }} will be full within two weeks"
-          description: "Plan about 250 bytes for each record of all members together. docs/upkeep.md, The disk."
+          description: "Plan about 250 bytes for each record of all members together. docs/operate/upkeep.md, The disk."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-disk-is-full"
 
       - alert: LedgerAllowanceNearlyUsed
@@ -127,7 +127,7 @@ groups:
           severity: ticket
         annotations:
           summary: "The member of {{ $labels.instance }} has used over 80 % of its daily allowance for {{ $labels.part }}"
-          description: "Beyond it, its records wait until midnight, UTC. Genuine traffic: ask the members to vote for more. Otherwise look for a stolen submit key. docs/members.md, Daily allowance."
+          description: "Beyond it, its records wait until midnight, UTC. Genuine traffic: ask the members to vote for more. Otherwise look for a stolen submit key. docs/operate/members.md, Daily allowance."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-member-has-used-up-its-daily-allowance"
 
       - alert: LedgerDiskRots
@@ -137,7 +137,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Something on the disk of {{ $labels.instance }} is damaged"
-          description: "Peers could not replace it. ledgerctl doctor names the files and says what to do. docs/troubleshooting.md, The store is damaged."
+          description: "Peers could not replace it. ledgerctl doctor names the files and says what to do. docs/operate/troubleshooting.md, The store is damaged."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-disk-is-damaged"
 
       - alert: LedgerSlotsMissed
@@ -149,7 +149,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.producer }} misses more of its slots than it uses, according to {{ $labels.instance }}"
-          description: "Check that its node is up and in step, and its clock right. A producer that misses more than half of an epoch ranks last in the next election. docs/troubleshooting.md, Run the doctor."
+          description: "Check that its node is up and in step, and its clock right. A producer that misses more than half of an epoch ranks last in the next election. docs/operate/troubleshooting.md, Run the doctor."
           runbook_url: "https://wiki.example/ledgerd/runbook#nothing-becomes-final"
 
       - alert: LedgerSetChangeStuck
@@ -159,7 +159,7 @@ groups:
           severity: ticket
         annotations:
           summary: "A change of the voting set has not become final for half an hour, according to {{ $labels.instance }}"
-          description: "A quorum of the old set and of the new one must vote: ledgerctl producers shows both, ledgerctl doctor who does not vote. docs/consensus.md."
+          description: "A quorum of the old set and of the new one must vote: ledgerctl producers shows both, ledgerctl doctor who does not vote. docs/spec/consensus.md."
           runbook_url: "https://wiki.example/ledgerd/runbook#nothing-becomes-final"
 
       - alert: LedgerFinalitySlow
@@ -172,7 +172,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.instance }}: one block in twenty takes {{ $value | humanizeDuration }} to become final"
-          description: "One to two slots are normal. Check for missed slots, event loop lag and slow connections between producers. docs/consensus.md, Slots."
+          description: "One to two slots are normal. Check for missed slots, event loop lag and slow connections between producers. docs/spec/consensus.md, Slots."
           runbook_url: "https://wiki.example/ledgerd/runbook#nothing-becomes-final"
 
       - alert: LedgerEventLoopSlow
@@ -185,7 +185,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.instance }} is overloaded: its work is {{ $value | humanizeDuration }} late"
-          description: "Its blocks and votes are late. Give it a core of its own, and submit to other nodes too. docs/metrics.md."
+          description: "Its blocks and votes are late. Give it a core of its own, and submit to other nodes too. docs/reference/metrics.md."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-refuses-or-delays-records"
 
       - alert: LedgerCallsDiverted
@@ -194,7 +194,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanize }} calls were answered without reaching the callee's carrier"
-          description: "GET /v1/calls/alarms names the calls and the route by which they were sent. Send no more calls by that route. docs/calls.md, Alarms."
+          description: "GET /v1/calls/alarms names the calls and the route by which they were sent. Send no more calls by that route. docs/connect/calls.md, Alarms."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-diverted-or-forged"
 
       - alert: LedgerCallAlarm
@@ -203,7 +203,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.instance }}: {{ $labels.kind }}, {{ $value | humanize }} times"
-          description: "GET /v1/calls/alarms shows the calls. docs/api.md, Call verification."
+          description: "GET /v1/calls/alarms shows the calls. docs/develop/api.md, Call verification."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-diverted-or-forged"
 
       - alert: LedgerCallersForged
@@ -212,7 +212,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanize }} calls came with numbers whose carriers did not send them"
-          description: "See by which of your interconnections they come. If all are of one carrier, ask it whether its proxies announce calls. docs/api.md, Call verification."
+          description: "See by which of your interconnections they come. If all are of one carrier, ask it whether its proxies announce calls. docs/develop/api.md, Call verification."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-diverted-or-forged"
 
       - alert: LedgerVerdictsSlow
@@ -224,7 +224,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.instance }}: answers about calls take {{ $value | humanizeDuration }}, and proxies do not wait so long"
-          description: "Give the node a core of its own, or submit records to another one. docs/api.md, Call verification."
+          description: "Give the node a core of its own, or submit records to another one. docs/develop/api.md, Call verification."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-diverted-or-forged"
 
       - alert: LedgerPeerLies
@@ -233,7 +233,7 @@ groups:
           severity: ticket
         annotations:
           summary: "A peer of {{ $labels.instance }} sent invalid data: {{ $labels.reason }}"
-          description: "Lines with 'rejected' in the log say who and why. Tell the member. docs/messages.md, Logs."
+          description: "Lines with 'rejected' in the log say who and why. Tell the member. docs/reference/messages.md, Logs."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-peer-sends-false-or-useless-data"
 
       - alert: LedgerPlaintextPeer
@@ -243,7 +243,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} peers on other machines without TLS"
-          description: "This is acceptable only if a tunnel below encrypts the connection. docs/network.md, Between nodes."
+          description: "This is acceptable only if a tunnel below encrypts the connection. docs/operate/network.md, Between nodes."
           runbook_url: "https://wiki.example/ledgerd/runbook#set-up-that-needs-attention"
 
       - alert: LedgerVersionsDiffer
@@ -253,7 +253,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Nodes run {{ $value }} versions of the program"
-          description: "ledgerctl doctor says which. Finish the upgrade. docs/troubleshooting.md, Run the doctor."
+          description: "ledgerctl doctor says which. Finish the upgrade. docs/operate/troubleshooting.md, Run the doctor."
           runbook_url: "https://wiki.example/ledgerd/runbook#set-up-that-needs-attention"
 
   - name: ledger-agent
@@ -265,7 +265,7 @@ groups:
           severity: page
         annotations:
           summary: "The agent {{ $labels.instance }} does not answer"
-          description: "Check the end of its log. Proxies keep their CDRs meanwhile, if they are configured to. docs/agent.md, Troubleshooting."
+          description: "Check the end of its log. Proxies keep their CDRs meanwhile, if they are configured to. docs/connect/agent.md, Troubleshooting."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-program-is-down"
 
       - alert: LedgerAgentNoRoom
@@ -274,7 +274,7 @@ groups:
           severity: page
         annotations:
           summary: "The agent {{ $labels.instance }} refuses CDRs: its disk is nearly full"
-          description: "Free some space; the proxies keep their CDRs meanwhile. docs/agent.md, Troubleshooting."
+          description: "Free some space; the proxies keep their CDRs meanwhile. docs/connect/agent.md, Troubleshooting."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-disk-is-full"
 
       - alert: LedgerAgentWatchFailing
@@ -284,7 +284,7 @@ groups:
           severity: page
         annotations:
           summary: "The agent {{ $labels.instance }} cannot read anything from watch.{{ $labels.watch }}"
-          description: "Its log says why, such as a missing folder, missing permissions or a full disk. docs/agent.md, Watched files."
+          description: "Its log says why, such as a missing folder, missing permissions or a full disk. docs/connect/agent.md, Watched files."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-agent-cannot-read-its-files-or-topics"
 
       - alert: LedgerAgentStuck
@@ -294,7 +294,7 @@ groups:
           severity: page
         annotations:
           summary: "The agent {{ $labels.instance }} has had a CDR for {{ $value | humanizeDuration }} that is not final"
-          description: "Nothing is lost. Check with ledgerctl doctor NODE... AGENT whether blocks become final and the agent reaches its nodes. docs/agent.md, Troubleshooting."
+          description: "Nothing is lost. Check with ledgerctl doctor NODE... AGENT whether blocks become final and the agent reaches its nodes. docs/connect/agent.md, Troubleshooting."
           runbook_url: "https://wiki.example/ledgerd/runbook#records-wait-at-the-agent"
 
       - alert: LedgerAgentSlow
@@ -307,7 +307,7 @@ groups:
           severity: ticket
         annotations:
           summary: "The agent {{ $labels.instance }} takes {{ $value | humanizeDuration }} to answer one post in a hundred"
-          description: "A few milliseconds are normal. Proxies queue their CDRs meanwhile. Check whether the disk is slow to sync or the machine overloaded. docs/agent.md, What delivery promises."
+          description: "A few milliseconds are normal. Proxies queue their CDRs meanwhile. Check whether the disk is slow to sync or the machine overloaded. docs/connect/agent.md, What delivery promises."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-refuses-or-delays-records"
 
       - alert: LedgerHandingOnFailing
@@ -317,7 +317,7 @@ groups:
           severity: ticket
         annotations:
           summary: "The node {{ $labels.instance }} cannot publish final records to Kafka"
-          description: "Nothing is lost, and the node tries again. Its log says why. docs/kafka.md, Troubleshooting."
+          description: "Nothing is lost, and the node tries again. Its log says why. docs/connect/kafka.md, Troubleshooting."
           runbook_url: "https://wiki.example/ledgerd/runbook#final-records-do-not-reach-kafka"
 
       - alert: LedgerAgentDeadLetters
@@ -326,7 +326,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $value }} dead letters at the agent {{ $labels.instance }} need attention"
-          description: "ledger-agent dead list says what is wrong with each. docs/agent.md, Dead letters."
+          description: "ledger-agent dead list says what is wrong with each. docs/connect/agent.md, Dead letters."
           runbook_url: "https://wiki.example/ledgerd/runbook#cdrs-were-refused"
 
       - alert: LedgerAgentFileFailed
@@ -335,7 +335,7 @@ groups:
           severity: ticket
         annotations:
           summary: "A file of {{ $labels.watch }} at the agent {{ $labels.instance }} had errors"
-          description: "The file is in failed/, with the reasons beside it. For a followed file, a rotation removed unread rows; for a topic, its retention removed unread messages. docs/agent.md, Watched files."
+          description: "The file is in failed/, with the reasons beside it. For a followed file, a rotation removed unread rows; for a topic, its retention removed unread messages. docs/connect/agent.md, Watched files."
           runbook_url: "https://wiki.example/ledgerd/runbook#cdrs-were-refused"
 
       - alert: LedgerAgentPacketsLost
@@ -344,7 +344,7 @@ groups:
           severity: ticket
         annotations:
           summary: "The agent {{ $labels.instance }} is too slow for what arrives at {{ $labels.watch }}"
-          description: "Calls may be missing: give it room for more packets, or a core of its own. docs/hep.md."
+          description: "Calls may be missing: give it room for more packets, or a core of its own. docs/connect/hep.md."
           runbook_url: "https://wiki.example/ledgerd/runbook#set-up-that-needs-attention"
 
   - name: ledger-settle
@@ -356,7 +356,7 @@ groups:
           severity: ticket
         annotations:
           summary: "ledger-settle run at {{ $labels.instance }} does not answer"
-          description: "Check the end of its log. It continues where it was. docs/partners.md, Follow the calls."
+          description: "Check the end of its log. It continues where it was. docs/settle/partners.md, Follow the calls."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-program-is-down"
 
       - alert: LedgerSettleStuck
@@ -366,7 +366,7 @@ groups:
           severity: ticket
         annotations:
           summary: "ledger-settle run at {{ $labels.instance }} has not read the chain to its end for {{ $value | humanizeDuration }}"
-          description: "Its log says what it cannot reach: the node, an agent or a letter. docs/partners.md, Follow the calls."
+          description: "Its log says what it cannot reach: the node, an agent or a letter. docs/settle/partners.md, Follow the calls."
           runbook_url: "https://wiki.example/ledgerd/runbook#settlement-stands-still"
 
       - alert: LedgerSettleDifference
@@ -376,7 +376,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Calls with {{ $labels.partner }} differ by {{ $value }} {{ $labels.currency }} within a day, more than 2 % of what all cost"
-          description: "The view Settlement of the explorer shows the trunks and destinations that cause it. docs/settlement-service.md, In the browser."
+          description: "The view Settlement of the explorer shows the trunks and destinations that cause it. docs/operate/settlement-service.md, In the browser."
           runbook_url: "https://wiki.example/ledgerd/runbook#settlement-stands-still"
 
       - alert: LedgerSettleAnswerDue
@@ -385,7 +385,7 @@ groups:
           severity: ticket
         annotations:
           summary: "A partner of {{ $labels.instance }} waits for your answer in a dispute; {{ $value | humanizeDuration }} are left"
-          description: "ledger-settle dispute list shows it, and dispute show what happens without an answer. docs/disputes.md, Open a dispute."
+          description: "ledger-settle dispute list shows it, and dispute show what happens without an answer. docs/settle/disputes.md, Open a dispute."
           runbook_url: "https://wiki.example/ledgerd/runbook#settlement-stands-still"
 
       - alert: LedgerSettleAlertLost
@@ -394,5 +394,5 @@ groups:
           severity: ticket
         annotations:
           summary: "ledger-settle run at {{ $labels.instance }} could not post an alert"
-          description: "Its log has the alert, and why the webhook did not take it. docs/settlement-service.md, Alerts."
+          description: "Its log has the alert, and why the webhook did not take it. docs/operate/settlement-service.md, Alerts."
           runbook_url: "https://wiki.example/ledgerd/runbook#settlement-stands-still"

@@ -4,7 +4,7 @@ A codec with a fixed packet time sends one packet in each such time, so both num
 here are twice these numbers, because the other side may use shorter packets, and some platforms count headers or
 redundant copies (RFC 2198).
 
-Source: docs/rules.md, "limits".
+Source: docs/spec/rules.md, "limits".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 It is a rule of thumb: it rates a line by latency, jitter and loss, whatever the codec is. Most programs take the round
 trip as the latency, some the one-way delay.
 
-Source: PingPlotter, "How is MOS calculated in PingPlotter Pro?", pingman.com; docs/rules.md, "Models".
+Source: PingPlotter, "How is MOS calculated in PingPlotter Pro?", pingman.com; docs/spec/rules.md, "Models".
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ The random forest of the standard is left out as well: it was trained, and has n
 The standard is made for sessions of up to five minutes. For a longer session, the number of stalls is converted to that
 of an average five minutes: a film would otherwise lose as much for each stall as a short clip.
 
-So this is not the MOS of P.1203, and has a name of its own. docs/streaming.md compares the two.
+So this is not the MOS of P.1203, and has a name of its own. docs/connect/streaming.md compares the two.
 
 MOS are in millionths (``_micro``) and impairments in thousandths (``_milli``) of a scale from 0 to 100, until the end.
 ``ledger._streaming`` does the same in C where it was built, in a hundredth of the time: a session may have eight

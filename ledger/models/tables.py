@@ -127,7 +127,7 @@ def hash_table(table_id: str, basis: str, columns: tuple[str, ...], rows: Iterab
     """Return the 32-byte hash of a table, independent of the order of its rows.
 
     Rows are sorted by their first two values, which identify them.
-    Source: docs/protocol.md, "Hashes, keys, signatures", tag ``table``.
+    Source: docs/spec/protocol.md, "Hashes, keys, signatures", tag ``table``.
     """
     ordered = sorted(rows, key=lambda row: (row[0], row[1]))
     return hash_of("table", (table_id, basis, columns, ordered))

@@ -4,7 +4,7 @@ A rule module has a name, a version, the fields and tables that it reads, and pa
 it is compiled to a function, which checks many records in one call and allocates nothing while they are valid. The
 behaviour of a released version is fixed by its conformance vectors; another result needs a new version.
 
-Source: docs/rules.md.
+Source: docs/spec/rules.md.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class Violation(NamedTuple):
     """Why a record is refused: facts for programs, and a sentence for a billing analyst."""
 
     rule: str
-    """Module and rule, as ``docs/rules.md`` lists it: ``call-shape/answer-before-setup``."""
+    """Module and rule, as ``docs/spec/rules.md`` lists it: ``call-shape/answer-before-setup``."""
     field: str
     """Path of the wrong field. If fields contradict each other, it is the one that is computed from the others."""
     value: int | str | None

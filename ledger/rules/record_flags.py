@@ -3,7 +3,7 @@
 A flag does not make a record invalid, and is not part of the protocol. It tells people where to look first when the
 figures of two carriers differ. Everybody computes the same flags for a record.
 
-Source: docs/rules.md, "Flags".
+Source: docs/spec/rules.md, "Flags".
 """
 
 from __future__ import annotations

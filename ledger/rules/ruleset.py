@@ -3,7 +3,7 @@
 All nodes must reach the same verdict on every record. So a node refuses a chain with rules that it would compute
 differently: an unknown module or version, other conformance vectors, another table, an unknown parameter.
 
-Source: docs/rules.md.
+Source: docs/spec/rules.md.
 """
 
 from __future__ import annotations

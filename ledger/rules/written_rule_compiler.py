@@ -2,7 +2,7 @@
 
 A rule is refused if a number that it computes could become larger than ``VALUE_MAX``.
 
-Source: docs/protocol.md, "Written rules".
+Source: docs/spec/protocol.md, "Written rules".
 """
 
 from __future__ import annotations

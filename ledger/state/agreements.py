@@ -3,7 +3,7 @@
 The chain holds no terms, only a digest that both signed. One member makes an offer in an encrypted message; the other
 submits it together with its own signature. So nobody learns of an offer that was not accepted.
 
-Source: docs/protocol.md, "Agreements and letters".
+Source: docs/spec/protocol.md, "Agreements and letters".
 """
 
 from __future__ import annotations

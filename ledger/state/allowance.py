@@ -4,7 +4,7 @@ Every transaction counts with its encoded size on the day of its block. Records 
 transactions may use a twentieth of it if a submit key can sign them, and a tenth if this takes a node or govern key. So
 a thief of a submit key cannot use up the bytes that the member needs to revoke this key.
 
-Source: docs/protocol.md, "Daily allowance".
+Source: docs/spec/protocol.md, "Daily allowance".
 """
 
 from __future__ import annotations

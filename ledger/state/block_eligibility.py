@@ -2,7 +2,7 @@
 
 This needs only the summary that ``ledger.state.validation`` made when the transaction arrived.
 
-Source: docs/protocol.md, "Transaction".
+Source: docs/spec/protocol.md, "Transaction".
 """
 
 from __future__ import annotations

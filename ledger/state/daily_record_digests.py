@@ -4,7 +4,7 @@ The state has these digests. So a node that begins with a snapshot can verify th
 and complete, by the header of one final block. The state also has the ids of transactions without records until they
 expire. Nothing older than the retention cutoff can affect a later block.
 
-Source: docs/protocol.md, "Counted days".
+Source: docs/spec/protocol.md, "Counted days".
 """
 
 from __future__ import annotations

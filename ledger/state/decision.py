@@ -3,7 +3,7 @@
 The transaction is the only one in its block. That block already names the new version, but follows the old rules, so
 that a program without the new version can still verify the change.
 
-Source: docs/protocol.md, "Decisions".
+Source: docs/spec/protocol.md, "Decisions".
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ block time, the dispute ends without any transaction, and the agreement of the t
                v                      withdraw -> WITHDRAWN
             REJECTED -- refer --> REFERRED -- decide --> DECIDED
 
-Source: docs/protocol.md, "Statements and disputes".
+Source: docs/spec/protocol.md, "Statements and disputes".
 """
 
 from __future__ import annotations

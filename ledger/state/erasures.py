@@ -3,7 +3,7 @@
 Reports never say whose fields were erased. All figures are rounded, so that small numbers identify nobody. Reports
 with exact figures are refused, so that nobody publishes them by mistake.
 
-Source: docs/protocol.md, "Erasures".
+Source: docs/spec/protocol.md, "Erasures".
 """
 
 from __future__ import annotations

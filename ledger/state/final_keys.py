@@ -8,7 +8,7 @@ Each setup minute is in one of three forms:
 
 Python hashes byte strings with a secret of the process, so nobody can choose record keys that collide.
 
-Source: docs/architecture.md, "Records that count".
+Source: docs/develop/architecture.md, "Records that count".
 """
 
 from __future__ import annotations

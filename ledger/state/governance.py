@@ -3,7 +3,7 @@
 Within a block, later transactions see the changes of earlier ones, but who may sign is judged by the state at the
 beginning of the block.
 
-Source: docs/protocol.md, "Governance".
+Source: docs/spec/protocol.md, "Governance".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 ``ledger.state.governance`` applies them to the state.
 
-Source: docs/protocol.md, "Governance".
+Source: docs/spec/protocol.md, "Governance".
 """
 
 from __future__ import annotations

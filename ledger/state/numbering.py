@@ -12,7 +12,7 @@ member gets a prefix of its own.
             4420     ofcom -> alpha
                 442071   alpha -> bravo
 
-Source: docs/protocol.md, "Numbers".
+Source: docs/spec/protocol.md, "Numbers".
 """
 
 from __future__ import annotations

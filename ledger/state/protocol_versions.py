@@ -10,7 +10,7 @@ Version 1 is everything that is not named in this module, and never changes. A l
 
 The version of a chain is in its state, under ``["protocol"]``.
 
-Source: docs/protocol.md, "Versions".
+Source: docs/spec/protocol.md, "Versions".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ The store has the keys of the final chain in one row for each block and minute; 
 up. Each block that is not final yet has an overlay of its own, so that a branch sees only what its own
 ancestors counted.
 
-Source: docs/protocol.md, "Record identity".
+Source: docs/spec/protocol.md, "Record identity".
 """
 
 from __future__ import annotations

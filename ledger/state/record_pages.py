@@ -2,7 +2,7 @@
 
 A minute is paged once. Keys that count later get a row each.
 
-Source: docs/protocol.md, "Storage".
+Source: docs/spec/protocol.md, "Storage".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Compiles the rules in force for each state of a chain, and caches them.
 
-Source: docs/protocol.md, "Decisions".
+Source: docs/spec/protocol.md, "Decisions".
 """
 
 from __future__ import annotations

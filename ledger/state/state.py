@@ -2,7 +2,7 @@
 
 The record index is not part of the state, because it can be computed from the blocks.
 
-Source: docs/protocol.md, "State".
+Source: docs/spec/protocol.md, "State".
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ for each level above it, about log2 of the number of entries. Hashes are compute
 asked for: nodes that were replaced before that are never hashed.
 
 Paths are hashes of keys, made by the caller: nobody can choose them to make the tree deep.
-Source: docs/protocol.md, "State".
+Source: docs/spec/protocol.md, "State".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Each member submits the digest of its own statement, or accepts the other's by submitting the same digest. If both
 digests are equal, they agree. Nobody else learns more: the digests are salted, and the statements are not on the chain.
 
-Source: docs/protocol.md, "Statements and disputes".
+Source: docs/spec/protocol.md, "Statements and disputes".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ A producer and the nodes that validate its block build the body with the same co
 producer leaves out is exactly what a validator rejects. Validation then compares the result with the header, field by
 field, and names the first difference.
 
-Source: docs/protocol.md, "Applying a block".
+Source: docs/spec/protocol.md, "Applying a block".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The result is a summary, which is all that ``ledger.state.block_eligibility`` needs to check the transaction for a
 block.
 
-Source: docs/protocol.md, "Transaction".
+Source: docs/spec/protocol.md, "Transaction".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 ``Agent`` connects intake, spool, building, outbox, delivery and dead letters; ``http_api`` answers requests. An agent
 runs as its own process or inside ``ledgerd``.
 
-Source: docs/agent.md.
+Source: docs/connect/agent.md.
 """
 
 from __future__ import annotations

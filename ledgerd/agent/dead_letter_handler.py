@@ -1,6 +1,6 @@
 """Stores the dead letters of all parts of an agent, and retries them when the operator asks for it.
 
-Source: docs/agent.md, "Dead letters".
+Source: docs/connect/agent.md, "Dead letters".
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ dead letters that are already stored are skipped. During the commit, the next ba
 
 All methods block. Only one thread may use them at a time.
 
-Source: docs/agent.md, "What delivery promises".
+Source: docs/connect/agent.md, "What delivery promises".
 """
 
 from __future__ import annotations

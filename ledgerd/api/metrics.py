@@ -1,6 +1,7 @@
 """Metrics of a node in the format of Prometheus, collected at each scrape.
 
-Names follow Prometheus' conventions: base units, ``_total`` on counters. Each is described in docs/metrics.md.
+Names follow Prometheus' conventions: base units, ``_total`` on counters. Each is described in
+docs/reference/metrics.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The SIP proxy for telephones in browsers: where it is, and short-lived user names and passwords for it.
 
-Source: docs/own-number.md, "For the carrier"; the documentation of Kamailio's module auth_ephemeral.
+Source: docs/connect/own-number.md, "For the carrier"; the documentation of Kamailio's module auth_ephemeral.
 """
 
 from __future__ import annotations

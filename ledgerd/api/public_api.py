@@ -2,7 +2,7 @@
 
 It accepts no tokens, so a leaked token is useless from outside. Routes that are not in ``PUBLIC`` do not exist.
 
-Source: docs/security.md, "The address for customers".
+Source: docs/operate/security.md, "The address for customers".
 """
 
 from __future__ import annotations

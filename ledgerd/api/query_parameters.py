@@ -3,7 +3,7 @@
 Ignoring a parameter could change the meaning of a request: for ``?member=`` instead of ``?member_id=``, the response
 would contain the keys of all members.
 
-Source: docs/api.md, "Access".
+Source: docs/develop/api.md, "Access".
 """
 
 from __future__ import annotations

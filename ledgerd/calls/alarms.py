@@ -1,6 +1,6 @@
 """Alarms for the carrier's staff: suspected fraud, and calls that did not arrive as they were sent.
 
-Source: docs/api.md, "Call verification".
+Source: docs/develop/api.md, "Call verification".
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ a few seconds are kept together in a bucket, which expires as a whole.
 Proxies on the way may give a call a new Call-ID or remove headers. So an announcement is found by its id, which is in a
 header of the INVITE, by the Call-ID, or by caller and callee.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

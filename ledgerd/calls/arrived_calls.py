@@ -1,6 +1,6 @@
 """Tracks calls from other carriers that have arrived here, and queues reports on them for these carriers.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 So nobody who steals a node's disk or node key can decrypt earlier messages. A ``CallKeyCertificate`` is the certificate
 of a call key: the public key, signed with the node key.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Emissions depend on the electricity in the point's grid zone. Quality is the mean MOS in final records of the last hour.
 
-Source: docs/api.md, "Call verification".
+Source: docs/develop/api.md, "Call verification".
 """
 
 from __future__ import annotations

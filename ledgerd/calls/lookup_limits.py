@@ -3,7 +3,7 @@
 Otherwise a member could try all numbers, and so list the carrier's users, or its ported and roaming numbers. A question
 is refunded if it turns out to be about a real call.
 
-Source: docs/protocol.md, "Registrations" and "Calls".
+Source: docs/spec/protocol.md, "Registrations" and "Calls".
 """
 
 from __future__ import annotations

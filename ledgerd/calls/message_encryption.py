@@ -2,7 +2,7 @@
 
 The keys are derived from the two nodes' call keys, which exist in memory only.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

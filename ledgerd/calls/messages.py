@@ -2,7 +2,7 @@
 
 They are encrypted for the other carrier, and nothing of them is on the chain.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

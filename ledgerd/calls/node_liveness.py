@@ -1,6 +1,6 @@
 """Tracks whether messages of other nodes arrive: only then does a missing report mean that a call did not arrive.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

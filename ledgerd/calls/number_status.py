@@ -1,6 +1,6 @@
 """The status of a carrier's numbers: which can only call through it, and which are ported, shared or roaming.
 
-Source: docs/numbers.md, "Which numbers can only call through you".
+Source: docs/operate/numbers.md, "Which numbers can only call through you".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Looks up in the chain's state who serves a number, where that carrier takes calls, and warnings about numbers.
 
-Source: docs/protocol.md, "Numbers".
+Source: docs/spec/protocol.md, "Numbers".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Reads phone numbers and Call-IDs as proxies write them: numbers as digits of E.164, Call-IDs as hashes.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

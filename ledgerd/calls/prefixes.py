@@ -54,7 +54,7 @@ def parse_prefix(text: str, *, where: str = "prefix") -> str:
             "this may be somebody's whole number, which must never be on the chain",
             where=where,
             expected=f"the beginning of at least ten numbers, {PREFIX_DIGITS_MAX} digits at most",
-            hint="A single user can be registered instead: see docs/api.md, /v1/registrations",
+            hint="A single user can be registered instead: see docs/develop/api.md, /v1/registrations",
         )
     return digits
 

@@ -2,7 +2,7 @@
 
 Each node knows only the calls of its own proxies, so a call is denied only if all nodes of a member deny it.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Either the carrier that serves a number registers its user, or the user does it with a key of its own, for which the
 carrier has signed a number certificate.
 
-Source: docs/protocol.md, "Registrations".
+Source: docs/spec/protocol.md, "Registrations".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Each line of the file is ``NUMBER KEY``, which revokes the certificates for that public key, or ``NUMBER all [KEY...]``,
 which revokes all of the number's certificates except those for the listed keys.
 
-Source: docs/own-number.md, "Revoke a link".
+Source: docs/connect/own-number.md, "Revoke a link".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A call that is answered, and so billed, but never arrived at the callee's carrier was answered on the way, or ended
 through a SIM box.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

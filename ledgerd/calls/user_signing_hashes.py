@@ -1,6 +1,6 @@
 """Makes the hashes that users sign to subscribe to calls, to accept or refuse one, or to submit a record (CDR) of one.
 
-Source: docs/protocol.md, "What users say of calls".
+Source: docs/spec/protocol.md, "What users say of calls".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A call is forged only if the carrier of the shown number denies it: ``ledgerd.calls.service.pending_verdicts`` asks that
 carrier. A missing announcement proves nothing, because a number may be ported, shared or roaming.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Only integers. Carbon intensities are from the included tables, and never downloaded.
 
-Source: docs/energy.md, "Where to carry a call".
+Source: docs/reference/energy.md, "Where to carry a call".
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Default power and network figures for energy calculations, by device class and grid zone.
 
-Each figure has a year and a source; docs/energy.md lists them. All can be replaced by measured values. There is no
-default for servers, because no published figure applies to other operators' servers.
+Each figure has a year and a source; docs/reference/energy.md lists them. All can be replaced by measured values. There
+is no default for servers, because no published figure applies to other operators' servers.
 """
 
 from __future__ import annotations

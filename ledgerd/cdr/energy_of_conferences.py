@@ -1,6 +1,6 @@
 """Calculates the energy of a conference by its topology: mesh, MCU or SFU.
 
-Source: docs/energy.md, "Conferences".
+Source: docs/reference/energy.md, "Conferences".
 """
 
 from __future__ import annotations

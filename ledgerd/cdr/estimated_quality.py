@@ -6,7 +6,7 @@ If the platform does not report the one-way delay, it is calculated as in ``ledg
 jitter buffer of twice the jitter, plus the codec's own delay. Losses count as random, because their distribution is not
 known.
 
-Source: docs/quality.md, "Methods".
+Source: docs/reference/quality.md, "Methods".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Platforms identify the other carrier by its address, a trunk, a gateway or an account. A partner is therefore configured
 by fields of the platform's own CDRs. A transit call has a partner at each end.
 
-Source: docs/agent.md, "Calls with partners".
+Source: docs/connect/agent.md, "Calls with partners".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Checks records before they are signed: against the rules in force, and the chain's record window.
 
-Every node applies the same checks, and one invalid record makes its whole transaction invalid: docs/protocol.md,
+Every node applies the same checks, and one invalid record makes its whole transaction invalid: docs/spec/protocol.md,
 "Transaction". The record window is how long after its end a call can be recorded, 35 days by default.
 """
 

@@ -2,7 +2,7 @@
 
 If they disagree in most calls, a column is being misread, for example after a platform has changed its meaning.
 
-Source: docs/agent.md, "Times and durations that disagree".
+Source: docs/connect/agent.md, "Times and durations that disagree".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A call is sensitive if one of its parties is in the carrier's list, or if its CDR has a field ``sensitive``. The rest of
 the call is written as a new document, which replaces the platform's in spool, vault and dead letters.
 
-Source: docs/privacy.md, "Sensitive calls".
+Source: docs/operate/privacy.md, "Sensitive calls".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledgerctl``: shows and changes the chain through a node, and creates the files that a node needs.
 
-Source: docs/operations.md, "Commands".
+Source: docs/operate/operations.md, "Commands".
 """
 
 from __future__ import annotations

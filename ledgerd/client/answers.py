@@ -1,6 +1,6 @@
 """The types of a node's answers.
 
-Source: docs/api.md; ledgerd/api/openapi.json has all of them.
+Source: docs/develop/api.md; ledgerd/api/openapi.json has all of them.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class RecordAnswer(TypedDict):
     record: dict[str, Any]
     """The fields of CallRecord."""
     flags: list[dict[str, Any]]
-    """Suspicious values in the record; docs/rules.md, "Flags", has all kinds."""
+    """Suspicious values in the record; docs/spec/rules.md, "Flags", has all kinds."""
     written_flags: list[str]
     """Names of the rules written by members that mark this record."""
     private: NotRequired[dict[str, Any] | None]

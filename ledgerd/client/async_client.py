@@ -1,6 +1,6 @@
 """``AsyncClient`` has the methods of ``Client`` for use with asyncio.
 
-Source: docs/client.md.
+Source: docs/develop/client.md.
 """
 
 from __future__ import annotations
@@ -157,10 +157,10 @@ class AsyncClient(BaseClient):
     async def events(self, *, after: int | None = None) -> AsyncIterator[dict[str, Any]]:
         """Yield events as they happen, without end: new and final blocks, dropped transactions, faulty producers.
 
-        The key ``event`` has the kind of an event, such as ``final``; see docs/api.md, "Events". Each final block comes
-        once and in order, also after a lost connection or a restart of the node. after: height of the last final block
-        that the program has processed; None: begin with the next one. Raises NodeError if no node answers at the
-        beginning.
+        The key ``event`` has the kind of an event, such as ``final``; see docs/develop/api.md, "Events". Each final
+        block comes once and in order, also after a lost connection or a restart of the node. after: height of the last
+        final block that the program has processed; None: begin with the next one. Raises NodeError if no node answers
+        at the beginning.
         """
         follower = EventFollower(self._nodes, after)
         while True:

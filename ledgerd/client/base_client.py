@@ -1,6 +1,6 @@
 """The methods that ``Client`` and ``AsyncClient`` have in common.
 
-Source: docs/api.md.
+Source: docs/develop/api.md.
 """
 
 from __future__ import annotations

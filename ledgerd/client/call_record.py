@@ -3,7 +3,7 @@
 Fields and units are those of the API: times are UTC milliseconds since 1970, bytes are lower-case hex. The node checks
 the bounds.
 
-Source: docs/protocol.md, "Call record" and "Streams".
+Source: docs/spec/protocol.md, "Call record" and "Streams".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``Client`` sends requests to nodes and waits for the answers.
 
-Source: docs/client.md.
+Source: docs/develop/client.md.
 """
 
 from __future__ import annotations
@@ -161,10 +161,10 @@ class Client(BaseClient):
     def events(self, *, after: int | None = None) -> Iterator[dict[str, Any]]:
         """Yield events as they happen, without end: new and final blocks, dropped transactions, faulty producers.
 
-        The key ``event`` has the kind of an event, such as ``final``; see docs/api.md, "Events". Each final block comes
-        once and in order, also after a lost connection or a restart of the node. after: height of the last final block
-        that the program has processed; None: begin with the next one. Raises NodeError if no node answers at the
-        beginning.
+        The key ``event`` has the kind of an event, such as ``final``; see docs/develop/api.md, "Events". Each final
+        block comes once and in order, also after a lost connection or a restart of the node. after: height of the last
+        final block that the program has processed; None: begin with the next one. Raises NodeError if no node answers
+        at the beginning.
         """
         follower = EventFollower(self._nodes, after)
         while True:

@@ -1,6 +1,6 @@
 """Encodes, hashes and verifies data as defined by the protocol, as far as receipts need it.
 
-Source: docs/protocol.md, "Encoding", "Hashes, keys, signatures", "State".
+Source: docs/spec/protocol.md, "Encoding", "Hashes, keys, signatures", "State".
 """
 
 from __future__ import annotations

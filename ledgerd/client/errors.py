@@ -63,7 +63,7 @@ class NodeError(LedgerdError):
 
     Attributes:
         status: HTTP status, 0 without an answer.
-        code: the error code in docs/api.md; may be empty.
+        code: the error code in docs/develop/api.md; may be empty.
         problem: the node's answer, an RFC 9457 document.
     """
 
@@ -110,7 +110,7 @@ class WaitTimeout(LedgerdError, TimeoutError):
 
 
 class InvalidReceipt(LedgerdError):
-    """A receipt is not valid; ``where`` names the failed step in docs/protocol.md."""
+    """A receipt is not valid; ``where`` names the failed step in docs/spec/protocol.md."""
 
 
 def _restore_error(kind: type[LedgerdError], args: tuple[Any, ...], facts: dict[str, Any]) -> LedgerdError:

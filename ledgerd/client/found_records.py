@@ -1,6 +1,6 @@
 """Searches records with filters.
 
-Source: docs/records.md.
+Source: docs/settle/records.md.
 """
 
 from __future__ import annotations

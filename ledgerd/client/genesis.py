@@ -1,6 +1,6 @@
 """Reads genesis files, with which receipts are checked.
 
-Source: docs/protocol.md, "Genesis".
+Source: docs/spec/protocol.md, "Genesis".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Joint calls: a description of a call with the measurements of both ends, signed with the keys of both numbers.
 
-Source: docs/protocol.md, "Joint calls".
+Source: docs/spec/protocol.md, "Joint calls".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Converts structs with readable fields (hex, names of enumerations) to the values of the protocol's binary form.
 
-Source: docs/protocol.md, "For people and other programs".
+Source: docs/spec/protocol.md, "For people and other programs".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Follows the events of nodes over lost connections and restarts: each final block comes once and in order.
 
-Source: docs/api.md, "Events".
+Source: docs/develop/api.md, "Events".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 An operation that takes several requests is written once as ``Steps``: a generator that yields requests and receives the
 answers. ``Client`` and ``AsyncClient`` only send the requests in different ways.
 
-Source: docs/api.md.
+Source: docs/develop/api.md.
 """
 
 from __future__ import annotations

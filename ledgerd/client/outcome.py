@@ -12,7 +12,7 @@ TEMPORARY_STATUSES: Final = frozenset({408, 425, 429, 500, 502, 503, 504, 507})
 Outcome = Literal["stored", "already stored", "refused"]
 """What a node did with a record."""
 State = Literal["stored", "accepted", "included", "final", "void", "expired", "refused", "unknown"]
-"""The state of a record on its way to a final block; docs/api.md, "From stored to final", explains each."""
+"""The state of a record on its way to a final block; docs/develop/api.md, "From stored to final", explains each."""
 
 
 @dataclass(frozen=True, slots=True)

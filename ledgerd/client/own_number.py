@@ -2,7 +2,7 @@
 
 ``python -m ledgerd.own_number`` does the same as a program.
 
-Source: docs/own-number.md.
+Source: docs/connect/own-number.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The keys and signatures of users of phone numbers, and the private fields of their calls.
 
-Source: docs/protocol.md, "Registrations" and "What users say of calls".
+Source: docs/spec/protocol.md, "Registrations" and "What users say of calls".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The file format of receipts: JSON, with base64 of MessagePack for the parts that only programs read.
 
-Source: docs/protocol.md, "Receipt".
+Source: docs/spec/protocol.md, "Receipt".
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ MosTotal = tuple[U16, U16, Count, Count, Count]
 Totals = tuple[
     Count, Count, Count, Count, Count, Count, Count, Count, Annotated[list[MosTotal], msgspec.Meta(max_length=45)]
 ]
-"""The totals of a block's records, in the order of docs/protocol.md."""
+"""The totals of a block's records, in the order of docs/spec/protocol.md."""
 
 
 class EnvelopePart(JsonStruct, frozen=True):

@@ -3,7 +3,7 @@
 Python 3.13 and later refuse certificates that lack certain extensions. These contexts accept them if the user has named
 the authorities to trust.
 
-Source: docs/network.md, "TLS for the API".
+Source: docs/operate/network.md, "TLS for the API".
 """
 
 from __future__ import annotations

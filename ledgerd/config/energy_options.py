@@ -1,6 +1,6 @@
 """Reads the table ``[energy]`` of the configuration, which says how the energy of calls is calculated.
 
-Source: docs/configuration.md, "Energy".
+Source: docs/reference/configuration.md, "Energy".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Parses the values of options from a file, a flag or an environment variable.
 
-Source: docs/configuration.md, "Options".
+Source: docs/reference/configuration.md, "Options".
 """
 
 from __future__ import annotations

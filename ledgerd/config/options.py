@@ -2,7 +2,7 @@
 
 Flags take precedence over the environment, then the file, then the defaults.
 
-Source: docs/configuration.md, "Options"; of the agent docs/agent.md, "Options".
+Source: docs/reference/configuration.md, "Options"; of the agent docs/connect/agent.md, "Options".
 """
 
 from __future__ import annotations
@@ -120,7 +120,7 @@ def _parse_nodes(value: Any, *, where: str) -> tuple[str, ...]:
 
 def _parse_node(value: Any, where: str) -> str:
     if is_topic_address(value):
-        hint = "The node publishes final records to a topic: ledgerd --publish-to, see docs/kafka.md"
+        hint = "The node publishes final records to a topic: ledgerd --publish-to, see docs/connect/kafka.md"
         raise ConfigError("a topic is no node", where=where, expected="http://HOST:PORT", actual=value, hint=hint)
     text = value.strip() if isinstance(value, str) else ""
     try:

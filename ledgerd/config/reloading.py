@@ -1,6 +1,6 @@
 """Reloads the configuration on SIGHUP, and files such as tokens as soon as they change.
 
-Source: docs/configuration.md, "Change options without a restart".
+Source: docs/reference/configuration.md, "Change options without a restart".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The answers of nodes and agents as typed objects, and functions that parse them.
 
-Source: docs/api.md, "The chain out"; docs/agent.md, "Answers".
+Source: docs/develop/api.md, "The chain out"; docs/connect/agent.md, "Answers".
 """
 
 from __future__ import annotations

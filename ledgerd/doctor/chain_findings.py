@@ -1,6 +1,6 @@
 """The findings about the chain as a whole.
 
-Source: docs/troubleshooting.md, "Run the doctor".
+Source: docs/operate/troubleshooting.md, "Run the doctor".
 """
 
 from __future__ import annotations
@@ -161,7 +161,7 @@ def _check_next_election(best: NodeAnswers) -> Iterator[Finding]:
         what = (
             f"{format_count(count, 'producer')} will be left after the next election, and the chain then bears {bears}"
         )
-        todo = "Have members stand for a seat before: docs/members.md, Stand for a seat"
+        todo = "Have members stand for a seat before: docs/operate/members.md, Stand for a seat"
         yield warn("votes", "chain", what, todo)
 
 
@@ -241,7 +241,7 @@ def _check_governance(best: NodeAnswers) -> Iterator[Finding]:
             what, todo = f"its key {key.key_id[:8]} retires: it still has an office", "Leave both keys at its node"
             if key.member_id not in renewed:
                 what += ", and the member has no other node key"
-                todo = "docs/keys.md, Change a node key, says how it gets one. Leave its node running"
+                todo = "docs/operate/keys.md, Change a node key, says how it gets one. Leave its node running"
             found.append(warn("governance", key.member_id, what, f"{todo} until ledgerctl key list says revoked"))
     yield from found or [good("governance", "chain", "nothing is open, nobody is struck, no key retires")]
 
@@ -256,7 +256,8 @@ def _check_allowances(best: NodeAnswers) -> Iterator[Finding]:
                 used, limit = megabytes_text(use.used_bytes), megabytes_text(use.limit_bytes)
                 what = f"it has used {used} of {limit} for {ALLOWANCE_PARTS[part]} today"
                 todo = (
-                    "If that is its normal traffic, vote for more; else look for a stolen submit key: docs/runbook.md"
+                    "If that is its normal traffic, vote for more; else look for a stolen submit key: "
+                    "docs/operate/runbook.md"
                 )
                 found.append(warn("allowance", member_id, what, todo))
     if allowances:
@@ -302,7 +303,7 @@ def _check_members(producers: ProducersAnswer) -> Iterator[Finding]:
             "governance",
             struck.member_id,
             "it was proven faulty and is out until it is readmitted",
-            "ledgerctl evidence shows what it signed; docs/troubleshooting.md, A producer was ejected",
+            "ledgerctl evidence shows what it signed; docs/operate/troubleshooting.md, A producer was ejected",
         )
 
 

@@ -1,6 +1,6 @@
 """Examines the answers of nodes and agents, and returns findings.
 
-Source: docs/troubleshooting.md, "Run the doctor".
+Source: docs/operate/troubleshooting.md, "Run the doctor".
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from ledgerd.runtime.count_format import format_count
 
 BACKLOG_AGE_WARN_MS: Final = 60_000
 BACKLOG_AGE_BAD_MS: Final = 300_000
-"""Age of an agent's oldest record from which on a backlog is urgent, as in the alert in docs/metrics.md."""
+"""Age of an agent's oldest record from which on a backlog is urgent, as in the alert in docs/reference/metrics.md."""
 UNMATCHED_RARE: Final = 100
 """One unmatched SIP message in this many is normal, for example from scanners and from calls older than the agent."""
 _SIP_FINDINGS: Final = (
@@ -78,7 +78,9 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[Finding]:
         what = f"its metrics cannot be read ({agent.metrics_fault}), so faults of its vault and files do not show here"
         yield warn("agent", about, what, f"Open {agent.url}/metrics, and see its log")
     if agent.vault_damaged:
-        todo = "Its log names them. Restore the vault from a backup: docs/troubleshooting.md, The store is damaged"
+        todo = (
+            "Its log names them. Restore the vault from a backup: docs/operate/troubleshooting.md, The store is damaged"
+        )
         yield warn("agent", about, f"{format_count(agent.vault_damaged, 'place')} in its vault cannot be read", todo)
     backlog = (
         f"{format_count(health.backlog, 'document')} not final, the oldest for {duration_text(health.oldest_age_ms)}"
@@ -112,7 +114,7 @@ def _check_ports(agent: AgentAnswers) -> Iterator[Finding]:
     for name, watch in agent.health.watches.items():
         if not watch.packets or name in agent.failing_watches:
             continue
-        page = "docs/hep.md" if watch.unit == "calls" else "docs/radius.md"
+        page = "docs/connect/hep.md" if watch.unit == "calls" else "docs/connect/radius.md"
         read, lost, refused = (watch.packets.get(outcome, 0) for outcome in ("read", "lost", "refused"))
         if lost:
             yield warn("agent", about, f"port {name}: {format_count(lost, 'packet')} lost", f"{page} says what to do")
@@ -159,7 +161,11 @@ def _check_mirrored_calls(agent: AgentAnswers) -> Iterator[Finding]:
                 what = f"port {name}: {format_count(count, noun)} {problem}"
                 is_rare = key == "unmatched" and count * UNMATCHED_RARE <= watch.sip.get("messages", 0)
                 about = f"agent {agent.url}"
-                yield good("agent", about, what) if is_rare else warn("agent", about, what, f"{advice}: docs/hep.md")
+                yield (
+                    good("agent", about, what)
+                    if is_rare
+                    else warn("agent", about, what, f"{advice}: docs/connect/hep.md")
+                )
 
 
 def _check_topics(agent: AgentAnswers) -> Iterator[Finding]:

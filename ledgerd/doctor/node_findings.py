@@ -1,6 +1,6 @@
 """The findings about each node, and about nodes compared with each other.
 
-Source: docs/troubleshooting.md, "Run the doctor".
+Source: docs/operate/troubleshooting.md, "Run the doctor".
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ NEAR_BLOCKS: Final = 3
 PUBLISHED_BLOCKS: Final = 10
 """A node that publishes final records to Kafka may be this many blocks behind the last final block."""
 RECORD_BYTES: Final = 250
-"""Disk space of a record, see docs/configuration.md."""
+"""Disk space of a record, see docs/reference/configuration.md."""
 GROWTH_KNOWN_MS: Final = 3_600_000
 """Disk usage must be measured for this long to tell its growth, or the database's compactions would matter more."""
 RECENT_KNOWN_MS: Final = 60_000
@@ -34,7 +34,7 @@ FREE_BAD_BYTES: Final = 256 << 20
 
 SYNC_TODO: Final = {
     "syncing": "Wait: it serves meanwhile what it has. If the number does not fall, look for peers",
-    "joining": "Have its key admitted: docs/join.md, Join a chain",
+    "joining": "Have its key admitted: docs/start/join.md, Join a chain",
     "alone": "Check its option peers, the firewall, and the lines with 'peer connection failed' in its log",
     "stalled": "Start the producers that do not vote; nothing else is to be done",
 }
@@ -103,7 +103,12 @@ def _check_topic(node: NodeAnswers) -> Iterator[Finding]:
     behind = max(node.status.final.height - handing_on.height, 0)
     if handing_on.problem:
         what = f"final records are not published, {format_count(behind, 'block')} behind: {handing_on.problem}"
-        yield bad("topic", node.name, what, "Nothing is lost, and the node tries again. docs/kafka.md, Troubleshooting")
+        yield bad(
+            "topic",
+            node.name,
+            what,
+            "Nothing is lost, and the node tries again. docs/connect/kafka.md, Troubleshooting",
+        )
     elif behind > PUBLISHED_BLOCKS:
         what = (
             f"final records are in the topic up to block {handing_on.height:,}, {format_count(behind, 'block')} behind"
@@ -130,7 +135,7 @@ def _check_sync(node: NodeAnswers, answers: Answers) -> Finding:
     what = f"{sync.state}: at block {node.status.head.height:,}"
     if sync.behind_blocks:
         what += f", {format_count(sync.behind_blocks, 'block')} behind"
-    todo = SYNC_TODO.get(sync.state, "docs/troubleshooting.md, The node lags")
+    todo = SYNC_TODO.get(sync.state, "docs/operate/troubleshooting.md, The node lags")
     if sync.state == "joining" and node.status.member_id is not None:
         what += ", and its key has ended"
         todo = (
@@ -159,7 +164,7 @@ def _check_signing(node: NodeAnswers) -> Iterator[Finding]:
     what = f"{signing.state}: {signing.reason}; waits for {signing.waits_for}"
     if signing.until_ms is not None:
         what += f", {duration_text(max(0, signing.until_ms - node.status.now_ms))} at most"
-    todo = SIGNING_TODO.get(signing.state, "docs/troubleshooting.md, The node does not sign")
+    todo = SIGNING_TODO.get(signing.state, "docs/operate/troubleshooting.md, The node does not sign")
     yield (warn if signing.state in {"asking", "new"} else bad)("signing", node.name, what, todo)
 
 
@@ -174,7 +179,7 @@ def _check_damage(node: NodeAnswers) -> Iterator[Finding]:
             "lasts, its log says what it waits for. If other nodes have the chain, stop it, move all but the folders "
             "vault and archive out of its data directory and start it, with --await-admission if its member came to "
             "the chain later; else restore a backup. "
-            "docs/troubleshooting.md, The store is damaged"
+            "docs/operate/troubleshooting.md, The store is damaged"
         )
         yield bad("disk", node.name, what, todo)
 
@@ -203,7 +208,9 @@ def _check_scrub(node: NodeAnswers) -> Iterator[Finding]:
     if scrub is None:
         return
     for found in scrub.found:
-        todo = "What peers have is fetched from them. If this lasts: docs/troubleshooting.md, The store is damaged"
+        todo = (
+            "What peers have is fetched from them. If this lasts: docs/operate/troubleshooting.md, The store is damaged"
+        )
         yield warn("scrub", node.name, found, todo)
     if scrub.finished_ms is None:
         yield good("scrub", node.name, f"its disk is being read for the first time, {scrub.done_percent} % so far")
@@ -220,7 +227,7 @@ def _check_archive(node: NodeAnswers) -> Iterator[Finding]:
     if archive is None:
         return
     if archive.problem:
-        todo = "Until it can, old blocks stay on this disk. docs/archive.md, Where files go"
+        todo = "Until it can, old blocks stay on this disk. docs/operate/archive.md, Where files go"
         yield warn("archive", node.name, f"it cannot archive: {archive.problem}", todo)
     elif archive.from_height <= 1:
         yield good("archive", node.name, "it has all blocks, none is old enough to be archived")

@@ -1,6 +1,6 @@
 """Access control for HTTP requests: allowed host names, bearer tokens with roles, and limits for bodies.
 
-Source: docs/api.md, "Access".
+Source: docs/develop/api.md, "Access".
 """
 
 from __future__ import annotations

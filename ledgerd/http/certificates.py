@@ -1,6 +1,6 @@
 """Reads a server's TLS certificate and private key, and checks that they belong together.
 
-Source: docs/network.md, "Between nodes".
+Source: docs/operate/network.md, "Between nodes".
 """
 
 from __future__ import annotations

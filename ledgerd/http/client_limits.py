@@ -4,7 +4,7 @@ Behind a reverse proxy, all requests come from the proxy's address. If the opera
 trusted proxy, the client is the last address in ``X-Forwarded-For`` that is not a trusted proxy itself. The header is
 ignored in requests from other addresses.
 
-Source: docs/network.md, "The address for customers".
+Source: docs/operate/network.md, "The address for customers".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Errors of HTTP requests, and the problem documents (RFC 9457) that describe errors to clients.
 
-``type`` is ``urn:ledgerd:problem:`` and the error's code, listed in docs/api.md, "Errors".
+``type`` is ``urn:ledgerd:problem:`` and the error's code, listed in docs/develop/api.md, "Errors".
 """
 
 from __future__ import annotations
@@ -236,7 +236,7 @@ TITLES: Final[dict[type[LedgerError], str]] = {
     Joining: "The node has no chain yet",
     Internal: "A fault of this program",
 }
-"""Title for people of each class of errors; a test compares them with docs/api.md."""
+"""Title for people of each class of errors; a test compares them with docs/develop/api.md."""
 
 
 def status_of(error: LedgerError) -> int:

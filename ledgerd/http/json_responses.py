@@ -1,6 +1,6 @@
 """Responses of the aiohttp applications: JSON, and errors as problem documents (RFC 9457) without tracebacks.
 
-``type`` is ``urn:ledgerd:problem:`` and the error's code, listed in docs/api.md, "Errors".
+``type`` is ``urn:ledgerd:problem:`` and the error's code, listed in docs/develop/api.md, "Errors".
 """
 
 from __future__ import annotations

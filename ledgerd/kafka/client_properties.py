@@ -2,7 +2,7 @@
 
 The setting names of librdkafka are accepted as well. Settings that are not about login or TLS are ignored.
 
-Source: docs/kafka.md, "TLS and passwords".
+Source: docs/connect/kafka.md, "TLS and passwords".
 """
 
 from __future__ import annotations

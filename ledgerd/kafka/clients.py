@@ -2,7 +2,7 @@
 
 The client library aiokafka is an optional dependency, and is only imported if a topic is used.
 
-Source: docs/kafka.md.
+Source: docs/connect/kafka.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Parses the address of a Kafka topic, ``kafka://BROKERS/TOPIC``.
 
-Source: docs/kafka.md.
+Source: docs/connect/kafka.md.
 """
 
 from __future__ import annotations

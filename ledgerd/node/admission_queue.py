@@ -1,6 +1,6 @@
 """Queues and checks new transactions from submitters and peers before they are written.
 
-Source: docs/architecture.md, "The way of one record".
+Source: docs/develop/architecture.md, "The way of one record".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Checks the archive files of this node, and restores the blocks of damaged ones from peers.
 
-Source: docs/archive.md, "When a file is damaged".
+Source: docs/operate/archive.md, "When a file is damaged".
 """
 
 from __future__ import annotations

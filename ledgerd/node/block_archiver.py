@@ -5,7 +5,7 @@ verified: as long as the archive is unavailable, full or damaged, they stay on t
 of the order of the steps: write the archive file, record the height up to which blocks are deleted, delete their rows,
 delete unused files.
 
-Source: docs/archive.md, "Keep a year, archive the rest".
+Source: docs/operate/archive.md, "Keep a year, archive the rest".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Every node stores the consents that it receives, and forwards them. Once a change is due, the producers take turns to
 submit it, see ``ledgerd.node.governance_turns``.
 
-Source: docs/consensus.md, "Changing the rules".
+Source: docs/spec/consensus.md, "Changing the rules".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 One task does everything that changes the chain, in turns: it processes messages, writes the results to disk, and only
 then sends and answers. During a write, transactions for the next one are checked.
 
-Source: docs/architecture.md, "Pure cores, one driver".
+Source: docs/develop/architecture.md, "Pure cores, one driver".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Streams events of the chain to subscribers, after they are on disk.
 
-Source: docs/api.md, "Events".
+Source: docs/develop/api.md, "Events".
 """
 
 from __future__ import annotations

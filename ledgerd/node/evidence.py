@@ -3,7 +3,7 @@
 Every node that found a fault keeps the evidence; one transaction is enough. The nodes submit it in turns
 (``ledgerd.node.governance_turns``), until the member is ejected in the final state.
 
-Source: docs/consensus.md, "Faults and evidence".
+Source: docs/spec/consensus.md, "Faults and evidence".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 All other nodes share one turn, in case only they have the evidence. Before submitting, a node checks whether another
 one has done so. A transaction that expired, or was only in an abandoned branch, is submitted again in the next turn.
 
-Source: docs/consensus.md, "Faults and evidence".
+Source: docs/spec/consensus.md, "Faults and evidence".
 """
 
 from __future__ import annotations

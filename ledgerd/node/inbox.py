@@ -1,6 +1,6 @@
 """Queues messages of peers for the driver, and slows down peers that send too many or useless ones.
 
-Source: docs/protocol.md, "Peering".
+Source: docs/spec/protocol.md, "Peering".
 """
 
 from __future__ import annotations

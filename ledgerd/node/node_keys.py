@@ -1,6 +1,6 @@
 """The keys of a node, their member on the chain, and the keys that peers may use.
 
-Source: docs/members.md, "Sign a change".
+Source: docs/operate/members.md, "Sign a change".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 After a start, a node waits for these reports before it votes, so that it never contradicts an earlier signature.
 
-Source: docs/protocol.md, "Peering".
+Source: docs/spec/protocol.md, "Peering".
 """
 
 from __future__ import annotations

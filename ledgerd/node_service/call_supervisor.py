@@ -2,7 +2,7 @@
 
 A new process knows nothing about earlier calls. So for a minute, it tells no other carrier that a call is forged.
 
-Source: docs/architecture.md, "Calls in a process of their own".
+Source: docs/develop/architecture.md, "Calls in a process of their own".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The position is stored after the brokers have confirmed all records up to it: after a crash some records are published
 again, but none is lost.
 
-Source: docs/kafka.md, "Final records".
+Source: docs/connect/kafka.md, "Final records".
 """
 
 from __future__ import annotations

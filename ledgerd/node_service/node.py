@@ -1,6 +1,6 @@
 """A complete node: connects consensus, network, store and call service, and answers the API.
 
-Source: docs/architecture.md, "The packages".
+Source: docs/develop/architecture.md, "The packages".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Creates a node's connections to its peers, and passes received messages to the node or its call service.
 
-Source: docs/architecture.md, "Pure cores, one driver".
+Source: docs/develop/architecture.md, "Pure cores, one driver".
 """
 
 from __future__ import annotations

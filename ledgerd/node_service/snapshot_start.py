@@ -1,6 +1,6 @@
 """Starts a node by fetching a snapshot first; meanwhile its API reports the progress.
 
-Source: docs/join.md, "Join by a snapshot".
+Source: docs/start/join.md, "Join by a snapshot".
 """
 
 from __future__ import annotations

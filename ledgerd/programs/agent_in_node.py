@@ -1,6 +1,6 @@
 """Runs an agent in the process of a node, with the node's keys and vault.
 
-Source: docs/agent.md, "As a service".
+Source: docs/connect/agent.md, "As a service".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Creates the configured CDR sources of an agent: folders, files, topics, databases, mirrored SIP (HEP) and RADIUS.
 
-Source: docs/agent.md, "Watched files", and docs/kafka.md.
+Source: docs/connect/agent.md, "Watched files", and docs/connect/kafka.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The program ``ledger-agent``: starts an agent with its HTTP server and signal handlers.
 
-Source: docs/agent.md, "Options".
+Source: docs/connect/agent.md, "Options".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The program ``ledgerd``: starts a node with its files, servers and signal handlers.
 
-Source: docs/install.md, "Start and stop".
+Source: docs/start/install.md, "Start and stop".
 """
 
 from __future__ import annotations

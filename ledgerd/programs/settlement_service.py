@@ -3,7 +3,7 @@
 Each step reads some final blocks and updates the tables in one commit. If a node or an agent does not answer, or a
 partner's message is missing, the service logs that and tries again.
 
-Source: docs/partners.md, "Follow the calls".
+Source: docs/settle/partners.md, "Follow the calls".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The API client of the project's own programs: ``ledgerd.Client`` for one node, without retries.
 
-Source: docs/api.md.
+Source: docs/develop/api.md.
 """
 
 from __future__ import annotations

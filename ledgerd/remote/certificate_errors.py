@@ -1,6 +1,6 @@
 """Explains errors with certificates that are not trusted.
 
-Source: docs/network.md, "TLS for the API".
+Source: docs/operate/network.md, "TLS for the API".
 """
 
 from __future__ import annotations

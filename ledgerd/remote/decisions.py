@@ -1,6 +1,6 @@
 """Creates, finds and signs decisions on the rules of a chain.
 
-Source: docs/members.md, "Change the rules".
+Source: docs/operate/members.md, "Change the rules".
 """
 
 from __future__ import annotations

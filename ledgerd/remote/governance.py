@@ -1,6 +1,6 @@
 """Signs governance transactions with a member's key, and submits them to nodes.
 
-Source: docs/members.md.
+Source: docs/operate/members.md.
 """
 
 from __future__ import annotations

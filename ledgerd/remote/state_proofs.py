@@ -1,6 +1,6 @@
 """Verifies a node's answers about the chain's state, with only the genesis file.
 
-Source: docs/protocol.md, "Following the voting sets"; docs/api.md, "Governance".
+Source: docs/spec/protocol.md, "Following the voting sets"; docs/develop/api.md, "Governance".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A node publishes its chain as a transparency log. A *note* is the log's signed checkpoint: the size and root of its
 Merkle tree. A witness is an independent server that cosigns it, after a proof that the log was only appended to.
 
-Source: C2SP tlog-witness, "add-checkpoint"; docs/transparency-log.md.
+Source: C2SP tlog-witness, "add-checkpoint"; docs/audit/transparency-log.md.
 """
 
 from __future__ import annotations

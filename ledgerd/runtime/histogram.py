@@ -1,6 +1,6 @@
 """Histograms with fixed buckets, for metrics.
 
-Source: docs/metrics.md.
+Source: docs/reference/metrics.md.
 """
 
 from __future__ import annotations

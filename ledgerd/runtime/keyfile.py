@@ -1,6 +1,6 @@
 """Reads and writes keys, secrets and tokens, in files that only their owner can read.
 
-Source: docs/keys.md, "Keys".
+Source: docs/operate/keys.md, "Keys".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ The message of an exception may contain what a platform or peer has sent, such a
 tracebacks contain only types and locations. Messages are logged for errors of the disk, and for errors of this project
 that quote no input.
 
-Source: docs/messages.md, "Logs".
+Source: docs/reference/messages.md, "Logs".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The code that detects the problem logs it each time, and repetitions are dropped here. All other events are logged.
 
-Source: docs/messages.md, "Logs".
+Source: docs/reference/messages.md, "Logs".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Reads and writes supplier profiles: TOML files with the choices that apply to a supplier's files every month.
 
-Source: docs/browser-check.md, "Supplier profiles".
+Source: docs/settle/browser-check.md, "Supplier profiles".
 """
 
 from __future__ import annotations

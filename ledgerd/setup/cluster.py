@@ -1,7 +1,7 @@
 """Creates a whole test network in one directory: keys, secrets, tokens, genesis and node configurations.
 
 For trials, demonstrations and tests on one machine. A real network is founded by its members, who each create their own
-keys: docs/join.md, "Found a chain".
+keys: docs/start/join.md, "Found a chain".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledgerd --dev``: creates a chain with a single node and new keys, for development.
 
-Source: docs/install.md, "Development".
+Source: docs/start/install.md, "Development".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Creates the genesis of a new chain from its members, their weights and public keys.
 
-Source: docs/join.md, "Found a chain".
+Source: docs/start/join.md, "Found a chain".
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ BRIEF_MS: Final = 2_000
 
 
 class Doubt(StrEnum):
-    """A reason why a record is uncertain. Source: docs/hep.md, "Uncertain records"."""
+    """A reason why a record is uncertain. Source: docs/connect/hep.md, "Uncertain records"."""
 
     NO_INVITE = "no_invite"
     """The parties and the setup time are taken from responses."""

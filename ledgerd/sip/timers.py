@@ -1,4 +1,4 @@
-"""How long a leg must be quiet before its record is written. Source: docs/hep.md, "What becomes of a call"."""
+"""How long a leg must be quiet before its record is written. Source: docs/connect/hep.md, "What becomes of a call"."""
 
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
 ``time_ms`` is the time at which a message was captured, and goes into records. ``now_ms`` is the receiver's clock,
 which is only used for timeouts; for a capture file, both are the same.
 
-Source: docs/hep.md, "What becomes of a call".
+Source: docs/connect/hep.md, "What becomes of a call".
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _FOREVER_MS: Final = 1 << 62
 
 @dataclass(slots=True)
 class MessageCounts:
-    """What became of the SIP messages and calls since the start. Source: docs/hep.md, "Every message is counted".
+    """What became of the SIP messages and calls since the start. Source: hep.md, "Every message is counted".
 
     ``messages`` is the sum of the five counts after it and the messages that are still pending.
     """

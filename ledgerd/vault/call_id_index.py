@@ -4,7 +4,7 @@ For each record, the index has a *mark*: four bytes of the Call-ID's keyed hash.
 reads all of them: 40 MB for ten million records. Very rarely, two Call-IDs have the same mark, so the calling code must
 compare the Call-ID itself. Records of older releases have no marks.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ like a MessagePack array, so the two can be distinguished. A dictionary never ch
 format; a better one gets the next number (``scripts/make-packing``). Parts that begin with 2 or 3 are in the format of
 ``kamailio_compression``.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations

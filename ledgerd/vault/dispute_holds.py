@@ -1,6 +1,6 @@
 """Dispute holds: they protect records from erasure and from the retention policy.
 
-Source: docs/privacy.md, "Dispute hold".
+Source: docs/operate/privacy.md, "Dispute hold".
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ only that line has the subject, as a keyed hash.
 
 Records under a dispute hold have separate keys, one for each record and party, in the file named ``held``.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ All lines have the same length, and the line of an erased key is filled with zer
 changes, and records can name it. Only this line connects a phone number with its records. Once it is erased, nobody can
 find out which records belonged to the number.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Older formats identify callers and callees by hashes with a key derived from the
 secret can test a number. Overwriting them is not enough, because SQLite leaves copies of moved rows in its pages. So a
 new database is written, and replaces the old one when it is complete. After a crash the conversion starts again.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations

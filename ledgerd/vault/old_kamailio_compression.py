@@ -12,7 +12,7 @@ The format::
 
 Call-ID, tags and addresses are read from the CDR itself, which contains them.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations

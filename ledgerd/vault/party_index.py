@@ -12,7 +12,7 @@ for each first byte of a key name. A search reads one small row of each span, an
     party_span     for each span: its first and last record, and its months
     party_bucket   for each span and first byte of a key name: the next three bytes of each such name, and its record
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations

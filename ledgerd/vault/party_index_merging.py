@@ -6,7 +6,7 @@ sixteen spans into a run takes a second, so it is done in steps, one with each n
     party_run          for each run: its first and last record, its months, and how far the merging has come
     party_run_bucket   like ``party_bucket``, but a row has the key names of a run that share their first twelve bits
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ addresses, the raw document) are encrypted with both, one after the other, so th
 encryption authenticates the record and the field. When some fields are erased, their salted hashes stay, so that the
 others can still be proven by the commitment on the chain.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations

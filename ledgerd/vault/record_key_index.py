@@ -11,7 +11,7 @@ tables::
 With each commit, some buckets take over their entries from ``key_recent``, so that it stays small. Two keys may have
 the same mark, and a record may have been replaced, so the caller checks the record itself.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations

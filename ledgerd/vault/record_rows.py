@@ -3,7 +3,7 @@
 The C module ``ledgerd.vault._sealing`` is used if it is built, which needs OpenSSL's headers. Otherwise Python code
 does the same in four times the time.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ For each agreement, the file has the secret of one day. Those of later days can 
 earlier days. To delete earlier days, the file is replaced by one with a later secret. After that, nobody can test
 whether a number occurs in the records of those days.
 
-Source: docs/privacy.md, "Links".
+Source: docs/operate/privacy.md, "Links".
 """
 
 from __future__ import annotations

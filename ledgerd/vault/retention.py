@@ -1,6 +1,6 @@
 """The retention policy: private parts are kept for some time, until the month's bill is final, or both.
 
-Source: docs/privacy.md, "Retention".
+Source: docs/operate/privacy.md, "Retention".
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ Formats:
 
 ``migration`` converts older formats to the present one.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Reads and decrypts a record of the vault's database.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ Encrypted data is in SQLite (write-ahead log, every commit synced), and keys are
 (``ledgerd.vault.key_files``). Only one process can open a vault. Calls block; they may come from any thread, one at a
 time.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations

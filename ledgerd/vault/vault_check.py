@@ -2,7 +2,7 @@
 
 SQLite has no checksums, but the encryption authenticates each field together with its record.
 
-Source: docs/troubleshooting.md, "The store is damaged".
+Source: docs/operate/troubleshooting.md, "The store is damaged".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 ``vault`` and ``erasure`` share the lock, the connection and the key files. Only one process can open a vault.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""What the project does in a second on this machine, beside what the machine can do. See docs/benchmarks.md."""
+"""What the project does in a second on this machine, beside what the machine can do. See docs/develop/benchmarks.md."""

@@ -34,7 +34,7 @@ REFUSED: Final = frozenset({"altered", "contradicted"})
 
 
 def number_list(prefix: str, partner: str) -> str:
-    """Return the file from which a node knows the status of its carrier's numbers, see docs/numbers.md."""
+    """Return the file from which a node knows the status of its carrier's numbers, see docs/operate/numbers.md."""
     rows = [("", "exclusive", ""), (PORTED, "ported", partner), (GONE, "ported", ""), (SHARED, "shared", partner)]
     rows.append((ROAMING, "roaming", ""))
     return "number,status,member\n" + "".join(f"+{prefix}{digit},{status},{name}\n" for digit, status, name in rows)

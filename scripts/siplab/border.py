@@ -115,7 +115,7 @@ class Border:
         (self._folder / "dispatcher.list").write_text("".join(rows))
 
     def reload_dispatcher(self) -> None:
-        """Have the proxy read its dispatcher.list again, as docs/calls.md does."""
+        """Have the proxy read its dispatcher.list again, as docs/connect/calls.md does."""
         command = ["kamcmd", "-s", f"udp:127.0.0.1:{self._control}", "dispatcher.reload"]
         with self.place.inside():
             done = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -30,7 +30,7 @@ PHONE_MODULES = {"websocket.so": "kamailio-websocket-modules", "auth_ephemeral.s
 
 STOP_GRACE_S = 5.0
 PRIVATE_MIB = 32
-"""Enough for full batches of CDRs; see docs/kamailio.md."""
+"""Enough for full batches of CDRs; see docs/connect/kamailio.md."""
 PORT_SPAN = 200
 """RTP ports given to rtpengine: 4 a call."""
 SINGLE_PORTS = range(5_100, 10_000)

@@ -1,4 +1,4 @@
-"""The function in docs/streaming.md, in a browser: what it posts is the session that the viewer had."""
+"""The function in docs/connect/streaming.md, in a browser: what it posts is the session that the viewer had."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ledgerd.cdr.platforms.streaming.player_reports import make_player
 from tests.browser.kit import BROWSER
 
 pytestmark = BROWSER
-DOCUMENT = (Path(__file__).parents[2] / "docs" / "streaming.md").read_text()
+DOCUMENT = (Path(__file__).parents[2] / "docs" / "connect" / "streaming.md").read_text()
 FUNCTION = re.findall(r"```js\nexport (function reportSession.*?)```", DOCUMENT, flags=re.DOTALL)[0]
 VIEWER = """
     const level = (height, bitrate) => (

@@ -38,13 +38,13 @@ def with_dead_letter(desk: Desk) -> None:
 
 def with_question(desk: Desk) -> None:
     """Save the first question of the page."""
-    text = (ROOT / "docs" / "analysis.md").read_text()
+    text = (ROOT / "docs" / "settle" / "analysis.md").read_text()
     (desk.terminal.folder / "question.sql").write_text(text.partition("```sql\n")[2].partition("```")[0])
 
 
 def with_sample(desk: Desk) -> None:
-    """Have the calls that docs/mapping.md shows, and the mapping for them."""
-    text = (ROOT / "docs" / "mapping.md").read_text().partition("```\n")[2].partition("```")[0]
+    """Have the calls that docs/connect/mapping.md shows, and the mapping for them."""
+    text = (ROOT / "docs" / "connect" / "mapping.md").read_text().partition("```\n")[2].partition("```")[0]
     for name in ("calls.csv", "sample.csv"):
         (desk.terminal.folder / name).write_text(textwrap.dedent(text))
     shutil.copy(desk.agent_home.home / "our-pbx.toml", desk.terminal.folder)
@@ -235,49 +235,49 @@ def with_erasure(desk: Desk) -> None:
 
 
 PREPARE: dict[tuple[str, str], Callable[[Desk], None]] = {
-    ("docs/agent.md", "Answers"): with_sample,
-    ("docs/agent.md", "Dead letters"): with_dead_letter,
-    ("docs/agent.md", "Files by hand"): with_master,
-    ("docs/agent.md", "Five minutes"): as_its_own,
-    ("docs/agent.md", "Try a file"): with_sample,
-    ("docs/analysis.md", "Analyse an export"): with_question,
-    ("docs/api.md", "`/v1/transactions`"): with_transaction,
-    ("docs/asterisk.md", "2. The standard CDR file (10 minutes)"): files("asterisk/Master.csv"),
-    ("docs/audit.md", "Audit a chain"): with_audits,
-    ("docs/calls.md", "2. The node (10 minutes)"): without_numbers,
-    ("docs/calls.md", "5. Let others refuse forged calls"): with_numbers,
-    ("docs/calls.md", "Where to send a call"): with_folder("etc/kamailio"),
-    ("docs/cucm.md", "Have the agent read the files"): files(
+    ("docs/connect/agent.md", "Answers"): with_sample,
+    ("docs/connect/agent.md", "Dead letters"): with_dead_letter,
+    ("docs/connect/agent.md", "Files by hand"): with_master,
+    ("docs/connect/agent.md", "Five minutes"): as_its_own,
+    ("docs/connect/agent.md", "Try a file"): with_sample,
+    ("docs/settle/analysis.md", "Analyse an export"): with_question,
+    ("docs/develop/api.md", "`/v1/transactions`"): with_transaction,
+    ("docs/connect/asterisk.md", "2. The standard CDR file (10 minutes)"): files("asterisk/Master.csv"),
+    ("docs/audit/audit.md", "Audit a chain"): with_audits,
+    ("docs/connect/calls.md", "2. The node (10 minutes)"): without_numbers,
+    ("docs/connect/calls.md", "5. Let others refuse forged calls"): with_numbers,
+    ("docs/connect/calls.md", "Where to send a call"): with_folder("etc/kamailio"),
+    ("docs/connect/cucm.md", "Have the agent read the files"): files(
         "cucm/cdr_StandAloneCluster_01_202611211506_17 as cdr_Cluster1_01_202611211506_17"
     ),
-    ("docs/disputes.md", "1. Is their receipt good?"): with_receipt,
-    ("docs/explorer.md", "A record of my own call"): with_receipt,
-    ("docs/explorer.md", "Verify in the browser"): with_receipt,
-    ("docs/freeswitch.md", "4. The folder of failed posts (10 minutes)"): with_failed_posts,
-    ("docs/kafka.md", "From a topic to final records"): without_letters,
-    ("docs/mapping.md", "Five minutes"): with_sample,
-    ("docs/mapping.md", "Try it"): with_sample,
+    ("docs/settle/disputes.md", "1. Is their receipt good?"): with_receipt,
+    ("docs/start/explorer.md", "A record of my own call"): with_receipt,
+    ("docs/start/explorer.md", "Verify in the browser"): with_receipt,
+    ("docs/connect/freeswitch.md", "4. The folder of failed posts (10 minutes)"): with_failed_posts,
+    ("docs/connect/kafka.md", "From a topic to final records"): without_letters,
+    ("docs/connect/mapping.md", "Five minutes"): with_sample,
+    ("docs/connect/mapping.md", "Try it"): with_sample,
     ("docs/monitoring/README.md", "Monitoring"): without_letters,
-    ("docs/opensips.md", "4. Make one call (5 minutes)"): with_cdrs,
-    ("docs/members.md", "Add or remove a member"): with_proposal,
-    ("docs/upkeep.md", "Backup and restore"): with_backup,
-    ("docs/keys.md", "Change a node key"): as_beta,
-    ("docs/members.md", "Change the rules"): with_decision,
-    ("docs/join.md", "Found a chain"): with_members,
-    ("docs/join.md", "Join a chain"): without_keys,
-    ("docs/numbers.md", "Telephone numbers on the chain"): with_ranges,
-    ("docs/install.md", "Start and stop"): with_new_node,
-    ("docs/install.md", "Try it"): with_new_node,
-    ("docs/privacy.md", "Commands"): with_stopped_agent,
-    ("docs/privacy.md", "Retention"): with_stopped_agent,
-    ("docs/privacy.md", "To forget"): with_stopped_agent,
-    ("docs/privacy.md", "To prove that it is forgotten"): with_erasure,
-    ("docs/privacy.md", "To show one field to a counterparty"): with_stopped_agent,
-    ("docs/privacy.md", "What the chain says of it"): with_stopped_agent,
-    ("docs/records.md", "By number or Call-ID"): with_number,
-    ("docs/streaming.md", "Troubleshooting"): with_streams,
-    ("docs/streaming.md", "Try it"): with_viewer,
-    ("docs/voice-metrics.md", "Five minutes"): files("vq-reports/rfc6035-session.txt as report.txt"),
+    ("docs/connect/opensips.md", "4. Make one call (5 minutes)"): with_cdrs,
+    ("docs/operate/members.md", "Add or remove a member"): with_proposal,
+    ("docs/operate/upkeep.md", "Backup and restore"): with_backup,
+    ("docs/operate/keys.md", "Change a node key"): as_beta,
+    ("docs/operate/members.md", "Change the rules"): with_decision,
+    ("docs/start/join.md", "Found a chain"): with_members,
+    ("docs/start/join.md", "Join a chain"): without_keys,
+    ("docs/operate/numbers.md", "Telephone numbers on the chain"): with_ranges,
+    ("docs/start/install.md", "Start and stop"): with_new_node,
+    ("docs/start/install.md", "Try it"): with_new_node,
+    ("docs/operate/privacy.md", "Commands"): with_stopped_agent,
+    ("docs/operate/privacy.md", "Retention"): with_stopped_agent,
+    ("docs/operate/privacy.md", "To forget"): with_stopped_agent,
+    ("docs/operate/privacy.md", "To prove that it is forgotten"): with_erasure,
+    ("docs/operate/privacy.md", "To show one field to a counterparty"): with_stopped_agent,
+    ("docs/operate/privacy.md", "What the chain says of it"): with_stopped_agent,
+    ("docs/settle/records.md", "By number or Call-ID"): with_number,
+    ("docs/connect/streaming.md", "Troubleshooting"): with_streams,
+    ("docs/connect/streaming.md", "Try it"): with_viewer,
+    ("docs/connect/voice-metrics.md", "Five minutes"): files("vq-reports/rfc6035-session.txt as report.txt"),
     ("README.md", "ledgerd"): on_its_own,
 }
 """By document and heading; where nothing is named, what the desk has is enough."""

@@ -19,8 +19,8 @@ from ledgerd.setup.cluster import ClusterNode, add_agent, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import stop_all
 from tests.integration.cluster_kit import WarmAgent, WarmNode, post, wait_until, wall_ms
-from tests.integration.documented_commands import ROOT
 from tests.integration.typed_commands import Terminal
+from tests.manual import read_page
 
 CALLER, CALL_ID = "+442071838750", "1f0a-77@10.0.0.5"
 
@@ -51,13 +51,13 @@ class Desk:
         self.alpha, self.beta = self.cluster.nodes
         self.agent_home = add_agent(self.cluster, self.alpha)
         self.node, self.agent = WarmNode(self.alpha), WarmAgent(self.agent_home)
-        mapping = ROOT.joinpath("docs", "mapping.md").read_text().partition("```toml\n")[2].partition("```")[0]
+        mapping = read_page("mapping").partition("```toml\n")[2].partition("```")[0]
         (self.agent_home.home / "our-pbx.toml").write_text("\n".join(map(str.strip, mapping.splitlines())))
         # One token will do for both.
         shutil.copy(self.alpha.home / "tokens.json", self.agent_home.home / "ingest-tokens.json")
         config = self.agent_home.config
         mapped = f'[sources.mapped.our-pbx]\nfile = "{self.agent_home.home}/our-pbx.toml"\n'
-        # As docs/agent.md has it: without a region, the doctor warns of national numbers.
+        # As docs/connect/agent.md has it: without a region, the doctor warns of national numbers.
         config.write_text(f'region = "GB"\n{config.read_text()}\n{mapped}')
         self._home, self._folders = home, 0
         self.pasted = self.alpha.token

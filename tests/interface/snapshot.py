@@ -150,7 +150,9 @@ def routes(root):
 def metrics(root):
     """Yield the metrics in the tables of the manual, which other tests compare with what the services export."""
     rows = re.findall(
-        r"^\| (`ledger[^|]*)\| (gauge|counter|histogram)", (root / "docs/metrics.md").read_text(), re.MULTILINE
+        r"^\| (`ledger[^|]*)\| (gauge|counter|histogram)",
+        (root / "docs/reference/metrics.md").read_text(),
+        re.MULTILINE,
     )
     for names, kind in rows:
         for name in re.findall(r"`(\w+)", names):
@@ -162,7 +164,7 @@ def errors(root):
         "error codes",
         re.findall(r'^    code = "([a-z-]+)"', source_text(root, "", "../ledger", "../p2p"), re.MULTILINE),
     )
-    logs = (root / "docs/messages.md").read_text().partition("\n## Logs\n")[2]
+    logs = (root / "docs/reference/messages.md").read_text().partition("\n## Logs\n")[2]
     for part, events in re.findall(r"^\| `(\w+)` \| (.+?) \|", logs, re.MULTILINE):
         yield f"log events of {part}", re.findall(r"`([^`]+)`", events)
 
@@ -176,7 +178,7 @@ def source_text(root, *packages):
 
 def documented_imports(root):
     """Yield the names that pages of the manual import from the project, as far as they exist."""
-    text = "".join(path.read_text() for path in (root / "README.md", *(root / "docs").glob("*.md")))
+    text = "".join(path.read_text() for path in (root / "README.md", *(root / "docs").rglob("*.md")))
     for module, names in re.findall(r"^from ((?:ledgerd?|consensus|p2p)[\w.]*) import (.+)", text, re.MULTILINE):
         yield f"module {module}", [name for name in names.split(", ") if hasattr(import_module(module), name)]
 

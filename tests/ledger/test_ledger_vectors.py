@@ -293,7 +293,7 @@ def test_counted_days() -> None:
 
 
 def test_allowances() -> None:
-    """What fits is within the limits of docs/protocol.md, and what counts is in the state."""
+    """What fits is within the limits of docs/spec/protocol.md, and what counts is in the state."""
     genesis = load("genesis.json")
     submitted = {"letter", "warning", "statement", "erasure"}
     for chain in load("allowances.json")["chains"]:
@@ -348,7 +348,7 @@ def test_every_file_is_described() -> None:
 
 
 def test_links_and_a_letter() -> None:
-    """Computed again with the primitives alone, from docs/protocol.md."""
+    """Computed again with the primitives alone, from docs/spec/protocol.md."""
     vectors = load("links.json")
     chain_id = bytes.fromhex(vectors["chain_id"])
     secret = _derived(vectors["keys"], chain_id, b"ledgerd/link/1/" + msgpack.packb(["alba", "bora", 1]))

@@ -1,6 +1,7 @@
 """What the tests explore: producers, heights and rules, the right ones and the broken ones, with what must be found.
 
-``python -m tests.model.instances`` explores all of it and prints the tables of docs/model.md, and each counterexample.
+``python -m tests.model.instances`` explores all of it and prints the tables of docs/spec/model.md, and each
+counterexample.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class Right:
     """A model in which nothing may be found.
 
     Attributes:
-        name: in docs/model.md.
+        name: in docs/spec/model.md.
         states: that it has, so that it cannot become smaller unnoticed.
     """
 
@@ -54,7 +55,7 @@ class Broken:
     """A model in which a violation must be found.
 
     Attributes:
-        name: in docs/model.md.
+        name: in docs/spec/model.md.
         make: returns the model of an instance.
         steps: of the shortest counterexample.
         breaks: promises that votes in it break, as seen from outside.

@@ -15,7 +15,7 @@ from tests.model.judge import Judge, judge_changes, judge_votes
 from tests.model.naive_model import NaiveModel, final_height, known_height
 from tests.model.votes_model import VotesModel
 
-DOCUMENT = (Path(__file__).parents[2] / "docs" / "model.md").read_text()
+DOCUMENT = (Path(__file__).parents[2] / "docs" / "spec" / "model.md").read_text()
 
 LONG = 100_000
 """States that take about ten seconds."""

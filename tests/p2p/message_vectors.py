@@ -158,7 +158,7 @@ def message_vectors() -> dict[str, Any]:
     """Return the document of ``tests/vectors/messages.json``."""
     return {
         "description": "One frame of each message of the peering: a type byte and the canonical MessagePack of a fixed"
-        " array (docs/protocol.md, Peering). frame is hex. invalid frames must be refused by every implementation."
+        " array (docs/spec/protocol.md, Peering). frame is hex. invalid frames must be refused by every implementation."
         " proofs: what each side signs over both hellos (digest), and its Proof, by the key in its own hello.",
         "frames": [
             {

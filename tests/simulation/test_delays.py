@@ -1,4 +1,4 @@
-"""How long finality takes over a long way: the table in docs/consensus.md, "Slot length and distance"; and at rest."""
+"""How long finality takes over a long way: the table in consensus.md, "Slot length and distance"; and at rest."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ledgerd.simulator.node import SimNode
 from ledgerd.simulator.plan_events import SubmitRecords
 from ledgerd.simulator.sim_chain import GENESIS_MS, SLOT_MS
 
-DOCUMENT = Path(__file__).parent.parent.parent / "docs" / "consensus.md"
+DOCUMENT = Path(__file__).parent.parent.parent / "docs" / "spec" / "consensus.md"
 SLOTS = 24
 
 

@@ -3,7 +3,7 @@
 Platforms report a challenge or a failed route under the identity of the call, often long before the call ends. A signed
 record cannot be replaced, so the answered call is then recorded under a second identity.
 
-Source: docs/agent.md, "Failed attempts".
+Source: docs/connect/agent.md, "Failed attempts".
 """
 
 from __future__ import annotations

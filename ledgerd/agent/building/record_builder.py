@@ -2,7 +2,7 @@
 
 The agent and its worker processes run the same code, with the same results for the same documents.
 
-Source: docs/agent.md, "What delivery promises".
+Source: docs/connect/agent.md, "What delivery promises".
 """
 
 from __future__ import annotations

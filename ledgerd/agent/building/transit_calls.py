@@ -3,7 +3,7 @@
 The first record is the same as for any other call, and refers to the partner that the call came from. The second, the
 onward record, refers to the partner that it went to.
 
-Source: docs/transit.md.
+Source: docs/settle/transit.md.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ One file, ``dead/letters.jsonl`` in the spool's directory; each line is a JSON o
 Lines are only appended, and synced under the lock ``dead/LOCK``, because the agent and the operator's commands use the
 file at the same time. A starting agent removes closed dead letters from the file.
 
-Source: docs/agent.md, "Dead letters".
+Source: docs/connect/agent.md, "Dead letters".
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ documents. Only those that were built from several documents are signed again un
 Nothing is lost by a crash: the agent asks the nodes again which transactions they have, and the ledger counts a record
 once.
 
-Source: docs/agent.md, "What delivery promises".
+Source: docs/connect/agent.md, "What delivery promises".
 """
 
 from __future__ import annotations

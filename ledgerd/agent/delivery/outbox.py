@@ -11,7 +11,7 @@ twice.
 
 All methods block. Several threads may use them at the same time.
 
-Source: docs/agent.md, "What delivery promises".
+Source: docs/connect/agent.md, "What delivery promises".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 New rules apply from the next record on. If a node refuses a record that was built by earlier rules, the record is
 rebuilt from its document. The latest rules are stored in a file next to the spool, for the next start.
 
-Source: docs/agent.md, "What delivery promises".
+Source: docs/connect/agent.md, "What delivery promises".
 """
 
 from __future__ import annotations

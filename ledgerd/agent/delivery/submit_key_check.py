@@ -2,7 +2,7 @@
 
 Otherwise a wrong key would only be noticed hours later, when deliveries fail.
 
-Source: docs/agent.md, "Troubleshooting".
+Source: docs/connect/agent.md, "Troubleshooting".
 """
 
 from __future__ import annotations

@@ -43,7 +43,7 @@ def read_asterisk_config(path: Path, timezone: str) -> CallSource:
         found = _READERS[name](folder, general, timezone) if name in _READERS else None
         if found is not None:
             return found
-    hint = "Add the section [csv] to cdr.conf, as docs/asterisk.md has it, and run: asterisk -rx 'core reload'"
+    hint = "Add the section [csv] to cdr.conf, as docs/connect/asterisk.md has it, and run: asterisk -rx 'core reload'"
     raise ConfigError("no calls are written where an agent could read them", where=str(path), hint=hint)
 
 

@@ -46,7 +46,7 @@ def read_freeswitch_config(path: Path) -> CallSource:
             source, pattern = CDR_MODULES[file.name]
             watch = {source: {"source": source, "directory": str(directory), "pattern": pattern}}
             return CallSource(f"FreeSWITCH writes its calls to {directory}", watch)
-    hint = "Give mod_json_cdr a log-dir, or the agent's address as docs/freeswitch.md has it"
+    hint = "Give mod_json_cdr a log-dir, or the agent's address as docs/connect/freeswitch.md has it"
     raise ConfigError("FreeSWITCH writes no calls to a folder", where=str(path), hint=hint)
 
 

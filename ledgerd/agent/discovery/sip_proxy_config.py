@@ -58,7 +58,8 @@ def read_sip_proxy_config(path: Path, timezone: str) -> CallSource:
         watch = {"hep": {"hep": f"{mirror[1]}:{mirror[2]}"}}
         return CallSource(f"{name} sends its SIP traffic to {mirror[1]}:{mirror[2]}", watch)
     hint = (
-        f"The quickest way is a copy of its SIP traffic: add the lines for {name} of docs/hep.md, restart it, and run: "
+        f"The quickest way is a copy of its SIP traffic: add the lines for {name} of "
+        "docs/connect/hep.md, restart it, and run: "
         "ledger-agent connect hep://127.0.0.1:9060"
     )
     raise ConfigError(f"{name} keeps no calls yet", where=str(path), hint=hint)

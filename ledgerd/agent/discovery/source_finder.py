@@ -1,6 +1,6 @@
 """Finds out how an agent can read calls from an address, a file or a folder, such as a platform's configuration.
 
-Source: docs/connect.md.
+Source: docs/connect/connect.md.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ def _find_in_file(path: Path, timezone: str) -> CallSource:
         if "bootstrap.servers" in text:
             hint = "ledger-agent connect kafka://HOST:PORT/TOPIC --kafka-config " + str(path)
             raise ConfigError("a cluster of Kafka has many topics", where=str(path), expected="the topic", hint=hint)
-        raise ConfigError("this configuration is not known", where=str(path), expected="see docs/connect.md")
+        raise ConfigError("this configuration is not known", where=str(path), expected="see docs/connect/connect.md")
     return CallSource(f"the calls in {path}", {"calls": {"follow": str(path)}})
 
 

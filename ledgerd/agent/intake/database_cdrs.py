@@ -2,7 +2,7 @@
 
 ``preview_database`` shows what a database contains, and stores nothing.
 
-Source: docs/databases.md.
+Source: docs/connect/databases.md.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ def adapter_for_mapping(source: str, by_name: Mapping[str, Adapter], *, where: s
     adapter = by_name.get(source)
     if not isinstance(adapter, MappedAdapter):
         expected = ", ".join(sorted(name for name, each in by_name.items() if isinstance(each, MappedAdapter)))
-        hint = "The tables of known platforms need no source: docs/databases.md"
+        hint = "The tables of known platforms need no source: docs/connect/databases.md"
         raise ConfigError(
             "no mapping of that name",
             where=where,

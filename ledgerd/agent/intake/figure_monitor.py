@@ -1,6 +1,6 @@
 """Watches whether the times and durations in each platform's CDRs agree, and warns if most do not.
 
-Source: docs/agent.md, "Times and durations that disagree".
+Source: docs/connect/agent.md, "Times and durations that disagree".
 """
 
 from __future__ import annotations

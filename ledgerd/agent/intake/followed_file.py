@@ -4,7 +4,7 @@ The offset is saved in the spool after the rows are on disk. After a crash some 
 The file is identified by its inode and a checksum of its first bytes, so a rotation is noticed whether the file was
 renamed or copied and truncated, even while no agent was running. The old file is read to its end before the new one.
 
-Source: docs/agent.md, "Watched files".
+Source: docs/connect/agent.md, "Watched files".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Parses the settings with which an agent receives mirrored SIP traffic (HEP), from a section ``[watch.NAME]``.
 
-Source: docs/hep.md, "Who may send".
+Source: docs/connect/hep.md, "Who may send".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Receives mirrored SIP traffic over UDP and TCP, and stores a CDR of each call that ends.
 
-Source: docs/hep.md.
+Source: docs/connect/hep.md.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The error for an unreadable document names topic, partition and offset. Other documents are not affected.
 
-Source: docs/kafka.md, "Messages".
+Source: docs/connect/kafka.md, "Messages".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Offsets are committed only after the messages are on disk. After a crash or a rebalance, some messages are read again,
 which does no harm: the ledger counts a call once.
 
-Source: docs/kafka.md.
+Source: docs/connect/kafka.md.
 """
 
 from __future__ import annotations

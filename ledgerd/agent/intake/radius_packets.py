@@ -2,7 +2,7 @@
 
 No I/O, except for reading the files of clients and names. The protocol itself is pyrad's.
 
-Source: RFC 2866, section 3; RFC 2869, section 5.14; docs/radius.md.
+Source: RFC 2866, section 3; RFC 2869, section 5.14; docs/connect/radius.md.
 """
 
 from __future__ import annotations

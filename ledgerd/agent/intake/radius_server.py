@@ -3,7 +3,7 @@
 A device that gets no answer sends the request again, or asks its second server: an agent with a full disk therefore
 stays silent. A request that is repeated within ten minutes of its answer is answered again, but not stored again.
 
-Source: RFC 2866, section 2; docs/radius.md.
+Source: RFC 2866, section 2; docs/connect/radius.md.
 """
 
 from __future__ import annotations

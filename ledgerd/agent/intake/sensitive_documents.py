@@ -1,6 +1,6 @@
 """Removes caller and callee from the CDRs of sensitive calls, such as to helplines, before the agent stores them.
 
-Source: docs/privacy.md, "Sensitive calls".
+Source: docs/operate/privacy.md, "Sensitive calls".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ The table is divided into segments by its key. The agent counts what became of t
 has the database count them too. If the counts differ, the segment is read again. That finds rows however late they
 appear, such as a backlog that is imported after an outage.
 
-Source: docs/databases.md, "Reconciliation".
+Source: docs/connect/databases.md, "Reconciliation".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A thread sends the database short queries that only read. Rows count as read once they are on this machine's disk: after
 a crash in between, some are read again, which does no harm.
 
-Source: docs/databases.md.
+Source: docs/connect/databases.md.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ A file is complete when its size and time have not changed for a while, which ca
 the folder. Its documents are written to the spool, and then the file is moved to ``done/`` or deleted. After a crash in
 between it is read again, which does no harm: the ledger counts a call once.
 
-Source: docs/agent.md, "Watched files".
+Source: docs/connect/agent.md, "Watched files".
 """
 
 from __future__ import annotations

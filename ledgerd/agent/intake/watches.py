@@ -1,6 +1,6 @@
 """The common interface, counters and options of all sources that an agent watches, and the tasks that read them.
 
-Source: docs/agent.md, "Watched files".
+Source: docs/connect/agent.md, "Watched files".
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ asks for a verdict on the call, whether its caller is genuine. A proxy waits 50 
 Proxies that cannot send POST may use GET for every request. But many proxies log the URLs that they request, and so the
 phone numbers in them.
 
-Source: docs/api.md, "Call verification".
+Source: docs/develop/api.md, "Call verification".
 """
 
 from __future__ import annotations

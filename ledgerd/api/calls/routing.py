@@ -1,6 +1,6 @@
 """Endpoints for call routing: the carrier of a number, its points of interconnection, and registrations of users.
 
-Source: docs/api.md, "Call verification".
+Source: docs/develop/api.md, "Call verification".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A checkpoint says how many blocks the chain has, and the root hash over them. It is published as a signed note (C2SP).
 Witnesses are independent servers that confirm with a cosignature that the chain has only grown.
 
-Source: C2SP tlog-checkpoint, tlog-cosignature; docs/transparency-log.md, "The chain as a transparency log".
+Source: C2SP tlog-checkpoint, tlog-cosignature; docs/audit/transparency-log.md, "The chain as a transparency log".
 """
 
 from __future__ import annotations

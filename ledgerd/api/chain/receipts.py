@@ -1,6 +1,6 @@
 """Endpoint for receipts, which prove that a record is final; private fields in them need a token.
 
-Source: docs/api.md and docs/protocol.md, "Receipt".
+Source: docs/develop/api.md and docs/spec/protocol.md, "Receipt".
 """
 
 from __future__ import annotations

@@ -3,7 +3,8 @@
 They serve signed checkpoints, and tiles: files with the hashes of the Merkle tree over all block ids. The log contains
 only final blocks, so nothing that was signed or published ever changes.
 
-Source: C2SP tlog-tiles, tlog-checkpoint, tlog-witness; docs/transparency-log.md, "The chain as a transparency log".
+Source: C2SP tlog-tiles, tlog-checkpoint, tlog-witness; docs/audit/transparency-log.md, "The chain as a transparency
+log".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Endpoints for the pages of the explorer: overview, blocks, codecs and search.
 
-Source: docs/api.md, "Explorer".
+Source: docs/develop/api.md, "Explorer".
 """
 
 from __future__ import annotations

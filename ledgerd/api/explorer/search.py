@@ -3,7 +3,7 @@
 Four digits are enough for blocks and transactions, whose ids are sorted in the store. For record keys there is no
 index, so only those of the last minutes are searched.
 
-Source: docs/api.md, "Explorer".
+Source: docs/develop/api.md, "Explorer".
 """
 
 from __future__ import annotations

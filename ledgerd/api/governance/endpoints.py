@@ -1,6 +1,6 @@
 """Endpoints for governance: members, keys, candidates, proposals, producers, decisions, and proofs of the state.
 
-Source: docs/api.md, "Governance".
+Source: docs/develop/api.md, "Governance".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 An agent has no copy of the chain. So a result has only the position of the call's record on the ledger, with which a
 client can ask a node for the record and its status.
 
-Source: docs/records.md, "By number or Call-ID".
+Source: docs/settle/records.md, "By number or Call-ID".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Columns of the table of final records, and the conversion of records to rows.
 
-Source: docs/records.md, "Columns".
+Source: docs/settle/records.md, "Columns".
 """
 
 from __future__ import annotations

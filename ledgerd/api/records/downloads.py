@@ -3,7 +3,7 @@
 The file is written and sent in parts: it may be larger than the memory, and a slow reader holds up nobody. If a part
 fails, the connection is aborted, so that the browser discards the file.
 
-Source: docs/records.md, "Take records out".
+Source: docs/settle/records.md, "Take records out".
 """
 
 from __future__ import annotations

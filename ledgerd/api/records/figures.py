@@ -3,7 +3,7 @@
 MOS values of different methods, kinds and bands are not comparable, so each scale has its own figures. Responses are
 cached until the table grows.
 
-Source: docs/records.md, "Figures".
+Source: docs/settle/records.md, "Figures".
 """
 
 from __future__ import annotations

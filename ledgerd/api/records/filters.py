@@ -2,7 +2,7 @@
 
 Values are checked here, and passed to DuckDB as parameters.
 
-Source: docs/records.md, "Filters".
+Source: docs/settle/records.md, "Filters".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A part contains whole blocks. Its metadata names the last one, so that a client can continue after it at any time.
 
-Source: docs/records.md, "Take records out".
+Source: docs/settle/records.md, "Take records out".
 """
 
 from __future__ import annotations

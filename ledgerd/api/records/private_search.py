@@ -3,7 +3,7 @@
 Only the vault has phone numbers and Call-IDs, so a token with the role private is needed. They are sent in the body,
 because URLs are written to logs.
 
-Source: docs/records.md, "By number or Call-ID".
+Source: docs/settle/records.md, "By number or Call-ID".
 """
 
 from __future__ import annotations

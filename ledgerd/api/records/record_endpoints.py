@@ -1,6 +1,6 @@
 """Endpoints ``/v1/records`` and ``/v1/records/export``: search final records page by page, or export them as files.
 
-Source: docs/records.md.
+Source: docs/settle/records.md.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 It contains nothing that the store lacks, so it may be deleted. After a crash, the table continues from its last commit.
 
-Source: docs/records.md, "The table"; docs/adr/0018-records-are-found-in-a-table-of-their-own.md.
+Source: docs/settle/records.md, "The table"; docs/adr/0018-records-are-found-in-a-table-of-their-own.md.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The token of a page names the last record shown, and the height of the chain at the first page. Later blocks are left
 out, so that no record is shown twice or missed.
 
-Source: docs/records.md, "Pages".
+Source: docs/settle/records.md, "Pages".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The newest blocks are compared first, since they are in the next bill. All work runs in threads and takes a tenth of a
 core at most, so that it does not delay blocks.
 
-Source: docs/records.md, "The table".
+Source: docs/settle/records.md, "The table".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A file appears under its name only when it is complete.
 
-Source: docs/archive.md, "Where files go".
+Source: docs/operate/archive.md, "Where files go".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Uploads files to remote stores that fsspec supports. A file gets its final name only when it is complete.
 
-Source: docs/archive.md, "Where files go".
+Source: docs/operate/archive.md, "Where files go".
 """
 
 from __future__ import annotations

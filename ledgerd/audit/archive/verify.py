@@ -4,7 +4,7 @@ A quorum of producers confirmed the final block after the file, and hashes conne
 roots, signatures, rules and totals are computed again. Only an audit of the whole chain can check which records are
 duplicates, because that depends on earlier blocks.
 
-Source: docs/archive.md, "What a file proves".
+Source: docs/operate/archive.md, "What a file proves".
 """
 
 from __future__ import annotations

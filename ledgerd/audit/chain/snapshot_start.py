@@ -3,7 +3,7 @@
 No node is trusted: the genesis proves the voting set that made the snapshot's block final, that block's header proves
 the state and history, and the state proves the record keys. Earlier blocks are not audited.
 
-Source: docs/audit.md, "A node that joined by a snapshot".
+Source: docs/audit/audit.md, "A node that joined by a snapshot".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The audit ends at the first difference.
 
-Source: docs/audit.md.
+Source: docs/audit/audit.md.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 It trusts the genesis, or a checkpoint that it wrote itself. It accepts a block as final if a quorum of the producers
 signed votes for it, and if the final block that it knew before is an ancestor. It does not check what blocks contain.
 
-Source: docs/light-client.md, "Following a chain".
+Source: docs/audit/light-client.md, "Following a chain".
 """
 
 from __future__ import annotations

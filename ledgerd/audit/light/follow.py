@@ -1,6 +1,6 @@
 """Follows the final blocks of a node that is not trusted, and explains contradictions.
 
-Source: docs/light-client.md, "Following a chain".
+Source: docs/audit/light-client.md, "Following a chain".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Two conflicting blocks can only be final if more producers voted for both than t
 height at which the chains differ is found by binary search. Both still have the same voting set there, so the votes in
 the headers from there on identify enough of these producers.
 
-Source: docs/light-client.md, "Comparing nodes"; docs/consensus.md, "Why it is safe".
+Source: docs/audit/light-client.md, "Comparing nodes"; docs/spec/consensus.md, "Why it is safe".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A store has the state of its final block only, so the voting set and the keys are proven under that block's
 ``state_root``.
 
-Source: docs/audit.md, "Receipts".
+Source: docs/audit/audit.md, "Receipts".
 """
 
 from __future__ import annotations

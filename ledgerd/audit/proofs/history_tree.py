@@ -3,7 +3,7 @@
 The tree's leaves are the ids of all blocks, genesis first. Each block's header has the root over all earlier blocks, as
 ``history_root``. The roots of complete subtrees never change, so they are computed once and stored.
 
-Source: docs/protocol.md, "Block".
+Source: docs/spec/protocol.md, "Block".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Verifies which producers were entitled to vote, by the proofs of all changes of the voting set since genesis.
 
-Source: docs/consensus.md, "Changing the voting set".
+Source: docs/spec/consensus.md, "Changing the voting set".
 """
 
 from __future__ import annotations

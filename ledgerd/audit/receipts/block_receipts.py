@@ -2,7 +2,7 @@
 
 Each receipt is byte for byte the one that ``make_receipt`` makes.
 
-Source: docs/protocol.md, "Receipt".
+Source: docs/spec/protocol.md, "Receipt".
 """
 
 from __future__ import annotations

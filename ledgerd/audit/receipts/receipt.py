@@ -4,7 +4,7 @@ Hashes lead from the record to its transaction, its block and a later final bloc
 genesis on, show that a quorum made that block final. The submitter's signature is checked with the member's key in the
 final block's state. The producer's signature is not needed: the quorum would not have voted without it.
 
-Source: docs/protocol.md, "Receipt".
+Source: docs/spec/protocol.md, "Receipt".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A receipt omits whatever can be computed from its other fields. ``ledgerd.client.receipt_file`` reads it.
 
-Source: docs/protocol.md, "Receipt".
+Source: docs/spec/protocol.md, "Receipt".
 """
 
 from __future__ import annotations

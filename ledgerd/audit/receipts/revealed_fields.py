@@ -1,6 +1,6 @@
 """Private fields that a carrier shows in a receipt, each with a proof that the record commits to it.
 
-Source: docs/protocol.md, "Receipt".
+Source: docs/spec/protocol.md, "Receipt".
 """
 
 from __future__ import annotations

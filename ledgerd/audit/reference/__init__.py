@@ -2,8 +2,8 @@
 
 ``python -m ledgerd.audit.reference chain.export genesis.json``
 
-It is written from docs/protocol.md, docs/rules.md and docs/audit-checks.md, and imports only ``ecdsa``, ``msgpack`` and
-the standard library. It is slow and simple on purpose.
+It is written from docs/spec/protocol.md, docs/spec/rules.md and docs/audit/audit-checks.md, and imports only ``ecdsa``,
+``msgpack`` and the standard library. It is slow and simple on purpose.
 """
 
 from ledgerd.audit.reference.chain import Verdict, verify_export, verify_receipt

@@ -1,6 +1,6 @@
 """Second, independent implementation of the audit: agreements, statements and disputes between two members.
 
-Source: docs/protocol.md, "Agreements and letters", "Statements and disputes".
+Source: docs/spec/protocol.md, "Agreements and letters", "Statements and disputes".
 """
 
 from __future__ import annotations

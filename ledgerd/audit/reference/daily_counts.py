@@ -1,6 +1,6 @@
 """Second, independent implementation of the audit: what the state counts by day, and each member's daily allowance.
 
-Source: docs/protocol.md, "Counted days", "Daily allowance".
+Source: docs/spec/protocol.md, "Counted days", "Daily allowance".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Second, independent implementation of the audit: decisions on rules and parameters, and written rules.
 
-Source: docs/protocol.md, "Decisions", "Written rules".
+Source: docs/spec/protocol.md, "Decisions", "Written rules".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Second, independent implementation of the audit: hashes, keys, signatures, and trees of RFC 6962.
 
-Source: docs/protocol.md, "Hashes, keys, signatures".
+Source: docs/spec/protocol.md, "Hashes, keys, signatures".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Second, independent implementation of the audit: limits on the contents of a call.
 
-Source: docs/rules.md, "limits", with the names in its formulas.
+Source: docs/spec/rules.md, "limits", with the names in its formulas.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Second, independent implementation of the audit: phone number ranges, points of entry and warnings.
 
-Source: docs/protocol.md, "Numbers".
+Source: docs/spec/protocol.md, "Numbers".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 MOS, R, Ie and Bpl are in thousandths, delays in microseconds, loss in parts per million.
 
-Source: docs/rules.md.
+Source: docs/spec/rules.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Second, independent implementation of the audit: receipts.
 
-Source: docs/protocol.md, "Receipt", in the order of its steps.
+Source: docs/spec/protocol.md, "Receipt", in the order of its steps.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Tables and conformance vectors are read from the files of the project and compared with the hashes in the genesis.
 
-Source: docs/rules.md.
+Source: docs/spec/rules.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Second, independent implementation of the audit: state tree, genesis and governance.
 
-Source: docs/protocol.md, "State", "Genesis", "Governance".
+Source: docs/spec/protocol.md, "State", "Genesis", "Governance".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Second, independent implementation of the audit: the rules of streaming sessions, and the MOS ``summary_1``.
 
-Source: docs/rules.md.
+Source: docs/spec/rules.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Second, independent implementation of the audit: every struct in docs/protocol.md, with its fields and bounds."""
+"""Second, independent implementation of the audit: every struct in protocol.md, with its fields and bounds."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Second, independent implementation of the audit: checks transactions, finds duplicates, and adds up a block's totals.
 
-Source: docs/protocol.md, "Transaction", "Record identity", "Governance", "Erasures", "Block".
+Source: docs/spec/protocol.md, "Transaction", "Record identity", "Governance", "Erasures", "Block".
 """
 
 from __future__ import annotations

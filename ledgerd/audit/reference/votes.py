@@ -1,6 +1,6 @@
 """Second, independent implementation of the audit: producers, elections, schedules and certificates.
 
-Source: docs/protocol.md, "Slots", "The state of a block", "Votes, certificates, finality".
+Source: docs/spec/protocol.md, "Slots", "The state of a block", "Votes, certificates, finality".
 """
 
 from __future__ import annotations

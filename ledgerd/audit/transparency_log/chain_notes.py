@@ -4,7 +4,7 @@ The leaves of the log's Merkle tree are the ids of all blocks before the publish
 block's height, and its root the block's ``history_root``. One signature line has the votes that made the block final,
 so a note can be checked with the genesis instead of the node's log key.
 
-Source: docs/transparency-log.md.
+Source: docs/audit/transparency-log.md.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A tile at level 0 has the hashes of leaves. At higher levels, each hash is the root of a full tile of the level below.
 Files called entry bundles have the leaves themselves, which are the ids of blocks, each preceded by its length.
 
-Source: C2SP tlog-tiles; docs/transparency-log.md.
+Source: C2SP tlog-tiles; docs/audit/transparency-log.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Connects a node to its call service, which verifies calls and may run in another process.
 
-Source: docs/architecture.md, "Calls in a process of their own".
+Source: docs/develop/architecture.md, "Calls in a process of their own".
 """
 
 from __future__ import annotations

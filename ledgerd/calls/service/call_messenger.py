@@ -2,7 +2,7 @@
 
 The messages do not pass through the main loop of the node (its driver), which may have to wait for the disk.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The options of a node that its call service needs.
 
-Source: docs/configuration.md, "Options".
+Source: docs/reference/configuration.md, "Options".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The results of announcing and verifying calls, as proxies get them, and counters for metrics.
 
-Source: docs/api.md, "Call verification".
+Source: docs/develop/api.md, "Call verification".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Nothing here waits for a disk. A verdict waits some milliseconds if an announcement may still arrive.
 
-Source: docs/api.md, "Call verification".
+Source: docs/develop/api.md, "Call verification".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 This member signs them only with the submit keys in the option ``certificate_keys``: others may belong to customers.
 
-Source: docs/protocol.md, "Registrations".
+Source: docs/spec/protocol.md, "Registrations".
 """
 
 from __future__ import annotations

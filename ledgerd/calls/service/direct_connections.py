@@ -3,7 +3,7 @@
 All messages are encrypted for the two nodes, so the connections need no TLS. Each side proves who it is with its first
 message. If a firewall blocks such connections, the messages go through the nodes.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 It never lets a call wait for the disk, and delays it by a millisecond at most.
 
-Source: docs/fraud.md.
+Source: docs/connect/fraud.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Raises alarms about sent calls that did not arrive, or that differ from what the callee's carrier reports.
 
-Source: docs/api.md, "Call verification".
+Source: docs/develop/api.md, "Call verification".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Finds out who serves a number now, and reads numbers as this carrier's proxies write them.
 
-Source: docs/configuration.md, "Options".
+Source: docs/reference/configuration.md, "Options".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The other members refuse a call as forged only if the answer denies it.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

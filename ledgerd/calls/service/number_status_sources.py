@@ -1,6 +1,6 @@
 """Finds out whether a number is exclusive, ported, shared or roaming: from a file, an SQLite database or over HTTP.
 
-Source: docs/numbers.md, "Which numbers can only call through you".
+Source: docs/operate/numbers.md, "Which numbers can only call through you".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A proxy waits some milliseconds. If the answer takes longer, the call rings, and the proxy asks again.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Before a proxy sends a call, it asks this node to announce it to the callee's ca
 this process was paused, the proxy sends the call nevertheless; the request waits in a socket, and is processed later.
 But some proxies give up: while the node does not answer, they send no requests. Then these calls are never announced.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

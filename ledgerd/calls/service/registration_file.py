@@ -1,6 +1,6 @@
 """Saves registrations to disk, encrypted, so that users can still be found after a restart of the node.
 
-Source: docs/protocol.md, "Registrations".
+Source: docs/spec/protocol.md, "Registrations".
 """
 
 from __future__ import annotations

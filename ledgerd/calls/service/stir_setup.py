@@ -1,6 +1,6 @@
 """Applies the options for signed calls (STIR).
 
-Source: docs/calls.md, "Calls from other networks".
+Source: docs/connect/calls.md, "Calls from other networks".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Stores which calls users have accepted or refused, and sends these decisions to all nodes of their carrier.
 
-Source: docs/protocol.md, "Calls".
+Source: docs/spec/protocol.md, "Calls".
 """
 
 from __future__ import annotations

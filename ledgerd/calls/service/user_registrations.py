@@ -1,6 +1,6 @@
 """Registers the users of this member's numbers, and asks other carriers where their users are registered.
 
-Source: docs/protocol.md, "Registrations".
+Source: docs/spec/protocol.md, "Registrations".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Finds the RTP streams of a call, and writes its CDR with their figures.
 
-Source: docs/captures.md, "Voice quality".
+Source: docs/connect/captures.md, "Voice quality".
 """
 
 from __future__ import annotations

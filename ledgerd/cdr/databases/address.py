@@ -1,6 +1,6 @@
 """Parses the address of a database with calls, ``postgresql://USER@HOST/DATABASE`` or ``mysql://...``.
 
-Source: docs/databases.md, "The address".
+Source: docs/connect/databases.md, "The address".
 """
 
 from __future__ import annotations
@@ -83,7 +83,9 @@ def parse_database_address(value: object, *, where: str) -> DatabaseAddress:
         raise ConfigError("not the address of a database", where=where, expected=FORM) from None
     if parts.password is not None or "password" in options:
         expected = "password_file=FILE in the address, or a password file of the database's own"
-        raise ConfigError("a password in an address", where=where, expected=expected, hint="See docs/databases.md")
+        raise ConfigError(
+            "a password in an address", where=where, expected=expected, hint="See docs/connect/databases.md"
+        )
     unknown = sorted(options.keys() - set(OPTIONS))
     if unknown:
         raise ConfigError("unknown option", where=where, expected=", ".join(OPTIONS), actual=unknown[0])

@@ -3,7 +3,7 @@
 Rows are read in the order of their numbers. If the database does not number them, they are read in the order of the
 call's time. The column must have an index, so that no query reads the whole table.
 
-Source: docs/databases.md.
+Source: docs/connect/databases.md.
 """
 
 from __future__ import annotations
@@ -194,7 +194,7 @@ def _unknown_table_error(session: Session) -> ConfigError:
     )
     names = ", ".join(name or "" for (name,) in rows) or "none that this user may read"
     expected = f"a table={session.address.table}" if session.address.table else ", ".join(known_table_names())
-    hint = "Grant SELECT on it, or name a table of your own with table= and its mapping: docs/databases.md"
+    hint = "Grant SELECT on it, or name a table of your own with table= and its mapping: docs/connect/databases.md"
     return ConfigError(
         "no known table of calls", where=str(session.address), expected=expected, actual=names, hint=hint
     )

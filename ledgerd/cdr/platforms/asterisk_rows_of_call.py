@@ -1,7 +1,8 @@
 """Recognises the rows that Asterisk writes for one call: each telephone of a ring group or queue has one.
 
 The rows are written together when the call ends. Values that the dialplan adds at the end, such as the quality and who
-hung up, are in the last row, whoever answered. Seen with Asterisk 22.10; docs/asterisk.md, "Ring groups and queues".
+hung up, are in the last row, whoever answered. Seen with Asterisk 22.10; docs/connect/asterisk.md, "Ring groups and
+queues".
 """
 
 from __future__ import annotations

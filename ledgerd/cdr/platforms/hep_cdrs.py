@@ -5,7 +5,7 @@ They have the fields of Kamailio's CDRs, and the quality by RTCP reports: ``rtcp
 ``rtp_a`` and ``rtp_b`` have figures that were measured in a capture: ``expected=500;lost=2;...``.
 The field ``uncertain`` lists the reasons why a CDR may be wrong.
 
-Source: docs/hep.md.
+Source: docs/connect/hep.md.
 """
 
 from __future__ import annotations

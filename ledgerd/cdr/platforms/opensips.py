@@ -1,7 +1,7 @@
 """Adapter for OpenSIPS: reads its accounting events in JSON.
 
 ``E_ACC_CDR`` is a whole call, ``E_ACC_MISSED_EVENT`` a failed attempt. Both arrive as a JSON-RPC notification, or as an
-object that a script made from the event's parameters. docs/opensips.md describes the fields.
+object that a script made from the event's parameters. docs/connect/opensips.md describes the fields.
 """
 
 from __future__ import annotations

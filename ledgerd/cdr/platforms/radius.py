@@ -7,7 +7,7 @@ Two kinds of devices send it:
 - The proxies Kamailio and OpenSIPS send a Start for an INVITE that was answered and a Stop for its BYE, which are read
   like lines of ``kamailio-acc``, or one Stop for a whole dialog, which is read like an event of ``opensips``.
 
-Source: RFC 2866, RFC 2869; docs/radius.md.
+Source: RFC 2866, RFC 2869; docs/connect/radius.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledger-agent``: receives the CDRs of SIP proxies and other platforms, and delivers them to the ledger as records.
 
-Source: docs/agent.md.
+Source: docs/connect/agent.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Converts CDRs to records as an agent would, but only to show them: nothing is sent or stored.
 
-Source: docs/agent.md, "Try a file".
+Source: docs/connect/agent.md, "Try a file".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledger-agent check``: shows the records that the agent would build from a file of CDRs.
 
-Source: docs/agent.md, "Try a file".
+Source: docs/connect/agent.md, "Try a file".
 """
 
 from __future__ import annotations
@@ -140,7 +140,7 @@ def choose_adapter(source: str, options: AgentConfig, begin: bytes) -> tuple[str
     if not found:
         columns = ", ".join(find_column_names(begin))
         hint = f"Its columns are {columns}. " if columns else ""
-        hint += "Name the platform with --source; one that is not in this list needs a mapping: docs/mapping.md"
+        hint += "Name the platform with --source; one that is not in this list needs a mapping: docs/connect/mapping.md"
         raise ConfigError("the platform cannot be recognised", where="FILE", expected=f"calls of {known}", hint=hint)
     return found[0], {**by_name, **presets}[found[0]]
 

@@ -1,6 +1,6 @@
 """Writes the agent's TOML file.
 
-Source: docs/connect.md.
+Source: docs/connect/connect.md.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ KEY_FILES: Final = {
     "token_file": ("node-token", "token"),
     "ingest_tokens": ("ingest-tokens.json", "tokens.json"),
 }
-"""For each option that names a key file of the agent: the file's name in docs/agent.md, then that of ``ledgerd --dev``
+"""For each option that names a key file of the agent: the file's name in agent.md, then that of ``ledgerd --dev``
 if it differs.
 """
 TARGET_OPTIONS: Final = ("follow", "directory", "pattern", "database", "topic", "hep", "radius")

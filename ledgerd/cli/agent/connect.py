@@ -1,6 +1,6 @@
 """``ledger-agent connect``: finds a platform's calls, shows them as records, and writes the agent's configuration.
 
-Source: docs/connect.md.
+Source: docs/connect/connect.md.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ def connect(
         print_line(f"To start the agent: ledger-agent run --config {config}")
     else:
         print_line("The agent needs the keys of a chain. To try it, start one in this folder with: ledgerd --dev")
-        print_line("Then run this command again. For a real chain see docs/agent.md")
+        print_line("Then run this command again. For a real chain see docs/connect/agent.md")
 
 
 def _remove_time_zones(sources: Mapping[str, Any]) -> dict[str, Any]:
@@ -115,7 +115,9 @@ def _find_platform_config() -> str:
     places = find_platform_configs()
     if len(places) != 1:
         expected = " or ".join(places) or "a file, a folder or an address"
-        raise ConfigError("not clear where the calls are", where="PLACE", expected=expected, hint="See docs/connect.md")
+        raise ConfigError(
+            "not clear where the calls are", where="PLACE", expected=expected, hint="See docs/connect/connect.md"
+        )
     return places[0]
 
 
@@ -132,7 +134,7 @@ def _apply_options(call_source: CallSource, source: str, senders: str) -> CallSo
             raise ConfigError("the senders are missing", where="--senders", expected=expected)
         if "radius" in table:
             if not senders:
-                expected = "a file with the address and the secret of each device, see docs/radius.md"
+                expected = "a file with the address and the secret of each device, see docs/connect/radius.md"
                 raise ConfigError("the senders are missing", where="--senders", expected=expected)
             table["clients"] = str(Path(senders).absolute())
     return replace(call_source, watch=watch)
@@ -185,7 +187,7 @@ def _notes_on_missing_data(calls: Sequence[ConvertedCall], region: str, *, has_r
     answered = [] if has_reports else [call for call in calls if call.record.answer_ms and call.rating]
     unrated = sum(call.record.quality is None for call in answered)
     if unrated:
-        yield f"quality: {unrated} of {len(answered)} answered calls have no MOS, see docs/voice-metrics.md"
+        yield f"quality: {unrated} of {len(answered)} answered calls have no MOS, see docs/connect/voice-metrics.md"
 
 
 def _notes_on_source(source: CallSource, zone: str, *, is_old: bool) -> Iterator[str]:
@@ -198,7 +200,9 @@ def _notes_on_source(source: CallSource, zone: str, *, is_old: bool) -> Iterator
     if any(each == zone for each in zones) or any("database" in table for table in source.watch.values()):
         yield f"time zone: times that name none are read as {zone}. If that is wrong: --timezone Europe/Vienna"
     if any(table.get("source") == CAPTURES for table in source.watch.values()):
-        yield "each capture is read on its own: a call that outlasts its file is cut short, see docs/captures.md"
+        yield (
+            "each capture is read on its own: a call that outlasts its file is cut short, see docs/connect/captures.md"
+        )
     if any("directory" in table for table in source.watch.values()):
         yield "the agent moves each file to done/ in its folder once it is read"
         if is_old:

@@ -1,6 +1,6 @@
 """``ledger-agent dead``: shows CDRs that could not be recorded (dead letters), and retries or deletes them.
 
-Source: docs/agent.md, "Dead letters".
+Source: docs/connect/agent.md, "Dead letters".
 """
 
 from __future__ import annotations

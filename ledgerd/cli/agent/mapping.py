@@ -1,6 +1,6 @@
 """``ledger-agent map``: checks a mapping, the file that describes a platform's CDRs, and tries it on a sample.
 
-Source: docs/mapping.md, "Try it".
+Source: docs/connect/mapping.md, "Try it".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledger-agent run`` and ``feed``: runs the agent as a service, and sends it CDRs from standard input.
 
-Source: docs/agent.md.
+Source: docs/connect/agent.md.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Only one process can open a vault, so stop the node or agent that uses it before these commands.
 
-Source: docs/privacy.md.
+Source: docs/operate/privacy.md.
 """
 
 from __future__ import annotations
@@ -230,7 +230,9 @@ def shred(
             report = letters.shred(target, now_ms())
     print_shredding(done, letters, report, left, is_dry=is_dry, as_json=as_json)
     if party and config.partners and not as_json:
-        print_line("the keys of links can still test the number: ledger-settle agreement forget, see docs/privacy.md")
+        print_line(
+            "the keys of links can still test the number: ledger-settle agreement forget, see docs/operate/privacy.md"
+        )
 
 
 def _combine_erasures(done: Sequence[LoggedErasure]) -> LoggedErasure:

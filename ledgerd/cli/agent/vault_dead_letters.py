@@ -1,6 +1,6 @@
 """Deletes the dead letters of persons or months that are deleted from a vault, and prints what was deleted.
 
-Source: docs/privacy.md, "To forget".
+Source: docs/operate/privacy.md, "To forget".
 """
 
 from __future__ import annotations

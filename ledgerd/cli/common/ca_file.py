@@ -1,6 +1,6 @@
 """Adds the option ``--ca-file`` to commands: the certificate authorities that they trust.
 
-Source: docs/network.md, "TLS for the API".
+Source: docs/operate/network.md, "TLS for the API".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Adds a command-line option for each option of a service's configuration.
 
-Source: docs/configuration.md, "Options"; docs/agent.md, "Options".
+Source: docs/reference/configuration.md, "Options"; docs/connect/agent.md, "Options".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The parts are stored in a folder next to the target, ``calls.parquet.part``. An interrupted export continues from there,
 and leaves no incomplete target.
 
-Source: docs/records.md, "Take records out".
+Source: docs/settle/records.md, "Take records out".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledgerctl energy``: shows how the energy of calls is estimated, and compares server locations by carbon emissions.
 
-Source: docs/energy.md.
+Source: docs/reference/energy.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledgerctl follow`` and ``prove``: show final blocks and entries of the state, proven without trusting a node.
 
-Source: docs/light-client.md, "Following a chain".
+Source: docs/audit/light-client.md, "Following a chain".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledgerctl candidate``, ``delegate``, ``propose`` and ``approve``: change the members and producers of a chain.
 
-Source: docs/members.md, "Sign a change".
+Source: docs/operate/members.md, "Sign a change".
 """
 
 from __future__ import annotations

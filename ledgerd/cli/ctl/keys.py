@@ -154,7 +154,7 @@ def old_key_status_lines(signer: TransactionSubmitter, key_id: bytes) -> list[st
         return [
             f"The key is in office: it seals until the next election, {next_election(signer)},",
             "and votes until a change of the voting set is final. Leave its node running until then.",
-            "The member has no other node key: docs/keys.md, Change a node key, says how it gets one",
+            "The member has no other node key: docs/operate/keys.md, Change a node key, says how it gets one",
         ]
     return [
         f"The old key is in office: it seals until the next election, {next_election(signer)},",

@@ -1,6 +1,6 @@
 """``ledgerctl members``, ``candidates``, ``producers``, ``proposals`` and ``key list``: show who governs the chain.
 
-Source: docs/members.md, "Sign a change".
+Source: docs/operate/members.md, "Sign a change".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Numbers of the command line are converted to integers exactly, without floats.
 
-Source: docs/quality.md.
+Source: docs/reference/quality.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledgerctl numbers certificate`` and ``revoke-certificate``: let a customer use a number with a key, or stop that.
 
-Source: docs/own-number.md and docs/protocol.md, "Registrations".
+Source: docs/connect/own-number.md and docs/spec/protocol.md, "Registrations".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledgerctl numbers list|who``: show who serves a telephone number, where to send its calls, and warnings about it.
 
-Source: docs/numbers.md, "Telephone numbers on the chain".
+Source: docs/operate/numbers.md, "Telephone numbers on the chain".
 """
 
 from __future__ import annotations

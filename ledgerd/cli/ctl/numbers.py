@@ -1,6 +1,6 @@
 """``ledgerctl numbers``: changes which numbers a member serves, where it accepts calls, and its warnings about numbers.
 
-Source: docs/numbers.md, "Telephone numbers on the chain".
+Source: docs/operate/numbers.md, "Telephone numbers on the chain".
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ def announce(
 ) -> Change:
     """Promise that your proxies announce every call from these numbers.
 
-    Other carriers may then refuse calls from these numbers that were not announced. See docs/calls.md.
+    Other carriers may then refuse calls from these numbers that were not announced. See docs/connect/calls.md.
     """
     wanted = parse_prefixes(prefixes)
 

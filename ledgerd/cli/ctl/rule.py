@@ -1,6 +1,6 @@
 """``ledgerctl rule check | try | propose | drop``: members write rules of their own.
 
-Source: docs/members.md, "Write a rule".
+Source: docs/operate/members.md, "Write a rule".
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def _mistake_hint(text: str) -> str:
         close = get_close_matches(word.lower(), (*WORDS, *FIELDS), 1)
         if close and close[0] != word:
             return f"Write {close[0]} instead of {word}"
-    return 'docs/rules.md, "Written rules", shows how to write one, and where the fields are'
+    return 'docs/spec/rules.md, "Written rules", shows how to write one, and where the fields are'
 
 
 def _lacks_answer_check(root: RuleNode) -> bool:

@@ -2,7 +2,7 @@
 
 Running programs check their token file every second, so changes need no restart.
 
-Source: docs/keys.md, "Tokens".
+Source: docs/operate/keys.md, "Tokens".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledgerctl upgrade propose | approve | withdraw | status | try``: members change the rules of their chain.
 
-Source: docs/members.md, "Change the rules".
+Source: docs/operate/members.md, "Change the rules".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledgerctl witness``: has independent witnesses cosign the checkpoints of a node's transparency log.
 
-Source: docs/transparency-log.md, "The chain as a transparency log".
+Source: docs/audit/transparency-log.md, "The chain as a transparency log".
 """
 
 from __future__ import annotations

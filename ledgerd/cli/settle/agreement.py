@@ -1,6 +1,6 @@
 """``ledger-settle agreement``: offers, accepts, shows and ends agreements with other carriers.
 
-Source: docs/partners.md, "Agree with a partner".
+Source: docs/settle/partners.md, "Agree with a partner".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 It needs no node, only the genesis file.
 
-Source: docs/disputes.md, "Ask an arbiter".
+Source: docs/settle/disputes.md, "Ask an arbiter".
 """
 
 from __future__ import annotations

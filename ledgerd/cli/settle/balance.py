@@ -1,6 +1,6 @@
 """``ledger-settle balance`` and ``account``: review, send and agree to statements, and show the running account.
 
-Source: docs/balances.md, "Agree on a balance".
+Source: docs/settle/balances.md, "Agree on a balance".
 """
 
 from __future__ import annotations

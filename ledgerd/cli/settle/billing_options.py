@@ -1,6 +1,6 @@
 """The options of ``ledger-settle agreement propose`` that say how calls are billed.
 
-Source: docs/partners.md, "Agree with a partner".
+Source: docs/settle/partners.md, "Agree with a partner".
 """
 
 from __future__ import annotations

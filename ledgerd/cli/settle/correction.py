@@ -1,6 +1,6 @@
 """``ledger-settle correction``: withdraws, corrects and reassigns our own records.
 
-Source: docs/balances.md, "Correct your records".
+Source: docs/settle/balances.md, "Correct your records".
 """
 
 from __future__ import annotations

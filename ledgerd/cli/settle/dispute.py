@@ -1,6 +1,6 @@
 """``ledger-settle dispute``: opens, shows and answers disputes.
 
-Source: docs/disputes.md, "Open a dispute".
+Source: docs/settle/disputes.md, "Open a dispute".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledger-settle invoice``: checks a supplier's invoice against our own calls and the rate deck.
 
-Source: docs/invoices.md.
+Source: docs/settle/invoices.md.
 """
 
 from __future__ import annotations

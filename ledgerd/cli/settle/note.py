@@ -1,6 +1,6 @@
 """``ledger-settle note``: proposes, answers and lists credit and debit notes.
 
-Source: docs/balances.md, "Credit and debit notes".
+Source: docs/settle/balances.md, "Credit and debit notes".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledger-settle rates``: sends rate notices, and shows what those of partners change.
 
-Source: docs/rates.md.
+Source: docs/settle/rates.md.
 """
 
 from __future__ import annotations

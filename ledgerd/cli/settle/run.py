@@ -1,6 +1,6 @@
 """``ledger-settle run``, which finds calls that two carriers recorded differently, and commands that show them.
 
-Source: docs/partners.md, "Follow the calls".
+Source: docs/settle/partners.md, "Follow the calls".
 """
 
 from __future__ import annotations

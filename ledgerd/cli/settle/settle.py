@@ -1,6 +1,6 @@
 """``ledger-settle``: compares the calls of two carriers, and has the commands for agreements, disputes and balances.
 
-Source: docs/settlement.md.
+Source: docs/settle/settlement.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``ledger-settle statement``: shows what two carriers owe each other for a day or a month.
 
-Source: docs/balances.md, "See what is owed".
+Source: docs/settle/balances.md, "See what is owed".
 """
 
 from __future__ import annotations

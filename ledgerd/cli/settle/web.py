@@ -1,6 +1,6 @@
 """``ledger-settle web``: serves a page on which to check an invoice or compare two call files.
 
-Source: docs/browser-check.md.
+Source: docs/settle/browser-check.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Checks whether the caller, the callee or both have signed the call in a receipt.
 
-Source: docs/audit.md, "Receipts", and docs/protocol.md, "Joint calls".
+Source: docs/audit/audit.md, "Receipts", and docs/spec/protocol.md, "Joint calls".
 """
 
 from __future__ import annotations

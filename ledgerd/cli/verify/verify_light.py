@@ -1,6 +1,6 @@
 """The checks of ``ledger-verify`` that need no blocks: proofs from nodes, and signed notes.
 
-Source: docs/light-client.md, "Since the last time", "Comparing nodes"; docs/transparency-log.md.
+Source: docs/audit/light-client.md, "Since the last time", "Comparing nodes"; docs/audit/transparency-log.md.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 // The filter of calls, with the parameters of /v1/records, as a form and in words.
-// Source: docs/records.md, "Filters".
+// Source: docs/settle/records.md, "Filters".
 
 import { fetchJson, viewUrl } from "../lib/api.js";
 import { isoTime, parseTime } from "../lib/dates.js";

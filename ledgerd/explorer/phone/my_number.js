@@ -1,5 +1,5 @@
 // "My number": creates a key, reads its certificate, shows calls as they arrive, and stores a receipt of each.
-// Source: docs/own-number.md.
+// Source: docs/connect/own-number.md.
 
 import { fetchText } from "../lib/api.js";
 import { loadKeys, replaceKeys, saveKeys } from "./browser_storage.js";

@@ -1,6 +1,6 @@
 // Receives the calls to a user's own number: registers it with the user's key, reports each call, and gets a receipt of
 // it. Other pages can use this module too, if they have the same origin as the node.
-// Source: docs/own-number.md; docs/protocol.md, "Registrations" and "What users say of calls".
+// Source: docs/connect/own-number.md; docs/spec/protocol.md, "Registrations" and "What users say of calls".
 
 import { ApiError, fetchAnswer, fetchJson, request } from "../lib/api.js";
 import { makePrivatePart, partyCommitment, privateToJson, readableRecord, recordFromStats } from "../protocol/callrecord.js";

@@ -1,6 +1,6 @@
 // Connects this browser to the carrier: registers the number at the node, hears of calls there, and keeps the connection to
 // the carrier's telephone server, over which calls are made and taken.
-// Source: docs/phone.md; docs/own-number.md.
+// Source: docs/connect/phone.md; docs/connect/own-number.md.
 
 import { ApiError, fetchJson } from "../lib/api.js";
 import { LastingError, OwnNumber, wait } from "./own_number.js";

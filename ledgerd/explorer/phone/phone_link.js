@@ -1,5 +1,5 @@
 // Reads the link that a carrier gives a customer: a number, its certificate and its private key.
-// Source: docs/own-number.md, "A telephone in the browser".
+// Source: docs/connect/own-number.md, "A telephone in the browser".
 
 import { readableRecord } from "../protocol/callrecord.js";
 import { NumberCertificate } from "../protocol/joint_call.js";

@@ -1,5 +1,5 @@
 // Reads from a receipt what it proves of a call to its owner: with whom, when, how long, and which of the two signed it.
-// Source: docs/protocol.md, "Receipt" and "Joint calls".
+// Source: docs/spec/protocol.md, "Receipt" and "Joint calls".
 
 import { talkMs } from "../lib/format.js";
 import { explainFailure } from "../chain/proof.js";

@@ -1,5 +1,5 @@
 // Creates a call record from the statistics of a browser's getStats(), and the transaction that contains it.
-// Source: docs/explorer.md, "A record of my own call"; docs/protocol.md, "Call record", "Private part", "Transaction".
+// Source: docs/start/explorer.md, "A record of my own call"; docs/spec/protocol.md, "Call record", "Private part", "Transaction".
 
 import { rate } from "./e_model.js";
 import { rootOf } from "./merkle.js";

@@ -1,6 +1,6 @@
 // Calculates R and MOS by ITU-T G.107 (06/2015), narrowband. It uses only integers, so that every node gets the same
 // result.
-// Source: docs/rules.md, "Models".
+// Source: docs/spec/rules.md, "Models".
 
 const R0_MILLI = 93_206n;
 const R_MILLI_MAX = 100_000n;

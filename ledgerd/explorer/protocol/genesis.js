@@ -1,5 +1,5 @@
 // Reads and validates the genesis file, and derives the chain's id and its first voting set.
-// Source: docs/protocol.md, "Genesis" and "Election".
+// Source: docs/spec/protocol.md, "Genesis" and "Election".
 
 import { parseJson } from "./json.js";
 import { decompress, keyIdOf } from "./p256.js";

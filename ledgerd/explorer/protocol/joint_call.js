@@ -1,5 +1,5 @@
 // A call as both of its ends state it: one record with what each has measured, signed with the keys of both numbers.
-// Source: docs/protocol.md, "Joint calls".
+// Source: docs/spec/protocol.md, "Joint calls".
 
 import { parseJson } from "./json.js";
 import { isValidSignature, keyIdOf, sign } from "./p256.js";

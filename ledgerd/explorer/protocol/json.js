@@ -1,7 +1,7 @@
 // Reads JSON strictly: a repeated field is an error, and integers of any size are exact.
 // JSON.parse takes the last of two fields with the same name, and rounds integers beyond 2^53, so another program could
 // read other values in the same file.
-// Source: docs/protocol.md, "For people and other programs".
+// Source: docs/spec/protocol.md, "For people and other programs".
 
 import { integer, ProofError } from "./wire.js";
 

@@ -1,5 +1,5 @@
 // Merkle trees of RFC 6962, and the sparse tree behind state_root.
-// Source: docs/protocol.md, "Hashes, keys, signatures" and "State".
+// Source: docs/spec/protocol.md, "Hashes, keys, signatures" and "State".
 
 import { hashOf, ProofError, sameBytes, sha256 } from "./wire.js";
 

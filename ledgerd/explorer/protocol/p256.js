@@ -1,5 +1,5 @@
 // Makes and verifies P-256 signatures with WebCrypto, in the protocol's form: compressed keys, r || s, only low s.
-// Source: docs/protocol.md, "Hashes, keys, signatures".
+// Source: docs/spec/protocol.md, "Hashes, keys, signatures".
 
 import { bigEndian, concat, hashOf, toBigInt, toHex } from "./wire.js";
 

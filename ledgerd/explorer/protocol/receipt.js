@@ -1,6 +1,6 @@
 // Verifies a receipt step by step, with only the receipt and the genesis. Steps, their order and the names of errors
 // are those of ledger-verify.
-// Source: docs/protocol.md, "Receipt" and "Following the voting sets".
+// Source: docs/spec/protocol.md, "Receipt" and "Following the voting sets".
 
 import { foundingSet, readGenesis } from "./genesis.js";
 import { checkRecordOf, checkSide, holdsJointCall, provenKeys, readJointCall } from "./joint_call.js";

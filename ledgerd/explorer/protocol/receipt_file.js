@@ -1,5 +1,5 @@
 // The file format of receipts, version 3: readable JSON, with base64 for the parts that only programs read.
-// Source: docs/protocol.md, "Receipt".
+// Source: docs/spec/protocol.md, "Receipt".
 
 import { parseJson, shownName, sizeOf } from "./json.js";
 import {

@@ -1,7 +1,7 @@
 // Defines the protocol's types with their limits, and converts values between readable JSON and the encoded arrays.
 // A type is {build, check, toWire, fromWire}: `build` converts a value from JSON, `check` verifies its limits, `toWire`
 // converts it to the form that is encoded, and `fromWire` converts it back.
-// Source: docs/protocol.md, "Encoding" and "For people and other programs".
+// Source: docs/spec/protocol.md, "Encoding" and "For people and other programs".
 
 import { shownName } from "./json.js";
 import { decode, encode, fromHex, INT_MAX, isInteger, ProofError } from "./wire.js";

@@ -1,4 +1,4 @@
-// The structs of the protocol that proofs need, with their fields in the order of docs/protocol.md.
+// The structs of the protocol that proofs need, with their fields in the order of docs/spec/protocol.md.
 
 import { bytes, count, exactly, int, list, enumeration, optional, struct, text, timeMs, u16, u32, u8 } from "./schema.js";
 

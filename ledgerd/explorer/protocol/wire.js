@@ -1,5 +1,5 @@
 // Encodes and decodes the protocol's bytes: hex, canonical MessagePack, SHA-256 and tagged hashes.
-// Source: docs/protocol.md, "Encoding" and "Hashes, keys, signatures".
+// Source: docs/spec/protocol.md, "Encoding" and "Hashes, keys, signatures".
 //
 // Values: integers are numbers where a number holds them exactly and BigInt beyond 2^53; byte strings are Uint8Array.
 

@@ -3,7 +3,7 @@
 Slots follow the wall clock, so a node with a wrong clock would seal in slots of other producers. Correcting the clock
 is the task of NTP.
 
-Source: docs/upkeep.md, "The clock".
+Source: docs/operate/upkeep.md, "The clock".
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ REFUSE_PART: Final = 2
 """Suspend sealing if the skew exceeds half a slot: a block would be nearer to the slot of another producer."""
 FAR_MS: Final = 30_000
 """Above this skew, sealing is suspended at once, because no message is delayed that long. After a block for a future
-slot, the node could not seal another one until that slot has passed (rule V3 in docs/consensus.md)."""
+slot, the node could not seal another one until that slot has passed (rule V3 in docs/spec/consensus.md)."""
 CHECK_MS: Final = 1_000
 LASTS_MS: Final = 10_000
 """A skew must last this long: a single message may have been delayed."""

@@ -1,6 +1,6 @@
 """Types for the status of a node, as shown by API, commands and metrics.
 
-Source: docs/troubleshooting.md, "Troubleshooting a node".
+Source: docs/operate/troubleshooting.md, "Troubleshooting a node".
 """
 
 from __future__ import annotations

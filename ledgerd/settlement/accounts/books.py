@@ -3,7 +3,7 @@
 Calls arrive as sums. Only calls that a dispute names are single, so the size does not grow with the traffic.
 Amounts are in 10^-4 of the currency.
 
-Source: docs/balances.md, "How calls are billed".
+Source: docs/settle/balances.md, "How calls are billed".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The lines of a statement, as both carriers sign them.
 
-Source: docs/protocol.md, "Accounts".
+Source: docs/spec/protocol.md, "Accounts".
 """
 
 from __future__ import annotations

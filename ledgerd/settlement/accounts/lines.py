@@ -3,7 +3,7 @@
 What each carrier charges is rounded half up to two decimals, once for all its lines together. So the amount to pay does
 not depend on how it is divided into calls, disputes and adjustments.
 
-Source: docs/balances.md, "How calls are billed".
+Source: docs/settle/balances.md, "How calls are billed".
 """
 
 from __future__ import annotations

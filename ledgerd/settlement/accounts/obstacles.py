@@ -1,6 +1,6 @@
 """Decides whether a statement may be signed. Each obstacle is checked by itself, and lifted by itself or not at all.
 
-Source: docs/balances.md, "What stops a signature".
+Source: docs/settle/balances.md, "What stops a signature".
 """
 
 from __future__ import annotations

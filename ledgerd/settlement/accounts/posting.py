@@ -4,7 +4,7 @@ A statement has the calls of its own period, and for each closed period the diff
 what agreed statements have billed for it. So all statements together bill every call exactly once, whatever changes
 and in whichever order.
 
-Source: docs/balances.md, "How calls are billed".
+Source: docs/settle/balances.md, "How calls are billed".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ A settled dispute fixes the cost of each of its calls: the price by the responde
 the result. Records, corrections and rates that come later do not change it. After a claim has lapsed, the respondent's
 records count, for as long as the calls are as the claim stated them.
 
-Source: docs/disputes.md, "What a dispute decides".
+Source: docs/settle/disputes.md, "What a dispute decides".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Amounts are text with two decimals. Carriers are named as on the chain.
 
-Source: docs/balances.md.
+Source: docs/settle/balances.md.
 """
 
 from __future__ import annotations

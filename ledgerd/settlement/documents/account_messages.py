@@ -2,7 +2,7 @@
 
 Release 1.0.0 cannot read these messages and ignores them.
 
-Source: docs/protocol.md, "Accounts".
+Source: docs/spec/protocol.md, "Accounts".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A statement of release 1.0.0 has no details: its lines are its two charges and its credits.
 
-Source: docs/protocol.md, "Accounts".
+Source: docs/spec/protocol.md, "Accounts".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Both carriers get identical files for the same agreed statement and names, except that each lists the records that it
 left out itself.
 
-Source: docs/balances.md, "Agree on a balance".
+Source: docs/settle/balances.md, "Agree on a balance".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A carrier that opens a dispute claims that its own records of these calls are right. ``whole`` is the amount that it
 would gain; no counter-offer or award can be higher. No field can contain a telephone number.
 
-Source: docs/protocol.md, "Claims".
+Source: docs/spec/protocol.md, "Claims".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Receivers refuse a comment with seven digits in a row. Ticket and invoice numbers, dates and amounts often have more,
 so their digits are grouped with an invisible character, which ``comment_text`` removes again.
 
-Source: docs/disputes.md, "Open a dispute".
+Source: docs/settle/disputes.md, "Open a dispute".
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ show another key, with which the message would have another text.
 
 No kind of message has a field for telephone numbers.
 
-Source: docs/protocol.md, "Letters".
+Source: docs/spec/protocol.md, "Letters".
 """
 
 from __future__ import annotations

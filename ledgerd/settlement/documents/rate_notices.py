@@ -3,7 +3,7 @@
 Both carriers apply the same notices in the order of the chain, and so get the same rates. A notice never changes the
 past. If it raises a rate or removes a destination before the agreed notice period has ended, all of it is void.
 
-Source: docs/rates.md.
+Source: docs/settle/rates.md.
 """
 
 from __future__ import annotations

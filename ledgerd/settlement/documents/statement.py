@@ -5,7 +5,7 @@ that a single call is part of a total (``sum_tree``).
 
 The talk time of each call is rounded up to seconds. Amounts are sums of call prices; they are rounded when billed.
 
-Source: docs/protocol.md, "Statements".
+Source: docs/spec/protocol.md, "Statements".
 """
 
 from __future__ import annotations

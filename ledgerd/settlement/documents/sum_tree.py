@@ -3,7 +3,7 @@
 A proof contains the sums of neighbouring nodes. To hide the duration and price of other calls, each call is split into
 two leaves at random, and the leaves are sorted by digest. Sums are never negative, so no leaf can reduce a total.
 
-Source: docs/protocol.md, "Statements".
+Source: docs/spec/protocol.md, "Statements".
 """
 
 from __future__ import annotations

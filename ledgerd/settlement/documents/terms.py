@@ -3,7 +3,7 @@
 Both carriers and the chain have the same digest of the terms. Terms contain no free text and no telephone numbers: a
 prefix has at most ten digits.
 
-Source: docs/protocol.md, "Letters".
+Source: docs/spec/protocol.md, "Letters".
 """
 
 from __future__ import annotations

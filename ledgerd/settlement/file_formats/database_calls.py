@@ -3,7 +3,7 @@
 Tables of known platforms are read as the agent reads them, so that units and time zones are right, and a call with
 several rows becomes one. Any other table is written unchanged.
 
-Source: docs/databases.md, "Compare with a partner".
+Source: docs/connect/databases.md, "Compare with a partner".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Collects the books of the account with one partner, from the chain and the database of the settlement service.
 
-Source: docs/balances.md, "How calls are billed".
+Source: docs/settle/balances.md, "How calls are billed".
 """
 
 from __future__ import annotations

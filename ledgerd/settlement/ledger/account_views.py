@@ -1,6 +1,6 @@
 """Reads an account, a statement, or the calls of a statement, for the commands and the page.
 
-Source: docs/balances.md, "See the account".
+Source: docs/settle/balances.md, "See the account".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Reads the terms of agreements from the messages between two carriers, so that their calls can be priced.
 
-Source: docs/partners.md, "Follow the calls".
+Source: docs/settle/partners.md, "Follow the calls".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Verifies the evidence of a dispute with the genesis file, and signs the arbiter's award.
 
-Source: docs/disputes.md, "Ask an arbiter".
+Source: docs/settle/disputes.md, "Ask an arbiter".
 """
 
 from __future__ import annotations

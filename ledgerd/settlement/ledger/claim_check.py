@@ -1,6 +1,6 @@
 """Compares the calls of a claim with our own database.
 
-Source: docs/disputes.md, "Open a dispute".
+Source: docs/settle/disputes.md, "Open a dispute".
 """
 
 from __future__ import annotations

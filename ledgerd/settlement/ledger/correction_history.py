@@ -1,6 +1,6 @@
 """Reads the corrections of both carriers from their messages. Of several corrections of a record, the last applies.
 
-Source: docs/balances.md, "Correct your records".
+Source: docs/settle/balances.md, "Correct your records".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Withdraws, corrects and reassigns our own records, by messages to the partner. Records on the chain never change.
 
-Source: docs/balances.md, "Correct your records".
+Source: docs/settle/balances.md, "Correct your records".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Reads disputes from the chain, with the messages that belong to their steps.
 
-Source: docs/disputes.md, "Open a dispute".
+Source: docs/settle/disputes.md, "Open a dispute".
 """
 
 from __future__ import annotations

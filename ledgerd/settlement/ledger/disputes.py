@@ -2,7 +2,7 @@
 
 Functions that change a dispute return after some seconds, when the change is final.
 
-Source: docs/disputes.md, "Open a dispute".
+Source: docs/settle/disputes.md, "Open a dispute".
 """
 
 from __future__ import annotations

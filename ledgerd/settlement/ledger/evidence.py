@@ -3,7 +3,7 @@
 The file contains the chain's entries about the dispute, the messages with their keys, receipts of the disputed records,
 and the partner-reference keys of the days of these records. It reveals nothing about other days, messages or prices.
 
-Source: docs/disputes.md, "Ask an arbiter".
+Source: docs/settle/disputes.md, "Ask an arbiter".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The private key of an agreement is deleted as soon as the partner-reference keys are derived from it.
 
-Source: docs/settlement-service.md, "Keys".
+Source: docs/operate/settlement-service.md, "Keys".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Proposes, answers and reads credit and debit notes. A note that both carriers agree is a line on the next statement.
 
-Source: docs/balances.md, "Credit and debit notes".
+Source: docs/settle/balances.md, "Credit and debit notes".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Applies the rate notices in two carriers' messages to the terms of their agreement.
 
-Source: docs/rates.md, "Rules".
+Source: docs/settle/rates.md, "Rules".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Sends rate notices, and describes them for commands and pages.
 
-Source: docs/rates.md.
+Source: docs/settle/rates.md.
 """
 
 from __future__ import annotations

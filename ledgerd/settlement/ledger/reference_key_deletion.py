@@ -4,7 +4,7 @@ Partner references stay on the chain for ever. With the key of a day, anyone can
 numbers are therefore only protected after both carriers have deleted the key. A message reports the deletion to the
 partner, and asks for the same.
 
-Source: docs/privacy.md, "Links".
+Source: docs/operate/privacy.md, "Links".
 """
 
 from __future__ import annotations

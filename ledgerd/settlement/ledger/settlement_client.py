@@ -1,6 +1,6 @@
 """Makes agreements with other members, exchanges encrypted messages with them, and submits statements and disputes.
 
-Source: docs/partners.md, "Agree with a partner".
+Source: docs/settle/partners.md, "Agree with a partner".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The chain's state keeps the statement of a day for two months only. Older ones are known from their transactions, which
 the settlement service stores.
 
-Source: docs/protocol.md, "Accounts".
+Source: docs/spec/protocol.md, "Accounts".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Both carriers have the records of both sides, so each can compute exactly what the other's statement must contain.
 
-Source: docs/balances.md, "Agree on a balance".
+Source: docs/settle/balances.md, "Agree on a balance".
 """
 
 from __future__ import annotations

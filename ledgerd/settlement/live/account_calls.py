@@ -1,6 +1,6 @@
 """Reads the calls of an account from the database of ``ledger-settle run``: as sums, or one day at a time.
 
-Source: docs/balances.md, "How calls are billed".
+Source: docs/settle/balances.md, "How calls are billed".
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The database of ``ledger-settle run``: a DuckDB file that analysts can open.
 
-docs/settlement-service.md, "The tables", documents the views ``call``, ``difference`` and ``left_out``. The other
-tables are internal:
+docs/operate/settlement-service.md, "The tables", documents the views ``call``, ``difference`` and ``left_out``. The
+other tables are internal:
 
     settled    calls with a final outcome
     record     records that wait for the partner's record, and for some time also matched ones

@@ -1,6 +1,6 @@
 """Sums up the voice quality of calls by partner, trunk and destination, from our own records.
 
-Source: docs/settlement-service.md, "In the browser".
+Source: docs/operate/settlement-service.md, "In the browser".
 """
 
 from __future__ import annotations

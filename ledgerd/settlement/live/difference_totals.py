@@ -1,6 +1,6 @@
 """Adds up, for each reason, how much the balance by our records differs from the balance by the partner's.
 
-Source: docs/settlement-service.md, "In the browser".
+Source: docs/operate/settlement-service.md, "In the browser".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Selects the calls of a dispute from the database of ``ledger-settle run``.
 
-Source: docs/disputes.md, "Open a dispute".
+Source: docs/settle/disputes.md, "Open a dispute".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Amounts are text. Totals have two decimals and are rounded half up.
 
-Source: docs/settlement-service.md, "In the browser".
+Source: docs/operate/settlement-service.md, "In the browser".
 """
 
 from __future__ import annotations

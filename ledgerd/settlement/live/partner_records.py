@@ -2,7 +2,7 @@
 
 Each record has an encrypted partner reference, which shows its call and partner. Only the two carriers have its key.
 
-Source: docs/partners.md, "Follow the calls".
+Source: docs/settle/partners.md, "Follow the calls".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Estimates what a rate notice would have cost, by pricing a past month's calls with the old and the new rates.
 
-Source: docs/rates.md, "See what changes".
+Source: docs/settle/rates.md, "See what changes".
 """
 
 from __future__ import annotations

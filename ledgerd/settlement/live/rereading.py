@@ -3,7 +3,7 @@
 The calls of the affected days are removed, and added again by the same steps as new ones. So the result is that of a
 new database. The progress is stored, so that the work continues after a restart.
 
-Source: docs/partners.md, "Follow the calls".
+Source: docs/settle/partners.md, "Follow the calls".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Calculates the margin on transit calls: the charge to the partner that sent a call, less the next partner's charge.
 
-Source: docs/transit.md, "The margin".
+Source: docs/settle/transit.md, "The margin".
 """
 
 from __future__ import annotations

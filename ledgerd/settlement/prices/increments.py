@@ -1,6 +1,6 @@
 """Reads billing increments, rate units and the rounding of calls, as decks and users write them.
 
-Source: docs/rate-decks.md, "Increments and units".
+Source: docs/settle/rate-decks.md, "Increments and units".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Asks a member's agents for the called numbers of its calls with a partner, which are not on the chain.
 
-Source: docs/agent.md, "Where calls went".
+Source: docs/connect/agent.md, "Where calls went".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 There is one alert for each day, partner and currency above the limit, and another one when the amount has doubled. Sent
 alerts are stored, so a restart does not repeat them.
 
-Source: docs/settlement-service.md, "Alerts".
+Source: docs/operate/settlement-service.md, "Alerts".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The service of one carrier sends its statement, and the other carrier's service agrees if its own records have the same
 totals. The carriers take turns in sending, so that tolerated differences favour neither.
 
-Source: docs/balances.md, "Agree automatically".
+Source: docs/settle/balances.md, "Agree automatically".
 """
 
 from __future__ import annotations

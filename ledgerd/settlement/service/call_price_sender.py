@@ -3,7 +3,7 @@
 Only the carrier that recorded a call knows the called number. Without these messages, the two carriers would see
 different balances until one of them sends its statement.
 
-Source: docs/partners.md, "Follow the calls".
+Source: docs/settle/partners.md, "Follow the calls".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 This is needed because DuckDB does not let other processes open a file while one writes it. Requests and responses are a
 line of JSON each.
 
-Source: docs/settlement-service.md, "The tables".
+Source: docs/operate/settlement-service.md, "The tables".
 """
 
 from __future__ import annotations

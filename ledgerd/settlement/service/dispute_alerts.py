@@ -3,7 +3,7 @@
 An agreement may say that a claim without an answer counts as accepted. Each claim or offer therefore causes an alert,
 and a second one a day before the deadline for the answer.
 
-Source: docs/settlement-service.md, "Alerts".
+Source: docs/operate/settlement-service.md, "Alerts".
 """
 
 from __future__ import annotations

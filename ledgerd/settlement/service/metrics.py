@@ -1,6 +1,6 @@
 """Serves Prometheus metrics of ``ledger-settle run``: differences with partners, and the progress of reading blocks.
 
-docs/metrics.md describes them.
+docs/reference/metrics.md describes them.
 """
 
 from __future__ import annotations

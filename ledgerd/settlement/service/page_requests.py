@@ -2,7 +2,7 @@
 
 Requests and responses are a line of JSON each, on a socket in the folder of ``ledger-settle``.
 
-Source: docs/settlement-service.md, "In the browser".
+Source: docs/operate/settlement-service.md, "In the browser".
 """
 
 from __future__ import annotations

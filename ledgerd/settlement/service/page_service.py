@@ -1,6 +1,6 @@
 """Answers requests of a node's web pages about settlement.
 
-Source: docs/settlement-service.md, "In the browser".
+Source: docs/operate/settlement-service.md, "In the browser".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Signs what users confirm on the settlement pages: statements, dispute steps, corrections, notes and rate notices.
 
-Source: docs/settlement-service.md, "In the browser".
+Source: docs/operate/settlement-service.md, "In the browser".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Writes the statement and the differences of a period as an Excel workbook, with real dates and numbers.
 
-Source: docs/settlement-service.md, "In the browser".
+Source: docs/operate/settlement-service.md, "In the browser".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The database only counts records that name no partner, so they are read from the chain.
 
-Source: docs/balances.md, "Correct your records".
+Source: docs/settle/balances.md, "Correct your records".
 """
 
 from __future__ import annotations

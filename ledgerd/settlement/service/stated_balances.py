@@ -1,6 +1,6 @@
 """Reads balances from the chain for a node's web pages, and sends or agrees to statements when users ask for it there.
 
-Source: docs/settlement-service.md, "In the browser".
+Source: docs/operate/settlement-service.md, "In the browser".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Partners can write any text into a dispute. As formatted text, ``<!channel>`` or ``@all`` would notify everybody.
 
-Source: docs/settlement-service.md, "Alerts".
+Source: docs/operate/settlement-service.md, "Alerts".
 """
 
 from __future__ import annotations

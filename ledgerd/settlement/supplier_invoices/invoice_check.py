@@ -3,7 +3,7 @@
 ``check_invoice`` is the entry point. It reads the files in the most likely way, lets the invoice settle the guesses
 that it can, and prices the others.
 
-Source: docs/invoices.md.
+Source: docs/settle/invoices.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Serves the page of ``ledger-settle web`` and answers its requests.
 
-Source: docs/browser-check.md, "Security".
+Source: docs/settle/browser-check.md, "Security".
 """
 
 from __future__ import annotations

@@ -88,7 +88,7 @@ def make_day(seed: int, count: int, start_ms: int) -> Iterator[Document]:
 def key_of(document: Document, member_id: str, member_secret: bytes) -> bytes:
     """Return the 16-byte key under which a document's call counts once, from the document's own fields.
 
-    Source: docs/protocol.md, record keys.
+    Source: docs/spec/protocol.md, record keys.
     """
     fields = json.loads(document.body)
     leg = Leg.ORIGINATING

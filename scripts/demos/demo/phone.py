@@ -86,7 +86,7 @@ class PhoneCarrier:
         ).splitlines()[0]
 
     async def open_proxy(self, other: PhoneCarrier) -> None:
-        """Start Kamailio and rtpengine, as docs/phone.md has a carrier set them up."""
+        """Start Kamailio and rtpengine, as docs/connect/phone.md has a carrier set them up."""
         settings = {
             "LISTEN_ON": self._address,
             "DOWNSTREAM": f'"sip:{other._address}"',

@@ -73,7 +73,7 @@ class Carrier:
 
     @property
     def environment(self) -> dict[str, str]:
-        """What docs/partners.md has a carrier set."""
+        """What docs/settle/partners.md has a carrier set."""
         return {
             "LEDGER_SETTLE_KEY": str(self.home / "govern.pem"),
             "LEDGER_SETTLE_SUBMIT_KEY": str(self.home / "submit.pem"),

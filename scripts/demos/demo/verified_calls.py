@@ -113,7 +113,7 @@ class SipCarrier(Carrier):
 
     @property
     def environment(self) -> dict[str, str]:
-        """What docs/partners.md and docs/numbers.md have a carrier set."""
+        """What docs/settle/partners.md and docs/operate/numbers.md have a carrier set."""
         return {**super().environment, "LEDGERCTL_KEY": str(self.home / "govern.pem")}
 
     def start(self, processes: list[LocalProcess]) -> None:

@@ -28,6 +28,7 @@ from tests.ledgerd.agent.agent_kit import World
 from tests.ledgerd.agent.building.test_joined_calls import ANSWER, CALL_ID, CDR, LINES, PHONE
 from tests.ledgerd.cdr.platforms.asterisk.test_adapter import CUSTOM_COLUMNS
 from tests.ledgerd.cdr.platforms.freeswitch.test_adapter import url_encoded
+from tests.manual import read_page
 
 ROOT = Path(__file__).parents[3]
 FIXTURES = ROOT / "tests" / "ledgerd" / "fixtures"
@@ -279,7 +280,7 @@ async def test_what_a_platform_posts_becomes_records(tmp_path: Path, name: str) 
 
 def watch_of(document: str, name: str, **changes: Any) -> dict[str, Any]:
     """Return a table ``[watch.NAME]`` of a document, with changes."""
-    text = (ROOT / "docs" / document).read_text()
+    text = read_page(document)
     blocks = re.findall(r"^```toml\n(.*?)^```$", text, flags=re.MULTILINE | re.DOTALL)
     found = next(table for table in map(tomllib.loads, blocks) if name in table.get("watch", {}))
     return {**found["watch"][name], **changes}
@@ -354,7 +355,7 @@ async def test_the_commands_for_handing_in_by_hand(tmp_path: Path, document: str
     (folder := tmp_path / "files").mkdir()
     for name, data in files.items():
         (folder / name).write_bytes(data)
-    text = (ROOT / "docs" / document).read_text()
+    text = read_page(document)
     (commands,) = re.findall(
         r"^```\n([^`]*for file in [^`]*?done|ledger-agent feed [^`]*)\n```$", text, flags=re.MULTILINE
     )

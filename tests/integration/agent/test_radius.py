@@ -194,9 +194,9 @@ async def decide(invite: Message) -> tuple[int, str, int]:
 @pytest.mark.system
 @pytest.mark.skipif(ACC_RADIUS is None or bool(missing_packages()), reason="not installed: kamailio-radius-modules")
 async def test_kamailio_sends_its_accounting(tmp_path: Path) -> None:
-    """By the lines of docs/radius.md, an answered call and a busy one are a record each."""
+    """By the lines of docs/connect/radius.md, an answered call and a busy one are a record each."""
     files = re.findall(
-        r"^ *```(\S+)\n(.*?)^ *```$", (ROOT / "docs" / "radius.md").read_text(), re.MULTILINE | re.DOTALL
+        r"^ *```(\S+)\n(.*?)^ *```$", (ROOT / "docs" / "connect" / "radius.md").read_text(), re.MULTILINE | re.DOTALL
     )
     lines, client, dictionary = (
         next(dedent(text) for kind, text in files if kind == name) for name in ("kamailio", "conf", "dictionary")

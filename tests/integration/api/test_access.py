@@ -1,4 +1,4 @@
-"""Who gets an answer from which route: the server against the table in docs/security.md, route by route."""
+"""Who gets an answer from which route: the server against the table in docs/operate/security.md, route by route."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from ledgerd.settlement.service.page_requests import WebPageRequest, WebPageResp
 from ledgerd.vault.vault import Vault
 from tests.integration.api_node import MEMBER, SECRET, ApiNode
 
-SECURITY_MD = (Path(__file__).parents[3] / "docs" / "security.md").read_text()
+SECURITY_MD = (Path(__file__).parents[3] / "docs" / "operate" / "security.md").read_text()
 TOKENS = {role: new_token(role, [role]) for role in ROLES}
 CREDENTIALS = {"none": "", "unknown": "lt_unknown", **{role: text for role, (text, _) in TOKENS.items()}}
 VALUES = {
@@ -48,7 +48,7 @@ def roles_in(needs: str) -> list[str]:
 
 
 def table() -> dict[Route, str]:
-    """Return what each route needs, as docs/security.md says."""
+    """Return what each route needs, as docs/operate/security.md says."""
     rows = re.findall(r"^\| ([^|]+) \| (`(?:GET|POST) /.+) \|$", SECURITY_MD, flags=re.MULTILINE)
     found = [(route, needs) for needs, routes in rows for route in routes_in(routes)]
     assert len(found) == len(dict(found)), "a route has two rows"

@@ -367,7 +367,7 @@ async def test_a_record_that_did_not_count_is_shown_void(api):
 
 
 async def test_the_example_in_the_guide_is_taken(api):
-    guide = (Path(__file__).parents[3] / "docs" / "api.md").read_text()
+    guide = (Path(__file__).parents[3] / "docs" / "develop" / "api.md").read_text()
     (example,) = re.findall(r"<<END\n(.*?)\n    END$", guide, re.DOTALL | re.MULTILINE)
     # What the shell calculates, by the clock of this node.
     today = re.sub(r"\$\(\(NOW - (\d+)\)\)", lambda ago: str(NOW_MS - int(ago[1])), example)

@@ -20,7 +20,7 @@ from tests.integration.api_node import KEY, NOW_MS, STRANGER, ApiNode
 from tests.metric_kit import PROMTOOL, Family, check_with_promtool, families_of, faults_of
 
 ROOT = Path(__file__).parents[3]
-OF_NODES, _ = (ROOT / "docs" / "metrics.md").read_text().split("\n## ledger-agent\n")
+OF_NODES, _ = (ROOT / "docs" / "reference" / "metrics.md").read_text().split("\n## ledger-agent\n")
 
 
 @pytest.fixture(scope="module")

@@ -33,7 +33,7 @@ from tests.browser.kit import ROOT, DevNode, running_node
 NUMBER, FRIEND, NUISANCE = "+442071838750", "+442079460000", "+447011234567"
 ADDRESS = "sip:anna@192.0.2.7"
 SOME_NODE = "https://node.carrier.example"
-PAGE = (ROOT / "docs" / "own-number.md").read_text()
+PAGE = (ROOT / "docs" / "connect" / "own-number.md").read_text()
 
 
 @pytest.fixture(scope="module")
@@ -88,7 +88,7 @@ def verdict(node: DevNode, caller: str, call_id: str) -> dict[str, object]:
 
 
 def documented(beginning: str) -> list[str]:
-    """Return the arguments of a command in docs/own-number.md."""
+    """Return the arguments of a command in docs/connect/own-number.md."""
     (found,) = re.findall(rf"^{beginning}(?:.*\\\n)*.*$", PAGE, flags=re.MULTILINE)
     return shlex.split(found.partition(" > ")[0].replace("\\\n", ""))
 

@@ -1,4 +1,4 @@
-"""The programs in docs/client.md do what they say, as they stand, against a real node."""
+"""The programs in docs/develop/client.md do what they say, as they stand, against a real node."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.test_project import ROOT
 
 pytestmark = pytest.mark.xdist_group("cluster")
 
-PAGE = (ROOT / "docs" / "client.md").read_text()
+PAGE = (ROOT / "docs" / "develop" / "client.md").read_text()
 PROGRAMS = re.findall(r"^```python\n(.*?)^```", PAGE, flags=re.MULTILINE | re.DOTALL)
 CALL = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6}\+00:00"
 PRINTED = {

@@ -16,7 +16,7 @@ from tests.integration.typed_commands import Terminal
 pytestmark = pytest.mark.xdist_group("cluster")
 
 README = (ROOT / "README.md").read_text()
-SECTION = (ROOT / "docs" / "install.md").read_text().split("\n### Development\n")[1].split("\n## ")[0]
+SECTION = (ROOT / "docs" / "start" / "install.md").read_text().split("\n### Development\n")[1].split("\n## ")[0]
 NODES, RECORDS = (textwrap.dedent(block) for block in re.findall(r"(?:^    .*\n)+", SECTION, re.MULTILINE))
 (PROGRAM,) = re.findall(r"^```python\n(.*?)^```", README, re.MULTILINE | re.DOTALL)
 

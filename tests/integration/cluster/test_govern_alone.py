@@ -22,7 +22,7 @@ from ledgerd.remote import Client
 from tests.integration.openapi_check import check_answer
 
 ROOT = Path(__file__).parents[3]
-GUIDE = (ROOT / "docs" / "members.md").read_text()
+GUIDE = (ROOT / "docs" / "operate" / "members.md").read_text()
 pytestmark = pytest.mark.xdist_group("cluster")
 
 

@@ -1,4 +1,4 @@
-"""A network is upgraded from each earlier release, under load, and set back, with the commands of docs/upkeep.md."""
+"""A network is upgraded from each earlier release, under load, and set back, with the commands of upkeep.md."""
 
 from __future__ import annotations
 
@@ -58,8 +58,8 @@ def hand_in(node: Machine, call_id: str) -> None:
 
 
 def type_section(section: str, node: Machine) -> None:
-    """Type the commands of a section of docs/upkeep.md, except for systemctl and apt, on the machine of a node."""
-    (block,) = (one for one in blocks_of("docs/upkeep.md") if one.section == section)
+    """Type the commands of a section of upkeep.md, except for systemctl and apt, on the machine of a node."""
+    (block,) = (one for one in blocks_of("docs/operate/upkeep.md") if one.section == section)
     for line in logical_lines(block.commands):
         if not re.match(r"systemctl|apt ", line):
             subprocess.run(line.replace("/var/lib/ledgerd", str(node.place.data)), shell=True, check=True)

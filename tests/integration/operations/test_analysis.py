@@ -1,4 +1,4 @@
-"""The questions of docs/analysis.md, asked of an export, beside the same answers reckoned from the records."""
+"""The questions of docs/settle/analysis.md, asked of an export, beside the same answers reckoned from the records."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from ledgerd.cli import ledgerctl
 from tests.integration.api_node import MEMBER, NOW_MS, ApiNode, sign
 from tests.integration.dask_kit import dask_cluster
 
-TEXT = (Path(__file__).parents[3] / "docs" / "analysis.md").read_text()
+TEXT = (Path(__file__).parents[3] / "docs" / "settle" / "analysis.md").read_text()
 QUESTIONS = dict(re.findall(r"^## (.+?)\n.*?```sql\n(.+?)```", TEXT, flags=re.MULTILINE | re.DOTALL))
 (YEAR,) = re.findall(r"^```python\n(.+?)```", TEXT, flags=re.MULTILINE | re.DOTALL)
 RECORDS = list(islice(generate_records(Traffic(seed=8, start_ms=NOW_MS - 3 * 3_600_000)), 400))

@@ -183,7 +183,7 @@ def has_metrics_as_documented(url: str) -> None:
         scrape = response.read().decode()
     assert faults_of(scrape) == []
     assert PROMTOOL is None or check_with_promtool(scrape) == ""
-    documented = (Path(__file__).parents[3] / "docs" / "metrics.md").read_text()
+    documented = (Path(__file__).parents[3] / "docs" / "reference" / "metrics.md").read_text()
     assert [name for name in families_of(scrape) if f"| `{name}` |" not in documented] == []
 
 

@@ -236,8 +236,10 @@ def test_a_receipt_shows_what_the_carrier_chooses(node: LocalNode, private_place
 
 
 def test_the_commands_of_the_document(node: LocalNode, private_place: str, tmp_path: Path) -> None:
-    """As docs/audit.md has them, but for the one at a stopped agent: tests/ledgerd/cli/agent/test_vault.py."""
-    section = re.search(r"^## Receipts$(.*?)^## ", (ROOT / "docs" / "audit.md").read_text(), re.MULTILINE | re.DOTALL)
+    """As docs/audit/audit.md has them, but for the one at a stopped agent: tests/ledgerd/cli/agent/test_vault.py."""
+    section = re.search(
+        r"^## Receipts$(.*?)^## ", (ROOT / "docs" / "audit" / "audit.md").read_text(), re.MULTILINE | re.DOTALL
+    )
     assert section is not None
     commands = [shlex.split(line, comments=True) for line in re.findall(r"^\$ (.*)$", section[1], re.MULTILINE)]
     assert [command[0] for command in commands] == ["ledgerctl", "ledger-verify", "ledgerctl", "ledger-agent"]

@@ -23,12 +23,13 @@ from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.setup.cluster import Cluster, add_agent, free_ports
 from ledgerd.setup.local_processes import LocalAgent
 from tests.integration.cluster_kit import Feeder, WarmAgent, running_cluster
+from tests.manual import read_page
 from tests.metric_kit import LABELS_OF_EVERYTHING, PROMTOOL
 from tests.test_operations import commands_of
 
 ROOT = Path(__file__).parents[3]
 FOLDER = ROOT / "docs" / "monitoring"
-METRICS_MD = (ROOT / "docs" / "metrics.md").read_text()
+METRICS_MD = (ROOT / "docs" / "reference" / "metrics.md").read_text()
 LABELS = {
     name: set(re.findall(r"`(\w+)`", text))
     for name, text in re.findall(r"^\| `(\w+)` \| (?:gauge|counter|histogram) \| (.+) \|$", METRICS_MD, re.MULTILINE)
@@ -162,7 +163,7 @@ def test_the_document_lists_the_alerts_and_no_other() -> None:
 @pytest.mark.parametrize("rule", rules(), ids=lambda rule: rule.name)
 def test_an_alert_names_a_section_that_says_what_to_do(rule: Rule) -> None:
     assert "$labels" in rule.summary or "$value" in rule.summary
-    found = re.search(r"\b(docs/[\w-]+\.md)(?:, ([^.]+))?\.$", rule.description)
+    found = re.search(r"\b(docs/[\w/-]+\.md)(?:, ([^.]+))?\.$", rule.description)
     assert found is not None
     headings = re.findall(r"^#+ (.+)$", (ROOT / found[1]).read_text(), re.MULTILINE)
     assert found[2] is None or found[2] in headings
@@ -172,7 +173,7 @@ def test_an_alert_leads_to_its_section_of_the_runbook() -> None:
     text = (FOLDER / "alerts.yml").read_text()
     links = re.findall(r'- alert: (\w+)\n(?s:.*?)runbook_url: "https://wiki\.example/ledgerd/runbook#([\w-]+)"', text)
     assert [name for name, _ in links] == [rule.name for rule in rules()]
-    sections = (FOLDER.parent / "runbook.md").read_text().split("\n## ")[1:]
+    sections = read_page("runbook").split("\n## ")[1:]
     named = {re.sub(r"[^\w -]", "", one.partition("\n")[0].lower()).replace(" ", "-"): one for one in sections}
     assert [name for name, section in links if f"`{name}`" not in named[section].partition("Log:")[0]] == []
 

@@ -1,4 +1,4 @@
-"""docs/runbook.md: it knows every alert and message, and what it has an operator type helps against the fault.
+"""docs/operate/runbook.md: it knows every alert and message, and what it has an operator type helps against the fault.
 
 The commands of each section are carried out as they stand there, on a network with that fault. What is not ours is
 played: systemctl, journalctl and chronyc do to a process of this test what they would do to a service.
@@ -41,7 +41,7 @@ from chaoslab.machines import Machine  # noqa: E402
 
 pytestmark = pytest.mark.xdist_group("runbook")
 """One network for all, which takes long to begin."""
-PAGE = (ROOT / "docs" / "runbook.md").read_text()
+PAGE = (ROOT / "docs" / "operate" / "runbook.md").read_text()
 SECTIONS = {part.partition("\n")[0]: part for part in PAGE.split("\n## ")}
 DISK_MIB = 160
 STEP_S = 60.0

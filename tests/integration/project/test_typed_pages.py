@@ -19,31 +19,34 @@ pytestmark = pytest.mark.xdist_group("documents")
 
 VERIFY = "tests/ledgerd/cli/verify"
 ELSEWHERE = {
-    ("docs/audit.md", "Receipts"): (1, "tests/integration/operations/test_ledgerctl_node.py"),
-    ("docs/audit.md", "Showing who called whom"): (1, "tests/integration/operations/test_ledgerctl_node.py"),
-    ("docs/connect.md", "Five minutes"): (2, "tests/integration/agent/test_connect.py"),
-    ("docs/light-client.md", "Since the last time"): (1, f"{VERIFY}/test_verify_light.py"),
-    ("docs/light-client.md", "Comparing nodes"): (1, f"{VERIFY}/test_verify_light.py"),
-    ("docs/transparency-log.md", "Publish signed notes"): (1, f"{VERIFY}/test_verify_light.py"),
-    ("docs/audit-checks.md", "A second implementation"): (2, f"{VERIFY}/test_verify_reference.py"),
-    ("docs/install.md", "Development"): (2, "tests/integration/cluster/test_development_network.py"),
-    ("docs/upkeep.md", "Upgrade"): (1, "tests/integration/cluster/test_upgrade_and_rollback.py"),
-    ("docs/upkeep.md", "Return to an earlier release"): (1, "tests/integration/cluster/test_upgrade_and_rollback.py"),
-    ("docs/troubleshooting.md", "Run the doctor"): (1, "tests/integration/operations/test_runbook.py"),
-    ("docs/members.md", "Practise"): (1, "tests/integration/cluster/test_govern_alone.py"),
-    ("docs/own-number.md", "1. A key and a number certificate (5 minutes)"): (
+    ("docs/audit/audit.md", "Receipts"): (1, "tests/integration/operations/test_ledgerctl_node.py"),
+    ("docs/audit/audit.md", "Showing who called whom"): (1, "tests/integration/operations/test_ledgerctl_node.py"),
+    ("docs/connect/connect.md", "Five minutes"): (2, "tests/integration/agent/test_connect.py"),
+    ("docs/audit/light-client.md", "Since the last time"): (1, f"{VERIFY}/test_verify_light.py"),
+    ("docs/audit/light-client.md", "Comparing nodes"): (1, f"{VERIFY}/test_verify_light.py"),
+    ("docs/audit/transparency-log.md", "Publish signed notes"): (1, f"{VERIFY}/test_verify_light.py"),
+    ("docs/audit/audit-checks.md", "A second implementation"): (2, f"{VERIFY}/test_verify_reference.py"),
+    ("docs/start/install.md", "Development"): (2, "tests/integration/cluster/test_development_network.py"),
+    ("docs/operate/upkeep.md", "Upgrade"): (1, "tests/integration/cluster/test_upgrade_and_rollback.py"),
+    ("docs/operate/upkeep.md", "Return to an earlier release"): (
+        1,
+        "tests/integration/cluster/test_upgrade_and_rollback.py",
+    ),
+    ("docs/operate/troubleshooting.md", "Run the doctor"): (1, "tests/integration/operations/test_runbook.py"),
+    ("docs/operate/members.md", "Practise"): (1, "tests/integration/cluster/test_govern_alone.py"),
+    ("docs/connect/own-number.md", "1. A key and a number certificate (5 minutes)"): (
         2,
         "tests/integration/calls/test_own_number.py",
     ),
-    ("docs/own-number.md", "2. Listen"): (1, "tests/integration/calls/test_own_number.py"),
-    ("docs/own-number.md", "3. A receipt of each call"): (1, "tests/integration/calls/test_own_number.py"),
-    ("docs/own-number.md", "A telephone in the browser"): (1, "tests/integration/calls/test_own_number.py"),
-    ("docs/own-number.md", "Revoke a link"): (1, "tests/integration/calls/test_own_number.py"),
-    ("docs/runbook.md", "Runbook"): (1, "tests/integration/operations/test_runbook.py"),
+    ("docs/connect/own-number.md", "2. Listen"): (1, "tests/integration/calls/test_own_number.py"),
+    ("docs/connect/own-number.md", "3. A receipt of each call"): (1, "tests/integration/calls/test_own_number.py"),
+    ("docs/connect/own-number.md", "A telephone in the browser"): (1, "tests/integration/calls/test_own_number.py"),
+    ("docs/connect/own-number.md", "Revoke a link"): (1, "tests/integration/calls/test_own_number.py"),
+    ("docs/operate/runbook.md", "Runbook"): (1, "tests/integration/operations/test_runbook.py"),
 }
 """Sections that another test types, and how many blocks of commands they have."""
 RUNBOOK_TEST = (ROOT / "tests" / "integration" / "operations" / "test_runbook.py").read_text()
-"""Names the sections of docs/runbook.md that it types, each on a network with that fault."""
+"""Names the sections of docs/operate/runbook.md that it types, each on a network with that fault."""
 NOT_TYPED = {
     r"(apt|apt-get|useradd|pip|python3 -m (pip|venv)|\.venv/bin/pip|ln|cp docs|cd /opt)\b": (
         "changes the machine; tests/integration/project/test_wheel.py installs in a folder"
@@ -70,16 +73,16 @@ NOT_TYPED = {
 }
 """Commands that are not typed here, and why."""
 OTHER_ANSWERS = {
-    ("docs/light-client.md", "Following a chain"): "of a chain whose voters change",
-    ("docs/large-audits.md", "Interrupt and continue"): "after Ctrl-C",
-    ("docs/disputes.md", "1. Is their receipt good?"): "of a partner's call",
-    ("docs/troubleshooting.md", "The node does not sign"): "of a node that lost its disk",
-    ("docs/privacy.md", "To forget"): "of other calls",
-    ("docs/privacy.md", "To prove that it is forgotten"): "where something was deleted",
-    ("docs/privacy.md", "What the chain says of it"): "where something was deleted",
+    ("docs/audit/light-client.md", "Following a chain"): "of a chain whose voters change",
+    ("docs/audit/large-audits.md", "Interrupt and continue"): "after Ctrl-C",
+    ("docs/settle/disputes.md", "1. Is their receipt good?"): "of a partner's call",
+    ("docs/operate/troubleshooting.md", "The node does not sign"): "of a node that lost its disk",
+    ("docs/operate/privacy.md", "To forget"): "of other calls",
+    ("docs/operate/privacy.md", "To prove that it is forgotten"): "where something was deleted",
+    ("docs/operate/privacy.md", "What the chain says of it"): "where something was deleted",
 }
 """Sections that show what is printed in another situation."""
-NEED_JQ = {("docs/calls.md", "Where to send a call")}
+NEED_JQ = {("docs/connect/calls.md", "Where to send a call")}
 """Sections with a program that not every machine has."""
 SERVES = re.compile(r"ledgerd |ledger-agent run|ledgerctl (tail|follow)|curl -N")
 """Commands that do not end by themselves."""
@@ -104,7 +107,7 @@ def sections() -> list[tuple[str, str]]:
         for block in found
         if not all(any(one.match(command) for one in listed) for command in logical_lines(block.commands))
     )
-    with_faults = {("docs/runbook.md", title) for title in re.findall(r'"([A-Z][^"]+)"', RUNBOOK_TEST)}
+    with_faults = {("docs/operate/runbook.md", title) for title in re.findall(r'"([A-Z][^"]+)"', RUNBOOK_TEST)}
     return [section for section in dict.fromkeys(typed) if section not in ELSEWHERE.keys() | with_faults]
 
 

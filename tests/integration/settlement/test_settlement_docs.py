@@ -20,12 +20,12 @@ from tests.integration.cluster_kit import WarmNode, wait_until, wall_ms
 from tests.integration.settlement.test_agreements import Carrier
 from tests.integration.settlement.test_settle_run import Settling, post_calls
 from tests.ledgerd.settlement.days import DAY_MS, Call, write_calls, write_deck
+from tests.manual import read_page
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("carriers"), pytest.mark.timeout(600)]
 
-DOCS = Path(__file__).parents[3] / "docs"
 PAGES = ("settlement", "partners", "disputes", "balances", "settlement-service", "rates", "transit")
-TEXT = "\n".join((DOCS / f"{page}.md").read_text() for page in PAGES)
+TEXT = "\n".join(read_page(page) for page in PAGES)
 YESTERDAY_MS = wall_ms() // DAY_MS * DAY_MS - DAY_MS
 DATE = datetime.fromtimestamp(YESTERDAY_MS / 1000, UTC).date().isoformat()
 ARBITER = PrivateKey.from_seed(b"an arbiter")

@@ -97,8 +97,8 @@ async def out_of_order(invite: Message) -> tuple[int, str, int]:
 
 def configuration(database_url: str, hep_port: int, other: Callee) -> str:
     """Return the manual's kamailio.cfg with its lines for the database and for HEP, and a second gateway."""
-    parameters, flags = re.findall(r"```kamailio\n(.*?)```", (DOCS / "databases.md").read_text(), re.DOTALL)
-    (mirror,) = re.findall(r'```\n(loadmodule "siptrace.*?)```', (DOCS / "hep.md").read_text(), re.DOTALL)
+    parameters, flags = re.findall(r"```kamailio\n(.*?)```", (DOCS / "connect/databases.md").read_text(), re.DOTALL)
+    (mirror,) = re.findall(r'```\n(loadmodule "siptrace.*?)```', (DOCS / "connect/hep.md").read_text(), re.DOTALL)
     mirror = mirror.replace("10.0.0.5:9060", f"127.0.0.1:{hep_port}")
     gateway = f"{other.host}:{other.port}"
     insertions = {

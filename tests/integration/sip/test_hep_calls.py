@@ -25,7 +25,7 @@ from tests.ledgerd.agent.agent_kit import World
 
 pytestmark = [pytest.mark.system("kamailio", "sipp"), pytest.mark.xdist_group("sip-lab")]
 
-MANUAL = Path(__file__).parents[3] / "docs" / "hep.md"
+MANUAL = Path(__file__).parents[3] / "docs" / "connect" / "hep.md"
 CALLER, CALLED, ELSEWHERE = "+442071838750", "+12025550123", "+12025550777"
 LOST_S = 3
 """Instead of a day without a sign of life."""

@@ -83,7 +83,7 @@ def test_kamailio_takes_the_configuration_for_browsers(tmp_path):
 
 def with_answers() -> str:
     """Return kamailio.cfg with what voice-metrics.md says to add for rtpengine's answers."""
-    document = (ROOT / "docs" / "voice-metrics.md").read_text()
+    document = (ROOT / "docs" / "connect" / "voice-metrics.md").read_text()
     parameters, routes = re.findall(r"^```kamailio\n(.*?)^```$", document, flags=re.MULTILINE | re.DOTALL)
     post = re.search(
         r"^route\[REPORT_POST\] \{\n.*?^\}\n", (CONFIGS / "vq-reports.cfg").read_text(), re.MULTILINE | re.DOTALL

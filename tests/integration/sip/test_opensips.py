@@ -161,7 +161,7 @@ async def test_restarts_and_rotations_lose_no_cdr(tmp_path: Path) -> None:
 
 def rotation(file: Path) -> str:
     """Return what the document has logrotate write into OpenSIPS's fifo."""
-    document = (Path(__file__).parents[3] / "docs" / "opensips.md").read_text()
+    document = (Path(__file__).parents[3] / "docs" / "connect" / "opensips.md").read_text()
     found = re.search(r"echo '([^']+)' > /run/opensips/opensips_fifo", document)
     assert found
     return found[1].replace("/var/spool/opensips/cdrs.jsonl", str(file)) + "\n"

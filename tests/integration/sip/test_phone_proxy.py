@@ -38,6 +38,7 @@ from tests.integration.proxy_kit import (
     sdp,
 )
 from tests.integration.stub_node import TOKEN, StubNode
+from tests.manual import read_page
 
 from siplab.programs import NEEDED_MODULES, PHONE_MODULES, missing_packages  # isort: skip - proxy_kit says where it is
 
@@ -177,7 +178,7 @@ async def test_where_calls_of_browsers_go(tmp_path: Path) -> None:
 
     The node knows for an hour where that browser was: at this proxy.
     """
-    barred = re.search(r"```kamailio\n(.*?)```", (CONFIG.parents[1] / "phone.md").read_text(), re.DOTALL)
+    barred = re.search(r"```kamailio\n(.*?)```", read_page("phone"), re.DOTALL)
     assert barred
     config = tmp_path / "config" / CONFIG.name
     shutil.copytree(CONFIG.parent, config.parent)

@@ -49,7 +49,7 @@ from ledger.streaming_session import (
     VideoCodec,
 )
 
-DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "rules.md"
+DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "spec" / "rules.md"
 RULES = RuleSet(default_rule_set_pin("lifecycle", VERSION_NEWEST), carbon_basis="lifecycle", version=VERSION_NEWEST)
 SETUP_MS, MINUTE_MS = 1_767_225_600_000, 60_000
 NO_QUANTITIES = {"setup_ms", "answer_ms", "end_ms", "sip_code", "q850_cause", "codec"}

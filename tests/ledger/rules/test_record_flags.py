@@ -99,7 +99,7 @@ def test_no_record_crashes_the_flags(data):
 
 def test_every_flag_is_documented():
     """Each with what it means, why it is suspicious and why it may be true all the same."""
-    text = (ROOT / "docs" / "rules.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs" / "spec" / "rules.md").read_text(encoding="utf-8")
     rows = [row.strip("|").split(" | ") for row in text.splitlines() if row.startswith("| `")]
     documented = {row[0].strip(" `"): [cell.strip() for cell in row[1:]] for row in rows}
     for name, meaning in FLAGS.items():

@@ -441,7 +441,7 @@ def test_violations_say_field_value_and_bound(module):
 
 
 def test_every_rule_parameter_and_table_is_documented():
-    text = (ROOT / "docs" / "rules.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs" / "spec" / "rules.md").read_text(encoding="utf-8")
     for module in MODULES.values():
         assert f"## `{module.name}`" in text
         for rule, demand in module.rules.items():

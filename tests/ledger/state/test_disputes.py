@@ -118,7 +118,7 @@ def test_ways_to_an_end(steps: list[tuple[int, Step]], end: DisputeStage) -> Non
 
 @pytest.mark.parametrize("step", Step)
 def test_each_step_has_its_fields_and_no_others(step: Step) -> None:
-    # The table "Statements and disputes" in docs/protocol.md.
+    # The table "Statements and disputes" in docs/spec/protocol.md.
     expected = {
         "opening": step is Step.OPEN,
         "dispute_id": step is not Step.OPEN,
@@ -261,7 +261,7 @@ def test_a_statement_is_of_a_day_or_of_a_month_of_the_calendar() -> None:
 
 
 def test_what_can_be_stated_on_a_day() -> None:
-    """See docs/protocol.md, "Statements and disputes"."""
+    """See docs/spec/protocol.md, "Statements and disputes"."""
     today = (date(2026, 3, 4) - date(1970, 1, 1)).days
     context = TransactionContext(PAIR[0], bytes(32), 1, today * DAY_MS, CHAIN_ID)
 

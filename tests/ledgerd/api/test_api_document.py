@@ -1,4 +1,4 @@
-"""The OpenAPI document and docs/api.md against the code, both ways; and the small things around a request."""
+"""The OpenAPI document and docs/develop/api.md against the code, both ways; and the small things around a request."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from ledgerd.runtime.keyfile import Token, new_token
 
 ROOT = Path(__file__).parents[3]
 DOCUMENT = msgspec.json.decode(openapi_document())
-API_MD = (ROOT / "docs" / "api.md").read_text()
+API_MD = (ROOT / "docs" / "develop" / "api.md").read_text()
 
 
 def subclasses(kind: type[LedgerError]) -> set[type[LedgerError]]:

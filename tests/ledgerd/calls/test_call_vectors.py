@@ -1,4 +1,4 @@
-"""The published vectors of calls, read as another implementation would: by docs/protocol.md, with nothing of ours."""
+"""The published vectors of calls, read as another implementation would: by protocol.md, with nothing of ours."""
 
 from __future__ import annotations
 

@@ -14,9 +14,9 @@ CONFIG, ACC, REPORTS, CALLS = (
     (ROOT / "docs" / "kamailio" / f"{name}.cfg").read_text()
     for name in ("kamailio", "kamailio-acc", "vq-reports", "calls")
 )
-DOCUMENT = (ROOT / "docs" / "kamailio.md").read_text()
-VOICE_METRICS = (ROOT / "docs" / "voice-metrics.md").read_text()
-ARRANGED = (ROOT / "docs" / "calls.md").read_text()
+DOCUMENT = (ROOT / "docs" / "connect" / "kamailio.md").read_text()
+VOICE_METRICS = (ROOT / "docs" / "connect" / "voice-metrics.md").read_text()
+ARRANGED = (ROOT / "docs" / "connect" / "calls.md").read_text()
 ACC_EXTRA_MAX = 64
 """Extra fields that Kamailio's acc module takes."""
 

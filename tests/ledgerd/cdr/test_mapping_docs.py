@@ -21,8 +21,8 @@ from ledgerd.cli.agent.agent import main
 from tests.ledgerd.cdr.documents import split_documents
 
 ROOT = Path(__file__).parents[3]
-MAPPING = (ROOT / "docs" / "mapping.md").read_text()
-CUCM = (ROOT / "docs" / "cucm.md").read_text()
+MAPPING = (ROOT / "docs" / "connect" / "mapping.md").read_text()
+CUCM = (ROOT / "docs" / "connect" / "cucm.md").read_text()
 FILES = sorted((ROOT / "tests" / "ledgerd" / "fixtures" / "cucm").iterdir())
 
 
@@ -68,7 +68,7 @@ def test_every_choice_is_documented():
 def test_the_example_of_five_minutes():
     """The mapping of the document reads the sample of the document."""
     sample = blocks(MAPPING, "")[0].encode()
-    adapter = MappedAdapter(mapping.parse_mapping("our-pbx", blocks(MAPPING, "toml")[0], "docs/mapping.md"))
+    adapter = MappedAdapter(mapping.parse_mapping("our-pbx", blocks(MAPPING, "toml")[0], "docs/connect/mapping.md"))
     answered, busy = (adapter.parse(row) for row in split_documents(adapter, sample)[0])
     assert (answered.end_ms - answered.setup_ms, answered.sip_code, answered.caller) == (330_000, 200, "+442071838750")
     assert answered.answer_ms == answered.setup_ms

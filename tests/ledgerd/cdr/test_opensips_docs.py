@@ -18,7 +18,7 @@ ROOT = Path(__file__).parents[3]
 FIXTURES = Path(__file__).parents[1] / "fixtures" / "opensips"
 CALLS = (ROOT / "docs" / "opensips" / "calls.cfg").read_text()
 CONFIG = (ROOT / "docs" / "opensips" / "opensips.cfg").read_text()
-DOCUMENT = (ROOT / "docs" / "opensips.md").read_text()
+DOCUMENT = (ROOT / "docs" / "connect" / "opensips.md").read_text()
 MODULES = json.loads(Path(__file__).with_name("opensips_modules.json").read_text())
 """What each module exports in all of 3.2.19, 3.3.10, 3.4.18, 3.5.9 and 3.6.8: names taken from their sources."""
 EVENTS = [json.loads(line) for line in (FIXTURES / "events.jsonl").read_bytes().splitlines()]

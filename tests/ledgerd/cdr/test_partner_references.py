@@ -280,8 +280,8 @@ def test_a_table_that_says_nothing_is_refused(name: str, table: dict[str, Any], 
 
 
 def documented_asterisk() -> dict[str, Any]:
-    """Return the options that docs/asterisk.md has for rows with columns of one's own."""
-    text = (Path(__file__).parents[3] / "docs" / "asterisk.md").read_text()
+    """Return the options that docs/connect/asterisk.md has for rows with columns of one's own."""
+    text = (Path(__file__).parents[3] / "docs" / "connect" / "asterisk.md").read_text()
     blocks = map(tomllib.loads, re.findall(r"^```toml\n(.*?)^```$", text, re.MULTILINE | re.DOTALL))
     options = [block["sources"]["asterisk"] for block in blocks if "sources" in block]
     return next(one for one in options if "columns" in one) | {"timezone": "UTC"}

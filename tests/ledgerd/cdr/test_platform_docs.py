@@ -28,12 +28,11 @@ from ledgerd.cdr.platforms.row_documents import read_row
 from ledgerd.cdr.platforms.table_format import ASTERISK as MASTER_CSV
 from tests.ledgerd.cdr.documents import split_documents, split_rows
 from tests.ledgerd.cdr.field_names import note_fields
+from tests.manual import read_page
 
 ROOT = Path(__file__).parents[3]
 FIXTURES = Path(__file__).parents[1] / "fixtures"
-FREESWITCH, ASTERISK, OPENSIPS = (
-    (ROOT / "docs" / f"{name}.md").read_text() for name in ("freeswitch", "asterisk", "opensips")
-)
+FREESWITCH, ASTERISK, OPENSIPS = (read_page(name) for name in ("freeswitch", "asterisk", "opensips"))
 DOCUMENTS = {"freeswitch": FREESWITCH, "asterisk": ASTERISK, "opensips": OPENSIPS}
 INGEST = "/v1/ingest/"
 

@@ -80,7 +80,7 @@ def preset(name: str) -> MappedAdapter:
 KAMAILIO, RTPENGINE, RTCP_XR = made("kamailio"), made("rtpengine"), make_rtcp_xr({})
 VIENNA = {"timezone": "Europe/Vienna"}
 ADDED = ["sip_status", "src_ip", "hangupsource"]
-"""Columns that docs/asterisk.md has beside the older ones."""
+"""Columns that docs/connect/asterisk.md has beside the older ones."""
 ASTERISK_22 = made("asterisk", columns=[*CUSTOM_COLUMNS[:22], *ADDED, *CUSTOM_COLUMNS[22:], "announcement"])
 
 READ_BY: dict[str, tuple[Adapter, ...]] = {

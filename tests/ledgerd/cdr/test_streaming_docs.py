@@ -16,7 +16,7 @@ from ledgerd.programs.ledger_agent import read_join_timeouts
 from tests.ledgerd.cdr.documents import split_documents
 
 ROOT = Path(__file__).parents[3]
-DOCUMENT = (ROOT / "docs" / "streaming.md").read_text()
+DOCUMENT = (ROOT / "docs" / "connect" / "streaming.md").read_text()
 
 
 def between(begin: str, end: str) -> str:

@@ -16,9 +16,10 @@ from ledgerd.cdr.platforms.quality.vq_report import REPORTS, make_vq_report
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.config.options import load_agent_config
 from ledgerd.programs.ledger_agent import read_join_timeouts
+from tests.manual import read_page
 
 ROOT = Path(__file__).parents[3]
-DOCUMENT = (ROOT / "docs" / "voice-metrics.md").read_text()
+DOCUMENT = (ROOT / "docs" / "connect" / "voice-metrics.md").read_text()
 RTPENGINE, REPORT, XR = (
     DOCUMENT.split(f"\n## {title}")[1].split("\n## ")[0] for title in ("rtpengine", "RFC 6035", "RFC 3611")
 )
@@ -112,4 +113,4 @@ def test_what_kamailio_sends_is_what_the_adapter_takes():
 @pytest.mark.parametrize("name", ["kamailio.md", "cucm.md", "agent.md"])
 def test_links_lead_somewhere(name):
     assert f"({name})" in DOCUMENT or name == "kamailio.md"
-    assert (ROOT / "docs" / name).exists()
+    assert read_page(name)

@@ -1,4 +1,4 @@
-"""docs/client.md names every option, method and error."""
+"""docs/develop/client.md names every option, method and error."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import ledgerd
 from ledgerd.client import errors
 from tests.test_project import ROOT
 
-PAGE = (ROOT / "docs" / "client.md").read_text()
+PAGE = (ROOT / "docs" / "develop" / "client.md").read_text()
 
 
 def names_in(heading: str) -> list[str]:

@@ -33,7 +33,7 @@ RELEASED_BY = {"unknown": 0, "caller": 1, "callee": 2, "network": 3}
 
 
 def verify(public_key: str, tag: str, fields: list[Any], signature: str) -> None:
-    """Raise unless a key signed ``H(tag, fields)``, as docs/protocol.md has it."""
+    """Raise unless a key signed ``H(tag, fields)``, as docs/spec/protocol.md has it."""
     digest = sha256(f"ledgerd/{tag}/1\0".encode() + msgpack.packb(fields)).digest()
     r, s = int(signature[:64], 16), int(signature[64:], 16)
     point = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), bytes.fromhex(public_key))

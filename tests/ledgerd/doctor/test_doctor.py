@@ -403,7 +403,7 @@ def test_advice_is_about_the_cause() -> None:
     removed = told(Answers(four(status=gone, peers=[])))[0]
     new = told(Answers([*map(node, NAMES[:3]), node(None, status=gone, peers=[])]))[0]  # type: ignore[arg-type]
     assert ("key has ended" in removed.what, removed.todo.startswith("ledgerctl key list")) == (True, True)
-    assert new.todo == "Have its key admitted: docs/join.md, Join a chain"
+    assert new.todo == "Have its key admitted: docs/start/join.md, Join a chain"
 
 
 def test_three_blocks_late_is_voting() -> None:
@@ -795,7 +795,7 @@ def test_lines_are_for_people(doctor: Doctor) -> None:
 
 
 def test_the_guide_shows_what_is_printed_and_explains_every_check() -> None:
-    guide = (Path(__file__).parents[3] / "docs" / "troubleshooting.md").read_text()
+    guide = (Path(__file__).parents[3] / "docs" / "operate" / "troubleshooting.md").read_text()
     section = guide.split("\n## Run the doctor\n")[1].split("\n## ")[0]
     (finding,) = told(Answers(everywhere(votes_of(delta=HEIGHT - 4))))
     assert [line for line in format_finding(finding).splitlines() if f"    {line}\n" not in section] == []

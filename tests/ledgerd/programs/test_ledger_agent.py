@@ -35,7 +35,7 @@ from ledgerd.vault.reference_secrets import write_reference_secrets
 from tests.ledgerd.agent.agent_kit import GENESIS, KEY, MEMBER, SECRET
 
 DOCS = Path(__file__).parents[3] / "docs"
-DOCUMENT = (DOCS / "agent.md").read_text()
+DOCUMENT = (DOCS / "connect/agent.md").read_text()
 
 
 def test_a_flag_beats_the_environment_that_beats_the_file(tmp_path: Path) -> None:
@@ -128,7 +128,7 @@ async def test_every_metric_is_in_the_document(tmp_path: Path) -> None:
     found |= {"ledger_agent_watch_packets_total"}
     found |= {"ledger_agent_watch_sip_messages_total", "ledger_agent_watch_sip_doubts_total"}
     await agent.stop()
-    table = (DOCS / "metrics.md").read_text().partition("\n## ledger-agent\n")[2]
+    table = (DOCS / "reference/metrics.md").read_text().partition("\n## ledger-agent\n")[2]
     rows = re.findall(r"^\| `(ledger_agent_\w+)(?:\{[^`]*)?` \| (gauge|counter|histogram) \|", table, re.MULTILINE)
     assert sorted(name for name, _ in rows) == sorted(found)
     assert [name for name, kind in rows if (kind == "counter") != name.endswith("_total")] == []

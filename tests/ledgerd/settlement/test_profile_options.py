@@ -37,7 +37,7 @@ def test_one_command_saves_what_the_other_uses():
 
 
 def test_the_manual_s_commands_and_profile_work():
-    manual = (SAMPLES.parents[1] / "docs" / "browser-check.md").read_text().replace("\\\n", "")
+    manual = (SAMPLES.parents[1] / "docs" / "settle" / "browser-check.md").read_text().replace("\\\n", "")
     commands = re.findall(r"^ledger-settle (.*profile.*)", manual.replace("examples/settlement/", ""), re.MULTILINE)
     assert list(map(our_amount, commands)) == ["106.09", "106.09"]
     assert read_profile(Path("carrier.toml")).choices.timezone == "Europe/London"

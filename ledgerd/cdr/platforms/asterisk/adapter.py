@@ -1,8 +1,8 @@
 """Adapters for Asterisk: read a row of ``Master.csv``, or a CDR as a JSON object.
 
-docs/asterisk.md lists the columns. Their names follow from the number of cells in a row, unless the option ``columns``
-names them. Times are local, in the zone given by the option ``timezone``. Asterisk reports a disposition instead of a
-SIP response, and by default no Call-ID.
+docs/connect/asterisk.md lists the columns. Their names follow from the number of cells in a row, unless the option
+``columns`` names them. Times are local, in the zone given by the option ``timezone``. Asterisk reports a disposition
+instead of a SIP response, and by default no Call-ID.
 
 Quality figures come from Asterisk's statistics, if the dialplan writes them to a column. ``rxjitter`` and ``rxmes`` are
 what the far end reported about the stream that it received. ``txjitter`` and ``txmes`` are what Asterisk measured

@@ -1,7 +1,7 @@
 """Determines how a call through Asterisk ended: SIP response, Q.850 cause, and who hung up.
 
 Asterisk itself only writes a disposition. The dialplan can add the SIP response, the cause, and the channel that hung
-up; docs/asterisk.md has the necessary lines.
+up; docs/connect/asterisk.md has the necessary lines.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Adapters for Cisco CUCM: call detail records (CDR), and call management records (CMR) with quality figures.
 
-Both are CSV files with a line of column names and a line of types. docs/cucm.md describes the fields.
+Both are CSV files with a line of column names and a line of types. docs/connect/cucm.md describes the fields.
 
 CDRs and CMRs of a call have the same global call id, and so do all CDRs of a transferred call or a conference. CUCM
 uses the same ids again after 2^24 calls. To distinguish the calls, ``from_tag`` is made from the two legs and the times

@@ -1,6 +1,7 @@
 """Adapters for FreeSWITCH: read a CDR of mod_json_cdr or mod_xml_cdr.
 
-A CDR describes one channel, which is one leg of a call with its own Call-ID. docs/freeswitch.md lists the variables.
+A CDR describes one channel, which is one leg of a call with its own Call-ID. docs/connect/freeswitch.md lists the
+variables.
 
 FreeSWITCH measures the quality of the stream that it **receives**. In the caller's leg this is what the callee hears.
 """

@@ -1,7 +1,7 @@
 """Adapter for Kamailio's CDRs in JSON (``acc_json``), with the quality figures of rtpengine.
 
 All values in such a document are strings, and ``""`` means null. docs/kamailio/kamailio.cfg defines the field names,
-and docs/kamailio.md their meaning. Unknown fields are kept in ``raw`` and otherwise ignored.
+and docs/connect/kamailio.md their meaning. Unknown fields are kept in ``raw`` and otherwise ignored.
 
 Caller, times, duration and result are required for billing, so a CDR without them is refused. Any other invalid field
 is left out with a note.

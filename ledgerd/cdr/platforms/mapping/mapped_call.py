@@ -1,7 +1,7 @@
 """Builds a call from a table row or JSON object, according to a mapping file.
 
 Caller, callee, times, duration and result are required: if one cannot be read, the row is refused. Other invalid values
-are left out with a note. No I/O. docs/mapping.md describes the keys of a mapping, and how each value is read.
+are left out with a note. No I/O. docs/connect/mapping.md describes the keys of a mapping, and how each value is read.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Parses mapping files, which define the column of a CDR for each field of a call.
 
-docs/mapping.md describes the format, which is TOML. Errors name the file and the key.
+docs/connect/mapping.md describes the format, which is TOML. Errors name the file and the key.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 RTCP does not identify calls, so the sender adds ``call-id``, and ``observer`` or ``tag`` for the reporting side. Values
 have the names and units of the RFC. Alternatively, ``block`` contains the whole block in hex or base64:
-docs/voice-metrics.md.
+docs/connect/voice-metrics.md.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The figures under an SSRC are the quality heard by the side with this SSRC. Caller and callee are distinguished by the
 labels ``A`` and ``B``, or by their tags when the report is merged with its call. The answer does not identify the call,
-so the sender adds ``call-id``: docs/voice-metrics.md.
+so the sender adds ``call-id``: docs/connect/voice-metrics.md.
 
 Up to mr13.3, the SSRCs of a side are in each stream. Later releases have them in each media object, together with the
 figures unless ``ssrc-reporting`` is changed.

@@ -10,6 +10,7 @@ import pytest
 from ledger.errors import ConfigError
 from ledgerd.agent.discovery import asterisk_config
 from ledgerd.agent.discovery.source_finder import find_call_source
+from tests.manual import read_page
 
 DOCS = Path(__file__).parents[4] / "docs"
 VIENNA = "Europe/Vienna"
@@ -17,7 +18,7 @@ VIENNA = "Europe/Vienna"
 
 def example(page: str, begin: str) -> str:
     """Return the block of a page that begins like this."""
-    found = re.search(rf"^```\w*\n({re.escape(begin)}.*?)^```$", (DOCS / page).read_text(), re.MULTILINE | re.DOTALL)
+    found = re.search(rf"^```\w*\n({re.escape(begin)}.*?)^```$", read_page(page), re.MULTILINE | re.DOTALL)
     assert found
     return found[1]
 

@@ -346,7 +346,7 @@ def test_wrong_tables_are_named(name: str, table: Any, words: str) -> None:
 
 
 def test_the_document_shows_tables_that_work_and_names_every_option() -> None:
-    document = (Path(__file__).parents[4] / "docs" / "agent.md").read_text()
+    document = (Path(__file__).parents[4] / "docs" / "connect" / "agent.md").read_text()
     shown = [tomllib.loads(text) for text in re.findall(r"^```toml\n(.*?)^```", document, re.MULTILINE | re.DOTALL)]
     watched = [
         parse_file_watch_settings(name, table) for text in shown for name, table in text.get("watch", {}).items()

@@ -114,7 +114,7 @@ def test_every_rule_is_reached() -> None:
 
 
 def test_the_document_says_which_field_a_rule_names() -> None:
-    text = (Path(__file__).parents[4] / "docs" / "rules.md").read_text(encoding="utf-8")
+    text = (Path(__file__).parents[4] / "docs" / "spec" / "rules.md").read_text(encoding="utf-8")
     section = text.partition("| rule | field |")[2].partition("\n\n")[0]
     fields_of: dict[str, set[str]] = {}
     for row in section.splitlines()[2:]:

@@ -30,8 +30,8 @@ from tests.ledgerd.audit.receipts.made_chain import PRIVATE, World, private_part
 SECRET = bytes(range(32))
 NOVEMBER_MS = 1_795_231_128_494
 ANNA, BEN = "+442071838750", "sip:ben@host.test"
-AUDIT = (Path(__file__).parents[4] / "docs" / "audit.md").read_text()
-DOCUMENT = (Path(__file__).parents[4] / "docs" / "privacy.md").read_text()
+AUDIT = (Path(__file__).parents[4] / "docs" / "audit" / "audit.md").read_text()
+DOCUMENT = (Path(__file__).parents[4] / "docs" / "operate" / "privacy.md").read_text()
 
 
 def key(number: int) -> bytes:

@@ -16,7 +16,7 @@ from ledgerd.cdr.energy_defaults import DEVICES
 from ledgerd.cli.ledgerctl import app
 from ledgerd.config.energy_options import parse_energy_profile
 
-GUIDE = (Path(__file__).parents[4] / "docs" / "energy.md").read_text()
+GUIDE = (Path(__file__).parents[4] / "docs" / "reference" / "energy.md").read_text()
 
 
 def run(*arguments: str) -> str:

@@ -29,6 +29,7 @@ from ledgerd.cli.ctl.signing import EffectOnElection, confirm_weaker_chain
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.governance import TransactionProgress, TransactionSubmitter, not_final_error, submit_to_any
 from ledgerd.runtime.keyfile import read_key
+from tests.manual import read_page
 from tests.test_operations import commands_of
 
 ROOT = Path(__file__).parents[4]
@@ -379,9 +380,6 @@ def test_keys_by_id_or_by_file() -> None:
 
 
 def test_the_guide_shows_every_command_that_governs() -> None:
-    shown = {
-        " ".join(words[1:3])
-        for words in commands_of("".join((ROOT / "docs" / f"{page}.md").read_text() for page in ("keys", "members")))
-    }
+    shown = {" ".join(words[1:3]) for words in commands_of("".join(read_page(page) for page in ("keys", "members")))}
     wanted = {"key add", "key rotate", "key revoke", "candidate stand", "candidate withdraw", "propose admit"}
     assert wanted - shown == set()

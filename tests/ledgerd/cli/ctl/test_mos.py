@@ -18,7 +18,7 @@ from ledger.models.tables import CODECS
 from ledgerd.cli.ctl import mos
 from ledgerd.cli.ledgerctl import app
 
-GUIDE = (Path(__file__).parents[4] / "docs" / "quality.md").read_text(encoding="utf-8")
+GUIDE = (Path(__file__).parents[4] / "docs" / "reference" / "quality.md").read_text(encoding="utf-8")
 
 
 def run(*arguments: str) -> str:

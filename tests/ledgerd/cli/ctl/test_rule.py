@@ -11,7 +11,7 @@ import pytest
 from ledger.rules.written_rule_compiler import parse_rule
 from ledgerd.remote.decision_text import rule_text
 
-GUIDE = (Path(__file__).parents[4] / "docs" / "members.md").read_text(encoding="utf-8")
+GUIDE = (Path(__file__).parents[4] / "docs" / "operate" / "members.md").read_text(encoding="utf-8")
 
 
 def test_the_guide_shows_what_is_printed(ctl: Any) -> None:
@@ -61,7 +61,7 @@ def test_a_mistake_and_its_place(ctl: Any, rule: str, what: str, place: int) -> 
         ("service == 'voice'", "Write \" instead of '"),
         ('servise == "voice" and end_ms >= 1', "Write service instead of servise"),
         ("answer_ms > 0 AND sip_code != 200", "Write and instead of AND"),
-        ('service == "a = b"', 'docs/rules.md, "Written rules"'),
+        ('service == "a = b"', 'docs/spec/rules.md, "Written rules"'),
     ],
 )
 def test_what_to_do_about_a_mistake(ctl: Any, rule: str, advice: str) -> None:

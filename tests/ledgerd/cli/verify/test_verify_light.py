@@ -31,6 +31,7 @@ from ledgerd.node.node_keys import read_transparency_log_key
 from ledgerd.remote import ApiFault
 from tests.ledgerd.audit.chains import FIVE, Cluster, govern, governed_chain, make_genesis, make_raw, parted_chain
 from tests.ledgerd.audit.light_kit import PeerSource
+from tests.manual import read_page
 
 Run = Callable[..., tuple[int, str, str]]
 A, B = "http://a", "http://b"
@@ -335,8 +336,7 @@ def test_a_node_that_will_not_show_where_it_parted(
 
 # -- the guide ---------------------------------------------------------------------------------------------------------
 
-DOCS = Path(__file__).parents[4] / "docs"
-GUIDE = "\n".join((DOCS / f"{page}.md").read_text() for page in ("light-client", "transparency-log"))
+GUIDE = "\n".join(read_page(page) for page in ("light-client", "transparency-log"))
 
 
 def commands_of(section: str) -> list[tuple[list[str], list[str]]]:

@@ -108,8 +108,8 @@ def test_what_cannot_be_read(run: Run, tmp_path: Path, genesis_file: Path) -> No
 def test_the_commands_of_the_document(
     run: Run, export: Path, receipt: Path, genesis_file: Path, ok: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """As docs/audit-checks.md has them, in a folder with these files; scripts of the project have their own tests."""
-    guide = (Path(__file__).parents[4] / "docs" / "audit-checks.md").read_text()
+    """As audit-checks.md has them, in a folder with these files; scripts of the project have their own tests."""
+    guide = (Path(__file__).parents[4] / "docs" / "audit" / "audit-checks.md").read_text()
     section = guide.partition("\n## A second implementation\n")[2].partition("\n## ")[0]
     commands = re.findall(r"^\$ ((?!\./scripts/)[^#\n]*)", section, flags=re.MULTILINE)
     for path, name in ((export, "chain.export"), (receipt, "receipt.json"), (genesis_file, "genesis.json")):

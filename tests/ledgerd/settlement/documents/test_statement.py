@@ -107,7 +107,7 @@ def test_a_day_has_a_line_for_each_destination() -> None:
 
 
 def digest_by_the_document(calls: list[PricedCall]) -> bytes:
-    """Return the digest of a day's statement, reckoned with nothing but docs/protocol.md, "Statements"."""
+    """Return the digest of a day's statement, reckoned with nothing but docs/spec/protocol.md, "Statements"."""
 
     def mac(text: str) -> bytes:
         return hmac.digest(SECRET, text.encode(), "sha256")

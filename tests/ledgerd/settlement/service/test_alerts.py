@@ -165,7 +165,11 @@ def test_metrics_are_those_of_the_document(ours: Carrier) -> None:
     text = generate_latest(registry).decode()
     assert faults_of(text) == []
     found = families_of(text)
-    document = (Path(__file__).parents[4] / "docs" / "metrics.md").read_text().partition("\n## ledger-settle\n")[2]
+    document = (
+        (Path(__file__).parents[4] / "docs" / "reference" / "metrics.md")
+        .read_text()
+        .partition("\n## ledger-settle\n")[2]
+    )
     rows = dict(re.findall(r"^\| `(\w+)` \| \w+ \| (.+) \|$", document, re.MULTILINE))
     assert {name.removesuffix("_info") for name in rows} == {name.removesuffix("_info") for name in found}
     labels = {label for family in found.values() for label in family.labels}

@@ -112,7 +112,7 @@ def test_what_is_no_report_is_named(report: object) -> None:
 
 
 def test_the_example_in_the_document() -> None:
-    text = (ROOT / "docs" / "voice-metrics.md").read_text().partition("\n## RFC 3550")[2]
+    text = (ROOT / "docs" / "connect" / "voice-metrics.md").read_text().partition("\n## RFC 3550")[2]
     example = text.partition("```json\n")[2].partition("```")[0]
     heard = {quality.observer: quality.average for quality in make_rtcp_xr({}).parse(example.encode()).qualities}
     # Times are in 1/65,536 s.
