@@ -228,7 +228,7 @@ def test_sections_that_modules_name_as_their_source_exist() -> None:
     for package in PACKAGES:
         for path in (ROOT / package).rglob("*.py"):
             for name, section in re.findall(r'(docs/[\w/-]+\.md), "([^"]+)"', path.read_text()):
-                if section.replace("`", "") not in headings.get(name, ()):
+                if " ".join(section.replace("`", "").split()) not in headings.get(name, ()):
                     missing.append(f"{path.relative_to(ROOT)}: {name}, {section}")
     assert missing == []
 
