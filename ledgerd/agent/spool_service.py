@@ -1,6 +1,6 @@
 """What an agent and the router of a carrier's service have in common: intake, spool, dead letters and a vault.
 
-Source: docs/agent.md, "What delivery promises".
+Source: docs/connect/agent.md, "What delivery promises".
 """
 
 from __future__ import annotations
