@@ -7,6 +7,8 @@ import msgspec
 
 from ledgerd.carrier.creation import create_carrier
 from ledgerd.carrier.directory import CarrierSettings, ChainKeys, ChainSettings
+from ledgerd.carrier.trunks_file import write_trunks
+from ledgerd.agent.routing.trunks import trunks_in
 from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 
@@ -48,7 +50,9 @@ def make_chain(*carriers, shared="", parameters=FAST, partners=None):
     for carrier in carriers:
         others = [each for each in carriers if each is not carrier]
         peers = [each.settings.endpoint for each in others if each.settings.endpoint]
-        settings = ChainSettings(shared=bool(shared), peers=peers, partners=(partners or {}).get(carrier.name, {}))
+        settings = ChainSettings(shared=bool(shared), peers=peers)
+        for partner, table in (partners or {}).get(carrier.name, {}).items():
+            write_trunks(carrier, partner, trunks_in(table))
         chains.append(carrier.add_chain(shared or others[0].name, genesis, keys[carrier.name], settings))
     return chains
 

@@ -368,9 +368,14 @@ class Agent(SpoolService):
         return int(self._spool.end.sequence - self._builder.position.sequence)
 
     @property
+    def unrecorded_count(self) -> int:
+        """Return the number of documents that have no record yet."""
+        return self._unbuilt_count + self._waiting.count
+
+    @property
     def backlog(self) -> int:
         """Return the number of documents and records that are not final yet."""
-        return self._unbuilt_count + self._waiting.count + self._outbox.records
+        return self.unrecorded_count + self._outbox.records
 
     @property
     def oldest_age_ms(self) -> int:

@@ -10,6 +10,7 @@
     admin.token           token with every role, for commands on this machine
     platform.token        token with the role cdr, for the telephone platform
     agent.toml, agent/    how the platform is connected; the agent's spool
+    trunks.toml           how each partner's calls are recognised
     invitations/          invitations that were sent or received and are not complete
     chains/NAME/          see Chain
 
@@ -66,6 +67,8 @@ class CarrierSettings(msgspec.Struct, frozen=True, kw_only=True):
     api: str = "127.0.0.1:8080"
     agent_listen: str = "127.0.0.1:8090"
     token_for_reading: bool = True
+    other_calls: str = ""
+    """The chain for calls without a partner: a shared one, or ``name`` for a chain of this carrier alone."""
     node: dict[str, Any] = {}
     """Further options of node.toml, for the node of every chain."""
     settlement: dict[str, Any] = {}
@@ -81,8 +84,6 @@ class ChainSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Addresses to dial; empty if the other members dial this one."""
     await_admission: bool = False
     """Whether this carrier joined after the genesis."""
-    partners: dict[str, dict[str, Any]] = {}
-    """How each partner's calls are recognised, as the agent's ``[partners.NAME]``."""
     node: dict[str, Any] = {}
     """Further options of node.toml; they override the carrier's."""
 
@@ -128,6 +129,7 @@ class Chain:
         self.data = self.path / "data"
         self.spool = self.path / "agent"
         self.settlement = self.path / "settlement"
+        self.links = self.settlement / "links"
 
     @property
     def api_url(self) -> str:
@@ -176,6 +178,7 @@ class Carrier:
         self.platform_token = path / "platform.token"
         self.agent_config = path / "agent.toml"
         self.spool = path / "agent"
+        self.trunks = path / "trunks.toml"
         self.invitations_path = path / "invitations"
         self.chains_path = path / "chains"
 

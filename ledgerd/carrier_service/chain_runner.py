@@ -41,6 +41,7 @@ from ledgerd.vault.vault import Vault
 
 RESTART_MIN_S: Final = 1.0
 RESTART_MAX_S: Final = 60.0
+CLOSING_S: Final = 20.0
 POLL_S: Final = 1.0
 """How often a running chain checks for new agreements, members and trunks."""
 
@@ -212,6 +213,8 @@ class ChainRunner:
         failure = failure or agent.failure or (driver.exception() if driver.done() else None)  # type: ignore[assignment]
         if failure is not None:
             raise failure
+        if self.chain.is_closed:
+            await _finish_building(agent)
 
     def _read_linking(self, node: Node, secret: bytes) -> ChainReferences:
         self._set_members(list(node.state.members))
@@ -273,6 +276,14 @@ class ChainRunner:
         stack.callback(setattr, self, "api", None)
         self.set_tokens()
         return self._host.api
+
+
+async def _finish_building(agent: Agent) -> None:
+    """Wait until the calls in a closed chain's spool are records, which can be carried over to its successor."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(CLOSING_S):
+            while agent.unrecorded_count:  # noqa: ASYNC110 - the builder's thread changes it
+                await asyncio.sleep(0.1)
 
 
 def _partners_among(partners: Sequence[Partner], members: frozenset[str]) -> tuple[Partner, ...]:

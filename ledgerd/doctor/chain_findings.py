@@ -20,6 +20,7 @@ SILENT_BLOCKS: Final = 3
 """A producer's last known vote may be this many blocks old, because later blocks carry the votes for a block."""
 MISSED_MIN: Final = 3
 """Fewer missed slots in an epoch are not reported, because a restart causes them."""
+NO_TOLERANCE: Final = "and the chain bears no failure"
 EXPIRES_SOON_MS: Final = 86_400_000
 ALLOWANCE_WARN_PERCENT: Final = 80
 ALLOWANCE_PARTS: Final = {"records": "records", "other": "encrypted messages and all else"}
@@ -137,7 +138,7 @@ def _check_votes(answers: Answers, best: NodeAnswers) -> Iterator[Finding]:
         )
     # A chain with a single producer is a trial, where nobody expects fault tolerance.
     if not silent and not unheard and not tolerated and voters > 1:
-        what = f"all {format_count(voters, 'producer')} vote, and the chain bears no failure"
+        what = f"all {format_count(voters, 'producer')} vote, {NO_TOLERANCE}"
         todo = "One that is down stops finality for all. Have members stand for a seat until there are four producers"
         yield warn("votes", "chain", what, todo)
     elif not silent and not unheard:

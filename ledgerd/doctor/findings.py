@@ -57,6 +57,7 @@ CHECKS: Final = {
     "governance": "proposals about to expire, decisions, a set change that is stuck, who was struck, keys that retire",
     "allowance": "who has used up most of what it may add to the chain today",
     "agent": "backlog, oldest document, dead letters, room, watched files",
+    "routing": "partners without trunks, and calls that wait for a chain or an agreement",
 }
 """All checks, in the order of the report. Causes of many faults, such as a full disk, come first."""
 

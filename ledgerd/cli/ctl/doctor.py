@@ -12,7 +12,12 @@ from typing import Annotated
 
 import typer
 
-from ledger.errors import LedgerError
+import os
+from ledger.errors import ConfigError, LedgerError
+from ledgerd.carrier.location import is_in_use
+from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.cli.common.options import read_token
+from ledgerd.client.default_tokens import use_default_tokens
 from ledgerd.cli.common.options import Json, Urls, choose_urls
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line
 from ledgerd.cli.verify.auditor_files import read_genesis
@@ -29,7 +34,8 @@ def doctor(
     urls: Annotated[
         list[str] | None,
         typer.Argument(
-            help="Addresses of nodes and agents; several are compared. [default: LEDGERCTL_URL, else http://127.0.0.1:8080]"
+            help="Addresses of nodes and agents; several are compared. [default: LEDGERCTL_URL, else the service of "
+            "the carrier's directory, else http://127.0.0.1:8080]"
         ),
     ] = None,
     url: Urls = None,
@@ -39,19 +45,32 @@ def doctor(
     timeout: Annotated[float, typer.Option(min=0.1, max=600.0, help="Seconds to wait for each answer.")] = TIMEOUT_S,
     quiet: Annotated[bool, typer.Option("--quiet", help="Print only warnings and faults.")] = False,
     as_json: Json = False,
+    home: Home = None,
+    chain: Annotated[str, typer.Option(metavar="NAME", help="Show every check of this chain of the service.")] = "",
+    token_file: Annotated[str, typer.Option(help="File with a token, for addresses that require one.")] = "",
 ) -> None:
     """Find out what is wrong with nodes and agents, and what to do about it.
 
     Example: ledgerctl doctor http://node1:8080 http://node2:8080 http://agent:8090
 
-    Changes nothing, and needs no token. The exit status is 0 if all is well, 1 if something is BAD, 3 if there are only
-    warnings.
+    Without an address it examines the service of the carrier's directory, with all its chains. It changes nothing. The
+    exit status is 0 if all is well, 1 if something is BAD, 3 if there are only warnings.
     """
-    trusted = read_genesis(genesis) if genesis is not None else None
-    findings = [
-        _explain_untrusted_certificate(one)
-        for one in examine(gather(choose_urls(urls, url), genesis=trusted, timeout_s=timeout))
-    ]
+    names_nodes = bool(urls or url or genesis or os.environ.get("LEDGERCTL_URL"))
+    if chain and (urls or url or genesis):
+        raise ConfigError("--chain cannot be combined with addresses or --genesis", where="--chain")
+    is_service = bool(chain) or (not names_nodes and is_in_use(home))
+    if is_service:
+        from ledgerd.carrier.directory import Carrier
+        from ledgerd.doctor.service_findings import examine_service
+
+        carrier = Carrier.open(home)
+        findings = examine_service(carrier, timeout_s=timeout, chain_name=chain and carrier.chain(chain).name)
+    else:
+        trusted, addresses = read_genesis(genesis) if genesis is not None else None, choose_urls(urls, url)
+        with use_default_tokens(dict.fromkeys(addresses, read_token("", token_file)) if token_file else {}):
+            answers = gather(addresses, genesis=trusted, timeout_s=timeout)
+        findings = [_explain_untrusted_certificate(one) for one in examine(answers)]
     level = worst_level(findings)
     shown = [finding for finding in findings if not quiet or finding.level is not Level.OK]
     if as_json:
@@ -59,7 +78,7 @@ def doctor(
     else:
         for finding in shown:
             print_line(format_finding(finding))
-        print_line(summarize_findings(findings, is_proven=trusted is not None))
+        print_line(summarize_findings(findings, is_proven=is_service or genesis is not None))
     raise typer.Exit(EXIT_STATUS[level])
 
 

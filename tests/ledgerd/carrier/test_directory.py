@@ -62,8 +62,8 @@ def test_edits_keep_comments_and_are_checked(tmp_path):
     chain, _ = two_carriers(tmp_path)
     chain.settings_file.write_text("# ask Accounts first\n" + chain.settings_file.read_text())
     with chain.edit_settings() as document:
-        document.setdefault("partners", {})["beta"] = {"address": ["203.0.113.0/24"]}
+        document.setdefault("node", {})["retention"] = "400d"
     with pytest.raises(ConfigError, match="peers"), chain.edit_settings() as document:
         document["peers"] = 7
-    assert chain.read_settings().partners == {"beta": {"address": ["203.0.113.0/24"]}}
+    assert chain.read_settings().node == {"retention": "400d"}
     assert chain.settings_file.read_text().startswith("# ask Accounts first\n")

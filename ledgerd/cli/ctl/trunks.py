@@ -1,0 +1,98 @@
+"""``ledgerctl trunks``: shows and changes by which addresses and CDR fields each partner's calls are recognised.
+
+Source: docs/operate/service.md, "Assign trunks".
+"""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from ledger.errors import ConfigError
+from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.trunks_file import format_trunk, parse_trunk, read_trunks, write_trunks
+from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.cli.common.command_groups import CommandGroup
+from ledgerd.cli.common.file_owner import keep_owner
+from ledgerd.cli.common.options import Json
+from ledgerd.cli.common.output import escape_unprintable, print_json, print_line, print_rows
+
+trunks_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Show and assign the trunks of your partners.")
+
+SHOWN = 30
+Partner = Annotated[str, typer.Argument(help="The partner's name; your own for a trunk that is not a partner's.")]
+_TRUNKS_HELP = "An address or network, FIELD=PATTERN, incoming:FIELD=PATTERN or outgoing:FIELD=PATTERN."
+
+
+@trunks_app.command("list")
+def list_trunks(home: Home = None, as_json: Json = False) -> None:
+    """List the assigned trunks, and those that the running service has seen in recent calls."""
+    from ledgerd.agent.routing.trunks import Trunk
+    from ledgerd.remote import Client
+
+    carrier = Carrier.open(home)
+    found = Client(carrier.api_url, carrier.read_admin_token()).get("/v1/trunks")
+    if as_json:
+        print_json(found)
+        return
+    assigned = [
+        {"partner": partner, "trunk": format_trunk(Trunk(**trunk))}
+        for partner, trunks in found["assigned"].items()
+        for trunk in trunks
+    ]
+    print_rows(assigned, empty="no trunk is assigned")
+    print_line("")
+    seen = [
+        {
+            "seen in calls": format_trunk(Trunk(trunk["field"], trunk["value"], trunk["direction"])),
+            "calls": trunk["calls"],
+            "partner": trunk["partner"] or "-",
+        }
+        for trunk in found["seen"]
+    ]
+    print_rows(seen[:SHOWN], empty="no call with an address or a trunk has arrived yet")
+    if len(seen) > SHOWN:
+        print_line(f"and {len(seen) - SHOWN} more, which --json shows")
+
+
+@trunks_app.command()
+def assign(
+    partner: Partner, trunks: Annotated[list[str], typer.Argument(help=_TRUNKS_HELP)], home: Home = None
+) -> None:
+    """Add trunks to a partner. Calls that have already arrived on them are delivered too.
+
+    Example: ledgerctl trunks assign beta 203.0.113.0/24 'outgoing:dstchannel=PJSIP/beta-*'
+    """
+    carrier = Carrier.open(home)
+    with keep_owner(carrier.path):
+        write_trunks(carrier, partner, map(parse_trunk, trunks), keep=True)
+    _print_trunks(carrier, partner)
+    if partner != carrier.name and not any(chain.name == partner or chain.read_settings().shared for chain in carrier.chains()):
+        typer.echo(f"There is no chain with {partner} yet; its calls wait until there is one", err=True)
+
+
+@trunks_app.command()
+def remove(
+    partner: Partner,
+    trunks: Annotated[list[str] | None, typer.Argument(help=f"{_TRUNKS_HELP} [default: all]")] = None,
+    home: Home = None,
+) -> None:
+    """Remove trunks from a partner. Calls that were already delivered stay on its chain."""
+    carrier = Carrier.open(home)
+    assigned = read_trunks(carrier)
+    if partner not in assigned:
+        raise ConfigError("no trunk is assigned to this partner", where="PARTNER", actual=partner)
+    present = assigned[partner]
+    unwanted = [parse_trunk(text) for text in trunks] if trunks else present
+    if missing := [trunk for trunk in unwanted if trunk not in present]:
+        expected = " | ".join(map(format_trunk, present))
+        raise ConfigError(f"not a trunk of {partner}", where="TRUNKS", expected=expected, actual=format_trunk(missing[0]))
+    with keep_owner(carrier.path):
+        write_trunks(carrier, partner, [trunk for trunk in present if trunk not in unwanted])
+    _print_trunks(carrier, partner)
+
+
+def _print_trunks(carrier: Carrier, partner: str) -> None:
+    trunks = ", ".join(map(format_trunk, read_trunks(carrier).get(partner, [])))
+    print_line(escape_unprintable(f"{partner}: {trunks or 'no trunks'}"))

@@ -1,0 +1,126 @@
+"""Examines a carrier's service: its intake, its routes, and every chain.
+
+Source: docs/operate/service.md, "Check it".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from ledger.errors import LedgerError
+from ledger.time_units import DAY_MS
+from ledgerd.carrier.directory import Carrier, Chain
+from ledgerd.carrier.service_status import ChainStatus, ServiceStatus, WaitingStatus
+from ledgerd.client.default_tokens import use_default_tokens
+from ledgerd.doctor.chain_findings import NO_TOLERANCE
+from ledgerd.doctor.examine import examine
+from ledgerd.doctor.findings import Finding, Level, bad, duration_text, good, sort_findings, warn
+from ledgerd.doctor.gather import gather
+from ledgerd.remote import ApiFault, Client
+from ledgerd.runtime.count_format import format_count
+
+WAITING_BAD_MS: Final = 21 * DAY_MS
+"""The age from which waiting calls are urgent: two weeks before a chain refuses them by default."""
+CHAINS_AT_ONCE: Final = 8
+_WAITING_ADVICE: Final = {
+    "no chain": "Invite {0} (ledgerctl invite {0}), or remove its trunks (ledgerctl trunks remove {0})",
+    "not running": "They are delivered as soon as the chain runs again",
+    "no agreement": "Propose or accept an agreement with {0} whose first day covers these calls",
+}
+
+
+def examine_service(carrier: Carrier, *, timeout_s: float, chain_name: str = "") -> list[Finding]:
+    """Return the findings about a carrier's service. Raises ConfigError.
+
+    chain_name: examine only this chain, and keep each of its good findings instead of one summary.
+    """
+    token = carrier.read_admin_token()
+    try:
+        status = msgspec.convert(Client(carrier.api_url, token, timeout_s=timeout_s).get("/v1/chains"), ServiceStatus)
+    except (LedgerError, msgspec.ValidationError) as error:
+        if isinstance(error, ApiFault) and not error.status:
+            return [bad("answer", carrier.api_url, "the service does not answer", "Start it with ledgerd serve")]
+        todo = f"Check that ledgerd serve, and no other program, runs there with the directory {carrier.path}"
+        return [bad("answer", carrier.api_url, f"unexpected response: {error}", todo)]
+    chains = [chain for chain in status.chains if chain_name in {"", chain.name}]
+    examine_chain = partial(_examine_chain, carrier, timeout_s=timeout_s, is_brief=not chain_name)
+    with use_default_tokens({carrier.api_url: token}), ThreadPoolExecutor(CHAINS_AT_ONCE) as threads:
+        of_chains = [finding for findings in threads.map(examine_chain, chains) for finding in findings]
+    of_intake = _name_spool(examine(gather([carrier.agent_url], genesis=None, timeout_s=timeout_s)), carrier.spool)
+    return sort_findings([*findings_of_routes(status), *of_intake, *_without_repeated_disks(of_chains)])
+
+
+def findings_of_routes(status: ServiceStatus) -> Iterator[Finding]:
+    """Yield the findings about the service's settings, and about calls that reach no chain."""
+    open_count = sum(chain.state != "closed" for chain in status.chains)
+    yield good("answer", "service", f"ledgerd {status.version} of {status.member}, {format_count(open_count, 'chain')}")
+    if not open_count:
+        yield warn("chain", "service", "there is no open chain", "Run ledgerctl invite PARTNER, or ledgerctl join CODE")
+    for problem in status.problems:
+        yield bad("routing", "settings", problem, "Correct the file; until then it is not applied")
+    for partner in status.without_trunks:
+        todo = f"Assign one on the service's page, or with ledgerctl trunks assign {partner} TRUNK"
+        yield warn("routing", partner, "no trunk is assigned, so this partner gets no calls", todo)
+    for partner, waiting in status.waiting.items():
+        yield _check_waiting(partner, waiting)
+    if ambiguous := status.calls.get("ambiguous"):
+        what = f"{format_count(ambiguous, 'call')} matched two partners, and went only to the first"
+        yield warn("routing", "calls", what, "Assign their trunks as incoming:FIELD=PATTERN or outgoing:FIELD=PATTERN")
+    counts = ", ".join(f"{count:,} {state}" for state, count in status.calls.items() if count and state != "ambiguous")
+    yield good("routing", "calls", counts or "none has arrived yet")
+
+
+def _check_waiting(partner: str, waiting: WaitingStatus) -> Finding:
+    what = f"{format_count(waiting.calls, 'call')} waiting ({waiting.reason})"
+    what += f"; the oldest ended {duration_text(waiting.oldest_age_ms)} ago"
+    level = bad if waiting.oldest_age_ms >= WAITING_BAD_MS else warn
+    return level("routing", partner, what, _WAITING_ADVICE.get(waiting.reason, "See the log").format(partner))
+
+
+def _examine_chain(carrier: Carrier, status: ChainStatus, *, timeout_s: float, is_brief: bool) -> list[Finding]:
+    chain, about = Chain(carrier, status.name), f"chain {status.name}"
+    if status.state == "closed":
+        return [good("chain", about, "closed")]
+    if status.state == "starting":
+        return [warn("chain", about, "it is starting", "Run this again in a minute")]
+    if status.state != "running":
+        return [bad("chain", about, f"not running: {status.error}", "Fix the cause; the service keeps restarting it")]
+    urls = [chain.api_url, f"{chain.api_url}/agent"]
+    findings = [
+        replace(finding, about=about if finding.about in {"chain", "all"} else f"{about}, {_part(finding, chain)}")
+        for finding in _name_spool(examine(gather(urls, genesis=chain.read_genesis(), timeout_s=timeout_s)), chain.spool)
+        # Both members of a private chain are needed by design.
+        if not (status.kind == "private" and finding.what.endswith(NO_TOLERANCE))
+    ]
+    if status.settlement_error:
+        what = f"settlement is not running: {status.settlement_error}"
+        findings.append(bad("chain", about, what, "Fix the cause; the service keeps restarting it"))
+    if not is_brief:
+        return findings
+    summary = f"{status.kind}, {format_count(status.peers, 'peer')}, block {status.final_height:,} is final"
+    return [finding for finding in findings if finding.level is not Level.OK] or [good("chain", about, summary)]
+
+
+def _part(finding: Finding, chain: Chain) -> str:
+    return "agent" if finding.about.startswith(f"agent {chain.api_url}") else finding.about
+
+
+def _name_spool(findings: Iterable[Finding], spool: Path) -> list[Finding]:
+    """Return findings whose advice says which of the service's spools has the dead letters."""
+    return [replace(each, todo=each.todo.replace("dead list", f"dead list --spool {spool}")) for each in findings]
+
+
+def _without_repeated_disks(findings: Iterable[Finding]) -> Iterator[Finding]:
+    """Yield findings, but the same advice on the disk, which all chains share, only once."""
+    seen = set()
+    for finding in findings:
+        if finding.check != "disk" or (finding.level, finding.todo) not in seen:
+            yield finding
+        seen.add((finding.level, finding.todo))
