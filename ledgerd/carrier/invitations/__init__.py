@@ -1,0 +1,1 @@
+"""Invitations: how two carriers exchange public keys and agree on a genesis. Source: docs/join.md, "Invitations"."""

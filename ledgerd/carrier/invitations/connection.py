@@ -1,0 +1,65 @@
+"""Sends a guest's request to the inviter over TLS, after checking the inviter's key against the pin in the code."""
+
+from __future__ import annotations
+
+import hmac
+import http.client
+import ssl
+from contextlib import closing
+from typing import Final
+from urllib.parse import urlsplit
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+
+from ledger.codec import decode, encode
+from ledger.errors import EncodingError, PeerError
+from ledgerd.carrier.invitations.code import Code, pin_of
+from ledgerd.carrier.invitations.messages import CONTENT_TYPE, PATH, REPLY_BYTES_MAX, Reply, Request
+
+TIMEOUT_S: Final = 10.0
+
+
+class InviterUnreachable(PeerError):
+    """The inviter did not answer; the same request may be sent again."""
+
+
+def ask_inviter(code: Code, request: Request) -> Reply:
+    """Return the inviter's reply. Raises InviterUnreachable, or PeerError if another attempt would not help."""
+    parts = urlsplit(code.endpoint)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the pin takes the place of an authority
+    connection = http.client.HTTPSConnection(parts.hostname or "", parts.port, timeout=TIMEOUT_S, context=context)
+    try:
+        with closing(connection):
+            connection.connect()
+            _check_pin(code, connection.sock.getpeercert(binary_form=True))
+            connection.request("POST", PATH, encode(request), {"Content-Type": CONTENT_TYPE})
+            response = connection.getresponse()
+            body = response.read(REPLY_BYTES_MAX)
+            if response.length and len(body) < REPLY_BYTES_MAX:
+                raise http.client.IncompleteRead(body)
+    except (OSError, UnicodeError, http.client.HTTPException) as error:
+        hint = "Check that the inviter runs ledgerd run and that this port is open, then run the same command again"
+        raise InviterUnreachable("cannot reach the inviter", where=code.endpoint, actual=error, hint=hint) from None
+    if response.status != http.HTTPStatus.OK:
+        hint = "The log of its service has the reason"
+        raise PeerError("the inviter refused the request", where=code.endpoint, actual=response.status, hint=hint)
+    try:
+        return decode(body, Reply)
+    except EncodingError as error:
+        hint = "Check that both of you run the same release"
+        raise PeerError("invalid reply from the inviter", where=code.endpoint, actual=error, hint=hint) from None
+
+
+def _check_pin(code: Code, certificate: bytes | None) -> None:
+    try:
+        pin = pin_of(x509.load_der_x509_certificate(certificate or b""))
+    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+        pin = b""
+    if not hmac.compare_digest(pin, code.pin):
+        raise PeerError(
+            "the server's TLS key does not match the invitation code, so nothing was sent",
+            where=code.endpoint,
+            hint="A proxy may be intercepting TLS, or the inviter has replaced its key and must send a new code",
+        )
