@@ -30,6 +30,11 @@ class LedgerctlCommands(Program):
     """The commands of ``ledgerctl``."""
 
     sections = {  # noqa: RUF012 - nothing changes it
+        "Getting started": {
+            "init": ("carrier.init:init", "Create your carrier's keys, tokens and configuration."),
+            "invite": ("carrier.invite:invite", "Invite a partner to a chain with you."),
+            "join": ("carrier.join:join", "Accept an invitation."),
+        },
         "Nodes and blocks": {
             "status": ("ctl.show:status", "Show whether nodes are in step with each other."),
             "doctor": ("ctl.doctor:doctor", "Find out what is wrong with nodes and agents, and what to do."),

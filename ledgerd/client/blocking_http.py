@@ -14,6 +14,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from ledgerd.client.connection_errors import add_certificate, no_answer_error, tls_context
+from ledgerd.client.default_tokens import default_token_for
 from ledgerd.client.errors import NodeError
 from ledgerd.client.node_requests import Answer, Request, response_error
 
@@ -103,7 +104,7 @@ class BlockingHttp:
         idle = self._take_idle_connection(url)
         if idle is not None:
             try:
-                return idle, self._send_request(idle, request, timeout_s)
+                return idle, self._send_request(idle, url, request, timeout_s)
             except TimeoutError as error:
                 idle.close()
                 raise add_certificate(no_answer_error(error, url, timeout_s)) from None
@@ -112,22 +113,22 @@ class BlockingHttp:
                 idle.close()
         connection = self._new_connection(url, timeout_s)
         try:
-            return connection, self._send_request(connection, request, timeout_s)
+            return connection, self._send_request(connection, url, request, timeout_s)
         except (OSError, http.client.HTTPException) as error:
             connection.close()
             raise add_certificate(no_answer_error(error, url, timeout_s)) from None
 
     def _send_request(
-        self, connection: http.client.HTTPConnection, request: Request, timeout_s: float
+        self, connection: http.client.HTTPConnection, url: str, request: Request, timeout_s: float
     ) -> http.client.HTTPResponse:
         if connection.sock is not None:
             connection.sock.settimeout(timeout_s)
         headers = {"Accept": "application/json"}
         if request.body is not None:
             headers["Content-Type"] = request.content_type
-        if self._token:
-            headers["Authorization"] = f"Bearer {self._token}"
-        connection.request(request.method, request.path, request.body, headers)
+        if token := self._token or default_token_for(url):
+            headers["Authorization"] = f"Bearer {token}"
+        connection.request(request.method, urlsplit(url).path.rstrip("/") + request.path, request.body, headers)
         return connection.getresponse()
 
     def _new_connection(self, url: str, timeout_s: float) -> http.client.HTTPConnection:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import random
+import re
 from collections.abc import Callable, Sequence
 from typing import Final
 from urllib.parse import urlsplit
@@ -30,6 +31,8 @@ from ledgerd.client.node_requests import (
 FIRST_PAUSE_S: Final = 0.2
 PAUSE_S_MAX: Final = 10.0
 RETRY_AFTER_S_MAX: Final = 3_600.0
+_BASE_PATH: Final = re.compile(r"(/chains/[a-z0-9][a-z0-9._-]*(/agent)?)?")
+"""A node of its own has its API at the root; a carrier's service has one below the name of each chain."""
 
 log = logging.getLogger("ledgerd")
 
@@ -148,7 +151,8 @@ def base_url(url: str) -> str:
     text = url.rstrip("/") if isinstance(url, str) else ""
     try:
         parts = urlsplit(text)
-        is_good = parts.scheme in {"http", "https"} and bool(parts.hostname) and not parts.path and parts.port != 0
+        is_good = parts.scheme in {"http", "https"} and bool(parts.hostname) and parts.port != 0
+        is_good = is_good and _BASE_PATH.fullmatch(parts.path) is not None
     except ValueError:
         is_good = False
     if not is_good or parts.query or parts.fragment or parts.username is not None:

@@ -72,7 +72,6 @@ class WitnessClient:
             raise ConfigError(
                 "not the address of a witness", where="WITNESS", expected="http://HOST/PREFIX", actual=url
             )
-        self._path = f"{parts.path}/add-checkpoint"
         self._http = BlockingHttp("", timeout_s=timeout_s)
 
     def cosign(self, note: Note, source: LightSource) -> list[VerifiedSignature]:
@@ -132,7 +131,7 @@ class WitnessClient:
 
     def _post(self, body: bytes) -> Answer:
         try:
-            return self._http.ask(self.url, Request(self._path, body, "text/plain", NOTE_BYTES_MAX))
+            return self._http.ask(self.url, Request("/add-checkpoint", body, "text/plain", NOTE_BYTES_MAX))
         except NoAnswer as error:
             raise WitnessRefused(f"it does not answer: {error.reason}", status=0, where=self.url) from None
 

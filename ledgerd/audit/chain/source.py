@@ -273,7 +273,6 @@ class NodeSource(ExportSource):
         if not is_address:
             raise StoreError("not an address", where=url, expected="http://HOST:PORT or https://HOST:PORT")
         self._url = url
-        self._path = f"{parts.path.rstrip('/')}{EXPORT_PATH}"
         self._http = BlockingHttp("", timeout_s=TIMEOUT_S)
         self._connection = ExitStack()
         self.name = url
@@ -312,7 +311,7 @@ class NodeSource(ExportSource):
     def _request_export(self, height: int) -> ExportReader:
         """Request the chain from ``height`` on."""
         self._connection.close()
-        request = Request(f"{self._path}?from={height}")
+        request = Request(f"{EXPORT_PATH}?from={height}")
         try:
             pieces = self._connection.enter_context(self._http.pieces(self._url, request, TIMEOUT_S))
             return ExportReader(file_from_pieces(yield_unless_slow(pieces, self._url)), name=self._url)

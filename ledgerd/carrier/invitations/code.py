@@ -12,6 +12,7 @@ import unicodedata
 import zlib
 from dataclasses import dataclass
 from hashlib import sha256
+from ipaddress import IPv4Address, IPv6Address
 from typing import Final
 
 from cryptography import x509
@@ -66,7 +67,7 @@ def parse_code(text: str) -> Code:
 def parse_endpoint(text: str, *, where: str) -> str:
     """Return ``wss://HOST:PORT`` for a host with an optional port. Raises ConfigError."""
     match = _ENDPOINT.fullmatch(text.strip().lower())
-    if match is None or not 0 < int(match[2] or DEFAULT_PORT) <= 0xFFFF or match[1] in {"0.0.0.0", "[::]"}:  # noqa: S104
+    if match is None or not 0 < int(match[2] or DEFAULT_PORT) <= 0xFFFF or not _is_diallable(match[1]):
         expected = "the name or address that partners dial, e.g. ledger.alpha.example:9090 or [2001:db8::1]:9090"
         raise ConfigError("invalid endpoint", where=where, expected=expected, actual=text)
     return f"wss://{match[1]}:{int(match[2] or DEFAULT_PORT)}"
@@ -76,6 +77,13 @@ def pin_of(certificate: x509.Certificate) -> bytes:
     """Return the truncated SHA-256 of a certificate's public key, which a renewal with the same key keeps."""
     key = certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return sha256(key).digest()[:PIN_BYTES]
+
+
+def _is_diallable(host: str) -> bool:
+    try:
+        return not (IPv6Address(host[1:-1]) if host.startswith("[") else IPv4Address(host)).is_unspecified
+    except ValueError:
+        return not host.startswith("[")
 
 
 def _with_checksum(body: bytes) -> bytes:

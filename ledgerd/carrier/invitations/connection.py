@@ -40,7 +40,7 @@ def ask_inviter(code: Code, request: Request) -> Reply:
             if response.length and len(body) < REPLY_BYTES_MAX:
                 raise http.client.IncompleteRead(body)
     except (OSError, UnicodeError, http.client.HTTPException) as error:
-        hint = "Check that the inviter runs ledgerd run and that this port is open, then run the same command again"
+        hint = "Check that the inviter runs ledgerd serve and that this port is open, then run the same command again"
         raise InviterUnreachable("cannot reach the inviter", where=code.endpoint, actual=error, hint=hint) from None
     if response.status != http.HTTPStatus.OK:
         hint = "The log of its service has the reason"

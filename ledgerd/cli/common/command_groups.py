@@ -13,6 +13,7 @@ from typer.core import TyperGroup
 
 from ledger.errors import LedgerError
 from ledgerd.cli.common.ca_file import add_ca_file_option
+from ledgerd.cli.common.carrier_defaults import add_carrier_defaults
 from ledgerd.cli.common.input_protection import protect_input_files
 from ledgerd.cli.common.output import print_error
 
@@ -56,6 +57,7 @@ def _load_command(name: str, import_path: str) -> Any:
         app.command(name)(found)
     add_ca_file_option(app)
     protect_input_files(app)
+    add_carrier_defaults(app)
     return typer.main.get_group(app).commands[name]
 
 

@@ -14,6 +14,8 @@ import msgspec
 import typer
 
 from ledger.errors import ConfigError
+from ledgerd.carrier.location import home_path, is_initialised
+from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import Json
@@ -23,7 +25,9 @@ from ledgerd.runtime.keyfile import EDITED_BYTES_MAX, ROLES, Token, edit_tokens,
 from ledgerd.runtime.spelling import suggest_name
 
 token_app = command_group("Manage access tokens of a node or an agent.")
-File = Annotated[Path, typer.Option("--file", help="The tokens file of the node or agent.")]
+File = Annotated[
+    Path | None, typer.Option("--file", help="The tokens file of a node or agent. [default: the carrier's]")
+]
 Name = Annotated[str, typer.Argument(help="Name of the token, as token list shows it.")]
 WHEN = "2027-03-31 (its beginning, UTC), or 2027-03-31T18:00:00"
 _ROLES = "\n".join(f"  {role:14} {allows}" for role, allows in ROLES.items())
@@ -41,9 +45,10 @@ Give each system a token of its own, with the narrowest role that does its job:
 @token_app.command("new", help=NEW_HELP)
 def new(
     name: Annotated[str, typer.Argument(help="Name of the system that gets it, such as kamailio-1.")],
-    file: Annotated[Path, typer.Option(help="The tokens file of the node or agent; the token is added.")],
+    file: File = None,
     role: Annotated[list[str] | None, typer.Option(help="Role, see above; may be repeated. [default: submit]")] = None,
     until: Annotated[str, typer.Option(help=f"When it expires: {WHEN}. [default: never]")] = "",
+    home: Home = None,
 ) -> None:
     """Make a token and print it."""
     roles = list(dict.fromkeys(role or ["submit"]))
@@ -51,6 +56,7 @@ def new(
         if one not in ROLES:
             raise ConfigError("unknown role", where="--role", expected=" | ".join(ROLES), actual=one)
     ends_ms = _parse_expiry_time(until, "--until") if until else 0
+    file = _tokens_file(file, home)
     with edit_tokens(file) as tokens:
         if any(token.name == name for token in tokens):
             raise ConfigError("there is a token of this name", where=f"{file}: {name}", hint="Choose another name")
@@ -60,9 +66,9 @@ def new(
 
 
 @token_app.command("list")
-def list_tokens(file: File, as_json: Json = False) -> None:
+def list_tokens(file: File = None, as_json: Json = False, home: Home = None) -> None:
     """List the names, roles and expiry times of all tokens. The tokens themselves cannot be shown."""
-    tokens = read_tokens(file, bytes_max=EDITED_BYTES_MAX)
+    tokens = read_tokens(_tokens_file(file, home), bytes_max=EDITED_BYTES_MAX)
     if as_json:
         facts = [{"name": one.name, "roles": one.roles, "ends_ms": one.ends_ms or None} for one in tokens]
         print_json(
@@ -84,10 +90,14 @@ def list_tokens(file: File, as_json: Json = False) -> None:
 @token_app.command("expire")
 @token_app.command("until", hidden=True)
 def expire(
-    name: Name, when: Annotated[str, typer.Argument(metavar="WHEN", help=f"{WHEN}, or never.")], file: File
+    name: Name,
+    when: Annotated[str, typer.Argument(metavar="WHEN", help=f"{WHEN}, or never.")],
+    file: File = None,
+    home: Home = None,
 ) -> None:
     """Set when a token expires. The change counts within a second."""
     ends_ms = 0 if when == "never" else _parse_expiry_time(when, "WHEN")
+    file = _tokens_file(file, home)
     with edit_tokens(file) as tokens:
         place = _find_token(tokens, name, file)
         tokens[place] = msgspec.structs.replace(tokens[place], ends_ms=ends_ms)
@@ -95,11 +105,23 @@ def expire(
 
 
 @token_app.command("revoke")
-def revoke(name: Name, file: File) -> None:
+def revoke(name: Name, file: File = None, home: Home = None) -> None:
     """Delete a token from the file. It is refused within a second, and cannot be restored."""
+    file = _tokens_file(file, home)
     with edit_tokens(file) as tokens:
         del tokens[_find_token(tokens, name, file)]
     print_line(f"{name} is revoked")
+
+
+def _tokens_file(file: Path | None, home: Path | None) -> Path:
+    """Return the named file, or else that of the carrier's directory."""
+    if file is not None:
+        return file
+    if home is None and not is_initialised(home_path()):
+        raise typer.BadParameter("required without a carrier's directory", param_hint="'--file'")
+    from ledgerd.carrier.directory import Carrier
+
+    return Carrier.open(home).tokens
 
 
 def _has_ended(token: Token) -> bool:

@@ -10,6 +10,7 @@ from typing import Annotated
 
 import typer
 
+from ledgerd.cli.common.carrier_defaults import add_carrier_defaults
 from ledgerd.cli.common.command_groups import CommandGroup, Version, accept_old_options, run_program
 from ledgerd.cli.common.input_protection import protect_input_files
 from ledgerd.cli.common.options import expand_option_classes, warn_unused_options
@@ -121,6 +122,7 @@ def files(
 
 
 protect_input_files(app)
+add_carrier_defaults(app)
 
 
 def main() -> None:

@@ -13,6 +13,7 @@ import typer
 
 from ledger.errors import LedgerError, StoreDamaged, WorkInterrupted
 from ledgerd.cli.common.ca_file import add_ca_file_option
+from ledgerd.cli.common.carrier_defaults import add_carrier_defaults
 from ledgerd.cli.common.command_groups import CommandGroup, Version
 from ledgerd.cli.common.input_protection import protect_input_files
 from ledgerd.cli.verify import earlier_command_line
@@ -61,6 +62,7 @@ for _subcommand in (chain, receipt, export, consistency, compare, archive, note,
     app.command()(_subcommand)
 add_ca_file_option(app)
 protect_input_files(app)
+add_carrier_defaults(app)
 
 
 @app.callback()

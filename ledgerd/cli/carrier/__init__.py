@@ -1,0 +1,1 @@
+"""The commands of ``ledgerctl`` that create a carrier's directory and its chains."""

@@ -1,0 +1,71 @@
+"""``ledgerctl init``: creates a carrier's directory. Source: docs/two-carriers.md."""
+
+from __future__ import annotations
+
+import shlex
+from typing import Annotated
+from urllib.parse import urlsplit
+
+import typer
+
+from ledgerd.carrier.creation import create_carrier
+from ledgerd.carrier.directory import CarrierSettings
+from ledgerd.carrier.invitations.code import DEFAULT_PORT, parse_endpoint
+from ledgerd.carrier.location import HOME_VARIABLE, home_path
+from ledgerd.cli.carrier.pairing import check_member_name
+from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.config.options import parse_address
+
+
+def init(
+    name: Annotated[str, typer.Argument(help="Your carrier's name on its chains, such as alpha.")],
+    endpoint: Annotated[
+        str,
+        typer.Option(
+            metavar="HOST[:PORT]",
+            help=f"Where partners reach this machine; port {DEFAULT_PORT} by default. [default: none, dial out only]",
+        ),
+    ] = "",
+    listen: Annotated[
+        str,
+        typer.Option(metavar="HOST:PORT", help="Address for partners. [default: all interfaces, the endpoint's port]"),
+    ] = "",
+    api: Annotated[str, typer.Option(metavar="HOST:PORT", help="Address of the API and web page.")] = "127.0.0.1:8080",
+    agent_listen: Annotated[
+        str, typer.Option(metavar="HOST:PORT", help="Address to which your platform posts CDRs.")
+    ] = "127.0.0.1:8090",
+    home: Home = None,
+) -> None:
+    """Create your carrier's keys, TLS certificate, tokens and configuration in one directory.
+
+    Example: ledgerctl init alpha --endpoint ledger.alpha.example
+    """
+    check_member_name(name, where="NAME")
+    endpoint = parse_endpoint(endpoint, where="--endpoint") if endpoint else ""
+    listen = listen or _default_listen(endpoint)
+    for option, address in {"--listen": listen, "--api": api, "--agent-listen": agent_listen}.items():
+        parse_address(address, where=option)
+    settings = CarrierSettings(name=name, endpoint=endpoint, listen=listen, api=api, agent_listen=agent_listen)
+    carrier = create_carrier(home_path(home), settings)
+    reach = (
+        f"Partners connect to {endpoint}: open that port in your firewall."
+        if endpoint
+        else "Without --endpoint this carrier only dials out, so its partners must send the invitations."
+    )
+    typer.echo(
+        f"Created the carrier {name} in {carrier.path}.\n{reach}\n\n"
+        f"Take this file offline once your first agreement is signed: {carrier.govern_key}\n"
+        "It is your governance key and cannot be recovered. Commands that need it will say so.\n\n"
+        f"Web page: {carrier.api_url} (sign in with the token in {carrier.admin_token})\n\n"
+        "Next, start the service:"
+    )
+    if carrier.path != home_path():
+        typer.echo(f"  export {HOME_VARIABLE}={shlex.quote(str(carrier.path))}")
+    typer.echo("  ledgerd serve")
+
+
+def _default_listen(endpoint: str) -> str:
+    if not endpoint:
+        return f"127.0.0.1:{DEFAULT_PORT}"
+    parts = urlsplit(endpoint)
+    return f"[::]:{parts.port}" if ":" in (parts.hostname or "") else f"0.0.0.0:{parts.port}"

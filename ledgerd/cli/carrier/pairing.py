@@ -1,0 +1,166 @@
+"""What ``ledgerctl invite`` and ``join`` share: their options, the confirmation, and the last steps on a new chain."""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from ledger.errors import ConfigError, LedgerError
+from ledger.genesis import chain_id_of
+from ledger.time_units import DAY_MS
+from ledgerd.carrier.directory import Carrier, Chain
+from ledgerd.carrier.invitations.messages import Offer
+from ledgerd.cdr.partner_references import ADDRESS_FIELD, parse_partners
+from ledgerd.cli.common.output import print_facts
+from ledgerd.remote import ApiFault, Client
+from ledgerd.runtime.count_format import format_count
+from ledgerd.runtime.keyfile import read_key
+
+POLL_INTERVAL_S: Final = 0.5
+START_TIMEOUT_S: Final = 30.0
+"""How long the service may take to start a new chain."""
+
+SHARED_CHAIN_NOTICE: Final = """\
+This is a shared chain. Every present and future member can read, permanently and for each call that you record on it:
+  - its start, answer and end, and so your minutes and answer ratio
+  - its codec, voice quality and energy use
+  - whether it was an emergency call, because these are labelled
+  - whether it was a sensitive call, because these stand out by their round times
+Members also see who has agreements and disputes with whom, and can often infer a call's two carriers from its times.
+They cannot read phone numbers, Call-IDs, addresses, prices or amounts.
+A private chain, which ledgerctl invite creates without --shared, shows your calls to that one partner only.
+"""
+
+Trunks = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--trunk",
+        metavar="TRUNK",
+        help="How your CDRs show the partner: an IP address or network, or FIELD=PATTERN; may be repeated.",
+    ),
+]
+GovernanceKey = Annotated[
+    Path | None,
+    typer.Option(
+        "--key", envvar="LEDGERCTL_KEY", help="PEM file of the governance key, if it is not in the carrier's directory."
+    ),
+]
+
+
+def check_member_name(name: str, *, where: str) -> None:
+    """Raise ConfigError unless a name can be a member's."""
+    if not re.fullmatch(r"[a-z0-9][a-z0-9-]{0,31}", name):
+        expected = "up to 32 lower-case letters, digits and hyphens, e.g. alpha-telecom"
+        raise ConfigError("invalid carrier name", where=where, expected=expected, actual=name)
+
+
+def open_as_owner(home: Path | None) -> Carrier:
+    """Open the carrier's directory. Raises ConfigError if the service could not read files that this user creates."""
+    carrier = Carrier.open(home)
+    if carrier.path.stat().st_uid != os.geteuid():
+        hint = "Run this command as that user, e.g. with runuser or sudo -u"
+        raise ConfigError("the directory belongs to another user", where=str(carrier.path), hint=hint)
+    return carrier
+
+
+def parse_trunks(trunks: Sequence[str]) -> dict[str, list[str]]:
+    """Return the table ``[partners.NAME]`` for the values of ``--trunk``. Raises ConfigError."""
+    table: dict[str, list[str]] = {}
+    for text in trunks:
+        field, has_field, pattern = (part.strip() for part in text.partition("="))
+        name, value = (field, pattern) if has_field else (ADDRESS_FIELD, field)
+        try:
+            parse_partners({"partner": {name or ADDRESS_FIELD: value if name else ""}})
+        except ConfigError:
+            expected = "e.g. 203.0.113.7, 203.0.113.0/24 or dstchannel=PJSIP/beta-*"
+            raise ConfigError("invalid trunk", where="--trunk", expected=expected, actual=text) from None
+        table.setdefault(name, []).append(value)
+    return table
+
+
+def confirm_fingerprint(offer: Offer, own_name: str, partners: Sequence[str]) -> bool:
+    """Show an offer and return whether the user says that the partners see the same fingerprint."""
+    kinds = {"private": "private", "found": "shared, new", "admit": "shared, existing"}
+    typer.echo()
+    print_facts(
+        {
+            "chain": f"{offer.genesis.name} ({kinds[offer.kind]})",
+            "chain id": chain_id_of(offer.genesis).hex(),
+            "record window": format_count(offer.genesis.parameters.record_window_ms // DAY_MS, "day"),
+        }
+    )
+    typer.echo(f"Other members: {', '.join(offer.others(own_name))}\n")
+    if offer.kind != "private":
+        typer.echo(SHARED_CHAIN_NOTICE)
+    names = " and ".join(partners)
+    typer.echo(f"Fingerprint: {offer.fingerprint}\n")
+    typer.echo(f"Call {names} on a number that you already know, and read the fingerprint to each other.")
+    return typer.confirm(f"Did {names} read out the same 24 digits?", default=None)
+
+
+def finish(chain: Chain, partner: str, trunks: dict[str, list[str]], key: Path | None, again: str) -> None:
+    """Assign the trunks and open the mailbox on a chain. Both steps may be repeated.
+
+    Args:
+        chain: the new chain.
+        partner: the other member of a private chain; empty for a shared one.
+        trunks: the partner's trunks, from ``parse_trunks``.
+        key: the governance key, if the user named one.
+        again: the command that repeats these steps.
+    """
+    if trunks and partner:
+        _add_trunks(chain, partner, trunks)
+    elif trunks:
+        typer.echo("--trunk has no effect: assign each partner's trunks in the browser", err=True)
+    key = key or chain.carrier.govern_key
+    if not key.exists():
+        typer.echo(
+            "Partners cannot send you offers until your mailbox is open, which needs the governance key:\n"
+            f"  ledger-settle agreement mailbox --chain {chain.name} --key FILE"
+        )
+        return
+    typer.echo("Waiting for the first final block...")
+    try:
+        _open_mailbox(chain, key)
+    except LedgerError as error:
+        hint = f"Check that all members run ledgerd serve, then repeat {again}"
+        what = "the chain was created, but your mailbox for offers could not be opened"
+        raise LedgerError(what, where=chain.name, actual=error.sentence(), hint=hint) from None
+    typer.echo(
+        f"The chain {chain.name} is running. Agree on rates at {chain.api_url}/#/settlement/agreements, or with:\n"
+        f"  ledger-settle agreement propose {partner or 'PARTNER'} --prices FILE"
+    )
+
+
+def _add_trunks(chain: Chain, partner: str, trunks: dict[str, list[str]]) -> None:
+    with chain.edit_settings() as document:
+        table = document.setdefault("partners", {}).setdefault(partner, {})
+        for field, values in trunks.items():
+            present = table.get(field, [])
+            table[field] = list(dict.fromkeys([*([present] if isinstance(present, str) else present), *values]))
+
+
+def _open_mailbox(chain: Chain, key: Path) -> None:
+    from ledgerd.cli.settle.agreement import SettlementOptions
+
+    read_key(key, is_dev=False)
+    token = chain.carrier.read_admin_token()
+    deadline = time.monotonic() + START_TIMEOUT_S
+    while True:
+        try:
+            Client(chain.api_url, token).get("/v1/head")
+            break
+        except ApiFault:
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(POLL_INTERVAL_S)
+    options = SettlementOptions(
+        chain.submit_key, chain.member_secret, key=key, folder=chain.settlement, node=[chain.api_url], token=token
+    )
+    options.open(signs=True).publish_mailbox_key()

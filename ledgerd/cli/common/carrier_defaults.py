@@ -1,0 +1,177 @@
+"""Lets commands work from the carrier's directory, so that no URL, token or key file has to be typed.
+
+The directory is used unless the command line or the environment names a node or settlement files, as scripts written
+for a node of its own do. Its token is only ever sent to its own service.
+
+Source: docs/two-carriers.md, "Other commands".
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import os
+from collections.abc import Callable, Collection, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import typer
+
+from ledger.errors import ConfigError
+from ledgerd.carrier.location import CHAIN_VARIABLE, DEFAULT_HOME, HOME_VARIABLE, home_path, is_initialised
+from ledgerd.cli.common.options import TokenFile, read_token, set_parameters, typer_parameters
+
+if TYPE_CHECKING:
+    from ledgerd.carrier.directory import Carrier, Chain
+
+Home = Annotated[
+    Path | None,
+    typer.Option(
+        "--home", metavar="DIR", envvar=HOME_VARIABLE, help=f"The carrier's directory. [default: {DEFAULT_HOME}]"
+    ),
+]
+ChainName = Annotated[
+    str,
+    typer.Option(
+        "--chain",
+        metavar="NAME",
+        envvar=CHAIN_VARIABLE,
+        help="The chain in the carrier's directory, which supplies URL, token and keys. [default: the only one]",
+    ),
+]
+SUBMIT_KEY: Final = "submit key"
+"""Annotates an option ``--key`` that takes the submit key, not the governance key."""
+
+_ADDRESSES: Final = ("url", "urls", "node", "path_or_url")
+_SETTLEMENT_FILES: Final = {
+    "LEDGER_SETTLE_FOLDER": "settlement",
+    "LEDGER_SETTLE_SUBMIT_KEY": "submit_key",
+    "LEDGER_SETTLE_MEMBER_SECRET": "member_secret",
+}
+_KEY_VARIABLES: Final = ("LEDGERCTL_KEY", "LEDGER_SETTLE_KEY")
+
+
+def add_carrier_defaults(app: typer.Typer) -> None:
+    """Add ``--home`` and ``--chain`` to every command of ``app`` that works on one chain and lacks them."""
+    for info in app.registered_commands:
+        if info.callback is not None:
+            names = inspect.signature(info.callback).parameters.keys()
+            if names & {*_ADDRESSES, "folder"} and not names & {"home", "chain", "context"}:
+                info.callback = _with_defaults(info.callback)
+    for group in app.registered_groups:
+        if group.typer_instance is not None:
+            add_carrier_defaults(group.typer_instance)
+
+
+def governance_key_of(carrier: Carrier) -> Path:
+    """Return the governance key in the carrier's directory. Raises ConfigError if it was taken offline."""
+    if not carrier.govern_key.exists():
+        hint = "Name the offline copy with --key FILE"
+        raise ConfigError("this command needs the governance key", where=str(carrier.govern_key), hint=hint)
+    return carrier.govern_key
+
+
+class _Command:
+    """The parameters of a command that the carrier's directory can supply."""
+
+    def __init__(self, parameters: list[inspect.Parameter]) -> None:
+        self.parameters = {parameter.name: parameter for parameter in parameters}
+        self.addresses = [name for name in _ADDRESSES if name in self.parameters]
+        variables = {name: _variable_of(parameter) for name, parameter in self.parameters.items()}
+        self.files = {name: _SETTLEMENT_FILES[each] for name, each in variables.items() if each in _SETTLEMENT_FILES}
+        self.has_key = variables.get("key") in _KEY_VARIABLES
+        # A command that only takes several addresses compares nodes, and the directory has just one.
+        self.address = next((name for name in self.addresses if name != "urls"), "")
+        supplied = [*self.files, *([self.address] if self.address else []), *(["key"] if self.has_key else [])]
+        self.required = [name for name in supplied if self.parameters[name].default is inspect.Parameter.empty]
+
+    def defaults(self, chain: Chain, given: Collection[str]) -> dict[str, Any]:
+        """Return the values of the parameters that were not given."""
+        values: dict[str, Any] = {name: getattr(chain, attribute) for name, attribute in self.files.items()}
+        if self.address and not any(name in given for name in self.addresses):
+            is_list = self.parameters[self.address].default is None
+            values[self.address] = [chain.api_url] if is_list else chain.api_url
+        if "agent_token_file" in self.parameters:
+            values["agent"] = [f"{chain.api_url}/agent"]
+        # A command that signs as a member takes --genesis to mean that there is no node to ask.
+        if "genesis" in self.parameters and "as_member" not in self.parameters:
+            values["genesis"] = chain.genesis_file
+        if self.has_key and SUBMIT_KEY in self.parameters["key"].annotation.__metadata__:
+            values["key"] = chain.submit_key
+        elif self.has_key and "key" not in given and ("key" in self.required or chain.carrier.govern_key.exists()):
+            values["key"] = governance_key_of(chain.carrier)
+        return {name: value for name, value in values.items() if name not in given}
+
+
+def _with_defaults(callback: Callable[..., None]) -> Callable[..., None]:
+    command = _Command(typer_parameters(callback))
+
+    @functools.wraps(callback)
+    def run(*, context: typer.Context, home: Path | None, chain: str, **options: Any) -> None:
+        from ledgerd.client.default_tokens import use_default_tokens
+
+        sources = {name: getattr(context.get_parameter_source(name), "name", "") for name in context.params}
+        given = {name for name, source in sources.items() if source in {"COMMANDLINE", "ENVIRONMENT"}}
+        is_asked = "COMMANDLINE" in {sources["home"], sources["chain"]}
+        names_its_own = bool(given & {*command.addresses, *command.files}) or given >= {"genesis", "out"}
+        if is_asked or (not names_its_own and (home or is_initialised(home_path()))):
+            options |= command.defaults(_choose_chain(home, chain, options if command.files else {}), given)
+        for parameter in context.command.params:
+            if parameter.name in command.required and options[parameter.name] is None:
+                label = parameter.opts[0] if parameter.param_type_name == "option" else parameter.human_readable_name
+                context.fail(f"Missing {parameter.param_type_name} '{label}'.")
+        token_file = "" if "token_file" in command.parameters else options.pop("token_file")
+        with use_default_tokens(_tokens_for(_urls_in(options, command.addresses), home, token_file)):
+            callback(**options)
+
+    parameters = [
+        parameter.replace(default=None) if name in command.required else parameter
+        for name, parameter in command.parameters.items()
+    ]
+    added = {"context": (typer.Context, inspect.Parameter.empty), "home": (Home, None), "chain": (ChainName, "")}
+    if "token_file" not in command.parameters:
+        added["token_file"] = (TokenFile, "")
+    for name, (annotation, default) in added.items():
+        parameters.append(
+            inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=default, annotation=annotation)
+        )
+    return set_parameters(run, parameters)
+
+
+def _variable_of(parameter: inspect.Parameter) -> str:
+    """Return the environment variable of an option; empty if it has none, or several."""
+    variables = (getattr(each, "envvar", None) for each in getattr(parameter.annotation, "__metadata__", ()))
+    return next((variable for variable in variables if isinstance(variable, str)), "")
+
+
+def _choose_chain(home: Path | None, name: str, options: Mapping[str, Any]) -> Chain:
+    """Return the named chain, else the one with the partner that a settlement command names, else the only one."""
+    from ledgerd.carrier.directory import Carrier
+    from ledgerd.carrier.invitations.storage import private_chain_with
+
+    carrier, partner = Carrier.open(home), options.get("partner") or options.get("member")
+    if name or not partner:
+        return carrier.chain(name)
+    shared = [each for each in carrier.chains() if not each.is_closed and each.read_settings().shared]
+    return private_chain_with(carrier, partner) or (shared[0] if len(shared) == 1 else carrier.chain())
+
+
+def _urls_in(options: Mapping[str, Any], names: Collection[str]) -> list[str]:
+    values = [options[name] for name in names if options[name]]
+    urls = [url for value in values for url in ([value] if isinstance(value, str) else value)]
+    return urls or os.environ.get("LEDGERCTL_URL", "").split()
+
+
+def _tokens_for(urls: list[str], home: Path | None, token_file: str) -> dict[str, str]:
+    """Return the tokens for requests that have none, by base URL; the first that matches is used."""
+    if token_file:
+        return dict.fromkeys(urls, read_token("", token_file))
+    tokens = {}
+    if token := os.environ.get("LEDGERCTL_TOKEN"):
+        tokens = dict.fromkeys(os.environ.get("LEDGERCTL_URL", "").split(), token)
+    if any("/chains/" in url for url in urls) and is_initialised(home_path(home)):
+        from ledgerd.carrier.directory import Carrier
+
+        carrier = Carrier.open(home)
+        tokens[f"{carrier.api_url}/chains"] = carrier.read_admin_token()
+    return tokens
