@@ -35,6 +35,9 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 # A test may run a command while nodes work in the same process: their log does not belong to what the command prints.
 structlog.configure(logger_factory=lambda *_: structlog.PrintLogger(sys.stderr))
 
+# Commands must not find the carrier's directory of whoever runs the tests.
+os.environ["LEDGERD_HOME"] = os.devnull
+
 SYSTEM_PROGRAMS = ("kamailio", "rtpengine", "baresip", "sipp")
 LONGEST = (
     "browser",

@@ -18,6 +18,15 @@ def home_path(option: Path | None = None) -> Path:
     return Path(os.path.expanduser(option or os.environ.get(HOME_VARIABLE) or DEFAULT_HOME)).absolute()  # noqa: PTH111
 
 
+def is_in_use(option: Path | None = None) -> bool:
+    """Return whether commands work from a carrier's directory: one was named, or the default one exists.
+
+    ``LEDGERD_HOME=/dev/null`` switches this off.
+    """
+    named = str(option or os.environ.get(HOME_VARIABLE, ""))
+    return named != os.devnull and (bool(named) or is_initialised(home_path()))
+
+
 def is_initialised(home: Path) -> bool:
     """Return whether ``ledgerctl init`` has completed in a directory that this user can read."""
     return os.path.isfile(home / SETTINGS_FILE)  # noqa: PTH113 - Path.is_file raises without permission

@@ -1,4 +1,4 @@
-"""``ledgerctl invite``: founds a chain with other carriers, or proposes one as a member. Source: docs/join.md."""
+"""``ledgerctl invite``: founds a chain with other carriers, or proposes one as a member. Source: docs/start/join.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``ledgerctl join``: accepts an invitation. Source: docs/join.md."""
+"""``ledgerctl join``: accepts an invitation. Source: docs/start/join.md."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.carrier.location import CHAIN_VARIABLE, DEFAULT_HOME, HOME_VARIABLE, home_path, is_initialised
+from ledgerd.carrier.location import CHAIN_VARIABLE, DEFAULT_HOME, HOME_VARIABLE, home_path, is_in_use, is_initialised
 from ledgerd.cli.common.options import TokenFile, read_token, set_parameters, typer_parameters
 
 if TYPE_CHECKING:
@@ -114,7 +114,7 @@ def _with_defaults(callback: Callable[..., None]) -> Callable[..., None]:
         given = {name for name, source in sources.items() if source in {"COMMANDLINE", "ENVIRONMENT"}}
         is_asked = "COMMANDLINE" in {sources["home"], sources["chain"]}
         names_its_own = bool(given & {*command.addresses, *command.files}) or given >= {"genesis", "out"}
-        if is_asked or (not names_its_own and (home or is_initialised(home_path()))):
+        if is_asked or (not names_its_own and is_in_use(home)):
             options |= command.defaults(_choose_chain(home, chain, options if command.files else {}), given)
         for parameter in context.command.params:
             if parameter.name in command.required and options[parameter.name] is None:

@@ -14,7 +14,7 @@ import msgspec
 import typer
 
 from ledger.errors import ConfigError
-from ledgerd.carrier.location import home_path, is_initialised
+from ledgerd.carrier.location import is_in_use
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
@@ -117,7 +117,7 @@ def _tokens_file(file: Path | None, home: Path | None) -> Path:
     """Return the named file, or else that of the carrier's directory."""
     if file is not None:
         return file
-    if home is None and not is_initialised(home_path()):
+    if not is_in_use(home):
         raise typer.BadParameter("required without a carrier's directory", param_hint="'--file'")
     from ledgerd.carrier.directory import Carrier
 
