@@ -1,1 +1,4 @@
-"""Invitations: how two carriers exchange public keys and agree on a genesis. Source: docs/start/join.md, "Invitations"."""
+"""Invitations: how carriers exchange public keys and agree on a genesis.
+
+Source: docs/start/join.md, "How an invitation is protected".
+"""
