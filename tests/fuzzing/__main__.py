@@ -7,10 +7,11 @@ import sys
 import time
 from pathlib import Path
 
-from tests.fuzzing import cdrs, files, peers, signed_calls, web
+from tests.fuzzing import cdrs, files, invitations, peers, signed_calls, web
 from tests.fuzzing.run import limit, run
 
-TARGETS = {target.name: target for module in (peers, web, signed_calls, cdrs, files) for target in module.TARGETS}
+MODULES = (peers, web, signed_calls, cdrs, files, invitations)
+TARGETS = {target.name: target for module in MODULES for target in module.TARGETS}
 
 
 def main() -> int:

@@ -26,6 +26,9 @@ ELSEWHERE = {
     ("docs/audit/light-client.md", "Comparing nodes"): (1, f"{VERIFY}/test_verify_light.py"),
     ("docs/audit/transparency-log.md", "Publish signed notes"): (1, f"{VERIFY}/test_verify_light.py"),
     ("docs/audit/audit-checks.md", "A second implementation"): (2, f"{VERIFY}/test_verify_reference.py"),
+    ("docs/start/two-carriers.md", "Steps"): (8, "tests/integration/carrier/test_two_carriers.py"),
+    ("docs/start/two-carriers.md", "Other commands"): (1, "tests/integration/carrier/test_two_carriers.py"),
+    ("docs/start/join.md", "Share a chain"): (2, "tests/integration/carrier/test_invite_and_join.py"),
     ("docs/start/install.md", "Development"): (2, "tests/integration/cluster/test_development_network.py"),
     ("docs/operate/upkeep.md", "Upgrade"): (1, "tests/integration/cluster/test_upgrade_and_rollback.py"),
     ("docs/operate/upkeep.md", "Return to an earlier release"): (

@@ -1,0 +1,60 @@
+"""Parsers of invitations: the code, a guest's request and the inviter's reply."""
+
+from __future__ import annotations
+
+from functools import cache
+
+from ledger.codec import decode, encode
+from ledger.crypto import PrivateKey
+from ledger.errors import BadSignature, ConfigError, EncodingError, PeerError
+from ledgerd.carrier.invitations.code import Code, parse_code
+from ledgerd.carrier.invitations.guest import check_offer
+from ledgerd.carrier.invitations.messages import Identity, Offer, Reply, Request
+from ledgerd.setup.founding import make_genesis
+from tests.fuzzing.target import Target
+
+CODE = Code("wss://alpha.example:9090", bytes(16), bytes(range(16)))
+
+
+@cache
+def identity(name: str) -> Identity:
+    keys = [PrivateKey.from_seed(f"{name}{role}".encode()).public_key for role in range(3)]
+    return Identity(name, *keys, f"wss://{name}.example:9090")
+
+
+@cache
+def request() -> Request:
+    return Request.signed(CODE.secret, identity("beta"), "accept", PrivateKey.from_seed(b"beta0"))
+
+
+@cache
+def offer() -> Offer:
+    alpha, beta = identity("alpha"), identity("beta")
+    genesis = make_genesis("alpha-beta", [alpha.as_founder(), beta.as_founder()], genesis_time_ms=0)
+    return Offer("private", bytes(16), alpha, [beta], genesis, [], [])
+
+
+def check_code(data: bytes) -> None:
+    assert parse_code(data.decode("utf-8", "surrogateescape")) == CODE
+
+
+def check_request(data: bytes) -> None:
+    received = decode(data, Request)
+    received.guest.check()
+    assert received.is_authentic() == (received == request())
+
+
+def check_reply(data: bytes) -> None:
+    received = decode(data, Reply).offer
+    if received is not None:
+        check_offer(received, identity("beta"), CODE)
+        assert (received.fingerprint == offer().fingerprint) == (received == offer())
+
+
+TARGETS = (
+    Target("invitation-code", lambda: [CODE.to_text().encode()], check_code, (ConfigError,)),
+    Target(
+        "invitation-request", lambda: [encode(request())], check_request, (EncodingError, BadSignature, ConfigError)
+    ),
+    Target("invitation-reply", lambda: [encode(Reply("open", offer()))], check_reply, (EncodingError, PeerError)),
+)

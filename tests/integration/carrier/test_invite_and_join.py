@@ -1,0 +1,1 @@
+"""``ledgerctl init``, ``invite`` and ``join`` over TLS."""
