@@ -5,13 +5,14 @@ from __future__ import annotations
 from aiohttp import web
 
 from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.invitations.server import routes as invitation_routes
 from ledgerd.carrier_service.service import SERVICE
 from ledgerd.http.errors import NotFound
 
 
-def peer_routes(carrier: Carrier) -> list[web.RouteDef]:  # noqa: ARG001
+def peer_routes(carrier: Carrier) -> list[web.RouteDef]:
     """Return further routes of the port for partners."""
-    return []
+    return invitation_routes(carrier)
 
 
 def api_routes() -> list[web.RouteDef]:

@@ -38,7 +38,7 @@ TARGET_OPTIONS: Final = ("follow", "directory", "pattern", "database", "topic", 
 
 def add_source(settings: Mapping[str, Any], source: CallSource, *, skips_old: bool) -> dict[str, Any]:
     """Return an agent's settings with a source added. skips_old: skip calls that are already in a followed file."""
-    merged = {"nodes": [LOCAL_NODE_URL], **settings}
+    merged = dict(settings)
     watch = dict(merged.get("watch", {}))
     for name, table in source.watch.items():
         begin = {"begin": "end"} if skips_old and "follow" in table else {}

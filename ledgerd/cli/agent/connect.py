@@ -14,6 +14,11 @@ from typing import Annotated, Any, Final
 
 import typer
 
+from contextlib import nullcontext
+from ledgerd.carrier.directory import Carrier
+from ledgerd.cli.common.file_owner import keep_owner
+from ledgerd.carrier.location import is_in_use
+from ledgerd.cli.common.carrier_defaults import Home
 from ledger.errors import ConfigError
 from ledgerd.agent.discovery.source import CallSource
 from ledgerd.agent.discovery.source_finder import (
@@ -29,7 +34,7 @@ from ledgerd.cli.agent.call_samples import CALLS_MAX, LOCAL_TIME_PLATFORMS, Call
 from ledgerd.cli.agent.cdr_trial import REPORT_NOTE, ConvertedCall, IncompleteCall
 from ledgerd.cli.agent.cdr_trial_report import TrialReport
 from ledgerd.cli.agent.check import trial_settings
-from ledgerd.cli.agent.config_writer import add_source, choose_password_file, find_key_files, save_config
+from ledgerd.cli.agent.config_writer import LOCAL_NODE_URL, add_source, choose_password_file, find_key_files, save_config
 from ledgerd.cli.common.output import print_line
 from ledgerd.config.options import load_agent_config, parse_address, read_toml
 
@@ -45,7 +50,9 @@ def connect(
             "radius://HOST:PORT. [default: the platform on this machine]",
         ),
     ] = "",
-    config: Annotated[Path, typer.Option(help="The agent's TOML file to write.")] = Path("agent.toml"),
+    config: Annotated[
+        Path | None, typer.Option(help="The agent's TOML file to write. [default: agent.toml, in the carrier's directory]")
+    ] = None,
     source: Annotated[str, typer.Option(help="Platform that wrote the CDRs. [default: recognised]")] = "",
     region: Annotated[str, typer.Option(help="Country of national phone numbers, such as GB.")] = "",
     timezone: Annotated[str, typer.Option(help="Time zone of times without one. [default: this machine's]")] = "",
@@ -58,6 +65,7 @@ def connect(
     kafka_config: Annotated[Path | None, typer.Option(help="client.properties of the topic's cluster.")] = None,
     wait: Annotated[int, typer.Option(min=1, help="Seconds to wait for calls at a port.")] = WAIT_S,
     yes: Annotated[bool, typer.Option("--yes", help="Replace the file without asking.")] = False,
+    home: Home = None,
 ) -> None:
     """Find a platform's calls, show the first ten as records, and write the agent's configuration.
 
@@ -65,6 +73,8 @@ def connect(
 
     Nothing is sent, and nothing is changed at the platform.
     """
+    is_service = config is None and keys is None and is_in_use(home)
+    config = config or (Carrier.open(home).agent_config if is_service else Path("agent.toml"))
     zone = timezone or local_timezone()
     parse_zone(zone, "--timezone")
     found = _apply_options(find_call_source(place or _find_platform_config(), zone), source, senders)
@@ -87,14 +97,22 @@ def connect(
     print_line("\n".join(["", *(f"- {text}" for text in remarks or ["nothing is missing for billing"])]))
     found, password_file = choose_password_file(sample.source, config.parent)
     settings = add_source(settings, found, skips_old=is_old)
-    settings |= find_key_files(keys, config, settings)
+    if not is_service:
+        settings = {"nodes": [LOCAL_NODE_URL], **settings, **find_key_files(keys, config, settings)}
     if config.exists() and not yes:
         if not sys.stdin.isatty():
             raise ConfigError("the file is there already", where=str(config), expected="--yes to replace it")
         typer.confirm(f"\nReplace {config}? Its settings are kept, its comments are not", abort=True, err=True)
-    save_config(config, settings, password_file, found.password)
+    with keep_owner(config.parent) if is_service else nullcontext():
+        save_config(config, settings, password_file, found.password)
+    _print_next_step(config, settings, is_service=is_service)
+
+
+def _print_next_step(config: Path, settings: Mapping[str, Any], *, is_service: bool) -> None:
     print_line(f"\nwrote {config}")
-    if "submit_key" in settings:
+    if is_service:
+        print_line("ledgerd serve applies it without a restart. To see the trunks of these calls: ledgerctl trunks list")
+    elif "submit_key" in settings:
         print_line(f"To start the agent: ledger-agent run --config {config}")
     else:
         print_line("The agent needs the keys of a chain. To try it, start one in this folder with: ledgerd --dev")

@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from ledgerd.carrier.location import is_in_use
+from ledgerd.cli.common.carrier_defaults import Home
 from ledger.errors import ConfigError, LedgerError
 from ledgerd.cli.common.ca_file import set_trusted_ca
 from ledgerd.cli.common.config_options import ConfigFile, add_config_options
@@ -60,10 +62,13 @@ def feed(
         Path | None, typer.Option(help="With --url: file with one of the agent's ingest tokens.")
     ] = None,
     spool: Annotated[str | None, typer.Option(help="Without --url: the spool of a stopped agent.")] = None,
+    home: Home = None,
 ) -> None:
     """Send the CDRs on standard input to an agent.
 
     Example: ledger-agent feed asterisk --url http://127.0.0.1:8090 --token-file token < Master.csv
+
+    Without --url, --spool and --config they go to the service of the carrier's directory, if there is one.
 
     The exit status is 0 if all are on the agent's disk; otherwise it says how many are not.
     """
@@ -75,6 +80,12 @@ def feed(
 
     if url and spool:
         raise ConfigError("two places for the CDRs", where="--url", expected="either --url or --spool")
+    if not (url or spool or config or "LEDGER_AGENT_SPOOL" in os.environ) and is_in_use(home):
+        from ledgerd.carrier.directory import Carrier
+
+        carrier = Carrier.open(home)
+        url, token_file = carrier.agent_url, token_file or carrier.admin_token
+        config = carrier.agent_config if carrier.agent_config.exists() else None
     if not url:
         warn_unused_options("a spool takes records without a token, --url with one", {"--token-file": token_file})
     options = load_agent_config({"spool": spool}, os.environ, config)
