@@ -34,6 +34,7 @@ class LedgerctlCommands(Program):
             "init": ("carrier.init:init", "Create your carrier's keys, tokens and configuration."),
             "invite": ("carrier.invite:invite", "Invite a partner to a chain with you."),
             "join": ("carrier.join:join", "Accept an invitation."),
+            "trunks": ("ctl.trunks:trunks_app", "Show and assign the trunks of your partners."),
         },
         "Nodes and blocks": {
             "status": ("ctl.show:status", "Show whether nodes are in step with each other."),

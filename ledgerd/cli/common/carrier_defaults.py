@@ -3,7 +3,7 @@
 The directory is used unless the command line or the environment names a node or settlement files, as scripts written
 for a node of its own do. Its token is only ever sent to its own service.
 
-Source: docs/start/two-carriers.md, "Other commands".
+Source: docs/two-carriers.md, "Other commands".
 """
 
 from __future__ import annotations

@@ -27,6 +27,10 @@ def cdr(name, source, target, **fields):
     return kamailio_cdr(name, ADDRESSES[source], ADDRESSES[target], **fields)
 
 
+def call_id_of(document):
+    return json.loads(document).get("call_id") if document.startswith(b"{") else "report"
+
+
 class Installation:
     """Alpha's router, with lists for the chains' spools."""
 
@@ -65,13 +69,13 @@ class Installation:
         self.apply()
 
     async def post(self, *cdrs, platform="kamailio"):
-        found = [FoundDocument(json.dumps(each).encode()) for each in cdrs]
+        found = [FoundDocument((each if isinstance(each, str) else json.dumps(each)).encode()) for each in cdrs]
         assert not any(await self.router.intake.keep(self.router.adapters.by_name[platform], found))
 
     async def settle(self):
         while await self.router.step():
             pass
-        return {chain: [json.loads(each).get("call_id") for each in spool] for chain, spool in self.spools.items()}
+        return {chain: [call_id_of(each) for each in spool] for chain, spool in self.spools.items()}
 
     def counts(self):
         return {state: count for state, count in self.router.held.counts().items() if count}
@@ -186,9 +190,9 @@ async def test_a_shared_chain_gets_a_transit_call_again_only_for_its_onward_reco
 
 
 async def test_a_report_follows_its_call_to_a_partner_that_a_field_identifies(tmp_path):
-    report = {"call_id": "one", "reports": [REPORT]}
+    report = "VQSessionReport: CallTerm\r\nCallID: one\r\nLocalMetrics:\r\nQualityEst:RCQ=89 MOSCQ=4.1\r\n"
     async with Installation(tmp_path, times=JoinTimeouts(wait_ms={"kamailio": 60_000})) as alpha:
-        await alpha.post(report, platform="vq")
+        await alpha.post(report, platform="vq-report")
         await alpha.post(cdr("one", "", "", egress_trunk="beta-1"))
         await alpha.settle()
         assert alpha.counts() == {}
@@ -197,8 +201,7 @@ async def test_a_report_follows_its_call_to_a_partner_that_a_field_identifies(tm
         assert alpha.counts() == {"unassigned": 1}
         alpha.tables["beta"] = {"egress_trunk": "beta-*"}
         alpha.connect("beta")
-        await alpha.settle()
-        assert len(alpha.spools["beta"]) == 2
+        assert await alpha.settle() == {"beta": ["one", "report"]}
         assert alpha.router.backlog == 0
 
 
