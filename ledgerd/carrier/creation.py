@@ -1,6 +1,6 @@
 """Creates a carrier's directory with its keys, TLS certificate, tokens and settings.
 
-Source: docs/two-carriers.md, "The carrier's directory".
+Source: docs/start/two-carriers.md, "The carrier's directory".
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@
     invitations/          invitations that were sent or received and are not complete
     chains/NAME/          see Chain
 
-Source: docs/two-carriers.md, "The carrier's directory".
+Source: docs/start/two-carriers.md, "The carrier's directory".
 """
 
 from __future__ import annotations

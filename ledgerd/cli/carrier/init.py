@@ -1,4 +1,4 @@
-"""``ledgerctl init``: creates a carrier's directory. Source: docs/two-carriers.md."""
+"""``ledgerctl init``: creates a carrier's directory. Source: docs/start/two-carriers.md."""
 
 from __future__ import annotations
 

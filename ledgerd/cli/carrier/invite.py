@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -96,6 +97,9 @@ def _check_partners(carrier: Carrier, partners: list[str], shared: str) -> None:
         pairing.check_member_name(name, where="PARTNERS")
     if len({carrier.name, *partners}) != len(partners) + 1:
         raise ConfigError("each partner must be named once, and not by your own name", where="PARTNERS")
+    if shared and not re.fullmatch(r"[a-z0-9][a-z0-9._-]{0,63}", shared):
+        expected = "up to 64 lower-case letters, digits, dots, underscores and hyphens"
+        raise ConfigError("invalid chain name", where="--shared", expected=expected, actual=shared)
     if len(partners) > 1 and not shared:
         hint = "Invite each partner separately, or found a chain that all of them can read with --shared NAME"
         raise ConfigError("a private chain has exactly one partner", where="PARTNERS", hint=hint)

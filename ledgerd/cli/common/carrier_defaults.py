@@ -3,7 +3,7 @@
 The directory is used unless the command line or the environment names a node or settlement files, as scripts written
 for a node of its own do. Its token is only ever sent to its own service.
 
-Source: docs/two-carriers.md, "Other commands".
+Source: docs/start/two-carriers.md, "Other commands".
 """
 
 from __future__ import annotations
@@ -118,7 +118,11 @@ def _with_defaults(callback: Callable[..., None]) -> Callable[..., None]:
             options |= command.defaults(_choose_chain(home, chain, options if command.files else {}), given)
         for parameter in context.command.params:
             if parameter.name in command.required and options[parameter.name] is None:
-                label = parameter.opts[0] if parameter.param_type_name == "option" else parameter.human_readable_name
+                label = (
+                    parameter.opts[0]
+                    if parameter.param_type_name == "option"
+                    else (parameter.metavar or parameter.opts[0])
+                )
                 context.fail(f"Missing {parameter.param_type_name} '{label}'.")
         token_file = "" if "token_file" in command.parameters else options.pop("token_file")
         with use_default_tokens(_tokens_for(_urls_in(options, command.addresses), home, token_file)):

@@ -1,0 +1,55 @@
+"""What ``init``, ``invite`` and ``join`` do and refuse before any connection is made."""
+
+import pytest
+from typer.testing import CliRunner
+
+from ledgerd.carrier.directory import Carrier
+from ledgerd.cli.ledgerctl import app
+from tests.carrier_kit import two_carriers
+
+
+def run(command, home):
+    return CliRunner().invoke(app, [*command.split(), "--home", str(home)])
+
+
+@pytest.mark.parametrize(
+    ("options", "endpoint", "listen"),
+    [
+        ("--endpoint ledger.alpha.example", "wss://ledger.alpha.example:9090", "0.0.0.0:9090"),
+        ("--endpoint [2001:db8::1]:443", "wss://[2001:db8::1]:443", "[::]:443"),
+        ("--endpoint 192.0.2.1:443 --listen 10.0.0.1:9090", "wss://192.0.2.1:443", "10.0.0.1:9090"),
+        ("", "", "127.0.0.1:9090"),
+    ],
+)
+def test_init_listens_where_partners_dial_and_names_the_offline_file(tmp_path, options, endpoint, listen):
+    printed = run(f"init alpha {options}", tmp_path).output
+    carrier = Carrier.open(tmp_path)
+    assert (carrier.settings.endpoint, carrier.settings.listen) == (endpoint, listen)
+    assert f"offline once your first agreement is signed: {carrier.govern_key}" in printed
+    assert carrier.read_admin_token() not in printed
+
+
+@pytest.mark.parametrize("options", ["Alpha", "alpha --endpoint https://alpha", "alpha --api 8080"])
+def test_init_with_an_invalid_value_creates_nothing(tmp_path, options):
+    assert run(f"init {options}", tmp_path / "home").exit_code == 1
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("command", "error"),
+    [
+        ("invite alpha", "not by your own name"),
+        ("invite Gamma", "invalid carrier name"),
+        ("invite gamma delta", "exactly one partner"),
+        ("invite gamma --shared beta", "a private chain cannot be opened"),
+        ("invite gamma --shared ../x", "invalid chain name"),
+        ("invite gamma --trunk 203.0.113", "invalid trunk"),
+        ("invite gamma --weight 5", "same weight"),
+        ("invite gamma --cancel", "no open invitation"),
+        ("join ledgerd1abc", "incomplete or mistyped"),
+    ],
+)
+def test_a_mistake_is_refused_before_an_invitation_exists(tmp_path, command, error):
+    alpha = two_carriers(tmp_path)[0].carrier
+    assert error in str(run(command, alpha.path).exception)
+    assert list(alpha.invitations_path.iterdir()) == []
