@@ -5,8 +5,10 @@
 
 #define PY_SSIZE_T_CLEAN
 #include <Python.h>
+#include <errno.h>
 #include <openssl/evp.h>
 #include <string.h>
+#include <unistd.h>
 
 #define KEY 32
 #define NONCE 12
@@ -266,9 +268,57 @@ end:
     return lines;
 }
 
+/* -- files: see ledgerd.vault.scattered_reads -------------------------------------------------------------------- */
+
+static PyObject *read_each(PyObject *module, PyObject *arguments) {
+    int handle, failure = 0;
+    Py_ssize_t size;
+    PyObject *numbers;
+    if (!PyArg_ParseTuple(arguments, "inO!", &handle, &size, &PyList_Type, &numbers)) return NULL;
+    if (size < 1) return PyErr_Format(PyExc_ValueError, "size must be positive");
+    Py_ssize_t count = PyList_GET_SIZE(numbers);
+    struct Read {
+        long long number;
+        char *into;
+        ssize_t size;
+    } *reads = PyMem_New(struct Read, count ? count : 1);
+    PyObject *blocks = reads ? PyList_New(count) : PyErr_NoMemory();
+    for (Py_ssize_t i = 0; blocks && i < count; i++) {
+        long long number = PyLong_AsLongLong(PyList_GET_ITEM(numbers, i));
+        if (!PyErr_Occurred() && (number < 0 || number >= LLONG_MAX / size))
+            PyErr_SetString(PyExc_ValueError, "block number out of range");
+        PyObject *block = PyErr_Occurred() ? NULL : PyBytes_FromStringAndSize(NULL, size);
+        if (!block) {
+            Py_CLEAR(blocks);
+            break;
+        }
+        PyList_SET_ITEM(blocks, i, block);
+        reads[i] = (struct Read){number, PyBytes_AS_STRING(block), 0};
+    }
+    if (!blocks) goto end;
+    Py_BEGIN_ALLOW_THREADS
+    for (Py_ssize_t i = 0; !failure && i < count; i++) {
+        do reads[i].size = pread(handle, reads[i].into, size, reads[i].number * size);
+        while (reads[i].size < 0 && errno == EINTR);
+        if (reads[i].size < 0) failure = errno;
+    }
+    Py_END_ALLOW_THREADS
+    if (failure) {
+        errno = failure;
+        PyErr_SetFromErrno(PyExc_OSError);
+        Py_CLEAR(blocks);
+    }
+    for (Py_ssize_t i = 0; blocks && i < count; i++)
+        if (reads[i].size != size) PyList_SetItem(blocks, i, PyBytes_FromStringAndSize("", 0));
+end:
+    PyMem_Free(reads);
+    return blocks;
+}
+
 /* -- the module -------------------------------------------------------------------------------------------------- */
 
 static PyMethodDef methods[] = {
+    {"read_each", read_each, METH_VARARGS, NULL},
     {"seal_rows", seal_rows, METH_VARARGS, NULL},
     {"wrap_keys", wrap_keys, METH_VARARGS, NULL},
     {NULL, NULL, 0, NULL},

@@ -24,16 +24,18 @@ IS_HELD_SQL: Final = """(EXISTS (SELECT 1 FROM hold_target AS t WHERE
 """An SQL condition: whether the record ``r`` is under a hold. ``fill_held_key_names`` must be called first."""
 
 
-def fill_held_key_names(files: VaultFiles) -> None:
+def fill_held_key_names(files: VaultFiles, *, is_exact: bool = True) -> None:
     """Fill the table ``held_name`` with the names of the encryption keys of all callers and callees under a hold.
 
     Records contain these names instead of phone numbers. Needs the vault's lock.
+
+    is_exact: as in ``VaultFiles.key_names_of``.
     """
     db = files.db
     db.execute("CREATE TEMP TABLE IF NOT EXISTS held_name (name BLOB, period TEXT, hold INTEGER)")
     db.execute("DELETE FROM held_name")
     for hold, subject in db.execute("SELECT hold, what FROM hold_target WHERE kind = 'subject'").fetchall():
-        names = [(name, period, hold) for period, name in files.key_names_of(subject, is_exact=True)]
+        names = [(name, period, hold) for period, name in files.key_names_of(subject, is_exact=is_exact)]
         db.executemany("INSERT INTO held_name VALUES (?, ?, ?)", names)
 
 

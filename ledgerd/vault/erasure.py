@@ -86,10 +86,13 @@ class VaultEraser:
         """Return this vault's 16-byte keyed hash of a caller or callee, as normalized by ``ledgerd.cdr.numbers``."""
         return self._files.names.party_hash(party.encode("utf-8", "surrogateescape"))
 
-    def has_data_of(self, party: str) -> bool:
-        """Return whether the vault has any data about a caller or callee."""
+    def has_data_of(self, party: str, *, is_exact: bool = True) -> bool:
+        """Return whether the vault has any data about a caller or callee.
+
+        is_exact: read the whole key files instead of their indexes, as erasures do.
+        """
         with self._files.lock, self._files.converted_errors():
-            return bool(self._files.key_names_of(self.party_hash(party), is_exact=True))
+            return bool(self._files.key_names_of(self.party_hash(party), is_exact=is_exact))
 
     # -- erasing -----------------------------------------------------------------------------------------------------
 
@@ -130,7 +133,8 @@ class VaultEraser:
     def finish_interrupted(self) -> None:
         """Finish erasures that a crash interrupted. Raises StoreError."""
         with self._files.lock, self._files.converted_errors():
-            self._complete_erasures()
+            if self._has_unfinished_erasures():
+                self._complete_erasures()
 
     def logged_erasures(self) -> list[LoggedErasure]:
         """Return all erasures in the log, the oldest first."""
@@ -176,7 +180,7 @@ class VaultEraser:
             periods = [
                 period for period in months_with_keys(self._files.directory) if retention.has_expired(period, now_ms)
             ]
-            return [period for period in periods if len(self._files.key_file(period))]
+            return [period for period in periods if self._has_keys(period)]
 
     def apply_retention(self, now_ms: int) -> list[LoggedErasure]:
         """Erase the months that are past their retention period, except for held records; return what was done."""
@@ -192,6 +196,22 @@ class VaultEraser:
             ]
 
     # -- inside ------------------------------------------------------------------------------------------------------
+
+    def _has_keys(self, period: str) -> bool:
+        with self._files.key_file_to_read(period) as file:
+            return file.has_keys()
+
+    def _has_unfinished_erasures(self) -> bool:
+        """Return whether ``_complete_erasures`` may have work to do, without reading whole key files as it does."""
+        db = self._files.db
+        if db.execute("SELECT 1 FROM shredding WHERE state = 'asked'").fetchone():
+            return True
+        if not db.execute("SELECT 1 FROM kept_back").fetchone():
+            return False
+        fill_held_key_names(self._files, is_exact=False)
+        query = f"""SELECT 1 FROM kept_back AS k LEFT JOIN record AS r ON r.number = k.number
+            WHERE NOT {HAS_PRIVATE_DATA_SQL} OR NOT {IS_HELD_SQL}"""  # noqa: S608 - names only
+        return db.execute(query).fetchone() is not None
 
     def _log_erasure(
         self, kind: str, month: str, reason: str, now_ms: int, rule: str = REQUEST, *, subject: bytes | None = None
@@ -367,25 +387,37 @@ class VaultEraser:
         while rows := self._files.db.execute(query, (after,)).fetchall():
             after = rows[-1][0]
             own = [
-                file.key_name_of(key)
+                key
                 for *row, caller, callee in rows
                 if (record := StoredRecord(*row)).has_own_keys
                 for key, is_meant in zip(self._separate_key_names(record), (caller, callee), strict=True)
                 if is_meant
             ]
-            file.erase({name for name in own if name is not None})
+            file.erase(set(file.scan_key_names(own)))
             with self._files.transaction() as db:
                 values = [
                     {"caller": caller, "callee": callee, "mark": mark, "record": row[0]}
                     for *row, caller, callee in rows
                 ]
                 db.executemany(_ERASE, values)
+                if kind == "period":
+                    _repack(db, [(row[0],) for row in rows])
                 delete_call_ids(db, [row[0] for row in rows])
                 db.executemany(
                     "DELETE FROM kept_back WHERE shredding = ? AND number = ?", [(number, row[0]) for row in rows]
                 )
                 db.execute("UPDATE shredding SET records = records + ? WHERE number = ?", (len(rows), number))
                 save_erased_record_counts(db, number, time_ms, Counter(row[2] for row in rows))
+
+
+def _repack(db: sqlite3.Connection, numbers: list[tuple[int]]) -> None:
+    """Delete and reinsert erased records, so that new records can use their space.
+
+    SQLite frees no page when rows shrink, and new records are only ever appended.
+    """
+    rows = [db.execute("SELECT * FROM record WHERE number = ?", number).fetchone() for number in numbers]
+    db.executemany("DELETE FROM record WHERE number = ?", numbers)
+    db.executemany(f"INSERT INTO record VALUES ({', '.join('?' * len(rows[0]))})", rows)  # noqa: S608 - placeholders only
 
 
 def check_reason(text: str) -> None:

@@ -61,11 +61,14 @@ class ErasureCheck:
             AND r.number <= (SELECT coalesce(max(up_to), 0) FROM shredding WHERE what = ? AND state = 'done')
             AND r.number NOT IN (SELECT number FROM kept_back)"""  # noqa: S608 - names only
         (records,) = db.execute(query, (period,)).fetchone()
-        names = self._files.key_file(period).names()
-        for side in SIDES:
-            query = f"SELECT {side} FROM record WHERE number IN (SELECT number FROM chosen)"  # noqa: S608 - names only
-            names.difference_update(name for (name,) in db.execute(query))
-        return MonthRemains(period, records, len(names))
+        # A temporary table, because a month may have more keys than fit into memory.
+        db.execute("CREATE TEMP TABLE IF NOT EXISTS key_name (name BLOB)")
+        with self._files.transaction():
+            db.execute("DELETE FROM key_name")
+            db.executemany("INSERT INTO key_name VALUES (?)", zip(self._files.key_file(period).names()))
+        used = [f"EXCEPT SELECT {side} FROM record WHERE number IN (SELECT number FROM chosen)" for side in SIDES]  # noqa: S608 - names only
+        (keys,) = db.execute(f"SELECT COUNT(*) FROM (SELECT name FROM key_name {' '.join(used)})").fetchone()  # noqa: S608 - names only
+        return MonthRemains(period, records, keys)
 
     def count_erased_keys_in(self, folder: Path) -> dict[Path, int]:
         """Return how many keys that this vault has erased are still in each key file of the backups in ``folder``.

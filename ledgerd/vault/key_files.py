@@ -5,7 +5,8 @@ keys, the file is rewritten without them and replaced, so that no copy remains. 
 derived from the member's secret, so the file alone is useless.
 
 A record does not contain its subjects, but the names of their keys. Such a name identifies a line of this file, and
-only that line has the subject, as a keyed hash.
+only that line has the subject, as a keyed hash. A ``HashIndex`` finds the line of a subject; its entry there is erased
+before the line. Erasures and holds do not rely on the index: they search the file itself.
 
 Records under a dispute hold have separate keys, one for each record and party, in the file named ``held``.
 
@@ -15,15 +16,16 @@ Source: docs/privacy.md, "The vault".
 from __future__ import annotations
 
 import errno
-import mmap
 import os
 import re
 import secrets
-from binascii import hexlify
-from collections.abc import Callable, Iterable, Iterator
+from binascii import hexlify, unhexlify
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import closing
 from datetime import UTC, date, datetime, timedelta
 from functools import lru_cache
 from hashlib import sha256
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -34,11 +36,13 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from ledger.errors import ConfigError, StoreDamaged, StoreError, StoreFull
 from ledger.storage.durable_files import replace_file, sync_directory
+from ledgerd.vault.hash_index import HashIndex, Notify
+from ledgerd.vault.index_runs import MARK_BYTES
 from ledgerd.vault.key_lines import (
+    CHUNK_LINES,
     DATA_KEY_BYTES,
     ERASED_LINE,
     ERASED_SUBJECT,
-    HEAD,
     LINE_BYTES,
     NONCE_BYTES,
     NONCE_PREFIX_BYTES,
@@ -49,16 +53,18 @@ from ledgerd.vault.key_lines import (
     chunks_in,
     lines_with_keys,
     make_key_name,
+    make_keys,
     offset_from_name,
     wrap_keys,
 )
-from ledgerd.vault.key_offset_table import KeyOffsetTable
-from ledgerd.vault.key_offsets import SUBJECTS_MIN, read_offsets, write_offsets
+from ledgerd.vault.scattered_reads import read_each
 
 KEY_FILES_OPEN_MAX: Final = 4
 """Maximum number of open key files. New records are of this month or the last; files of other months are only read."""
 KEYS_CACHED_MAX: Final = 16_384
 """Number of decrypted keys after which the older half of a file's cache is dropped. Each takes 170 bytes."""
+SEARCHED_SUBJECTS_MAX: Final = 4
+"""For more subjects, comparing each line of a key file is faster than searching its text for each subject."""
 HELD_FILE: Final = "held"
 """Name of the key file for records under a hold, in place of a month."""
 DAY_MS: Final = 86_400_000
@@ -75,7 +81,7 @@ def derive_key(secret: bytes, purpose: str) -> bytes:
 class KeyFile:
     """Reads, creates and erases the data keys of one month, ``2026-11``, or of the records under a hold."""
 
-    def __init__(self, directory: Path, period: str, secret: bytes) -> None:
+    def __init__(self, directory: Path, period: str, secret: bytes, notify: Notify = lambda _: None) -> None:
         """Prepare access to the key file in ``directory``; it is read when a key is needed."""
         self.path = key_file_path(directory, period)
         self._bound = period.encode() + b"/"
@@ -83,40 +89,59 @@ class KeyFile:
         self._cipher = AESGCM(self._wrapping)
         self._ready: dict[bytes, bytes] = {}
         self._ready_before: dict[bytes, bytes] = {}
-        self._read_table: KeyOffsetTable | None = None
-        self._size = 0
+        self._lines = _KeyLines(self.path)
+        self._index = HashIndex(directory, period, self._lines, notify)
 
-    @property
-    def _table(self) -> KeyOffsetTable:
-        if self._read_table is None:
-            self._read_subjects()
-        assert self._read_table is not None
-        return self._read_table
+    def close(self) -> None:
+        """Save the index, and release its memory."""
+        self._index.close()
 
     def __len__(self) -> int:
-        """Return the number of keys in the file. Raises StoreDamaged for an invalid line, StoreError."""
-        return self._table.keys
+        """Count the keys in the file. Raises StoreDamaged for an invalid line, StoreError."""
+        return sum(len(chunk.subjects) - chunk.subjects.count(ERASED_SUBJECT) for chunk in _chunks(self.path))
+
+    def has_keys(self) -> bool:
+        """Return whether the file has any key that is not erased. Raises as ``len`` does."""
+        return next(self.names(), None) is not None
 
     def key_of(self, name: bytes) -> bytes | None:
         """Return the data key with this name, None if it was erased.
 
         Raises StoreDamaged if the file is missing or the key cannot be decrypted.
         """
-        (line,) = self._lines_at([offset_from_name(name)])
-        return self._unwrap_key(line)[:DATA_KEY_BYTES] if line is not None and _has_name(name, line) else None
+        (line,) = _lines_at(self.path, [offset_from_name(name)])
+        return self._unwrap_key(line) if line and _has_name(name, line) else None
 
-    def key_name_of(self, subject: bytes, *, is_exact: bool = False) -> bytes | None:
+    def key_name_of(self, subject: bytes) -> bytes | None:
         """Return the name of the key of a caller or callee, as records store it; None without a key. Raises StoreError.
 
-        subject: the keyed hash of the caller or callee. is_exact: search the key file itself, and ignore its index.
+        subject: the keyed hash of the caller or callee.
         """
-        offset = self._find(subject, is_exact=is_exact)
-        if offset is None:
-            return None
-        (line,) = self._lines_at([offset])
-        if line is None or line[SUBJECT_SLICE] != hexlify(subject):
-            return None
-        return make_key_name(offset, _nonce_prefix_in(line))
+        return self.key_names_of([subject]).get(subject)
+
+    def key_names_of(self, subjects: Collection[bytes]) -> dict[bytes, bytes]:
+        """Return the key name of each subject that has a key, by the index. Raises StoreDamaged, StoreError."""
+        return {subject: name for subject, name, _ in self._find_lines(subjects)}
+
+    def scan_key_names(self, subjects: Collection[bytes]) -> list[bytes]:
+        """Return the names of all keys of these subjects, by reading the whole file. Raises StoreError.
+
+        Damaged lines of other subjects are ignored, because they must not prevent an erasure.
+        """
+        wanted, names, offset = {hexlify(subject) for subject in subjects}, [], 0
+        try:
+            with self.path.open("rb") as file:
+                while wanted and (data := file.read(CHUNK_LINES * LINE_BYTES)):
+                    if len(wanted) > SEARCHED_SUBJECTS_MAX or any(subject in data for subject in wanted):
+                        starts = range(0, len(data) - LINE_BYTES + 1, LINE_BYTES)
+                        lines = ((offset + at, data[at : at + LINE_BYTES]) for at in starts)
+                        names += [_name_of(at, line) for at, line in lines if line[SUBJECT_SLICE] in wanted]
+                    offset += len(data)
+        except FileNotFoundError:
+            return []
+        except OSError as error:
+            raise _file_error(self.path, error) from None
+        return names
 
     def ensure_keys(self, subjects: set[bytes]) -> dict[bytes, bytes]:
         """Return the key of each caller or callee, followed by the key's name, and create missing keys.
@@ -126,82 +151,48 @@ class KeyFile:
         If a crash interrupts this, the file may end with an incomplete line. Nothing was encrypted with the key in that
         line yet, so the next new key overwrites the line.
         """
-        # ``_add_to_cache`` may replace both dictionaries in between.
-        ready, before = self._ready, self._ready_before
-        keys = {subject: ready[subject] for subject in subjects if subject in ready}
-        for subject in (subjects - keys.keys()) & before.keys():
-            keys[subject] = self._add_to_cache(subject, before[subject])
-        new, stored = [], []
-        others = list(subjects - keys.keys())
-        for subject, offset in zip(others, self._table.find_each(others), strict=True):
-            if offset is None:
-                new.append(subject)
-            else:
-                stored.append((offset, subject))
-        if stored:
-            keys |= self._load_keys(sorted(stored))
-        if new:
-            keys |= self._create_keys(new)
-        return keys
+        keys = {subject: self._ready[subject] for subject in self._ready.keys() & subjects}
+        uncached = subjects - keys.keys()
+        others = {subject: self._ready_before[subject] for subject in self._ready_before.keys() & uncached}
+        lines = self._find_lines(uncached - others.keys())
+        others |= {subject: self._unwrap_key(line) + name for subject, name, line in lines}
+        if new := list(uncached - others.keys()):
+            others |= self._create_keys(new)
+        if len(self._ready) + len(others) > KEYS_CACHED_MAX:
+            # The keys of parties who call again move to the new dictionary; others are read again when needed.
+            self._ready_before, self._ready = self._ready, {}
+        self._ready |= others
+        return keys | others
 
     def _create_keys(self, subjects: list[bytes]) -> dict[bytes, bytes]:
         """Create keys for subjects without one, and write them to disk."""
+        self._index.prepare_to_add()
         # Get all random bytes at once: a system call for each key would take longer than the encryption.
-        chance = secrets.token_bytes(len(subjects) * DATA_KEY_BYTES)
+        raws = secrets.token_bytes(len(subjects) * DATA_KEY_BYTES)
         nonces = secrets.token_bytes(len(subjects) * NONCE_BYTES)
-        begin = self._size
-        self._append(wrap_keys(self._wrapping, self._bound, subjects, chance, nonces))
-        self._table.add(subjects, begin, LINE_BYTES)
-        self._size += LINE_BYTES * len(subjects)
-        made = {
-            subject: chance[number * DATA_KEY_BYTES : (number + 1) * DATA_KEY_BYTES]
-            + make_key_name(begin + number * LINE_BYTES, nonces[number * NONCE_BYTES :][:NONCE_PREFIX_BYTES])
-            for number, subject in enumerate(subjects)
-        }
-        if len(self._ready) + len(made) > KEYS_CACHED_MAX:
-            self._ready_before, self._ready = self._ready, {}
-        self._ready |= made
-        return made
+        offset = self._index.last * LINE_BYTES
+        self._append(wrap_keys(self._wrapping, self._bound, subjects, raws, nonces), offset)
+        self._index.add(subjects, self._index.last + len(subjects))
+        return dict(zip(subjects, make_keys(raws, nonces, offset), strict=True))
 
-    def save_offsets(self) -> None:
-        """Save the offsets of all keys to disk, so that later lookups need not read the whole file."""
-        table = self._read_table
-        if table is not None and table.keys >= SUBJECTS_MIN and read_offsets(self.path) is None:
-            write_offsets(self.path, table.places())
-
-    def key_name_finder(self) -> Callable[[bytes], bytes | None]:
-        """Return a function like ``key_name_of`` that is faster for many subjects. Raises StoreDamaged, StoreError."""
-        if not len(self):
-            return lambda _subject: None
-        table = self._table
-        with self.path.open("rb") as file:
-            data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
-
-        def find(subject: bytes) -> bytes | None:
-            offset = table.find(subject)
-            return (
-                None if offset is None else make_key_name(offset, _nonce_prefix_in(data[offset : offset + LINE_BYTES]))
-            )
-
-        return find
-
-    def names(self) -> set[bytes]:
-        """Return the names of all keys that are not erased. Raises StoreError."""
-        return {
-            make_key_name(chunk.offset + at * LINE_BYTES, _nonce_prefix_in(line))
-            for chunk in _chunks(self.path)
-            for at, (subject, line) in enumerate(zip(chunk.subjects, chunk.lines, strict=True))
-            if subject != ERASED_SUBJECT
-        }
+    def names(self) -> Iterator[bytes]:
+        """Yield the names of all keys that are not erased. Raises StoreDamaged, StoreError."""
+        for chunk in _chunks(self.path):
+            for at, (subject, line) in enumerate(zip(chunk.subjects, chunk.lines, strict=True)):
+                if subject != ERASED_SUBJECT:
+                    yield _name_of(chunk.offset + at * LINE_BYTES, line)
 
     def count_erased_keys_in_copy(self, copy: Path) -> int:
         """Count the keys that were erased from this file, but are still in a copy of it. Raises StoreError."""
+        count = 0
         try:
-            # Hashes need less memory than the lines, of which a month may have a million.
-            there = {hash(line) for line in lines_with_keys(copy)}
-            return len(there.difference(hash(line) for chunk in _chunks(self.path) for line in chunk.lines))
+            with closing(lines_with_keys(copy)) as lines:
+                while some := set(islice(lines, CHUNK_LINES)):
+                    subjects = {unhexlify(line[SUBJECT_SLICE]) for line in some}
+                    count += len(some.difference(line for _, _, line in self._find_lines(subjects)))
         except OSError as error:
             raise _file_error(copy, error) from None
+        return count
 
     def erase(self, names: set[bytes]) -> int:
         """Erase the keys with these names, durably; return how many existed."""
@@ -210,31 +201,31 @@ class KeyFile:
         offsets = [offset_from_name(name) for name in names]
         gone = {
             offset
-            for name, offset, line in zip(names, offsets, self._lines_at(offsets), strict=True)
-            if line is not None and _has_name(name, line)
+            for name, offset, line in zip(names, offsets, _lines_at(self.path, offsets), strict=True)
+            if line and _has_name(name, line)
         }
         if gone:
+            # A crash after this leaves keys that are not in the index. The erasure finds them by name when it resumes.
+            self._index.erase([offset // LINE_BYTES + 1 for offset in gone])
             self._replace(self._contents_without(gone))
         return len(gone)
 
-    def erase_all(self) -> int:
-        """Erase all keys of the file, durably; return how many there were.
+    def erase_all(self) -> None:
+        """Erase all keys of the file and its index, durably.
 
         The empty file stays, because a missing key file is reported as damage.
         """
-        count = len(self)
-        if count or not self.path.exists():
-            self._replace([])
-        return count
+        self._index.delete()
+        self._replace([])
 
-    def _append(self, data: bytes) -> None:
+    def _append(self, data: bytes, offset: int) -> None:
         is_new = not self.path.exists()
         try:
             handle = os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600)
             try:
-                # Remove an incomplete line after ``self._size``, which a crash during a write may have left.
-                os.ftruncate(handle, self._size)
-                if os.pwrite(handle, data, self._size) != len(data):
+                # Remove an incomplete line after ``offset``, which a crash during a write may have left.
+                os.ftruncate(handle, offset)
+                if os.pwrite(handle, data, offset) != len(data):
                     raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
                 os.fsync(handle)
             finally:
@@ -254,101 +245,71 @@ class KeyFile:
             yield bytes(data)
 
     def _replace(self, parts: Iterable[bytes]) -> None:
-        replace_key_file(self.path, parts)
         self._ready.clear()
         self._ready_before.clear()
-        self._read_table = None
+        replace_key_file(self.path, parts)
 
-    def _add_to_cache(self, subject: bytes, key: bytes) -> bytes:
-        """Cache a key, and return it."""
-        if len(self._ready) >= KEYS_CACHED_MAX:
-            # The keys of parties who call again are moved to the new dictionary; others are read again when needed.
-            self._ready_before, self._ready = self._ready, {}
-        self._ready[subject] = key
-        return key
-
-    def _find(self, subject: bytes, *, is_exact: bool) -> int | None:
-        """Return the offset of a subject's line, None if it has none.
-
-        is_exact: search the key file itself. Otherwise its index is used if there is one, which may return the line of
-        another subject: the caller has to compare.
-        """
-        if self._read_table is not None:
-            return self._read_table.find(subject)
-        places = None if is_exact else read_offsets(self.path)
-        if places is not None:
-            return places.find(subject)
-        try:
-            with self.path.open("rb") as file:
-                if not os.fstat(file.fileno()).st_size:
-                    return None
-                with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
-                    offset = data.find(HEAD + hexlify(subject))
-        except FileNotFoundError:
-            return None
-        except OSError as error:
-            raise _file_error(self.path, error) from None
-        return None if offset < 0 else offset
-
-    def _lines_at(self, offsets: Iterable[int]) -> list[bytes | None]:
-        """Return the lines at these offsets, None for offsets after the end.
-
-        Raises StoreDamaged if the file is missing.
-        """
-        try:
-            handle = os.open(self.path, os.O_RDONLY)
-            try:
-                lines = [os.pread(handle, LINE_BYTES, offset) for offset in offsets]
-            finally:
-                os.close(handle)
-        except FileNotFoundError:
-            raise StoreDamaged("the keys are not there", where=str(self.path), hint=RESTORE_HINT) from None
-        except OSError as error:
-            raise _file_error(self.path, error) from None
-        return [line if len(line) == LINE_BYTES else None for line in lines]
+    def _find_lines(self, subjects: Collection[bytes]) -> list[tuple[bytes, bytes, bytes]]:
+        """Return subject, key name and line of each key of these subjects. Raises StoreDamaged if a line has changed."""
+        matches = sorted(self._index.find(subjects)) if subjects else []
+        if not matches:
+            return []
+        offsets = [(position - 1) * LINE_BYTES for position, _ in matches]
+        keys = []
+        for (_, subject), offset, line in zip(matches, offsets, _lines_at(self.path, offsets), strict=True):
+            if line[SUBJECT_SLICE] == hexlify(subject):
+                keys.append((subject, _name_of(offset, line), line))
+            elif line[SUBJECT_SLICE].endswith(hexlify(subject[-MARK_BYTES:])):
+                # Another subject with the same mark in the index, unless the line is damaged.
+                self._unwrap_key(line)
+            elif line != ERASED_LINE:
+                raise StoreDamaged("the key of a subject is missing", where=str(self.path), hint=RESTORE_HINT)
+        return keys
 
     def _unwrap_key(self, line: bytes) -> bytes:
         """Return the decrypted key in a line. Raises StoreDamaged if that fails."""
         try:
-            subject, wrapped = bytes.fromhex(line[SUBJECT_SLICE].decode()), bytes.fromhex(line[WRAPPED_SLICE].decode())
+            subject, wrapped = unhexlify(line[SUBJECT_SLICE]), unhexlify(line[WRAPPED_SLICE])
             return self._cipher.decrypt(wrapped[:NONCE_BYTES], wrapped[NONCE_BYTES:], self._bound + subject)
         except (InvalidTag, ValueError):
-            raise StoreDamaged("the key of a subject does not open", where=str(self.path), hint=RESTORE_HINT) from None
-
-    def _load_keys(self, offsets: list[tuple[int, bytes]]) -> dict[bytes, bytes]:
-        """Return keys and key names from the lines at these offsets, for ``ensure_keys``.
-
-        Raises StoreDamaged if a line has changed.
-        """
-        keys = {}
-        for (offset, subject), line in zip(offsets, self._lines_at([offset for offset, _ in offsets]), strict=True):
-            if line is None or line[SUBJECT_SLICE] != hexlify(subject):
-                raise StoreDamaged("the key of a subject is not there", where=str(self.path), hint=RESTORE_HINT)
-            keys[subject] = self._add_to_cache(
-                subject, self._unwrap_key(line) + make_key_name(offset, _nonce_prefix_in(line))
-            )
-        return keys
-
-    def _read_subjects(self) -> None:
-        """Read which subjects have a key in the file. Raises StoreDamaged for an invalid line, StoreError."""
-        table, size = KeyOffsetTable(), 0
-        for chunk in _chunks(self.path):
-            _add_chunk(table, chunk)
-            size = chunk.offset + len(chunk.data)
-        # Set only when the whole file was read: otherwise the other keys would seem not to exist.
-        self._read_table, self._size = table, size
+            what = "the key of a subject cannot be decrypted"
+            raise StoreDamaged(what, where=str(self.path), hint=RESTORE_HINT) from None
 
 
-def _add_chunk(table: KeyOffsetTable, chunk: KeyChunk) -> None:
-    """Add the lines of a chunk that have a key to the table."""
-    begin = 0
-    while begin < len(chunk.subjects):
+class _KeyLines:
+    """The lines of a key file as an ``IndexSource``."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    def last_position(self) -> int:
+        return self._path.stat().st_size // LINE_BYTES if self._path.exists() else 0
+
+    def keys_between(self, first: int, last: int) -> Iterator[tuple[int, bytes]]:
+        subjects = (subject for chunk in _chunks(self._path, (first - 1) * LINE_BYTES) for subject in chunk.subjects)
+        return (item for item in zip(range(first, last + 1), subjects, strict=False) if item[1] != ERASED_SUBJECT)
+
+    def anchor_at(self, position: int) -> bytes:
+        (line,) = _lines_at(self._path, [(position - 1) * LINE_BYTES])
+        return b"" if line == ERASED_LINE else _nonce_prefix_in(line)
+
+
+def _lines_at(path: Path, offsets: Iterable[int]) -> list[bytes]:
+    """Return the lines at these offsets, empty for offsets after the end. Raises StoreDamaged if the file is missing."""
+    try:
+        handle = os.open(path, os.O_RDONLY)
         try:
-            end = chunk.subjects.index(ERASED_SUBJECT, begin)
-        except ValueError:
-            end = len(chunk.subjects)
-        table.add(chunk.subjects[begin:end], chunk.offset + begin * LINE_BYTES, LINE_BYTES)
-        begin = end + 1
+            return read_each(handle, LINE_BYTES, [offset // LINE_BYTES for offset in offsets])
+        finally:
+            os.close(handle)
+    except FileNotFoundError:
+        raise StoreDamaged("the key file is missing", where=str(path), hint=RESTORE_HINT) from None
+    except OSError as error:
+        raise _file_error(path, error) from None
+
+
+def _name_of(offset: int, line: bytes) -> bytes:
+    return make_key_name(offset, _nonce_prefix_in(line))
 
 
 def _nonce_prefix_in(line: bytes) -> bytes:
@@ -364,10 +325,10 @@ def _has_name(name: bytes, line: bytes) -> bool:
     return line != ERASED_LINE and name[:NONCE_PREFIX_BYTES] == _nonce_prefix_in(line)
 
 
-def _chunks(path: Path) -> Iterator[KeyChunk]:
+def _chunks(path: Path, offset: int = 0) -> Iterator[KeyChunk]:
     """Yield the chunks of a key file, as by ``chunks_in``. Raises StoreError."""
     try:
-        yield from chunks_in(path)
+        yield from chunks_in(path, offset)
     except OSError as error:
         raise _file_error(path, error) from None
 
@@ -375,7 +336,6 @@ def _chunks(path: Path) -> Iterator[KeyChunk]:
 def replace_key_file(path: Path, parts: Iterable[bytes]) -> None:
     """Replace a key file with new contents, durably. No copy of erased keys remains. Raises StoreError."""
     try:
-        path.with_suffix(".places").unlink(missing_ok=True)
         replace_file(path, parts)
     except OSError as error:
         raise _file_error(path, error) from None

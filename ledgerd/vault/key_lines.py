@@ -10,14 +10,15 @@ Source: docs/privacy.md, "The vault".
 from __future__ import annotations
 
 import contextlib
+import struct
 from binascii import hexlify, unhexlify
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
+from itertools import count
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from ledger.batch_crypto import seal_each
 from ledger.errors import StoreDamaged
-from ledgerd.vault.key_offset_table import SUBJECT_BYTES
 
 try:
     from ledgerd.vault import _sealing
@@ -26,6 +27,7 @@ except ImportError:
 else:
     _IS_NATIVE = True
 
+SUBJECT_BYTES: Final = 16
 NONCE_BYTES: Final = 12
 """Length of a random nonce. One key may safely be used with 2^32 of them; it serves one subject for a month."""
 DATA_KEY_BYTES: Final = 32
@@ -66,6 +68,14 @@ def make_key_name(offset: int, nonce: bytes) -> bytes:
     return nonce[:NONCE_PREFIX_BYTES] + (offset // LINE_BYTES).to_bytes(NAME_BYTES - NONCE_PREFIX_BYTES)
 
 
+def make_keys(raws: bytes, nonces: bytes, offset: int) -> list[bytes]:
+    """Return each new key followed by its name. The arguments are as for ``wrap_keys``, with the first line's offset."""
+    keys = struct.iter_unpack(f"{DATA_KEY_BYTES}s", raws)
+    prefixes = struct.iter_unpack(f"{NONCE_PREFIX_BYTES}s{NONCE_BYTES - NONCE_PREFIX_BYTES}x", nonces)
+    pack = struct.Struct(f"!{DATA_KEY_BYTES}s{NONCE_PREFIX_BYTES}sI").pack
+    return [pack(key, prefix, line) for (key,), (prefix,), line in zip(keys, prefixes, count(offset // LINE_BYTES))]
+
+
 def offset_from_name(name: bytes) -> int:
     """Return the offset in the file at which the key with this name was written."""
     return int.from_bytes(name[NONCE_PREFIX_BYTES:]) * LINE_BYTES
@@ -98,20 +108,21 @@ class KeyChunk(NamedTuple):
         return [self.data[at : at + LINE_BYTES] for at in range(0, len(self.data), LINE_BYTES)]
 
 
-def chunks_in(path: Path) -> Iterator[KeyChunk]:
+def chunks_in(path: Path, offset: int = 0) -> Iterator[KeyChunk]:
     """Yield the lines of a key file in chunks of some thousand, because the file may be larger than the memory.
 
-    An incomplete last line is skipped; a missing file has no lines. Raises StoreDamaged for an invalid line, OSError.
+    offset: that of the first line to read. An incomplete last line is skipped; a missing file has no lines. Raises
+    StoreDamaged for an invalid line, OSError.
     """
-    offset = 0
     with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
+        file.seek(offset)
         while data := file.read(CHUNK_LINES * LINE_BYTES):
             whole = data[: len(data) // LINE_BYTES * LINE_BYTES]
             yield KeyChunk(offset, _subjects_in(whole, path, offset), whole)
             offset += len(whole)
 
 
-def lines_with_keys(path: Path) -> Iterator[bytes]:
+def lines_with_keys(path: Path) -> Generator[bytes, None, None]:
     """Yield the lines that have a key, without those of erased keys.
 
     Files older than format 7, whose erased lines are shorter, can be read too. Raises StoreDamaged for an invalid line,
@@ -131,15 +142,15 @@ def _subjects_in(data: bytes, path: Path, offset: int) -> list[bytes]:
 
     Raises StoreDamaged for an invalid line. Whether a key can be decrypted is only checked when it is used.
     """
-    count = len(data) // LINE_BYTES
-    if all(data[at::LINE_BYTES] == bytes([byte]) * count for at, byte in _FIXED_BYTES):
+    lines = len(data) // LINE_BYTES
+    if all(data[at::LINE_BYTES] == bytes([byte]) * lines for at, byte in _FIXED_BYTES):
         digits = b"".join(
             [data[at : at + 2 * SUBJECT_BYTES] for at in range(SUBJECT_SLICE.start, len(data), LINE_BYTES)]
         )
         with contextlib.suppress(ValueError):
             joined = unhexlify(digits)
             return [joined[at : at + SUBJECT_BYTES] for at in range(0, len(joined), SUBJECT_BYTES)]
-    number = next(at for at in range(count) if not _is_line(data[at * LINE_BYTES : (at + 1) * LINE_BYTES]))
+    number = next(at for at in range(lines) if not _is_line(data[at * LINE_BYTES : (at + 1) * LINE_BYTES]))
     raise StoreDamaged("not a line of keys", where=f"{path}:{offset // LINE_BYTES + number + 1}", hint=RESTORE_HINT)
 
 

@@ -11,7 +11,7 @@ from ledger.batch_crypto import hmac_each
 from ledger.crypto import hmac_function, hmac_sha256
 from ledgerd.vault.call_id_index import MARK_BYTES
 from ledgerd.vault.key_files import derive_key
-from ledgerd.vault.key_offset_table import SUBJECT_BYTES
+from ledgerd.vault.key_lines import SUBJECT_BYTES
 
 CONTENT_BYTES: Final = 32
 _PARTY: Final = b"party/"

@@ -1,6 +1,8 @@
 """Converts a vault of an older format to the present one.
 
-Older formats identify callers and callees by hashes with a key derived from the member's secret, so anyone who has the
+Format 7 only loses two index tables, in one commit.
+
+Formats before 7 identify callers and callees by hashes with a key derived from the member's secret, so anyone who has the
 secret can test a number. Overwriting them is not enough, because SQLite leaves copies of moved rows in its pages. So a
 new database is written, and replaces the old one when it is complete. After a crash the conversion starts again.
 
@@ -13,17 +15,17 @@ import os
 import shutil
 import sqlite3
 from collections.abc import Callable
-from functools import lru_cache
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
 from ledger.errors import StoreDamaged, StoreFull
-from ledger.storage.durable_files import sync_directory
-from ledgerd.vault import party_index, record_key_index
-from ledgerd.vault.damaged_tables import is_damage
+from ledger.storage.durable_files import store_error_of, sync_directory
+from ledgerd.vault import party_index
+from ledgerd.vault.damaged_tables import is_damage, rename_tables
+from ledgerd.vault.hash_index import Notify
 from ledgerd.vault.key_files import (
     HELD_FILE,
-    KEY_FILES_OPEN_MAX,
     KeyFile,
     key_file_path,
     months_with_keys,
@@ -31,17 +33,17 @@ from ledgerd.vault.key_files import (
 )
 from ledgerd.vault.key_lines import chunks_in, lines_with_keys
 from ledgerd.vault.private_parts import BY_REQUEST
-from ledgerd.vault.schema import Notify, create_tables
+from ledgerd.vault.schema import FORMAT_VERSION, create_tables
 
 STEP_RECORDS: Final = 5_000
 """Number of records that are copied and then indexed together, while they are still in memory."""
 NOTIFY_RECORDS_MIN: Final = 200_000
 """Number of records from which on the operator is told that the conversion takes a while."""
 SECONDS_PER_MILLION: Final = 20
-NAMES_CACHED_MAX: Final = 1 << 18
-"""Maximum number of key names in memory. Most parties who called recently call again."""
 
+_OBSOLETE_TABLES: Final = ("key_recent", "key_bucket")
 _CONVERTED_TABLES: Final = (
+    *_OBSOLETE_TABLES,
     "record",
     "shredding",
     "party",
@@ -50,8 +52,6 @@ _CONVERTED_TABLES: Final = (
     "party_run",
     "party_run_bucket",
 )
-_INDEXES: Final = (("key_recent", "key_bucket"), ("call_mark",))
-"""Index tables that are copied if they can be read, and otherwise rebuilt from the records."""
 _COPY: Final = f"""
 INSERT INTO record SELECT number, record_key,
     CASE WHEN rest_body IS NULL AND rest_shredding IS NULL OR has_rest THEN content ELSE x'' END,
@@ -72,6 +72,8 @@ FROM (SELECT *, caller_body IS NOT NULL AND (has_own_keys OR caller_name <> x'')
 """Copies records. A field whose key is missing is left out, because a crash interrupted its erasure.
 
 ``LIMIT -1`` is necessary: without it, SQLite would call ``name_of`` again wherever its result is used."""
+_PARTIES: Final = f"SELECT period, caller, callee FROM old.record WHERE number > ? ORDER BY number LIMIT {STEP_RECORDS}"  # noqa: S608 - numbers only
+"""Selects the parties of the records that ``_COPY`` copies next."""
 _KEPT_BACK: Final = """
 INSERT INTO kept_back
     SELECT s.number, r.number, s.kind = 'period' OR r.caller = s.what, s.kind = 'period' OR r.callee = s.what
@@ -87,8 +89,27 @@ INSERT INTO hold_target SELECT DISTINCT t.hold, 'pinned', r.record_key
 """
 
 
+def delete_old_key_indexes(directory: Path) -> None:
+    """Delete the ``.places`` files of earlier releases, whose hashes of subjects erasures would not reach any more.
+
+    Raises StoreError.
+    """
+    try:
+        for path in directory.glob("keys-*.places*"):
+            path.unlink()
+        sync_directory(directory)
+    except OSError as error:
+        raise store_error_of(error, directory) from None
+
+
+def migrate_in_place(db: sqlite3.Connection) -> None:
+    """Convert a database of format 7, in an open transaction. ``drop_renamed_tables`` frees the space afterwards."""
+    rename_tables(db, _OBSOLETE_TABLES)
+    db.execute(f"PRAGMA user_version = {FORMAT_VERSION}")
+
+
 def migrate(path: Path, keys: Callable[[str], KeyFile], notify: Notify) -> None:
-    """Convert the vault at ``path`` to the present format. No process may have it open.
+    """Convert the vault at ``path`` from a format before 7. No process may have it open.
 
     keys: returns the key file of a month. Raises StoreFull if there is no space for both databases, StoreDamaged,
     sqlite3.Error.
@@ -133,19 +154,25 @@ class _KeyNames:
         self._keys, self._periods = keys, periods
         self._forgotten: dict[bytes, set[str]] = {}
         """Erased subjects, and the months in which records need their keys."""
-        self.find = lru_cache(NAMES_CACHED_MAX)(self._find)
-        self._finder = lru_cache(KEY_FILES_OPEN_MAX)(lambda period: keys(period).key_name_finder())
+        self._loaded: dict[str, dict[bytes, bytes]] = {}
 
-    def _find(self, period: str, subject: bytes, has_own_keys: int) -> bytes:
-        """Return the name of a subject's key in a month; empty if the key was erased."""
+    def load(self, records: list[tuple[str, bytes, bytes]]) -> bool:
+        """Look up the key names of the next records, given as month, caller and callee; return whether there are any."""
+        subjects: dict[str, set[bytes]] = {}
+        for period, *parties in records:
+            subjects.setdefault(period, set()).update(filter(None, parties))
+        self._loaded = {period: self._keys(period).key_names_of(own) for period, own in subjects.items()}
+        return bool(records)
+
+    def find(self, period: str, subject: bytes, has_own_keys: int) -> bytes:
+        """Return the name of a subject's key in a month, after ``load``; empty if the key was erased."""
         if subject in self._forgotten and not has_own_keys:
             self._forgotten[subject].add(period)
-        return self._finder(period)(subject) or b""
+        return self._loaded[period].get(subject, b"")
 
     def names_of(self, subject: bytes) -> list[party_index.PartyName]:
         """Return the names of a subject's keys in all months."""
-        found = [(period, self.find(period, subject, 1)) for period in self._periods]
-        return [(period, name) for period, name in found if name]
+        return [(period, name) for period in self._periods for name in self._keys(period).scan_key_names([subject])]
 
     def track_keys(self, subjects: list[bytes]) -> None:
         """From now on, record which keys of these erased subjects are still needed, for ``erase_unneeded_keys``."""
@@ -195,32 +222,24 @@ def _copy_records(db: sqlite3.Connection, names: _KeyNames) -> None:
     db.create_function("name_of", 3, names.find, deterministic=True)
     db.execute("CREATE TEMP TABLE by_request AS SELECT number FROM shredding WHERE kind = 'subject'")
     last = 0
-    while db.execute(_COPY, (last,)).rowcount:
+    while names.load(db.execute(_PARTIES, (last,)).fetchall()):
+        db.execute(_COPY, (last,))
         party_index.index_some_missing_records(db)
         (last,) = db.execute("SELECT max(number) FROM record").fetchone()
-    if db.execute("SELECT 1 FROM key_recent").fetchone() is None:
-        record_key_index.rebuild_tables(db)
 
 
 def _damaged_indexes(path: Path) -> set[str]:
-    """Return the damaged index tables of an older vault, which can be rebuilt from the records."""
-    found: set[str] = set()
+    """Return the index tables of an older vault that are damaged, and so are not copied."""
     # A connection of its own, because one that has found damage cannot write any more.
-    db = sqlite3.connect(path)
-    try:
-        there = {name for (name,) in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
-        for names in _INDEXES:
-            try:
-                for name in there.intersection(names):
-                    for _ in db.execute(f"SELECT * FROM {name}"):  # noqa: S608 - names only
-                        pass
-            except sqlite3.DatabaseError as error:
-                if not is_damage(error):
-                    raise
-                found.update(names)
-    finally:
-        db.close()
-    return found
+    with closing(sqlite3.connect(path)) as db:
+        try:
+            if db.execute("SELECT 1 FROM sqlite_master WHERE name = 'call_mark'").fetchone():
+                db.execute("SELECT sum(length(hex(marks))) FROM call_mark").fetchone()
+        except sqlite3.DatabaseError as error:
+            if not is_damage(error):
+                raise
+            return {"call_mark"}
+    return set()
 
 
 def _copy_tables(db: sqlite3.Connection, damaged: set[str]) -> None:

@@ -8,6 +8,7 @@ Formats:
     6: the new tables ``party_run`` and ``party_run_bucket`` index the oldest records; ``party`` has only the first
        bytes of each caller's and callee's keyed hash.
     7: records refer to lines of the key files, and contain no keyed hashes of callers, callees and documents.
+    8: index files beside the database replace the tables ``key_recent`` and ``key_bucket`` and the ``.places`` files.
 
 ``migration`` converts older formats to the present one.
 
@@ -17,24 +18,22 @@ Source: docs/privacy.md, "The vault".
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable
 from typing import Final
 
-from ledgerd.vault import party_index, record_key_index
+from ledgerd.vault import party_index
 
-FORMAT_VERSION: Final = 7
+FORMAT_VERSION: Final = 8
 """Version of the database's tables. Other versions are refused, except for CONVERTIBLE_VERSIONS."""
-CONVERTIBLE_VERSIONS: Final = (2, 3, 4, 5, 6)
+CONVERTIBLE_VERSIONS: Final = (2, 3, 4, 5, 6, 7)
 """Versions that are converted when a vault is opened."""
-
-Notify = Callable[[str], None]
-"""Is called with a sentence about work that takes long, for the operator."""
+KEY_NAMES_SINCE: Final = 7
+"""The first version whose database has no keyed hashes of callers and callees."""
 
 _SCHEMA: Final = """
 CREATE TABLE vault (name TEXT PRIMARY KEY, value BLOB NOT NULL);
 CREATE TABLE record (
     number INTEGER PRIMARY KEY AUTOINCREMENT,   -- never used again: a shredding means those up to a number
-    record_key BLOB NOT NULL,   -- found by ``record_numbers``
+    record_key BLOB NOT NULL,   -- found by ``record_key_index``
     content BLOB NOT NULL,      -- keyed hash of what was handed in, where there is no private part
     tx_id BLOB,                 -- null until the ledger has it on disk
     tx_index INTEGER,
@@ -93,6 +92,6 @@ CREATE INDEX hold_target_what ON hold_target (what, kind);
 
 def create_tables(db: sqlite3.Connection) -> None:
     """Create the tables of a new vault, in an open transaction."""
-    for statement in (*_SCHEMA.split(";\n"), *party_index.SCHEMA, *record_key_index.SCHEMA):
+    for statement in (*_SCHEMA.split(";\n"), *party_index.SCHEMA):
         db.execute(statement)
     db.execute(f"PRAGMA user_version = {FORMAT_VERSION}")

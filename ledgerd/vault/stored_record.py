@@ -79,11 +79,13 @@ def _keys_of(files: VaultFiles, record: StoredRecord) -> PartyKeys:
     needed = [body is not None or record.rest_body is not None for body in (record.caller_body, record.callee_body)]
     found: list[bytes | None] = []
     for side, name, is_needed in zip(SIDES, (record.caller, record.callee), needed, strict=True):
-        own = None
-        if is_needed and record.has_own_keys:
-            own = files.key_file_to_read(HELD_FILE).key_name_of(
-                files.names.party_hash_under_hold(side, record.record_key)
-            )
-        file, named = (HELD_FILE, own) if record.has_own_keys else (record.period, name)
-        found.append(files.key_file_to_read(file).key_of(named) if is_needed and named else None)
+        if not is_needed:
+            found.append(None)
+        elif record.has_own_keys:
+            file = files.key_file(HELD_FILE)
+            own = file.key_name_of(files.names.party_hash_under_hold(side, record.record_key))
+            found.append(file.key_of(own) if own else None)
+        else:
+            with files.key_file_to_read(record.period) as file:
+                found.append(file.key_of(name) if name else None)
     return PartyKeys(*found)

@@ -25,16 +25,17 @@ HOSTS_MAX: Final = 100
 _AT_HOST: Final = re.compile(rb"sip:[0-9][0-9().-]{6,}(@.+)")
 
 
-def stored_spellings(vault: Vault, party: str, region: str) -> list[str]:
+def stored_spellings(vault: Vault, party: str, region: str, *, is_exact: bool = False) -> list[str]:
     """Return each spelling of a party's number that occurs in the vault, or only ``party`` itself if none does.
 
     party: normalized by ``ledgerd.cdr.numbers``. region: the country of the platforms. Without it, an international
     number is not searched for in national form, because another country may have the same national number.
+    is_exact: read the whole key files instead of their indexes, as for an erasure.
     """
     forms = national_forms(party, region)
     hosts = ["", *_hosts_in(vault)] if forms else []
     found = (party, *(f"sip:{form}{host}" if host else form for form in forms for host in hosts))
-    return [each for each in dict.fromkeys(found) if vault.erasure.has_data_of(each)] or [party]
+    return [each for each in dict.fromkeys(found) if vault.erasure.has_data_of(each, is_exact=is_exact)] or [party]
 
 
 def calls_of_spellings(vault: Vault, parties: Sequence[str], months: MonthRange) -> list[NumberedRecord]:

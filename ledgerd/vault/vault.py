@@ -31,6 +31,7 @@ from ledgerd.vault.call_id_index import last_unindexed_record
 from ledgerd.vault.erasure import VaultEraser
 from ledgerd.vault.erasure_check import ErasureCheck
 from ledgerd.vault.erasure_reports import ErasureReports
+from ledgerd.vault.hash_index import Notify
 from ledgerd.vault.key_files import derive_key, month_of
 from ledgerd.vault.key_lines import NONCE_BYTES
 from ledgerd.vault.private_parts import REST_FIELDS, PrivateView, UnreadableBody, leaf_hashes_of
@@ -44,7 +45,6 @@ from ledgerd.vault.record_rows import (
     encode_entry,
     seal_rows,
 )
-from ledgerd.vault.schema import Notify
 from ledgerd.vault.stored_record import COLUMNS_SQL, StoredRecord, decrypt_record, document_hash_of
 from ledgerd.vault.vault_files import ALL_MONTHS, MonthRange, VaultFiles, freeze
 
@@ -163,23 +163,22 @@ class Vault:
             names = self._files.names
             new = [one if isinstance(one, EncodedEntry) else encode_entry(one, names) for one in latest.values()]
             rows = self._encrypt(new, [at.pop(key, _NO_POSITION) for key in latest])
-            find = self._files.numbers.find
+            numbers = self._files.numbers
+            replaced, placed, last = numbers.find([*latest, *discarded]), numbers.find(at), 0
             if entries:
+                numbers.prepare_to_add()
                 self._files.choose_journal_mode(len(entries))
             with self._files.transaction() as db:
                 # Replaced, not changed: it gets a new number, so that no earlier erasure affects it.
-                db.executemany(f"DELETE FROM record WHERE {_BY_NUMBER_AND_KEY}", find([*latest, *discarded]))  # noqa: S608 - names only
+                db.executemany(f"DELETE FROM record WHERE {_BY_NUMBER_AND_KEY}", replaced)  # noqa: S608 - names only
                 db.executemany(_INSERT, rows)
                 update = f"UPDATE record SET tx_id = ?, tx_index = ? WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
-                db.executemany(update, [(*at[key], number, key) for number, key in find(at)])
-                noted = None
+                db.executemany(update, [(*at[key], number, key) for number, key in placed])
                 if rows:
-                    noted = self._files.index_records(
-                        list(latest), [row[2:5] for row in rows], [entry.call for entry in new]
-                    )
+                    last = self._files.index_records([row[2:5] for row in rows], [entry.call for entry in new])
                 yield db
-            if noted is not None:
-                self._files.numbers.apply_to_memory(noted)
+            if rows:
+                numbers.add(list(latest), last)
 
     @contextmanager
     def read_connection(self) -> Iterator[sqlite3.Connection]:

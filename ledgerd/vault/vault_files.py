@@ -11,20 +11,21 @@ import sqlite3
 import threading
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final, Literal, TypeVar
 
 from ledger.errors import ConfigError, StoreDamaged, StoreError, StoreFull, StoreLocked, StoreVersion
-from ledgerd.vault import call_id_index, erasure_log, party_index, record_key_index
+from ledgerd.vault import call_id_index, erasure_log, party_index
 from ledgerd.vault.damaged_tables import drop_renamed_tables, is_damage
+from ledgerd.vault.hash_index import Notify
 from ledgerd.vault.key_files import KEY_FILES_OPEN_MAX, KeyFile, fingerprint, months_with_keys
 from ledgerd.vault.keyed_hashes import KeyedHashes
-from ledgerd.vault.migration import migrate
+from ledgerd.vault.migration import delete_old_key_indexes, migrate, migrate_in_place
 from ledgerd.vault.party_index import Parties, PartyName, add_parties, fill_chosen_table
-from ledgerd.vault.record_key_index import AddedKeys, RecordKeyIndex
-from ledgerd.vault.schema import CONVERTIBLE_VERSIONS, FORMAT_VERSION, Notify, create_tables
+from ledgerd.vault.record_key_index import RecordKeyIndex, last_record_number
+from ledgerd.vault.schema import CONVERTIBLE_VERSIONS, FORMAT_VERSION, KEY_NAMES_SINCE, create_tables
 
 _T = TypeVar("_T")
 
@@ -92,23 +93,28 @@ class VaultFiles:
     def close(self) -> None:
         """Close the files. May be called twice."""
         with self.lock:
-            self.db.close()
+            with suppress(sqlite3.Error):
+                self.numbers.close()
+            # The database is closed last, because its file lock also protects the other files.
             while self._keys:
-                self._keys.popitem()[1].save_offsets()
+                self._keys.popitem()[1].close()
+            self.db.close()
 
     def key_file(self, period: str) -> KeyFile:
         """Return the key file of a month; with ``HELD_FILE``, the one for records under a hold."""
         file = self._keys.get(period)
         if file is None:
-            file = self._keys[period] = KeyFile(self.directory, period, self._secret)
+            file = self._keys[period] = KeyFile(self.directory, period, self._secret, self._notify)
             while len(self._keys) > KEY_FILES_OPEN_MAX:
-                self._keys.popitem(last=False)[1].save_offsets()
+                self._keys.popitem(last=False)[1].close()
         self._keys.move_to_end(period)
         return file
 
-    def key_file_to_read(self, period: str) -> KeyFile:
+    def key_file_to_read(self, period: str) -> AbstractContextManager[KeyFile]:
         """Return a key file for reading only, without adding it to the open key files, whose number is limited."""
-        return self._keys.get(period) or KeyFile(self.directory, period, self._secret)
+        if period in self._keys:
+            return nullcontext(self._keys[period])
+        return closing(KeyFile(self.directory, period, self._secret, self._notify))
 
     def choose_journal_mode(self, records: int) -> None:
         """Choose SQLite's journal mode for commits of about ``records`` records."""
@@ -152,17 +158,15 @@ class VaultFiles:
                 raise self.damage_error("the vault's database") from None
             raise StoreError(f"the vault cannot be used: {error}", where=str(self._path)) from None
 
-    def index_records(
-        self, keys: Sequence[bytes], parties: Sequence[Parties], short_call_id_hashes: Sequence[bytes]
-    ) -> AddedKeys:
-        """Add the records inserted last to the indexes by key, party and Call-ID, in the same transaction.
+    def index_records(self, parties: Sequence[Parties], short_call_id_hashes: Sequence[bytes]) -> int:
+        """Add the records inserted last to the indexes by party and Call-ID, in the same transaction.
 
-        After the commit, pass the result to ``numbers.apply_to_memory``.
+        Returns the number of the last record. After the commit, pass it to ``numbers.add``.
         """
-        (last,) = self.db.execute("SELECT seq FROM sqlite_sequence WHERE name = 'record'").fetchone()
+        last = last_record_number(self.db)
         add_parties(self.db, parties, last)
         call_id_index.add_call_ids(self.db, short_call_id_hashes, last)
-        return self.numbers.add(keys, last)
+        return last
 
     def record_number(self, record_key: bytes) -> int | None:
         """Return the number of a record, None if it is not in the vault."""
@@ -177,11 +181,15 @@ class VaultFiles:
     ) -> list[PartyName]:
         """Return the names of a caller's or callee's keys in these months, which records have instead of phone numbers.
 
-        subject: the keyed hash of the caller or callee. is_exact: as in ``KeyFile.key_name_of``.
+        subject: the keyed hash of the caller or callee. is_exact: read the whole key files instead of their indexes.
         """
-        periods = [period for period in months_with_keys(self.directory) if months[0] <= period <= months[1]]
-        named = [(period, self.key_file_to_read(period).key_name_of(subject, is_exact=is_exact)) for period in periods]
-        return [(period, name) for period, name in named if name is not None]
+        names = []
+        for period in months_with_keys(self.directory):
+            if months[0] <= period <= months[1]:
+                with self.key_file_to_read(period) as file:
+                    own = file.scan_key_names([subject]) if is_exact else file.key_names_of([subject]).values()
+                names += [(period, name) for name in own]
+        return names
 
     def fill_chosen_table(self, names_or_month: Sequence[PartyName] | str) -> None:
         """Fill the table ``chosen`` with the numbers of all records of a caller or callee, or of a month.
@@ -227,13 +235,7 @@ class VaultFiles:
         with self.transaction():
             version = self._check_version()
         if version != FORMAT_VERSION:
-            self.set_journal_mode("DELETE")
-            self.db.close()
-            migrate(self._path, self.key_file, self._notify)
-            self._notify(
-                f"vault converted from format {version} to {FORMAT_VERSION}: earlier releases need a backup from before"
-            )
-            self.db = self._connect()
+            self._convert(version)
             self._configure_database()
             return
         with self.transaction():
@@ -243,8 +245,24 @@ class VaultFiles:
         self._read_or_rebuild(
             partial(party_index.index_missing_records, self.db, self.transaction), party_index.recreate_tables
         )
-        self.numbers = self._read_or_rebuild(partial(RecordKeyIndex, self.db), record_key_index.rebuild_tables)
         self._path.chmod(0o600)
+        self.numbers = RecordKeyIndex(self.directory, self.db, self._notify)
+        self.numbers.load()
+
+    def _convert(self, version: int) -> None:
+        """Convert a vault of an older format to the present one."""
+        delete_old_key_indexes(self.directory)
+        if version >= KEY_NAMES_SINCE:
+            with self.transaction():
+                migrate_in_place(self.db)
+        else:
+            self.set_journal_mode("DELETE")
+            self.db.close()
+            migrate(self._path, self.key_file, self._notify)
+            self.db = self._connect()
+        self._notify(
+            f"vault converted from format {version} to {FORMAT_VERSION}: earlier releases cannot open it any more"
+        )
 
     def _check_version(self) -> int:
         """Return the database's format version; create the tables of a new one. Raises StoreVersion, ConfigError."""
