@@ -3,7 +3,7 @@
 A flag does not make a record invalid, and is not part of the protocol. It tells people where to look first when the
 figures of two carriers differ. Everybody computes the same flags for a record.
 
-Source: docs/rules.md, "Flags".
+Source: docs/spec/rules.md, "Flags".
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from ledger.cdr import AudioBand, CallRecord, Levels, MosKind, Quality, QualityM
 from ledger.models import delay, emodel, rtpengine13_mos
 from ledger.models.tables import CODECS
 from ledger.rules.figure_formatting import format_decimal, format_milli, format_ms, format_percent
+from ledger.time_units import MINUTE_MS
 
 SECOND_MS: Final = 1_000
-MINUTE_MS: Final = 60_000
 
 OVERLONG_MS: Final = 4 * 60 * MINUTE_MS
 """Four hours from setup to end: many switches end a call after that."""

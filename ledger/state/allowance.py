@@ -4,7 +4,7 @@ Every transaction counts with its encoded size on the day of its block. Records 
 transactions may use a twentieth of it if a submit key can sign them, and a tenth if this takes a node or govern key. So
 a thief of a submit key cannot use up the bytes that the member needs to revoke this key.
 
-Source: docs/protocol.md, "Daily allowance".
+Source: docs/spec/protocol.md, "Daily allowance".
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from ledger.genesis import Role
-from ledger.state.daily_record_digests import DAY_MS
 from ledger.state.protocol_versions import role_of
 from ledger.state.state import State, StateKey
 from ledger.state_entries import ALL_MEMBERS, AllowanceEntry, DailyUsageEntry
+from ledger.time_units import DAY_MS
 from ledger.transaction import Envelope, Kind
 
 SINCE_VERSION: Final = 3

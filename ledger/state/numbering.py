@@ -12,7 +12,7 @@ member gets a prefix of its own.
             4420     ofcom -> alpha
                 442071   alpha -> bravo
 
-Source: docs/protocol.md, "Numbers".
+Source: docs/spec/protocol.md, "Numbers".
 """
 
 from __future__ import annotations
@@ -39,10 +39,11 @@ from ledger.number_entries import (
     WarningReason,
     WarningsEntry,
 )
-from ledger.state.agreements import DAY_MS, check_member
+from ledger.state.agreements import check_member
 from ledger.state.decision import has_two_thirds
 from ledger.state.governance_payloads import TransactionContext
 from ledger.state.state import State, StateKey
+from ledger.time_units import DAY_MS
 
 PREFIXES_MAX: Final = 100
 """Most prefixes in one transaction."""

@@ -3,7 +3,7 @@
 Each member submits the digest of its own statement, or accepts the other's by submitting the same digest. If both
 digests are equal, they agree. Nobody else learns more: the digests are salted, and the statements are not on the chain.
 
-Source: docs/protocol.md, "Statements and disputes".
+Source: docs/spec/protocol.md, "Statements and disputes".
 """
 
 from __future__ import annotations
@@ -13,10 +13,11 @@ from typing import Final
 
 from ledger.codec import Bytes32, MemberId, Wire
 from ledger.errors import InvalidTransaction, UnusableTransaction
-from ledger.state.agreements import DAY_MS, check_members, pair_of
+from ledger.state.agreements import check_members, pair_of
 from ledger.state.governance_payloads import TransactionContext
 from ledger.state.state import State
 from ledger.state_entries import Day, PeriodStatementDigests, StatementEntry
+from ledger.time_units import DAY_MS
 
 DAYS_KEPT: Final = 62
 """For how many days the state keeps the statement of a day; that of a month is kept longer."""

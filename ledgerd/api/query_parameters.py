@@ -3,7 +3,7 @@
 Ignoring a parameter could change the meaning of a request: for ``?member=`` instead of ``?member_id=``, the response
 would contain the keys of all members.
 
-Source: docs/api.md, "Access".
+Source: docs/develop/api.md, "Access".
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
 
 from ledger.errors import EncodingError, FieldError
-from ledgerd.api.chain_endpoints import openapi_document
+from ledgerd.api.openapi import openapi_document
 from ledgerd.http.errors import NotFound
 from ledgerd.runtime.spelling import check_names
 

@@ -3,7 +3,7 @@
 A call is sensitive if one of its parties is in the carrier's list, or if its CDR has a field ``sensitive``. The rest of
 the call is written as a new document, which replaces the platform's in spool, vault and dead letters.
 
-Source: docs/privacy.md, "Sensitive calls".
+Source: docs/operate/privacy.md, "Sensitive calls".
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ import msgspec
 from msgspec.structs import replace
 
 from ledger.errors import ConfigError, EncodingError, LedgerError
+from ledger.time_units import MINUTE_MS
 from ledgerd.cdr.emergency import is_emergency_call
 from ledgerd.cdr.numbers import normalize_party
 from ledgerd.cdr.partner_references import PartnerReferences, announcement_id
 from ledgerd.cdr.platforms.base import Adapter, decode_or_none
 from ledgerd.cdr.platforms.fields import UNSET, decode_object
-from ledgerd.cdr.platforms.freeswitch_encodings import parse_json_or_xml_cdr
+from ledgerd.cdr.platforms.freeswitch.encodings import parse_json_or_xml_cdr
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, SourcePart
 
-MINUTE_MS: Final = 60_000
 PRICE_STEP_MS: Final = 900_000
 """Prices change at full hours of local time, and time zones differ from UTC by multiples of a quarter of an hour."""
 MARKING_FIELD: Final = b"sensitive"

@@ -3,7 +3,7 @@
 Each step reads some final blocks and updates the tables in one commit. If a node or an agent does not answer, or a
 partner's message is missing, the service logs that and tries again.
 
-Source: docs/partners.md, "Follow the calls".
+Source: docs/settle/partners.md, "Follow the calls".
 """
 
 from __future__ import annotations
@@ -23,7 +23,9 @@ from typing import Any, Final
 from ledger.codec import decode
 from ledger.errors import ConfigError, LedgerError, StoreDamaged, StoreLocked
 from ledger.genesis import Genesis
-from ledger.partner_references import DAY_MS, ReferenceSecret
+from ledger.partner_references import ReferenceSecret
+from ledger.time_units import DAY_MS
+from ledgerd.config.options import Address
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.exported_chain import height_since, open_export
 from ledgerd.runtime.clock import now_ms
@@ -45,7 +47,6 @@ from ledgerd.settlement.service.dispute_alerts import send_dispute_alerts
 from ledgerd.settlement.service.metrics import ServiceStatus, SettlementMetrics, serve_metrics
 from ledgerd.settlement.service.page_service import PageService
 from ledgerd.settlement.service.periodic_tasks import PeriodicTask, start_tasks
-from ledgerd.setup.config import Address
 
 STEP_RECORDS: Final = 20_000
 """A step ends with the block in which it reaches this number of records."""

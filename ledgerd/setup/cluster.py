@@ -1,7 +1,7 @@
 """Creates a whole test network in one directory: keys, secrets, tokens, genesis and node configurations.
 
 For trials, demonstrations and tests on one machine. A real network is founded by its members, who each create their own
-keys: docs/join.md, "Found a chain".
+keys: docs/start/join.md, "Found a chain".
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ import msgspec
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
 from ledger.genesis import Genesis, Parameters, genesis_to_json
+from ledgerd.config.options import Address
 from ledgerd.runtime.keyfile import new_secret, new_token, read_key, read_tokens, write_key, write_private
-from ledgerd.setup.config import Address
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 from p2p.addresses import is_loopback
 

@@ -5,7 +5,7 @@ hashes of the number and the minute. By these hashes it finds the partner's reco
 of the two carriers differ. Full numbers are returned only for a single call, whose page a user with the role private
 has opened.
 
-Source: docs/agent.md, "Where calls went".
+Source: docs/connect/agent.md, "Where calls went".
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from ledger.errors import FieldError
-from ledger.partner_references import DAY_MS, MINUTE_MS, ReferencedCall, compute_reference_tokens, secret_on_day
+from ledger.partner_references import ReferencedCall, compute_reference_tokens, secret_on_day
+from ledger.time_units import DAY_MS, MINUTE_MS
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.vault.vault import Vault
 
@@ -107,9 +108,9 @@ def parse_query(body: bytes) -> DestinationQuery:
         for record_key, _ in asked.calls:
             bytes.fromhex(record_key)
     except (msgspec.DecodeError, ValueError) as error:
-        raise FieldError(f"not a question about calls: {error}", where="body") from None
+        raise FieldError(f"invalid request: {error}", where="body") from None
     if asked.from_ms > asked.until_ms:
-        raise FieldError("ends before it begins", where="until_ms", expected=f">= {asked.from_ms}")
+        raise FieldError("must not be less than from_ms", where="until_ms", expected=f">= {asked.from_ms}")
     return asked
 
 

@@ -1,6 +1,6 @@
 """Dispute holds: they protect records from erasure and from the retention policy.
 
-Source: docs/privacy.md, "Dispute hold".
+Source: docs/operate/privacy.md, "Dispute hold".
 """
 
 from __future__ import annotations
@@ -88,12 +88,18 @@ class DisputeHolds:
         """
         for name, text in (("reason", reason), ("who", who)):
             if not text or not text.isprintable() or len(text) > TEXT_CHARACTERS_MAX:
-                raise ConfigError("not words", where=name, expected=f"1 to {TEXT_CHARACTERS_MAX} printable characters")
+                raise ConfigError(
+                    "invalid text", where=name, expected=f"1 to {TEXT_CHARACTERS_MAX} printable characters"
+                )
         for period in periods:
             end_of_month_ms(period)
         count = len(records) + len(subjects) + len(periods)
         if not 1 <= count <= TARGETS_MAX or "" in subjects:
-            raise ConfigError("what is to be held?", where="hold", expected=f"1 to {TARGETS_MAX} records and the like")
+            raise ConfigError(
+                "a record, subject or month is required",
+                where="hold",
+                expected=f"1 to {TARGETS_MAX} records, subjects and months",
+            )
         hashed = [self._files.names.party_hash(party.encode("utf-8", "surrogateescape")) for party in subjects]
         targets: list[tuple[str, bytes | str]] = [
             *(("record", key) for key in records),
@@ -118,11 +124,11 @@ class DisputeHolds:
         Durable on return. Raises ConfigError if there is no such hold in force, StoreError.
         """
         if not who or not who.isprintable() or len(who) > TEXT_CHARACTERS_MAX:
-            raise ConfigError("not words", where="who", expected=f"1 to {TEXT_CHARACTERS_MAX} printable characters")
+            raise ConfigError("invalid text", where="who", expected=f"1 to {TEXT_CHARACTERS_MAX} printable characters")
         with self._files.lock, self._files.converted_errors():
             hold = self._hold(number)
             if hold.released_ms is not None:
-                raise ConfigError("released before", where=f"hold {number}", actual=f"by {hold.released_by}")
+                raise ConfigError("already released", where=f"hold {number}", actual=f"by {hold.released_by}")
             with self._files.transaction() as db:
                 values = (now_ms, who, number)
                 db.execute("UPDATE hold SET released_ms = ?, released_by = ? WHERE number = ?", values)

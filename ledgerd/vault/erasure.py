@@ -8,7 +8,7 @@ hold with keys of their own; save the proofs of the other records' remaining fie
 fields and their index entries. After a crash it continues when the vault is opened. The chain has only salted
 commitments, so it stays unchanged and valid.
 
-Source: docs/privacy.md, "To forget".
+Source: docs/operate/privacy.md, "To forget".
 """
 
 from __future__ import annotations
@@ -104,9 +104,13 @@ class VaultEraser:
         calls are not affected. Raises ConfigError for an empty party or an invalid reason, StoreError.
         """
         if party in {"", ANONYMOUS}:
-            raise ConfigError("whom?", where="subject", expected="a number or URI as the vault has it")
+            raise ConfigError("a subject is required", where="subject", expected="a phone number or URI")
         if party.lstrip("+") in reason:
-            raise ConfigError("the reason names the subject", where="reason", hint="It is kept: leave the number out")
+            raise ConfigError(
+                "the reason must not contain the subject",
+                where="reason",
+                hint="The reason is stored in the vault log: leave the number out",
+            )
         return self._log_erasure("subject", "", reason, now_ms, subject=self.party_hash(party))
 
     def erase_month(self, period: str, *, reason: str, now_ms: int, rule: str = REQUEST) -> LoggedErasure:
@@ -423,7 +427,7 @@ def _repack(db: sqlite3.Connection, numbers: list[tuple[int]]) -> None:
 def check_reason(text: str) -> None:
     """Raise ConfigError unless the reason for an erasure is a single line that fits into the log."""
     if not text or not text.isprintable() or len(text) > REASON_CHARACTERS_MAX:
-        raise ConfigError("not words", where="reason", expected=f"1 to {REASON_CHARACTERS_MAX} printable characters")
+        raise ConfigError("invalid text", where="reason", expected=f"1 to {REASON_CHARACTERS_MAX} printable characters")
 
 
 def _logged_erasure(row: Sequence[Any] | sqlite3.Row) -> LoggedErasure:

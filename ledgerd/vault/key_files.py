@@ -10,7 +10,7 @@ before the line. Erasures and holds do not rely on the index: they search the fi
 
 Records under a dispute hold have separate keys, one for each record and party, in the file named ``held``.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from ledger.errors import ConfigError, StoreDamaged, StoreError, StoreFull
 from ledger.storage.durable_files import replace_file, sync_directory
+from ledger.time_units import DAY_MS
 from ledgerd.vault.hash_index import HashIndex, Notify
 from ledgerd.vault.index_runs import MARK_BYTES
 from ledgerd.vault.key_lines import (
@@ -67,7 +68,6 @@ SEARCHED_SUBJECTS_MAX: Final = 4
 """For more subjects, comparing each line of a key file is faster than searching its text for each subject."""
 HELD_FILE: Final = "held"
 """Name of the key file for records under a hold, in place of a month."""
-DAY_MS: Final = 86_400_000
 
 _PERIOD: Final = re.compile(r"(19[7-9][0-9]|20[0-9]{2})-(0[1-9]|1[0-2])", re.ASCII)
 
@@ -250,7 +250,7 @@ class KeyFile:
         replace_key_file(self.path, parts)
 
     def _find_lines(self, subjects: Collection[bytes]) -> list[tuple[bytes, bytes, bytes]]:
-        """Return subject, key name and line of each key of these subjects. Raises StoreDamaged if a line has changed."""
+        """Return subject, key name and line of each key of these subjects. Raises StoreDamaged."""
         matches = sorted(self._index.find(subjects)) if subjects else []
         if not matches:
             return []
@@ -295,7 +295,7 @@ class _KeyLines:
 
 
 def _lines_at(path: Path, offsets: Iterable[int]) -> list[bytes]:
-    """Return the lines at these offsets, empty for offsets after the end. Raises StoreDamaged if the file is missing."""
+    """Return the lines at these offsets, empty after the end. Raises StoreDamaged if the file is missing."""
     try:
         handle = os.open(path, os.O_RDONLY)
         try:
@@ -359,7 +359,7 @@ def end_of_month_ms(period: str) -> int:
     """Return the first millisecond after a month, UTC. Raises ConfigError if the month is invalid."""
     found = _PERIOD.fullmatch(period)
     if not found:
-        raise ConfigError("not a period", where="period", expected="a month as 2026-11", actual=period)
+        raise ConfigError("invalid month", where="period", expected="YYYY-MM, e.g. 2026-11", actual=period)
     year, month = int(found[1]), int(found[2])
     first_after = datetime(year + month // 12, month % 12 + 1, 1, tzinfo=UTC)
     return int(first_after.timestamp()) * 1000
@@ -382,5 +382,7 @@ def fingerprint(secret: bytes) -> bytes:
 
 def _file_error(path: Path, error: OSError) -> StoreError:
     if error.errno in {errno.ENOSPC, errno.EDQUOT}:
-        return StoreFull("no room for the vault's keys", where=str(path), hint="Free some space; nothing was lost")
-    return StoreError(f"the vault's keys cannot be used: {error.strerror}", where=str(path))
+        return StoreFull(
+            "not enough disk space for the vault's keys", where=str(path), hint="Free some disk space; no data was lost"
+        )
+    return StoreError(f"cannot access the vault's keys: {error.strerror}", where=str(path))

@@ -4,7 +4,7 @@ All lines have the same length, and the line of an erased key is filled with zer
 changes, and records can name it. Only this line connects a phone number with its records. Once it is erased, nobody can
 find out which records belonged to the number.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ NAME_BYTES: Final = NONCE_PREFIX_BYTES + 4
 ERASED_SUBJECT: Final = bytes(SUBJECT_BYTES)
 """The subject in the line of an erased key."""
 CHUNK_LINES: Final = 4_096
-RESTORE_HINT: Final = "Restore the vault from a backup; the chain itself is not touched"
+RESTORE_HINT: Final = "Restore the vault from a backup; the chain is not affected"
 
 HEAD: Final = b'{"subject":"'
 _MIDDLE: Final = b'","wrapped":"'
@@ -69,7 +69,7 @@ def make_key_name(offset: int, nonce: bytes) -> bytes:
 
 
 def make_keys(raws: bytes, nonces: bytes, offset: int) -> list[bytes]:
-    """Return each new key followed by its name. The arguments are as for ``wrap_keys``, with the first line's offset."""
+    """Return each new key followed by its name. raws, nonces: as for ``wrap_keys``. offset: of the first line."""
     keys = struct.iter_unpack(f"{DATA_KEY_BYTES}s", raws)
     prefixes = struct.iter_unpack(f"{NONCE_PREFIX_BYTES}s{NONCE_BYTES - NONCE_PREFIX_BYTES}x", nonces)
     pack = struct.Struct(f"!{DATA_KEY_BYTES}s{NONCE_PREFIX_BYTES}sI").pack
@@ -134,7 +134,7 @@ def lines_with_keys(path: Path) -> Generator[bytes, None, None]:
                 if line != ERASED_LINE:
                     yield line
             elif line.endswith(b"\n") and not (line.startswith(HEAD) and line.endswith(_MIDDLE + _TAIL)):
-                raise StoreDamaged("not a line of keys", where=f"{path}:{number}", hint=RESTORE_HINT)
+                raise StoreDamaged("invalid line in key file", where=f"{path}:{number}", hint=RESTORE_HINT)
 
 
 def _subjects_in(data: bytes, path: Path, offset: int) -> list[bytes]:
@@ -151,7 +151,9 @@ def _subjects_in(data: bytes, path: Path, offset: int) -> list[bytes]:
             joined = unhexlify(digits)
             return [joined[at : at + SUBJECT_BYTES] for at in range(0, len(joined), SUBJECT_BYTES)]
     number = next(at for at in range(lines) if not _is_line(data[at * LINE_BYTES : (at + 1) * LINE_BYTES]))
-    raise StoreDamaged("not a line of keys", where=f"{path}:{offset // LINE_BYTES + number + 1}", hint=RESTORE_HINT)
+    raise StoreDamaged(
+        "invalid line in key file", where=f"{path}:{offset // LINE_BYTES + number + 1}", hint=RESTORE_HINT
+    )
 
 
 def _is_line(line: bytes) -> bool:

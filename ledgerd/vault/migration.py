@@ -2,11 +2,11 @@
 
 Format 7 only loses two index tables, in one commit.
 
-Formats before 7 identify callers and callees by hashes with a key derived from the member's secret, so anyone who has the
-secret can test a number. Overwriting them is not enough, because SQLite leaves copies of moved rows in its pages. So a
-new database is written, and replaces the old one when it is complete. After a crash the conversion starts again.
+Formats before 7 identify callers and callees by hashes with a key derived from the member's secret, so anyone who has
+the secret can test a number. Overwriting them is not enough, because SQLite leaves copies of moved rows in its pages.
+So a new database is written, and replaces the old one when it is complete. After a crash the conversion starts again.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations
@@ -116,8 +116,8 @@ def migrate(path: Path, keys: Callable[[str], KeyFile], notify: Notify) -> None:
     """
     size, free = path.stat().st_size, shutil.disk_usage(path.parent).free
     if free < size:
-        hint = "The release that you had before can still use the vault"
-        what = "no room to bring the vault up to date"
+        hint = "Free some disk space, or go back to the previous release: the vault is unchanged"
+        what = "not enough disk space to convert the vault"
         raise StoreFull(what, where=str(path.parent), expected=f"{size:,} bytes free", actual=f"{free:,}", hint=hint)
     for period in (*months_with_keys(path.parent), HELD_FILE):
         _remove_erased_lines(key_file_path(path.parent, period))
@@ -157,7 +157,7 @@ class _KeyNames:
         self._loaded: dict[str, dict[bytes, bytes]] = {}
 
     def load(self, records: list[tuple[str, bytes, bytes]]) -> bool:
-        """Look up the key names of the next records, given as month, caller and callee; return whether there are any."""
+        """Look up the key names of the next records, given as month, caller and callee; return False if none."""
         subjects: dict[str, set[bytes]] = {}
         for period, *parties in records:
             subjects.setdefault(period, set()).update(filter(None, parties))
@@ -196,9 +196,7 @@ def _copy_all(db: sqlite3.Connection, path: Path, names: _KeyNames, notify: Noti
     create_tables(db)
     (records,) = db.execute("SELECT coalesce(max(number), 0) FROM old.record").fetchone()
     if records >= NOTIFY_RECORDS_MIN:
-        notify(
-            f"bringing an older vault up to date: {records:,} records, about {SECONDS_PER_MILLION} s for each million"
-        )
+        notify(f"converting the vault: {records:,} records, about {SECONDS_PER_MILLION} s for each million")
     _copy_tables(db, damaged)
     db.execute(
         """INSERT INTO shredding SELECT number, kind, iif(kind = 'period', what, ''), reason, time_ms, up_to,

@@ -3,7 +3,7 @@
 Record keys are hashes, so in an SQLite index each new one would change another page, which is slow with millions of
 records. They are in a ``HashIndex`` beside the database instead.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations

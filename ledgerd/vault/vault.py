@@ -8,7 +8,7 @@ Encrypted data is in SQLite (write-ahead log, every commit synced), and keys are
 (``ledgerd.vault.key_files``). Only one process can open a vault. Calls block; they may come from any thread, one at a
 time.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations
@@ -199,7 +199,7 @@ class Vault:
         try:
             return self._sealing.decrypt(sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], bound)
         except (InvalidTag, ValueError):
-            raise self._files.damage_error("a sealed document") from None
+            raise self._files.damage_error("an encrypted document") from None
 
     def find(self, record_keys: Sequence[bytes]) -> dict[bytes, VaultRow]:
         """Return the document's hash and the position on the chain of each record that the vault has, by record key."""

@@ -2,7 +2,7 @@
 
 SQLite has no checksums, but the encryption authenticates each field together with its record.
 
-Source: docs/troubleshooting.md, "The store is damaged".
+Source: docs/operate/troubleshooting.md, "The store is damaged".
 """
 
 from __future__ import annotations
@@ -60,5 +60,5 @@ def _check_record(vault: Vault, record_key: bytes) -> None:
     """
     view = vault.private_view(record_key)
     if view is not None and None in view.erased.values():
-        what = f"the keys of record {record_key.hex()} are gone, and were not shredded here"
+        what = f"the keys of record {record_key.hex()} are missing, but this vault did not erase them"
         raise StoreDamaged(what, where=str(vault.directory), hint=RESTORE_HINT)

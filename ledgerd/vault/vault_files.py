@@ -2,7 +2,7 @@
 
 ``vault`` and ``erasure`` share the lock, the connection and the key files. Only one process can open a vault.
 
-Source: docs/privacy.md, "The vault".
+Source: docs/operate/privacy.md, "The vault".
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class VaultFiles:
         StoreDamaged or StoreError if a file cannot be read.
         """
         if len(secret) != SECRET_BYTES:
-            raise ConfigError("not a member secret", where="member_secret", expected=f"{SECRET_BYTES} bytes")
+            raise ConfigError("invalid member secret", where="member_secret", expected=f"{SECRET_BYTES} bytes")
         self.directory = directory
         self.lock = threading.Lock()
         self._secret = secret
@@ -80,7 +80,7 @@ class VaultFiles:
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:
-            raise StoreError(f"the vault cannot be made: {error.strerror}", where=str(directory)) from None
+            raise StoreError(f"cannot create the vault: {error.strerror}", where=str(directory)) from None
         self._path = directory / "vault.sqlite"
         with self.converted_errors():
             self.db = self._connect()
@@ -149,14 +149,14 @@ class VaultFiles:
         except sqlite3.Error as error:
             name = getattr(error, "sqlite_errorname", "")
             if name.startswith("SQLITE_FULL"):
-                hint = "Free some space; nothing that was kept is lost"
-                raise StoreFull("no room for the vault", where=str(self._path), hint=hint) from None
+                hint = "Free some disk space; no data was lost"
+                raise StoreFull("not enough disk space for the vault", where=str(self._path), hint=hint) from None
             if name.startswith(("SQLITE_BUSY", "SQLITE_LOCKED")):
-                hint = "It belongs to one process: stop the node or agent that has it, do this, and start it again"
-                raise StoreLocked("another process has the vault", where=str(self._path), hint=hint) from None
+                hint = "Stop the node or agent that uses it, run the command, and start it again"
+                raise StoreLocked("the vault is in use by another process", where=str(self._path), hint=hint) from None
             if name.startswith(("SQLITE_CORRUPT", "SQLITE_NOTADB")):
                 raise self.damage_error("the vault's database") from None
-            raise StoreError(f"the vault cannot be used: {error}", where=str(self._path)) from None
+            raise StoreError(f"cannot access the vault: {error}", where=str(self._path)) from None
 
     def index_records(self, parties: Sequence[Parties], short_call_id_hashes: Sequence[bytes]) -> int:
         """Add the records inserted last to the indexes by party and Call-ID, in the same transaction.
@@ -207,9 +207,9 @@ class VaultFiles:
     def damage_error(self, what: str) -> StoreDamaged:
         """Return the error that says that ``what``, such as a record, is damaged on disk."""
         return StoreDamaged(
-            f"{what} on disk cannot be read",
+            f"{what} is damaged",
             where=str(self._path),
-            hint="Restore the vault from a backup; the chain itself is not touched",
+            hint="Restore the vault from a backup; the chain is not affected",
         )
 
     def truncate_write_ahead_log(self) -> None:
@@ -273,7 +273,7 @@ class VaultFiles:
             version = FORMAT_VERSION
         elif version not in {FORMAT_VERSION, *CONVERTIBLE_VERSIONS}:
             raise StoreVersion(
-                "the vault is of another format version",
+                "unsupported vault format version",
                 where=str(self._path),
                 expected=FORMAT_VERSION,
                 actual=version,
@@ -282,9 +282,9 @@ class VaultFiles:
         row = self.db.execute("SELECT value FROM vault WHERE name = 'member'").fetchone()
         if row is None or row[0] != fingerprint(self._secret):
             raise ConfigError(
-                "the vault was made with another member secret",
+                "the vault was created with a different member secret",
                 where=str(self.directory),
-                hint="Give the secret that was in use when the vault was made; without it nothing in it can be read",
+                hint="Use the secret with which the vault was created; it cannot be decrypted with any other",
             )
         return int(version)
 

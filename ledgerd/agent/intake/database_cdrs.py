@@ -2,7 +2,7 @@
 
 ``preview_database`` shows what a database contains, and stores nothing.
 
-Source: docs/databases.md.
+Source: docs/connect/databases.md.
 """
 
 from __future__ import annotations
@@ -19,10 +19,11 @@ from ledgerd.agent.intake.document_reader import read_documents
 from ledgerd.cdr.databases.address import DatabaseAddress
 from ledgerd.cdr.databases.call_table import CallTable, TableReader, find_table
 from ledgerd.cdr.databases.session import Row, Session
-from ledgerd.cdr.platforms import kamailio_acc, opensips
+from ledgerd.cdr.platforms import opensips
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument, NonCallRow
+from ledgerd.cdr.platforms.kamailio import acc as kamailio_acc
 from ledgerd.cdr.platforms.local_times import parse_zone
-from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter, preset_adapter
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter, preset_adapter
 from ledgerd.cdr.platforms.row_documents import encode_row
 
 UTC: Final = "UTC"
@@ -71,7 +72,7 @@ def adapter_for_mapping(source: str, by_name: Mapping[str, Adapter], *, where: s
     adapter = by_name.get(source)
     if not isinstance(adapter, MappedAdapter):
         expected = ", ".join(sorted(name for name, each in by_name.items() if isinstance(each, MappedAdapter)))
-        hint = "The tables of known platforms need no source: docs/databases.md"
+        hint = "The tables of known platforms need no source: docs/connect/databases.md"
         raise ConfigError(
             "no mapping of that name",
             where=where,

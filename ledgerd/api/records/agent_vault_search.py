@@ -3,7 +3,7 @@
 An agent has no copy of the chain. So a result has only the position of the call's record on the ledger, with which a
 client can ask a node for the record and its status.
 
-Source: docs/records.md, "By number or Call-ID".
+Source: docs/settle/records.md, "By number or Call-ID".
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import msgspec
 
 from ledger.errors import FieldError
 from ledger.readable_json import parse_json
-from ledgerd.api.record_parsing import private_part_to_json
+from ledgerd.api.ingest.record_parsing import private_part_to_json
 from ledgerd.api.records.filters import TIME_MS_MAX
 from ledgerd.api.records.private_search import CALLS_MAX, parse_search
 from ledgerd.vault.key_files import month_of

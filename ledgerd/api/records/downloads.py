@@ -3,7 +3,7 @@
 The file is written and sent in parts: it may be larger than the memory, and a slow reader holds up nobody. If a part
 fails, the connection is aborted, so that the browser discards the file.
 
-Source: docs/records.md, "Take records out".
+Source: docs/settle/records.md, "Take records out".
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from typing import BinaryIO, Final
 from aiohttp import hdrs, web
 
 from ledger.errors import LedgerError
+from ledgerd.api.chain.streamed_responses import EXPORT_TIMEOUT_S, write_with_timeout
 from ledgerd.api.records.columns import EXPORTED_COLUMNS
 from ledgerd.api.records.duckdb_import import escape_path_for_sql
 from ledgerd.api.records.filters import Filters
 from ledgerd.api.records.parquet_export import find_part
 from ledgerd.api.records.record_endpoints import TABLE, TABLE_LOCK, catch_up, filters_of
 from ledgerd.api.records.record_table import RecordTable
-from ledgerd.api.streamed_responses import EXPORT_TIMEOUT_S, write_with_timeout
 from ledgerd.runtime.logs import get_log
 
 PART_RECORDS: Final = 50_000

@@ -1,6 +1,6 @@
 """The options of a node that its call service needs.
 
-Source: docs/configuration.md, "Options".
+Source: docs/reference/configuration.md, "Options".
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ from typing import Any
 
 import msgspec
 
-from ledgerd.setup.config import Address, NodeConfig
+from ledgerd.config.options import Address, NodeConfig
 
 
 class CallOptions(msgspec.Struct, frozen=True):
-    """Options of ``ledgerd.setup.config.NodeConfig`` that matter to calls."""
+    """Options of ``ledgerd.config.options.NodeConfig`` that matter to calls."""
 
     data: Path
     region: str

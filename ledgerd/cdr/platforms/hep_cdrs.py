@@ -5,7 +5,7 @@ They have the fields of Kamailio's CDRs, and the quality by RTCP reports: ``rtcp
 ``rtp_a`` and ``rtp_b`` have figures that were measured in a capture: ``expected=500;lost=2;...``.
 The field ``uncertain`` lists the reasons why a CDR may be wrong.
 
-Source: docs/hep.md.
+Source: docs/connect/hep.md.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from ledger.rules.mos_method_rules import EMODELS
 from ledgerd.cdr.platforms.base import U32_MAX, Adapter, DocumentKind
 from ledgerd.cdr.platforms.codec_names import find_codecs
 from ledgerd.cdr.platforms.fields import Fields, Values, check_options, parse_pairs
-from ledgerd.cdr.platforms.kamailio import KamailioAdapter
-from ledgerd.cdr.platforms.kamailio_fields import PROXY
+from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
+from ledgerd.cdr.platforms.kamailio.cdr_fields import PROXY
 from ledgerd.cdr.platforms.parsed_calls import ReportStage, SourceCall, SourceQuality, SourceQualityReading
-from ledgerd.cdr.platforms.rtcp_reports import RtcpQuality, read_reports
-from ledgerd.cdr.platforms.rtcp_xr import make_quality
+from ledgerd.cdr.platforms.quality.rtcp_reports import RtcpQuality, read_reports
+from ledgerd.cdr.platforms.quality.rtcp_xr import make_quality
 from ledgerd.sip.calls import Call, Side
 
 NAME: Final = "hep"

@@ -7,7 +7,7 @@ Two kinds of devices send it:
 - The proxies Kamailio and OpenSIPS send a Start for an INVITE that was answered and a Stop for its BYE, which are read
   like lines of ``kamailio-acc``, or one Stop for a whole dialog, which is read like an event of ``opensips``.
 
-Source: RFC 2866, RFC 2869; docs/radius.md.
+Source: RFC 2866, RFC 2869; docs/connect/radius.md.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from ledger.errors import EncodingError, FieldError
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
 from ledgerd.cdr.platforms.fields import Values, check_options, choose_option, decode_object, decode_utf8
 from ledgerd.cdr.platforms.hangup_causes import released_by_code, sip_of_cause
-from ledgerd.cdr.platforms.kamailio_acc import KamailioAccAdapter, read_line
-from ledgerd.cdr.platforms.mapped_call import make_mapped_call
-from ledgerd.cdr.platforms.mapping import CdrMapping, parse_mapping
+from ledgerd.cdr.platforms.kamailio.acc import KamailioAccAdapter, read_line
+from ledgerd.cdr.platforms.mapping.mapped_call import make_mapped_call
+from ledgerd.cdr.platforms.mapping.mapping_file import CdrMapping, parse_mapping
 from ledgerd.cdr.platforms.opensips import read_event
 from ledgerd.cdr.platforms.parsed_calls import (
     PartRole,

@@ -1,12 +1,12 @@
 """``ledger-agent``: receives the CDRs of SIP proxies and other platforms, and delivers them to the ledger as records.
 
-Source: docs/agent.md.
+Source: docs/connect/agent.md.
 """
 
 from __future__ import annotations
 
-from ledgerd.cli.command_groups import Program, make_program, run_program
-from ledgerd.setup.renamed_options import RENAMED_AGENT_OPTIONS
+from ledgerd.cli.common.command_groups import Program, make_program, run_program
+from ledgerd.config.renamed_options import RENAMED_AGENT_OPTIONS
 
 
 class LedgerAgentCommands(Program):

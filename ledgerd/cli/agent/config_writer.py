@@ -1,6 +1,6 @@
 """Writes the agent's TOML file.
 
-Source: docs/connect.md.
+Source: docs/connect/connect.md.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from urllib.parse import quote
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file
+from ledgerd.agent.discovery.source import CallSource
 from ledgerd.cdr.databases.address import parse_database_address
 from ledgerd.runtime.toml_writer import format_toml
-from ledgerd.setup.call_sources.source import CallSource
 
 LOCAL_NODE_URL: Final = "http://127.0.0.1:8080"
 DEVELOPMENT_FOLDER: Final = Path("ledgerd-data/dev")
@@ -29,7 +29,7 @@ KEY_FILES: Final = {
     "token_file": ("node-token", "token"),
     "ingest_tokens": ("ingest-tokens.json", "tokens.json"),
 }
-"""For each option that names a key file of the agent: the file's name in docs/agent.md, then that of ``ledgerd --dev``
+"""For each option that names a key file of the agent: the file's name in agent.md, then that of ``ledgerd --dev``
 if it differs.
 """
 TARGET_OPTIONS: Final = ("follow", "directory", "pattern", "database", "topic", "hep", "radius")

@@ -2,7 +2,7 @@
 
 Only one process can open a vault, so stop the node or agent that uses it before these commands.
 
-Source: docs/privacy.md.
+Source: docs/operate/privacy.md.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ from ledgerd.cli.agent.vault_dead_letters import (
 )
 from ledgerd.cli.agent.vault_options import AgentOptions, RegionOption, VaultOptions, read_party
 from ledgerd.cli.agent.vault_verify import verify_forgotten
-from ledgerd.cli.command_groups import command_group
-from ledgerd.cli.options import Json, expand_option_classes
-from ledgerd.cli.output import (
+from ledgerd.cli.common.command_groups import command_group
+from ledgerd.cli.common.options import Json, expand_option_classes
+from ledgerd.cli.common.output import (
     escape_unprintable,
     print_facts,
     print_json,
@@ -201,7 +201,7 @@ def shred(
     target = PartyTarget(party) if party else MonthTarget(period)
     with vault.open() as opened:
         letters = open_dead_letters(opened, vault.vault, agent)
-        parties = stored_spellings(opened, party, config.region) if party else []
+        parties = stored_spellings(opened, party, config.region, is_exact=True) if party else []
         # Counted first, because this fails while an agent uses the spool.
         left = UnfinishedCalls(
             spooled_documents=letters.count_spooled_cdrs(target),
@@ -230,7 +230,9 @@ def shred(
             report = letters.shred(target, now_ms())
     print_shredding(done, letters, report, left, is_dry=is_dry, as_json=as_json)
     if party and config.partners and not as_json:
-        print_line("the keys of links can still test the number: ledger-settle agreement forget, see docs/privacy.md")
+        print_line(
+            "the keys of links can still test the number: ledger-settle agreement forget, see docs/operate/privacy.md"
+        )
 
 
 def _combine_erasures(done: Sequence[LoggedErasure]) -> LoggedErasure:
@@ -291,7 +293,7 @@ def hold(
             subjects=[
                 party
                 for subject in subjects or ()
-                for party in stored_spellings(opened, read_party(subject, region), region)
+                for party in stored_spellings(opened, read_party(subject, region), region, is_exact=True)
             ],
             periods=parse_months(period, "--period") if period else (),
         )

@@ -1,6 +1,6 @@
 """``ledger-settle invoice``: checks a supplier's invoice against our own calls and the rate deck.
 
-Source: docs/invoices.md.
+Source: docs/settle/invoices.md.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import Annotated
 
 import typer
 
-from ledgerd.cli.options import expand_option_classes
+from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.settle.file_options import (
     FileOptions,
     ReportOptions,

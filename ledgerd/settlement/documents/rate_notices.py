@@ -3,7 +3,7 @@
 Both carriers apply the same notices in the order of the chain, and so get the same rates. A notice never changes the
 past. If it raises a rate or removes a destination before the agreed notice period has ended, all of it is void.
 
-Source: docs/rates.md.
+Source: docs/settle/rates.md.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from msgspec import Meta
 from msgspec.structs import astuple, replace
 
 from ledger.codec import U32, Bytes32, TimeMs, Wire
-from ledger.partner_references import DAY_MS
+from ledger.time_units import DAY_MS
 from ledgerd.settlement.documents.account_messages import Actor
 from ledgerd.settlement.documents.terms import PRICE_ROWS_MAX, ConditionalPriceRow, PriceRow
 from ledgerd.settlement.prices.price_conditions import FALLBACK_CONDITIONS

@@ -1,6 +1,6 @@
 """Sums up the voice quality of calls by partner, trunk and destination, from our own records.
 
-Source: docs/settlement-service.md, "In the browser".
+Source: docs/operate/settlement-service.md, "In the browser".
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from ledger.partner_references import DAY_MS
+from ledger.time_units import DAY_MS
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.periods import Days, format_period
 

@@ -3,7 +3,7 @@
 There is one alert for each day, partner and currency above the limit, and another one when the amount has doubled. Sent
 alerts are stored, so a restart does not repeat them.
 
-Source: docs/settlement-service.md, "Alerts".
+Source: docs/operate/settlement-service.md, "Alerts".
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from urllib.parse import urlsplit
 import msgspec
 
 from ledger.errors import ConfigError
-from ledger.partner_references import DAY_MS
 from ledger.storage.durable_files import replace_file
+from ledger.time_units import DAY_MS
 from ledgerd.client.blocking_http import BlockingHttp
 from ledgerd.client.errors import NoAnswer, WrongArgument
 from ledgerd.client.node_requests import Request

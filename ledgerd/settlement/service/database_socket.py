@@ -3,7 +3,7 @@
 This is needed because DuckDB does not let other processes open a file while one writes it. Requests and responses are a
 line of JSON each.
 
-Source: docs/settlement-service.md, "The tables".
+Source: docs/operate/settlement-service.md, "The tables".
 """
 
 from __future__ import annotations
@@ -20,8 +20,7 @@ from typing import Any, Final
 import msgspec
 
 from ledger.errors import LedgerError, StoreError, StoreLocked
-from ledgerd.backup.files_to_copy import SOCKET_NAME
-from ledgerd.backup.live_backup import socket_address
+from ledgerd.runtime.control_socket import SOCKET_NAME, socket_address
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.accounts.views import Gap
 from ledgerd.settlement.ledger.account_state import SYNC_WAIT_S

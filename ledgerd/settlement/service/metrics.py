@@ -1,6 +1,6 @@
 """Serves Prometheus metrics of ``ledger-settle run``: differences with partners, and the progress of reading blocks.
 
-docs/metrics.md describes them.
+docs/reference/metrics.md describes them.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, InfoM
 from prometheus_client.registry import Collector
 
 from ledger.errors import ConfigError
-from ledger.partner_references import DAY_MS
+from ledger.time_units import DAY_MS
+from ledgerd.config.options import Address
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.program_version import program_version
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.overview import read_partner_totals
-from ledgerd.setup.config import Address
 
 
 @dataclass(slots=True)

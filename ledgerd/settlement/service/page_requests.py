@@ -2,7 +2,7 @@
 
 Requests and responses are a line of JSON each, on a socket in the folder of ``ledger-settle``.
 
-Source: docs/settlement-service.md, "In the browser".
+Source: docs/operate/settlement-service.md, "In the browser".
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from ledgerd.backup.live_backup import socket_address
 from ledgerd.http.errors import ServiceDown
+from ledgerd.runtime.control_socket import socket_address
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.live.overview import CallQuery
 from ledgerd.settlement.periods import Days

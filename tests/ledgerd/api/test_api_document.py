@@ -1,4 +1,4 @@
-"""The OpenAPI document and docs/api.md against the code, both ways; and the small things around a request."""
+"""The OpenAPI document and docs/develop/api.md against the code, both ways; and the small things around a request."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from ledger.cdr import CallRecord
 from ledger.errors import AllowanceExceeded, InvalidTransaction, LedgerError
 from ledger.rules.record_flags import FLAGS, Flag
 from ledgerd.api.app import ROUTES
-from ledgerd.api.chain_endpoints import openapi_document
-from ledgerd.api.submission_endpoints import _batch_response, split_transactions
+from ledgerd.api.ingest.endpoints import _batch_response, split_transactions
+from ledgerd.api.openapi import openapi_document
 from ledgerd.http import errors as http_errors
 from ledgerd.http.access import Tokens, host_name
 from ledgerd.http.errors import ApiError, Forbidden, Unauthorized, problem_of, status_of
@@ -26,7 +26,7 @@ from ledgerd.runtime.keyfile import Token, new_token
 
 ROOT = Path(__file__).parents[3]
 DOCUMENT = msgspec.json.decode(openapi_document())
-API_MD = (ROOT / "docs" / "api.md").read_text()
+API_MD = (ROOT / "docs" / "develop" / "api.md").read_text()
 
 
 def subclasses(kind: type[LedgerError]) -> set[type[LedgerError]]:

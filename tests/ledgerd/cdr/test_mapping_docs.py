@@ -13,16 +13,16 @@ from pathlib import Path
 import pytest
 
 from ledgerd.agent.intake.watched_files import parse_file_watch_settings
-from ledgerd.cdr.platforms import mapping
-from ledgerd.cdr.platforms.cucm import make_cucm_cdr
-from ledgerd.cdr.platforms.mapping_adapter import MappedAdapter
+from ledgerd.cdr.platforms.cucm.adapter import make_cucm_cdr
+from ledgerd.cdr.platforms.mapping import mapping_file as mapping
+from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cli.agent.agent import main
 from tests.ledgerd.cdr.documents import split_documents
 
 ROOT = Path(__file__).parents[3]
-MAPPING = (ROOT / "docs" / "mapping.md").read_text()
-CUCM = (ROOT / "docs" / "cucm.md").read_text()
+MAPPING = (ROOT / "docs" / "connect" / "mapping.md").read_text()
+CUCM = (ROOT / "docs" / "connect" / "cucm.md").read_text()
 FILES = sorted((ROOT / "tests" / "ledgerd" / "fixtures" / "cucm").iterdir())
 
 
@@ -68,7 +68,7 @@ def test_every_choice_is_documented():
 def test_the_example_of_five_minutes():
     """The mapping of the document reads the sample of the document."""
     sample = blocks(MAPPING, "")[0].encode()
-    adapter = MappedAdapter(mapping.parse_mapping("our-pbx", blocks(MAPPING, "toml")[0], "docs/mapping.md"))
+    adapter = MappedAdapter(mapping.parse_mapping("our-pbx", blocks(MAPPING, "toml")[0], "docs/connect/mapping.md"))
     answered, busy = (adapter.parse(row) for row in split_documents(adapter, sample)[0])
     assert (answered.end_ms - answered.setup_ms, answered.sip_code, answered.caller) == (330_000, 200, "+442071838750")
     assert answered.answer_ms == answered.setup_ms
@@ -135,7 +135,7 @@ def test_the_posts_in_the_documents_are_taken(tmp_path, document):
 
 
 def test_every_column_of_cucm_that_is_read_is_documented():
-    code = (ROOT / "ledgerd" / "cdr" / "platforms" / "cucm.py").read_text()
+    code = (ROOT / "ledgerd" / "cdr" / "platforms" / "cucm" / "adapter.py").read_text()
     code = code.replace("{side}MediaCap", "origMediaCap") + code.replace("{side}MediaCap", "destMediaCap")
     columns = {name.strip('"') for file in FILES for name in file.read_text().splitlines()[0].split(",")}
     read = {name for name in columns if re.search(rf'"{name}"', code, flags=re.IGNORECASE)}

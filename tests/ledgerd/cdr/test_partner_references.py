@@ -25,15 +25,16 @@ from ledger.cdr import (
 from ledger.codec import encode
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
-from ledger.partner_references import DAY_MS, NO_CALL, ReferenceSecret, ReferenceTokens, first_secret, read_references
+from ledger.partner_references import NO_CALL, ReferenceSecret, ReferenceTokens, first_secret, read_references
 from ledger.rules.ruleset import RuleSet
+from ledger.time_units import DAY_MS
 from ledgerd.agent.building.build_results import BuiltRecord, PostponedDocument
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import ChainRules, RecordBuilder
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.partner_references import PartnerReferences, announcement_id, parse_partners
-from ledgerd.cdr.platforms.asterisk import COLUMNS, make_asterisk
+from ledgerd.cdr.platforms.asterisk.adapter import COLUMNS, make_asterisk
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.registry import Adapters
@@ -41,8 +42,8 @@ from ledgerd.cdr.sensitive_calls import SensitiveCallDetector
 from tests.ledger.ledger_samples import CHAIN_ID
 from tests.ledgerd.agent.agent_kit import GENESIS, NOW_MS, SECRET, cdr
 from tests.ledgerd.cdr.documents import split_documents
+from tests.ledgerd.cdr.platforms.mapping.test_adapter import SMALL
 from tests.ledgerd.cdr.platforms.test_encoded_call import CALL
-from tests.ledgerd.cdr.platforms.test_mapping_adapter import SMALL
 
 FIXTURES = Path(__file__).parents[1] / "fixtures"
 KEYS = {name: PrivateKey.from_seed(name.encode()) for name in ("alba", "bora")}
@@ -249,6 +250,23 @@ def test_records_of_later_versions_keep_what_they_say(tmp_path: Path) -> None:
     assert any(conference.link)
 
 
+@pytest.mark.parametrize(
+    "raw",
+    [
+        '{"call":[{"trunk":"beta-1"}],"reports":["VQSessionReport"]}',
+        '{"call":[{"trunk":""},{"trunk":"beta-1"}]}',
+        '{"call":[{"trunk":"beta-1"},{"trunk":"other"}]}',
+    ],
+    ids=["with a report", "in the second part", "in the first part"],
+)
+def test_a_partner_is_found_in_a_call_of_several_documents(raw: str) -> None:
+    references = linking("bora", {"incoming": {"trunk": "beta-*"}})
+    assert references.find_partners("", raw).first == "bora"
+    assert references.is_from_partner("bora", "", raw)
+    assert references.partner_trunk_of("bora", "", raw) == "beta-1"
+    assert references.find_partners("", '{"call":[{}],"reports":[{"trunk":"beta-1"}]}').first == ""
+
+
 def test_a_field_within_the_document_and_one_that_is_a_number() -> None:
     partners = parse_partners({"bora": {"variables.gateway": "b?ra"}, "cima": {"trunk": "7"}})
     own = PartnerReferences(partners, ())
@@ -279,8 +297,8 @@ def test_a_table_that_says_nothing_is_refused(name: str, table: dict[str, Any], 
 
 
 def documented_asterisk() -> dict[str, Any]:
-    """Return the options that docs/asterisk.md has for rows with columns of one's own."""
-    text = (Path(__file__).parents[3] / "docs" / "asterisk.md").read_text()
+    """Return the options that docs/connect/asterisk.md has for rows with columns of one's own."""
+    text = (Path(__file__).parents[3] / "docs" / "connect" / "asterisk.md").read_text()
     blocks = map(tomllib.loads, re.findall(r"^```toml\n(.*?)^```$", text, re.MULTILINE | re.DOTALL))
     options = [block["sources"]["asterisk"] for block in blocks if "sources" in block]
     return next(one for one in options if "columns" in one) | {"timezone": "UTC"}

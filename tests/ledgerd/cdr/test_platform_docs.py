@@ -18,22 +18,21 @@ import pytest
 from ledger.cdr import Leg, ReleasedBy
 from ledgerd.agent.intake.watched_files import parse_file_watch_settings
 from ledgerd.cdr.partner_references import announcement_id
-from ledgerd.cdr.platforms import asterisk
-from ledgerd.cdr.platforms.asterisk import make_asterisk, make_asterisk_json
-from ledgerd.cdr.platforms.asterisk_hangup import SIP_AND_CAUSE
-from ledgerd.cdr.platforms.freeswitch import make_freeswitch, make_freeswitch_xml
+from ledgerd.cdr.platforms.asterisk import adapter as asterisk
+from ledgerd.cdr.platforms.asterisk.adapter import make_asterisk, make_asterisk_json
+from ledgerd.cdr.platforms.asterisk.hangup import SIP_AND_CAUSE
+from ledgerd.cdr.platforms.freeswitch.adapter import make_freeswitch, make_freeswitch_xml
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.platforms.row_documents import read_row
 from ledgerd.cdr.platforms.table_format import ASTERISK as MASTER_CSV
 from tests.ledgerd.cdr.documents import split_documents, split_rows
 from tests.ledgerd.cdr.field_names import note_fields
+from tests.manual import read_page
 
 ROOT = Path(__file__).parents[3]
 FIXTURES = Path(__file__).parents[1] / "fixtures"
-FREESWITCH, ASTERISK, OPENSIPS = (
-    (ROOT / "docs" / f"{name}.md").read_text() for name in ("freeswitch", "asterisk", "opensips")
-)
+FREESWITCH, ASTERISK, OPENSIPS = (read_page(name) for name in ("freeswitch", "asterisk", "opensips"))
 DOCUMENTS = {"freeswitch": FREESWITCH, "asterisk": ASTERISK, "opensips": OPENSIPS}
 INGEST = "/v1/ingest/"
 

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from ledgerd.cdr.platforms import streaming_logs
-from ledgerd.cdr.platforms.player_reports import NAMES, make_player
 from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cdr.platforms.streaming import logs as streaming_logs
+from ledgerd.cdr.platforms.streaming.player_reports import NAMES, make_player
 from ledgerd.programs.ledger_agent import read_join_timeouts
 from tests.ledgerd.cdr.documents import split_documents
 
 ROOT = Path(__file__).parents[3]
-DOCUMENT = (ROOT / "docs" / "streaming.md").read_text()
+DOCUMENT = (ROOT / "docs" / "connect" / "streaming.md").read_text()
 
 
 def between(begin: str, end: str) -> str:

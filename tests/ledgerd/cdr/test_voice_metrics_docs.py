@@ -11,14 +11,15 @@ import pytest
 
 from ledger.cdr import Levels, MosKind, Observer
 from ledgerd.cdr.platforms.parsed_calls import SourceQualityReading
+from ledgerd.cdr.platforms.quality.rtcp_xr import BOUNDS, make_rtcp_xr
+from ledgerd.cdr.platforms.quality.vq_report import REPORTS, make_vq_report
 from ledgerd.cdr.platforms.registry import Adapters
-from ledgerd.cdr.platforms.rtcp_xr import BOUNDS, make_rtcp_xr
-from ledgerd.cdr.platforms.vq_report import REPORTS, make_vq_report
+from ledgerd.config.options import load_agent_config
 from ledgerd.programs.ledger_agent import read_join_timeouts
-from ledgerd.setup.config import load_agent_config
+from tests.manual import read_page
 
 ROOT = Path(__file__).parents[3]
-DOCUMENT = (ROOT / "docs" / "voice-metrics.md").read_text()
+DOCUMENT = (ROOT / "docs" / "connect" / "voice-metrics.md").read_text()
 RTPENGINE, REPORT, XR = (
     DOCUMENT.split(f"\n## {title}")[1].split("\n## ")[0] for title in ("rtpengine", "RFC 6035", "RFC 3611")
 )
@@ -37,7 +38,7 @@ def named(section: str) -> set[str]:
 
 
 def code(name: str) -> str:
-    return (ROOT / "ledgerd" / "cdr" / "platforms" / f"{name}.py").read_text()
+    return (ROOT / "ledgerd" / "cdr" / "platforms" / "quality" / f"{name}.py").read_text()
 
 
 def test_paths_are_those_of_adapters():
@@ -112,4 +113,4 @@ def test_what_kamailio_sends_is_what_the_adapter_takes():
 @pytest.mark.parametrize("name", ["kamailio.md", "cucm.md", "agent.md"])
 def test_links_lead_somewhere(name):
     assert f"({name})" in DOCUMENT or name == "kamailio.md"
-    assert (ROOT / "docs" / name).exists()
+    assert read_page(name)

@@ -18,7 +18,7 @@ from typer.testing import CliRunner
 
 from ledger.block import EMPTY_TOTALS, Certificate, CertificatePart, Header, SealedHeader
 from ledger.errors import EncodingError
-from ledgerd.cli.doctor import format_finding, summarize_findings
+from ledgerd.cli.ctl.doctor import format_finding, summarize_findings
 from ledgerd.cli.ledgerctl import app
 from ledgerd.doctor.answers import (
     AgentAnswers,
@@ -403,7 +403,7 @@ def test_advice_is_about_the_cause() -> None:
     removed = told(Answers(four(status=gone, peers=[])))[0]
     new = told(Answers([*map(node, NAMES[:3]), node(None, status=gone, peers=[])]))[0]  # type: ignore[arg-type]
     assert ("key has ended" in removed.what, removed.todo.startswith("ledgerctl key list")) == (True, True)
-    assert new.todo == "Have its key admitted: docs/join.md, Join a chain"
+    assert new.todo == "Have its key admitted: docs/start/join.md, Join a chain"
 
 
 def test_three_blocks_late_is_voting() -> None:
@@ -769,7 +769,7 @@ def doctor(monkeypatch: pytest.MonkeyPatch) -> Doctor:
     """Run the command over answers that were gathered already."""
 
     def run(answers: Answers, *arguments: str) -> tuple[int, str]:
-        monkeypatch.setattr("ledgerd.cli.doctor.gather", lambda urls, *, genesis, timeout_s: answers)
+        monkeypatch.setattr("ledgerd.cli.ctl.doctor.gather", lambda urls, *, genesis, timeout_s: answers)
         done = CliRunner().invoke(app, ["doctor", "http://a", *arguments])
         if done.exception is not None and not isinstance(done.exception, SystemExit):
             raise done.exception
@@ -795,7 +795,7 @@ def test_lines_are_for_people(doctor: Doctor) -> None:
 
 
 def test_the_guide_shows_what_is_printed_and_explains_every_check() -> None:
-    guide = (Path(__file__).parents[3] / "docs" / "troubleshooting.md").read_text()
+    guide = (Path(__file__).parents[3] / "docs" / "operate" / "troubleshooting.md").read_text()
     section = guide.split("\n## Run the doctor\n")[1].split("\n## ")[0]
     (finding,) = told(Answers(everywhere(votes_of(delta=HEIGHT - 4))))
     assert [line for line in format_finding(finding).splitlines() if f"    {line}\n" not in section] == []

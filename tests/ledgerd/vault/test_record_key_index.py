@@ -1,9 +1,8 @@
-"""Records found by their keys: every one that is there, whatever was replaced, undone, or lost of the tables."""
+"""Records found by their keys: every one that is there, whatever was replaced, undone, or restored."""
 
 from __future__ import annotations
 
-import sqlite3
-from contextlib import closing
+import shutil
 from hashlib import sha256
 
 import pytest
@@ -11,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ledger.errors import StoreFull
-from ledgerd.vault import record_key_index
+from ledgerd.vault import hash_index
 from ledgerd.vault.vault import RecordPosition, Vault, VaultEntry, VaultRow
 
 SECRET = bytes(range(32))
@@ -19,8 +18,8 @@ NOVEMBER_MS = 1_795_231_128_494
 
 
 def key(number: int) -> bytes:
-    """Return a record key; some share their first bytes, which are all that is held in memory."""
-    return bytes([0, number % 3, 0, number % 2]) + sha256(b"%d" % number).digest()[:12]
+    """Return a record key; some share their last bytes, which are all that the index has."""
+    return sha256(b"%d" % number).digest()[:10] + bytes([number % 3 * 100, 0, 0, 0, 0, number % 2])
 
 
 steps = st.lists(
@@ -36,13 +35,13 @@ steps = st.lists(
 
 
 @settings(deadline=None, max_examples=60)
-@given(steps=steps, round_records=st.sampled_from([1, 7, 40, 1_000]))
-def test_a_vault_knows_what_a_dict_would(tmp_path_factory, steps, round_records):
-    """Against a dict, with rounds from less than a commit to more than all of them."""
+@given(steps=steps, tail_records=st.sampled_from([1, 7, 40, 1_000]))
+def test_a_vault_knows_what_a_dict_would(tmp_path_factory, steps, tail_records):
+    """Against a dict, with tails from less than a commit to more than all of them."""
     folder = tmp_path_factory.mktemp("vault")
     known: dict[bytes, VaultRow] = {}
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(record_key_index, "MERGE_CYCLE_RECORDS", round_records)
+        patch.setattr(hash_index, "TAIL_POSITIONS_MAX", tail_records)
         vault = Vault(folder, SECRET)
         for turn, (what, numbers) in enumerate(steps):
             keys = [key(number) for number in numbers]
@@ -71,18 +70,6 @@ def test_a_vault_knows_what_a_dict_would(tmp_path_factory, steps, round_records)
         vault.close()
 
 
-def test_what_is_recent_stays_short(tmp_path, monkeypatch):
-    monkeypatch.setattr(record_key_index, "MERGE_CYCLE_RECORDS", 100)
-    vault = Vault(tmp_path, SECRET)
-    for first in range(0, 1_000, 10):
-        vault.store(
-            [VaultEntry(sha256(b"%d" % n).digest()[:16], NOVEMBER_MS, b"", None) for n in range(first, first + 10)]
-        )
-        (size,) = vault._db.execute("SELECT sum(length(begins)) FROM key_recent").fetchone()
-        assert size // 4 <= 210
-    vault.close()
-
-
 def test_a_commit_that_fails_for_want_of_room_is_forgotten(tmp_path):
     vault = Vault(tmp_path, SECRET)
     (pages,) = vault._db.execute("PRAGMA page_count").fetchone()
@@ -95,23 +82,16 @@ def test_a_commit_that_fails_for_want_of_room_is_forgotten(tmp_path):
     vault.close()
 
 
-@pytest.mark.parametrize(
-    "loss",
-    [
-        "DELETE FROM key_recent",
-        "DELETE FROM key_recent WHERE last = (SELECT max(last) FROM key_recent)",
-        "UPDATE key_bucket SET numbers = x''",
-    ],
-)
-def test_tables_that_do_not_tell_of_all_are_made_anew(tmp_path, monkeypatch, loss):
-    monkeypatch.setattr(record_key_index, "MERGE_CYCLE_RECORDS", 8)
-    vault = Vault(tmp_path, SECRET)
-    for first in range(0, 30, 10):
-        vault.store([VaultEntry(key(number), NOVEMBER_MS, b"c", None) for number in range(first, first + 10)])
-    vault.close()
-    with closing(sqlite3.connect(tmp_path / "vault.sqlite")) as db, db:
-        assert db.execute(loss).rowcount > 0
-    db.close()
-    again = Vault(tmp_path, SECRET)
-    assert len(again.find([key(number) for number in range(40)])) == 30
+@pytest.mark.parametrize("records", [10, 30, 50])
+def test_an_index_of_another_database_is_rebuilt(tmp_path, monkeypatch, records):
+    """As when only the database is restored from a backup, or from another machine."""
+    monkeypatch.setattr(hash_index, "CLOSING_POSITIONS_MIN", 1)
+    keys = [sha256(b"%d" % number).digest()[:16] for number in range(30 + records)]
+    for name, own in (("vault", keys[:30]), ("other", keys[30:])):
+        vault = Vault(tmp_path / name, SECRET)
+        vault.store([VaultEntry(one, NOVEMBER_MS, b"c", None) for one in own])
+        vault.close()
+    shutil.copy(tmp_path / "other" / "vault.sqlite", tmp_path / "vault")
+    again = Vault(tmp_path / "vault", SECRET)
+    assert set(again.find(keys)) == set(keys[30:])
     again.close()

@@ -18,6 +18,7 @@ from prometheus_client.exposition import generate_latest
 from structlog.testing import capture_logs
 
 from ledger.errors import ConfigError
+from ledgerd.config.options import Address
 from ledgerd.settlement.live.overview import DailyDifference
 from ledgerd.settlement.service import alerts as settle_alerts
 from ledgerd.settlement.service.alerts import (
@@ -29,7 +30,6 @@ from ledgerd.settlement.service.alerts import (
 )
 from ledgerd.settlement.service.metrics import ServiceStatus, SettlementMetrics, serve_metrics
 from ledgerd.setup.cluster import free_ports
-from ledgerd.setup.config import Address
 from tests.integration.cluster_kit import wait_until
 from tests.ledgerd.settlement.days import DAY_MS, MIDNIGHT_MS, make_day
 from tests.ledgerd.settlement.live_days import Carrier, follow
@@ -165,7 +165,11 @@ def test_metrics_are_those_of_the_document(ours: Carrier) -> None:
     text = generate_latest(registry).decode()
     assert faults_of(text) == []
     found = families_of(text)
-    document = (Path(__file__).parents[4] / "docs" / "metrics.md").read_text().partition("\n## ledger-settle\n")[2]
+    document = (
+        (Path(__file__).parents[4] / "docs" / "reference" / "metrics.md")
+        .read_text()
+        .partition("\n## ledger-settle\n")[2]
+    )
     rows = dict(re.findall(r"^\| `(\w+)` \| \w+ \| (.+) \|$", document, re.MULTILINE))
     assert {name.removesuffix("_info") for name in rows} == {name.removesuffix("_info") for name in found}
     labels = {label for family in found.values() for label in family.labels}

@@ -1,0 +1,146 @@
+"""Endpoints for encrypted messages, disputes, and reports of erased private fields, as final blocks have them.
+
+Only sender and addressee can decrypt a message.
+
+Source: docs/develop/api.md, "The chain out".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any, Final
+
+from aiohttp import web
+
+from consensus.rows import read_final_id, read_header, read_joined_snapshot
+from ledger.codec import decode
+from ledger.errors import EncodingError, StoreDamaged
+from ledger.readable_json import to_readable
+from ledger.state.agreements import LETTER_PREFIX
+from ledger.state.disputes import STEP_PREFIX, StepRow
+from ledger.state.erasures import ERASURE_PREFIX, ErasureRow
+from ledger.state.transition import block_time_ms
+from ledger.storage.store import Store
+from ledgerd.api.backend import Backend
+from ledgerd.api.context import CONTEXT
+from ledgerd.api.query_parameters import number_in
+from ledgerd.http.json_responses import json_response
+
+COUNT_MAX: Final = 100
+
+
+RowReader = Callable[[bytes], dict[str, Any]]
+"""Converts a database row to a JSON object with the fields ``sender`` and ``addressee``, among others."""
+
+
+async def get_encrypted_messages(request: web.Request) -> web.Response:
+    """Return encrypted messages from height ``?from=`` on; ``?member_id=``: only messages from or to one member."""
+    return await _rows_response(request, "letters", LETTER_PREFIX, _read_message_row)
+
+
+async def get_disputes(request: web.Request) -> web.Response:
+    """Return steps of disputes (opened, answered or withdrawn) from height ``?from=`` on.
+
+    ``?member_id=``: only steps from or to one member.
+    """
+    return await _rows_response(request, "steps", STEP_PREFIX, _read_step_row)
+
+
+async def _rows_response(request: web.Request, name: str, prefix: bytes, read_row: RowReader) -> web.Response:
+    node, height = request.app[CONTEXT].node, request.app[CONTEXT].node.engine.final.height
+    count = min(number_in(request, "count", COUNT_MAX, least=1), COUNT_MAX)
+    first = min(number_in(request, "from", 0), height + 1)
+    member_id = request.query.get("member_id")
+    rows, is_more = await asyncio.to_thread(find_rows, node.store, prefix, read_row, member_id, first, count)
+    if prefix == LETTER_PREFIX:
+        await asyncio.to_thread(_add_block_times, node, rows)
+    return json_response({"final_height": height, name: rows, "is_more": is_more})
+
+
+def _add_block_times(node: Backend, rows: list[dict[str, Any]]) -> None:
+    """Add ``time_ms`` to each row: the time of its block, None if this node lacks the block's header."""
+    for row in rows:
+        block_id = read_final_id(node.store, row["height"])
+        header = None if block_id is None else read_header(node.store, block_id)
+        row["time_ms"] = None if header is None else block_time_ms(node.genesis, header.header.slot)
+
+
+def find_rows(
+    store: Store, prefix: bytes, read_row: RowReader, member_id: str | None, first: int, count: int
+) -> tuple[list[dict[str, Any]], bool]:
+    """Return encrypted messages or steps of disputes from height ``first`` on, and whether more follow.
+
+    The result has ``count`` rows, or a few more: it includes all rows of its last block, so that a client can continue
+    at the next height.
+    """
+    rows: list[dict[str, Any]] = []
+    at = len(prefix)
+    for key, value in store.scan(prefix + first.to_bytes(8), prefix + b"\xff" * 8):
+        try:
+            row = read_row(value)
+        except (EncodingError, ValueError) as error:
+            raise StoreDamaged(f"a row of letters or disputes cannot be read: {error}") from None
+        if member_id not in (None, row["sender"], row["addressee"]):
+            continue
+        height = int.from_bytes(key[at : at + 8])
+        if len(rows) >= count and rows[-1]["height"] != height:
+            return rows, True
+        rows.append({"tx_id": key[at + 8 :].hex(), "height": height, **row})
+    return rows, False
+
+
+def _read_message_row(row: bytes) -> dict[str, Any]:
+    sender, addressee = decode(row, list[str])
+    return {"sender": sender, "addressee": addressee}
+
+
+def _read_step_row(row: bytes) -> dict[str, Any]:
+    step = decode(row, StepRow)
+    return {
+        "sender": step.member_id,
+        "addressee": step.other,
+        "time_ms": step.time_ms,
+        "step": step.step.name.lower(),
+        "dispute_id": step.dispute_id.hex(),
+        "document": None if step.document is None else step.document.hex(),
+    }
+
+
+async def get_erasures(request: web.Request) -> web.Response:
+    """Return members' reports of erased private fields, the latest first; ``?before=``: only reports below a height."""
+    node, height = request.app[CONTEXT].node, request.app[CONTEXT].node.engine.final.height
+    before = min(number_in(request, "before", height + 1), height + 1)
+    count = min(number_in(request, "count", COUNT_MAX, least=1), COUNT_MAX)
+    member_id = request.query.get("member_id")
+    # In a thread: many rows may have to be read to find those of one member.
+    erasures, is_more = await asyncio.to_thread(find_erasures, node.store, member_id, before, count)
+    joined = read_joined_snapshot(node.store)
+    first = 1 if joined is None else joined.height + 1
+    return json_response({"from_height": first, "final_height": height, "erasures": erasures, "is_more": is_more})
+
+
+def find_erasures(store: Store, member_id: str | None, before: int, count: int) -> tuple[list[dict[str, Any]], bool]:
+    """Return reports of erasures below height ``before``, the latest first, and whether there are more.
+
+    The result has ``count`` reports, or a few more: it includes all reports of its last block, so that a client can
+    continue below the height of that block.
+    """
+    erasures: list[dict[str, Any]] = []
+    for key, value in store.scan(ERASURE_PREFIX, ERASURE_PREFIX + before.to_bytes(8), reverse=True):
+        row = _read_erasure_row(value)
+        if member_id not in (None, row.member_id):
+            continue
+        at = len(ERASURE_PREFIX)
+        height, tx_id = int.from_bytes(key[at : at + 8]), key[at + 8 :]
+        if len(erasures) >= count and erasures[-1]["height"] != height:
+            return erasures, True
+        erasures.append({"tx_id": tx_id.hex(), "height": height, **to_readable(row)})
+    return erasures, False
+
+
+def _read_erasure_row(row: bytes) -> ErasureRow:
+    try:
+        return decode(row, ErasureRow)
+    except EncodingError as error:
+        raise StoreDamaged(f"a row of erasures cannot be read: {error}") from None

@@ -1,0 +1,227 @@
+"""Fetches records from a node in parts, and writes them to files.
+
+The parts are stored in a folder next to the target, ``calls.parquet.part``. An interrupted export continues from there,
+and leaves no incomplete target.
+
+Source: docs/settle/records.md, "Take records out".
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import urlencode
+
+import msgspec
+from duckdb import DuckDBPyConnection
+
+from ledger.errors import ConfigError
+from ledger.storage.durable_files import replace_file
+from ledgerd.remote import Client
+
+FORMATS: Final = {"parquet": "FORMAT parquet", "csv": "FORMAT csv, HEADER true", "jsonl": "FORMAT json"}
+"""Options of DuckDB's COPY command, by the suffix of the file."""
+MEMORY_MIB: Final = 256
+PART_BYTES_MAX: Final = 1 << 30
+"""Maximum size of a node's response: a single block may have a million records."""
+PARTS: Final = "[0-9]*.parquet"
+"""Pattern for the names of saved parts. Each name is the height of the part's last block."""
+FORMULA: Final = ("=", "+", "-", "@")
+"""Characters with which a formula begins in a spreadsheet."""
+TEXTS: Final = ("carrier", "codec", "grid_zone")
+"""Columns with free text, which a spreadsheet might read as a formula."""
+
+
+@dataclass(frozen=True, slots=True)
+class ExportPart:
+    """One part of an export: a Parquet file with its metadata."""
+
+    path: Path
+    height: int
+    to_height: int
+    records: int
+    all_records: int
+    chain_id: str
+
+    @property
+    def is_last(self) -> bool:
+        """Return whether this is the last part."""
+        return self.height >= self.to_height
+
+
+class ExportInfo(msgspec.Struct):
+    """Metadata of an exported Parquet file, with which ``ledger-verify export`` also finds missing records.
+
+    Attributes:
+        query: the filters, as parameters of the API.
+        from_height, to_height: the blocks that were searched.
+        day: the day of the calls, such as 2026-11-21; empty if the file is not for a single day.
+    """
+
+    chain_id: str
+    query: dict[str, str]
+    from_height: int
+    to_height: int
+    day: str = ""
+
+
+INFO_KEY: Final = "ledgerd_export"
+"""Name of ``ExportInfo`` in a file's metadata."""
+
+
+class ExportFolder:
+    """The work folder of an export. If the export is interrupted, the next one continues from it.
+
+    Attributes:
+        from_height: the first block that the node has.
+    """
+
+    def __init__(self, folder: Path, request: Mapping[str, Any], *, force: bool = False) -> None:
+        """Create the folder, or continue with an existing one. Raises ConfigError if it belongs to another export.
+
+        request: the query and the chain. force: delete the parts of another export, and begin again.
+        """
+        self.folder = folder
+        self.from_height = 1
+        self._query: dict[str, str] = request.get("query", {})
+        about = folder / "export.json"
+        with convert_disk_errors(folder):
+            if about.exists() and json.loads(about.read_bytes()) != request:
+                if not force and self._has_parts():
+                    hint = "Give the same filters to go on, or --force to begin anew"
+                    raise ConfigError("another export to this place is not finished", where=str(folder), hint=hint)
+                shutil.rmtree(folder)
+            folder.mkdir(exist_ok=True)
+            try:
+                replace_file(about, json.dumps(request).encode())
+            except OSError:
+                self._remove_if_empty()
+                raise
+        import duckdb
+
+        self.db: DuckDBPyConnection = duckdb.connect()
+        # Threads would each hold a group of rows, and the machine may be a node's.
+        self.db.execute(f"""SET memory_limit = '{MEMORY_MIB}MiB'; SET threads = 1; SET TimeZone = 'UTC';
+            SET temp_directory = {quote_path_for_sql(folder / "spill")}""")
+
+    def fetch(
+        self, client: Client, query: Mapping[str, str], on_part: Callable[[ExportPart], None]
+    ) -> list[ExportPart]:
+        """Fetch the parts that are not saved yet; return all parts. Raises ApiFault."""
+        parts = self._saved_parts()
+        for part in parts[-1:]:
+            on_part(part)
+        while not parts or not parts[-1].is_last:
+            ask = dict(query)
+            if parts:
+                ask |= {"after": str(parts[-1].height), "to_height": str(parts[-1].to_height)}
+            body = client.get_bytes(f"/v1/records/export?{urlencode(ask)}", bytes_max=PART_BYTES_MAX)
+            beside = self.folder / "part.new"
+            with convert_disk_errors(beside):
+                beside.write_bytes(body)
+                part = self._read_part(beside)
+                if parts and part.chain_id != parts[0].chain_id:
+                    hint = f"Delete {self.folder} to begin anew"
+                    raise ConfigError("the node is of another chain than before", where=client.url, hint=hint)
+                path = self.folder / f"{part.height:012d}.parquet"
+                beside.replace(path)
+            parts.append(self._read_part(path))
+            on_part(parts[-1])
+        return parts
+
+    def _saved_parts(self) -> list[ExportPart]:
+        """Return the parts that an interrupted run has saved, up to the first unreadable one."""
+        import duckdb
+
+        parts: list[ExportPart] = []
+        for path in sorted(self.folder.glob(PARTS)):
+            try:
+                parts.append(self._read_part(path))
+            except (duckdb.Error, KeyError):
+                break
+        return parts
+
+    def _read_part(self, path: Path) -> ExportPart:
+        sql = f"SELECT decode(key), decode(value) FROM parquet_kv_metadata({quote_path_for_sql(path)})"
+        facts = dict(self.db.execute(sql).fetchall())
+        return ExportPart(
+            path,
+            int(facts["height"]),
+            int(facts["to_height"]),
+            int(facts["records"]),
+            int(facts["all_records"]),
+            facts["chain_id"],
+        )
+
+    def write_file(self, parts: list[ExportPart], kind: str, path: Path, *, day: str = "") -> int:
+        """Write the records of all parts, or of one day, as one file; return how many. Raises ConfigError."""
+        source = f"read_parquet([{', '.join(quote_path_for_sql(part.path) for part in parts)}])"
+        where = f"WHERE setup_utc >= '{day}' AND setup_utc < DATE '{day}' + 1" if day else ""
+        ((count,),) = self.db.execute(f"SELECT count(*) FROM {source} {where}").fetchall()
+        columns = f"* REPLACE ({', '.join(formula_escaping_sql(name) for name in TEXTS)})" if kind == "csv" else "*"
+        form = FORMATS[kind]
+        if kind == "parquet":
+            info = ExportInfo(parts[-1].chain_id, self._query, self.from_height, parts[-1].to_height, day)
+            form += f", KV_METADATA {{{INFO_KEY}: {_quote(msgspec.json.encode(info).decode())}}}"
+        with convert_disk_errors(path):
+            self.db.execute(f"COPY (SELECT {columns} FROM {source} {where}) TO {quote_path_for_sql(path)} ({form})")
+            with path.open("rb") as file:
+                os.fsync(file.fileno())
+        return int(count)
+
+    def list_days(self, parts: list[ExportPart]) -> list[str]:
+        """Return the days (UTC) of the calls."""
+        source = f"read_parquet([{', '.join(quote_path_for_sql(part.path) for part in parts)}])"
+        rows = self.db.execute(f"SELECT DISTINCT setup_utc::DATE::VARCHAR AS day FROM {source} ORDER BY day").fetchall()
+        return [day for (day,) in rows]
+
+    def close(self, *, is_done: bool) -> None:
+        """Close the database; delete the folder if the export is done or has no parts."""
+        self.db.close()
+        if is_done:
+            shutil.rmtree(self.folder, ignore_errors=True)
+        self._remove_if_empty()
+
+    def _has_parts(self) -> bool:
+        return any(self.folder.glob(PARTS))
+
+    def _remove_if_empty(self) -> None:
+        """Delete the folder if it has no parts."""
+        if not self._has_parts():
+            shutil.rmtree(self.folder, ignore_errors=True)
+
+
+@contextmanager
+def convert_disk_errors(path: Path) -> Iterator[None]:
+    """Convert disk errors to a ConfigError that names the file."""
+    import duckdb
+
+    hint = "Make room, or choose another place; the same command goes on where it stopped"
+    try:
+        yield
+    except OSError as error:
+        raise ConfigError(f"cannot be written: {error.strerror}", where=str(path), hint=hint) from None
+    except duckdb.IOException as error:
+        reason = str(error).partition("\n")[0].removeprefix("IO Error: ")
+        raise ConfigError(f"cannot be written: {reason}", where=str(path), hint=hint) from None
+
+
+def quote_path_for_sql(path: Path) -> str:
+    """Return a path as a text literal in SQL."""
+    return _quote(str(path))
+
+
+def _quote(text: str) -> str:
+    return "'" + text.replace("'", "''") + "'"
+
+
+def formula_escaping_sql(column: str) -> str:
+    """Return SQL for a column of texts, with a quote before each that a spreadsheet would read as a formula."""
+    signs = ", ".join(f"'{sign}'" for sign in FORMULA)
+    return f"CASE WHEN left({column}, 1) IN ({signs}) THEN '''' || {column} ELSE {column} END AS {column}"

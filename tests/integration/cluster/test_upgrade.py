@@ -1,0 +1,162 @@
+"""A chain of the first release is upgraded node by node, under load, then switched to the newest protocol version."""
+
+from __future__ import annotations
+
+import io
+import threading
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Self
+
+import pytest
+from harness.warm_start import run_program
+
+from ledger.block import Header, SealedHeader
+from ledger.codec import decode
+from ledger.genesis import VERSION_NEWEST, genesis_to_json
+from ledgerd.audit.chain.source import NodeSource
+from ledgerd.audit.chain.verify import verify_chain
+from ledgerd.audit.reference.chain import verify_export
+from ledgerd.runtime.keyfile import read_key
+from ledgerd.setup import founding
+from ledgerd.setup.local_processes import LocalNode
+from tests.integration.cluster_kit import Feeder, get, is_final, running_cluster, statuses, wait_until, wall_ms
+from tests.unpacking import unpack_commit
+
+FIRST = "4fea4c1"
+"""The commit whose program founds the chain."""
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def first_program(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with the first program, taken from the history of this repository."""
+    parts = "ledger", "consensus", "p2p", "telephony", "audit", "node"
+    return unpack_commit(FIRST, tmp_path_factory.mktemp("first"), *parts)
+
+
+def first(node: LocalNode, folder: Path) -> LocalNode:
+    """Return the same node, run by the first program."""
+    code = f"import sys; sys.path.insert(0, {str(folder)!r}); from node.cli.ledgerd import main; main()"
+    return LocalNode(node.place, program=("-c", code))
+
+
+class Load:
+    """Transactions handed to whichever node takes them, in the background."""
+
+    def __init__(self, feeder: Feeder, nodes: list[LocalNode]) -> None:
+        self.feeder, self.nodes, self._is_over = feeder, nodes, False
+        self._thread = threading.Thread(target=self._run, daemon=True)
+
+    def _run(self) -> None:
+        turn = 0
+        while not self._is_over:
+            turn += 1
+            self.feeder.send(self.nodes[turn % len(self.nodes)], records=10)
+            time.sleep(0.2)
+
+    def __enter__(self) -> Self:
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._is_over = True
+        self._thread.join()
+
+
+@pytest.fixture
+def founded(
+    tmp_path: Path, first_program: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[tuple[Feeder, list[LocalNode], list[LocalNode]]]:
+    """Return a chain of four nodes that run the first program, and the same nodes as they are to be."""
+    monkeypatch.setattr(founding, "VERSION_NEWEST", 1)
+    with running_cluster(tmp_path, asleep=4, slot_ms=1_000, epoch_slots=20) as (cluster, nodes):
+        for node in nodes:
+            # The first program refuses options that it does not know.
+            config = node.place.home / "node.toml"
+            lines = config.read_text().splitlines(keepends=True)
+            config.write_text("".join(line for line in lines if not line.startswith("certificate_keys")))
+        old = [first(node, first_program) for node in nodes]
+        try:
+            for node in old:
+                node.start()
+            for node in old:
+                node.wait_ready()
+            yield Feeder(cluster), old, nodes
+        finally:
+            for node in old:
+                node.kill()
+
+
+def ledgerctl(node: LocalNode, *arguments: str) -> str:
+    where = ["--node", node.place.url, "--token", node.place.token]
+    done = run_program("ledgerd.cli.ledgerctl", "upgrade", *arguments, *where)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def version_of(node: LocalNode) -> int:
+    found = get(node, "/v1/decisions")
+    return found["protocol"]["version"] if found else 0
+
+
+def lost_slots(headers: Sequence[Header], ended: Mapping[bytes, int], epoch_slots: int) -> list[int]:
+    """Return the slots without a block, but for those of nodes that were restarting.
+
+    ended: by the key of each of the four nodes, when it was ended. It restarts until it seals again.
+    """
+    sealed = {header.slot: header.producer_key_id for header in headers}
+    lost = []
+    for slot in sorted(set(range(headers[0].slot, headers[-1].slot)) - set(sealed)):
+        # Within an epoch the four take turns.
+        first = slot // epoch_slots * epoch_slots
+        turns = {other % 4: sealed[other] for other in range(first, first + epoch_slots) if other in sealed}
+        owners = {turns[slot % 4]} if slot % 4 in turns else set(ended) - set(turns.values())
+        before = max((other for other in sealed if other < slot and sealed[other] in owners), default=0)
+        if not any(before <= ended[owner] <= slot for owner in owners):
+            lost.append(slot)
+    return lost
+
+
+def test_upgraded_node_by_node_and_switched(
+    founded: tuple[Feeder, list[LocalNode], list[LocalNode]], tmp_path: Path
+) -> None:
+    feeder, old, nodes = founded
+    genesis = feeder.cluster.genesis
+    running, ended = list(old), dict[bytes, int]()
+    with Load(feeder, running):
+        wait_until("blocks", lambda: (get(old[0], "/v1/head") or {"final": {"height": 0}})["final"]["height"] > 3)
+        for place, node in enumerate(nodes):
+            key = read_key(node.place.home / "node.pem", is_dev=False)
+            ended[key.key_id] = (wall_ms() - genesis.genesis_time_ms) // genesis.parameters.slot_ms
+            old[place].terminate()
+            assert old[place].wait_stopped() == 0
+            node.start()
+            node.wait_ready()
+            running[place] = node
+            time.sleep(2)
+        said = ledgerctl(nodes[0], "propose", "--key", str(nodes[0].place.home / "govern.pem"), "--after-days", "0")
+        decision = said.split("wants decision ")[1].split()[0]
+        wait_until("told", lambda: bool((get(nodes[1], "/v1/decisions") or {}).get("decisions")))
+        ledgerctl(nodes[1], "approve", decision[:12], "--key", str(nodes[1].place.home / "govern.pem"))
+        assert "waits for consents" in ledgerctl(nodes[3], "status")
+        ledgerctl(nodes[2], "approve", decision, "--key", str(nodes[2].place.home / "govern.pem"))
+        wait_until("switched everywhere", lambda: {version_of(node) for node in nodes} == {VERSION_NEWEST}, 120)
+        time.sleep(3)
+    wait_until("all final", lambda: all(is_final(nodes[0], tx_id) for tx_id in feeder.sent), 60)
+    switched, horizon = (get(nodes[1], f"/v1/state?key={key}")["value"] for key in ("protocol", "horizon"))
+    assert horizon["since_height"] == switched["height"] + 1
+    assert horizon["complete_day"] > horizon["oldest_day"] + 60
+    with closing(NodeSource(nodes[1].place.url)) as source:
+        report = verify_chain(source, genesis)
+    with closing(NodeSource(nodes[1].place.url)) as source:
+        headers = [decode(block.sealed, SealedHeader).header for block in source.blocks()]
+    assert report.ok, statuses(nodes)
+    assert report.totals.records + report.totals.void == sum(feeder.sent.values())
+    assert report.totals.void == 0
+    export = nodes[2].client.get_bytes("/v1/export?from=1", bytes_max=1 << 30)
+    assert verify_export(io.BytesIO(export), genesis_to_json(genesis)).ok
+    assert lost_slots(headers, ended, genesis.parameters.epoch_slots) == []

@@ -1,0 +1,202 @@
+"""Two carriers agree, each beside its own node: offer, letters, acceptance, links for their agents, and the end."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import time
+import urllib.request
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+from harness.warm_start import run_program
+
+from ledger.partner_references import read_references, secret_on_day
+from ledgerd.runtime.keyfile import read_secret
+from ledgerd.setup.cluster import Cluster, ClusterAgent, add_agent
+from ledgerd.setup.local_processes import LocalNode, stop_all
+from ledgerd.vault.reference_secrets import read_reference_secrets
+from tests.integration.cluster_kit import WarmAgent, get, running_cluster, wait_until
+
+pytestmark = pytest.mark.xdist_group("carriers")
+
+
+class Carrier:
+    """A member, with its keys and a node of its own."""
+
+    def __init__(self, node: LocalNode, agent: ClusterAgent) -> None:
+        self.agent, self.node, self.home, self.name = agent, node, node.place.home, node.place.member_id
+        self.folder = self.home / "settle"
+
+    def agent_for(self, other: Carrier) -> WarmAgent:
+        """Return the agent of this carrier, which knows the other one by a trunk."""
+        config = self.agent.config
+        links = f'links = "{self.folder / "links"}"'
+        config.write_text(f'{links}\n{config.read_text()}\n[partners.{other.name}]\ntrunk = "between-*"\n')
+        return WarmAgent(self.agent)
+
+    def agree(self, command: str, *arguments: object) -> subprocess.CompletedProcess[str]:
+        """Run ``ledger-settle agreement``."""
+        return self.settle("agreement", command, *arguments)
+
+    def settle(self, *arguments: object, folder: Path | None = None) -> subprocess.CompletedProcess[str]:
+        """Run ``ledger-settle`` with the keys of this carrier; folder: where it is started."""
+        environment = self.environment()
+        return run_program("ledgerd.cli.settle.settle", *arguments, environment=environment, folder=folder, timeout=150)
+
+    def start(self, *arguments: str) -> subprocess.Popen[bytes]:
+        """Start ``ledger-settle``, which goes on until it is told to stop."""
+        command = [sys.executable, "-m", "ledgerd.cli.settle.settle", *arguments]
+        return subprocess.Popen(command, env=self.environment())
+
+    def environment(self) -> dict[str, str]:
+        """Return what tells ``ledger-settle`` whose keys to use."""
+        keys = {"KEY": "govern.pem", "SUBMIT_KEY": "submit.pem", "MEMBER_SECRET": "secret", "FOLDER": "settle"}
+        return {
+            **os.environ,
+            **{f"LEDGER_SETTLE_{name}": str(self.home / file) for name, file in keys.items()},
+            "LEDGERCTL_URL": self.node.place.url,
+            "LEDGERCTL_TOKEN": self.node.place.token,
+            "COLUMNS": "200",
+        }
+
+    def said(self, command: str, *arguments: object) -> str:
+        """Return what a command says that has to succeed."""
+        done = self.agree(command, *arguments)
+        assert done.returncode == 0, f"{self.name}: {command}: {done.stdout}{done.stderr}"
+        return done.stdout
+
+
+@pytest.fixture(scope="module")
+def carriers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Carrier]]:
+    agents: list[ClusterAgent] = []
+
+    def prepare(cluster: Cluster) -> None:
+        agents.extend(add_agent(cluster, node) for node in cluster.nodes)
+
+    with running_cluster(tmp_path_factory.mktemp("agreements"), slot_ms=250, prepare=prepare) as (_, nodes):
+        yield [Carrier(node, agent) for node, agent in zip(nodes, agents, strict=True)]
+
+
+def test_from_the_first_offer_to_the_end(carriers: list[Carrier], tmp_path: Path) -> None:
+    ours, theirs, third = carriers[:3]
+    deck = tmp_path / "deck.csv"
+    rows = "".join(f"{prefix},0.0042,Destination,30/6\n" for prefix in range(1_000, 4_000))
+    deck.write_text(f"prefix,rate,destination,increment\n{rows}")
+
+    refused = ours.agree("propose", theirs.name, "--deck", deck, "--currency", "EUR")
+    assert "has no mailbox yet" in refused.stderr
+    assert "Your mailbox is open" in theirs.said("mailbox")
+    offered = ours.said("propose", theirs.name, "--deck", deck, "--currency", "EUR", "--from", "2026-01-01")
+    command = offered.splitlines()[-1].split()
+    assert command[:4] == ["ledger-settle", "agreement", "accept", ours.name]
+
+    shown = theirs.said("show", ours.name, "--save", tmp_path / "prices")
+    assert f"Offered by {ours.name} to you, terms {command[-1]}" in shown
+    assert "by 3,000 prices" in shown
+    (saved,) = (tmp_path / "prices").iterdir()
+    assert "1000,Destination,0.00420000,0.00000000,30,6" in saved.read_text()
+
+    assert "there is no such offer" in theirs.agree("accept", ours.name, "0123456789").stderr
+    assert "Agreement 1 with" in theirs.said("accept", ours.name, command[-1])
+    assert "Agreement 1 with" in ours.said("show", theirs.name)
+    _check_links(ours, theirs)
+    _check_third(third, ours, theirs, command[-1])
+
+    _check_forgetting(ours, theirs)
+
+    assert "ended" in ours.said("end", theirs.name)
+    assert "ended on" in theirs.said("show", ours.name)
+    assert "there is no agreement with this member" in theirs.agree("end", ours.name).stderr
+    assert "cannot be opened" in ours.said("forget", "--before", "2098-01-01")
+    assert read_reference_secrets(ours.folder / "links", read_secret(ours.home / "secret")) == []
+
+
+def _check_forgetting(ours: Carrier, theirs: Carrier) -> None:
+    """One deletes the keys of past days, and the other one's service does the same and says so."""
+    day = datetime.now(UTC).date().isoformat()
+    said = ours.said("forget", "--before", day)
+    assert f"{theirs.name} was asked to do the same" in said
+    assert f"{theirs.name} has not confirmed it" in ours.said("show", theirs.name)
+    service = theirs.start("run")
+    try:
+        confirmed = f"{theirs.name} has forgotten those before {day}"
+        wait_until("the partner's service to confirm", lambda: confirmed in ours.said("show", theirs.name))
+    finally:
+        service.terminate()
+        service.wait(30)
+    assert json.loads(theirs.said("show", ours.name, "--json"))["forgotten_links"] == {
+        "asked_before": day,
+        "confirmed_before": day,
+    }
+
+
+def _check_links(ours: Carrier, theirs: Carrier) -> None:
+    """The agents of both record one call, and each carrier reads in both records that it is one."""
+    end_s = int(time.time()) - 5
+    document = {
+        "call_id": "one-call@192.0.2.1",
+        "from_tag": "a",
+        "start_time": str(end_s - 60),
+        "end_time": str(end_s),
+        "sip_code": "200",
+        "to": "sip:+442071838750@example.net",
+        "trunk": "between-us",
+    }
+    agents = [own.agent_for(other) for own, other in ((ours, theirs), (theirs, ours))]
+    try:
+        for agent in agents:
+            agent.start()
+        for agent in agents:
+            agent.wait_ready()
+            body = json.dumps(document).encode()
+            hand_to(agent, body)
+        wait_until("both records to be final", lambda: len(_linked(ours)) == 2)
+    finally:
+        stop_all(agents)
+    for own, other in ((ours, theirs), (theirs, ours)):
+        day = (end_s - 60) // 86_400
+        secret = secret_on_day(
+            read_reference_secrets(own.folder / "links", read_secret(own.home / "secret")), other.name, day
+        )
+        assert secret is not None
+        said = {read_references(secret.key_of(day), [name], [link])[0] for name, link in _linked(own)}
+        assert None not in said
+        assert len(said) == 1
+
+
+def hand_to(agent: WarmAgent, document: bytes) -> None:
+    """Post a CDR as a proxy does."""
+    headers = {"Authorization": f"Bearer {agent.place.token}", "Content-Type": "application/json"}
+    request = urllib.request.Request(f"{agent.place.url}/v1/ingest/kamailio", data=document, headers=headers)
+    with urllib.request.urlopen(request, timeout=30) as response:
+        assert response.status == 202
+
+
+def _linked(carrier: Carrier) -> list[tuple[tuple[bytes, int], bytes]]:
+    """Return what final records with a link are known by, and the links."""
+    found = get(carrier.node, "/v1/records?limit=10")
+    assert found is not None
+    named = []
+    for row in found["records"]:
+        one = get(carrier.node, f"/v1/records/{row['tx_id']}/{row['index']}")
+        assert one is not None
+        assert one["record"].get("link") == row["link"]
+        named.append(((bytes.fromhex(one["record_key"]), row["setup_ms"]), bytes.fromhex(row["link"] or "")))
+    return named
+
+
+def _check_third(third: Carrier, ours: Carrier, theirs: Carrier, terms: str) -> None:
+    """A third member sees that there is an agreement, and reads no letter; nothing of it is in the chain's bytes."""
+    seen = json.loads(third.said("show", ours.name, "--json"))
+    assert (seen["offers"], seen["price_lists"], seen["agreement"]) == ([], [], None)
+    letters = get(third.node, f"/v1/letters?member_id={theirs.name}")
+    assert letters is not None
+    assert {(one["sender"], one["addressee"]) for one in letters["letters"]} == {(ours.name, theirs.name)}
+    bodies = [json.dumps(get(third.node, f"/v1/transactions/{one['tx_id']}")) for one in letters["letters"]]
+    assert len(bodies) >= 3
+    assert not any(word in body for body in bodies for word in ("Destination", b"Destination".hex(), terms))
