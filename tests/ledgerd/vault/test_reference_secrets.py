@@ -34,7 +34,7 @@ def test_a_line_of_another_carrier_or_none_is_refused(tmp_path: Path) -> None:
     write_reference_secrets(path, MEMBER, ALL)
     good = path.read_text()
     path.write_text(good.replace('"cima"', '"dora"'))
-    with pytest.raises(ConfigError, match=r"does not open.*links:3|links:3.*does not open"):
+    with pytest.raises(ConfigError, match=r"links:3.*cannot be decrypted"):
         read_reference_secrets(path, MEMBER)
     path.write_text(good[:-20])
     with pytest.raises(StoreDamaged, match="invalid line in links file"):

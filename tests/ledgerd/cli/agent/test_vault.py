@@ -390,7 +390,7 @@ def test_a_vault_that_is_in_use_or_not_there_is_said(commands: Commands, tmp_pat
     error = commands.refused("log")
     assert isinstance(error, StoreLocked)
     assert "the vault is in use by another process" in str(error)
-    assert "stop the node or agent that has it, do this, and start it again" in str(error)
+    assert "Stop the node or agent that uses it, run the command, and start it again" in str(error)
     running.close()
     commands.folder = tmp_path / "elsewhere"
     assert isinstance(commands.refused("log"), ConfigError)
