@@ -9,9 +9,11 @@ Source: docs/operate/privacy.md, "The vault".
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from itertools import chain
 from pathlib import Path
 
+from ledgerd.vault.damaged_tables import is_damage
 from ledgerd.vault.hash_index import HashIndex, Notify
 
 
@@ -53,8 +55,18 @@ class _RecordTable:
     def last_position(self) -> int:
         return last_record_number(self._db)
 
-    def keys_between(self, first: int, last: int) -> Iterable[tuple[int, bytes]]:
-        return self._db.execute("SELECT number, record_key FROM record WHERE number BETWEEN ? AND ?", (first, last))
+    def keys_between(self, first: int, last: int) -> Iterator[tuple[int, bytes]]:
+        """Skip records in damaged pages, so that the others stay usable. ``check_vault`` reports the damage."""
+        # The LIMIT keeps SQLite from reading one row beyond the range, which may be in a damaged page.
+        query = "SELECT number, record_key FROM record WHERE number BETWEEN ?1 AND ?2 LIMIT ?2 + 1 - ?1"
+        try:
+            yield from self._db.execute(query, (first, last)).fetchall()
+        except sqlite3.DatabaseError as error:
+            if not is_damage(error):
+                raise
+            if first < last:
+                middle = (first + last) // 2
+                yield from chain(self.keys_between(first, middle), self.keys_between(middle + 1, last))
 
     def anchor_at(self, position: int) -> bytes:
         return next((key for _, key in self.keys_between(position, position)), b"")

@@ -12,6 +12,8 @@ from hypothesis import strategies as st
 from ledger.errors import StoreFull
 from ledgerd.vault import hash_index
 from ledgerd.vault.vault import RecordPosition, Vault, VaultEntry, VaultRow
+from ledgerd.vault.vault_check import check_vault
+from ledgerd.vault.vault_files import PAGE_BYTES
 
 SECRET = bytes(range(32))
 NOVEMBER_MS = 1_795_231_128_494
@@ -94,4 +96,24 @@ def test_an_index_of_another_database_is_rebuilt(tmp_path, monkeypatch, records)
     shutil.copy(tmp_path / "other" / "vault.sqlite", tmp_path / "vault")
     again = Vault(tmp_path / "vault", SECRET)
     assert set(again.find(keys)) == set(keys[30:])
+    again.close()
+
+
+def test_a_damaged_page_of_records_hides_no_other_record_from_a_rebuild(tmp_path):
+    keys = [sha256(b"%d" % number).digest()[:16] for number in range(200)]
+    vault = Vault(tmp_path, SECRET)
+    vault.store(
+        [VaultEntry(one, NOVEMBER_MS, bytes(1_000), None) for one in keys],
+        [RecordPosition(one, b"t", 0) for one in keys],
+    )
+    vault.close()
+    data = bytearray((tmp_path / "vault.sqlite").read_bytes())
+    page = data.index(keys[100]) // PAGE_BYTES * PAGE_BYTES
+    intact = {one for one in keys if one not in data[page : page + PAGE_BYTES]}
+    data[page : page + 100] = b"\xff" * 100
+    (tmp_path / "vault.sqlite").write_bytes(data)
+    again = Vault(tmp_path, SECRET)
+    assert set(again.find(keys)) == intact
+    assert any(portion.damage for portion in check_vault(again))
+    again.store([VaultEntry(key(1), NOVEMBER_MS, b"c", None)])
     again.close()
