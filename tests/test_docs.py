@@ -12,6 +12,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from manual.tables import GENERATED, GENERATORS, outdated_pages
 
 from consensus import rows, votes, voting_set_proof
 from consensus.election import founding_state
@@ -216,6 +217,12 @@ def test_the_architecture_has_the_order_that_is_checked() -> None:
     libraries = [name for name in layers["Dependencies point down"] if name != "ledgerd"]
     packages = [f"ledgerd/{name}" for layer in layers["The packages of ledgerd"] for name in layer.split(" | ")]
     assert packages_in_order() == [*packages, *libraries]
+
+
+def test_generated_tables_match_the_code() -> None:
+    assert [named(page) for page in outdated_pages()] == [], "run ./scripts/make-reference"
+    blocks = [block[2] for page in DOCS.rglob("*.md") for block in GENERATED.finditer(page.read_text())]
+    assert sorted(blocks) == sorted(GENERATORS)
 
 
 def headings_of(path: Path) -> set[str]:

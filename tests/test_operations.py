@@ -1,19 +1,17 @@
-"""The pages for operators are right: every option, with its flag, variable and default; every command and error."""
+"""The pages for operators are right: every command, parameter and error."""
 
 from __future__ import annotations
 
 import re
 import shlex
-from dataclasses import fields
 from pathlib import Path
 from typing import Any
 
-import pytest
 import typer.main
 
 from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.cli.ledgerd import app as ledgerd
-from ledgerd.config.options import ENVIRONMENT_PREFIX, OPTIONS, TABLES, NodeConfig
+from ledgerd.config.options import OPTIONS, TABLES
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.manual import read_page
 
@@ -32,33 +30,6 @@ PAGES = (
     "messages",
 )
 TEXT = "\n".join(read_page(page) for page in PAGES)
-OPTION_ROWS = {
-    cells[0].strip("`"): cells[1:]
-    for line in TEXT.split("\n## Options\n")[1].split("\n## ")[0].splitlines()
-    if len(cells := [cell.strip() for cell in line.strip("|").split("|")]) == 5 and cells[0].startswith("`")
-}
-
-
-def test_every_option_has_its_row_and_no_other() -> None:
-    assert list(OPTION_ROWS) == list(OPTIONS)
-
-
-@pytest.mark.parametrize("name", [name for name in OPTIONS if name not in TABLES])
-def test_an_options_flag_and_variable_are_named(name: str) -> None:
-    flag, variable, _, meaning = OPTION_ROWS[name]
-    assert flag == f"`--{name.replace('_', '-')}`"
-    assert variable == f"`{ENVIRONMENT_PREFIX}{name.upper()}`"
-    assert meaning
-
-
-def test_the_defaults_are_those_of_the_program() -> None:
-    defaults = {field.name: field.default for field in fields(NodeConfig)}
-    for name in ("data", "listen", "api", "log_level", "log_format"):
-        assert OPTION_ROWS[name][2] == f"`{defaults[name]}`"
-    for name in ("allow_plaintext", "dev"):
-        assert OPTION_ROWS[name][2] == str(defaults[name]).lower()
-    for name in ("genesis", "key", "peers", "submit_key", "member_secret", "tokens", "allowed_hosts"):
-        assert (OPTION_ROWS[name][2], not defaults[name]) == ("none", True)
 
 
 def test_every_option_is_a_flag_of_ledgerd() -> None:

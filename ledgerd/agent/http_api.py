@@ -180,11 +180,15 @@ class AgentHttpApi:
 def _sip_metrics(watches: Sequence[Watch]) -> Iterator[Metric]:
     """Yield what became of the SIP messages in mirrored traffic, and how many of their records are in doubt."""
     messages = CounterMetricFamily(
-        "ledger_agent_watch_sip_messages", "Mirrored SIP messages, by outcome", labels=["watch", "outcome"]
+        "ledger_agent_watch_sip_messages",
+        "Mirrored SIP messages, by `watch` and `outcome`: `in_calls`, `outside_calls`, `unmatched`, "
+        '`late`, `flooded`. See docs/connect/hep.md, "Every message is counted".',
+        labels=["watch", "outcome"],
     )
     doubts = CounterMetricFamily(
         "ledger_agent_watch_sip_doubts",
-        "Records from mirrored SIP that may be wrong, by kind",
+        "Records from mirrored SIP that may be wrong, by `watch` and `kind`: `uncertain`, `guessed_ends`, "
+        '`late_byes`, `twins`. See docs/connect/hep.md, "Every message is counted".',
         labels=["watch", "kind"],
     )
     for watch in watches:
@@ -232,54 +236,104 @@ class Metrics:
     def collect(self) -> Iterator[Metric]:
         """Return the current metrics."""
         agent, counters = self._agent, self._agent.counters
-        yield InfoMetricFamily("ledger_agent_build", "The program", {"version": program_version(), "python": PYTHON})
+        yield InfoMetricFamily(
+            "ledger_agent_build",
+            "Always 1; the labels identify the running program.",
+            {"version": program_version(), "python": PYTHON},
+        )
         counts = (
-            ("spooled", "Records taken in, on disk", agent.intake.counters.spooled),
-            ("built", "Records signed", agent.build_counters.built),
-            ("warned", "Records signed without something their documents told", agent.build_counters.warned),
-            ("known", "Documents that came again: their records were there", agent.build_counters.known),
-            ("stored", "Records that a node has taken", agent.delivery_counters.stored),
-            ("final", "Records that became final, void ones included", agent.delivery_counters.final),
-            ("void", "Final records that do not count: the ledger had them already", agent.delivery_counters.void),
-            ("resigned", "Records signed once more", agent.delivery_counters.resigned),
-            ("refused", "Records answered 503 or 507: the sender has them", agent.intake.counters.refused),
-            ("retried", "Dead letters put back into the spool", counters.retried),
+            ("spooled", "CDRs written to disk.", agent.intake.counters.spooled),
+            ("built", "Records made and signed.", agent.build_counters.built),
+            (
+                "warned",
+                (
+                    "Records made without a value that contradicted others in the CDR, such as a MOS above what its "
+                    'codec can reach; `log_level = "debug"` shows which.'
+                ),
+                agent.build_counters.warned,
+            ),
+            ("known", "CDRs that arrived again after their record was made.", agent.build_counters.known),
+            ("stored", "Records that a node has on its disk.", agent.delivery_counters.stored),
+            ("final", "Records that are final on the chain.", agent.delivery_counters.final),
+            (
+                "void",
+                "Records that are final but do not count, because the chain already had the call.",
+                agent.delivery_counters.void,
+            ),
+            (
+                "resigned",
+                "Records signed again, because their transaction expired or contained a refused record.",
+                agent.delivery_counters.resigned,
+            ),
+            ("refused", "CDRs refused because of the disk; the sender keeps them.", agent.intake.counters.refused),
+            ("retried", "Dead letters put back into the spool.", counters.retried),
         )
         for name, text, count in counts:
             yield CounterMetricFamily(f"ledger_agent_{name}_records", text, value=count)
-        dead = CounterMetricFamily("ledger_agent_dead_records", "Records that became dead letters", labels=["stage"])
+        dead = CounterMetricFamily(
+            "ledger_agent_dead_records",
+            "Records that became dead letters, by `stage`: `intake`, `building`, `delivery`, `spool`.",
+            labels=["stage"],
+        )
         for stage, count in counters.dead_letters.items():
             dead.add_metric([stage], count)
         yield dead
         flagged = CounterMetricFamily(
-            "ledger_agent_flagged_records", "Records signed in which something is suspicious", labels=["flag"]
+            "ledger_agent_flagged_records",
+            'Records that look suspicious, by `flag`, see docs/spec/rules.md, "Flags".',
+            labels=["flag"],
         )
         for flag, count in agent.build_counters.flagged.items():
             flagged.add_metric([flag], count)
         yield flagged
+        yield from self._state_metrics()
+
+    def _state_metrics(self) -> Iterator[Metric]:
+        agent = self._agent
         gauges = (
-            ("backlog_records", "Documents and records that are not final", agent.backlog),
+            ("backlog_records", "Documents and records that are not final yet.", agent.backlog),
             (
                 "waiting_documents",
-                "Of these, documents that wait for others of their call",
+                "Documents in the backlog that wait for the rest of their call.",
                 agent.unjoined_document_count,
             ),
-            ("oldest_age_seconds", "Age of the oldest of them", agent.oldest_age_ms / 1000),
-            ("dead_letters", "Dead letters that wait for a person", agent.dead_letter_count),
-            ("disk_free_bytes", "Room on the disk of the spool", agent.disk_free_bytes),
-            ("has_room", "1 while the disk has room for more", int(agent.has_room)),
-            ("sources_in_doubt", "Sources whose times and durations disagree", len(agent.intake.figures.in_doubt)),
-            ("vault_damaged", "Places in the vault that cannot be read", agent.vault_damaged()),
+            (
+                "oldest_age_seconds",
+                "Age of the oldest document or record that is not final.",
+                agent.oldest_age_ms / 1000,
+            ),
+            ("dead_letters", "Dead letters that need a person.", agent.dead_letter_count),
+            ("disk_free_bytes", "Free space on the disk of the spool.", agent.disk_free_bytes),
+            ("has_room", "0 while the disk is nearly full and CDRs are refused.", int(agent.has_room)),
+            (
+                "sources_in_doubt",
+                (
+                    "Sources in which the times and durations of most calls disagree. See "
+                    'docs/connect/agent.md, "Times and durations that disagree".'
+                ),
+                len(agent.intake.figures.in_doubt),
+            ),
+            (
+                "vault_damaged",
+                (
+                    "Places in its vault that cannot be read any more; see "
+                    'docs/operate/troubleshooting.md, "The store is damaged".'
+                ),
+                agent.vault_damaged(),
+            ),
         )
         for name, text, value in gauges:
             yield GaugeMetricFamily(f"ledger_agent_{name}", text, value=value)
-        failing = GaugeMetricFamily("ledger_agent_node_failures", "Failures in a row of each node", labels=["node"])
+        failing = GaugeMetricFamily(
+            "ledger_agent_node_failures", "Consecutive failures of each `node`.", labels=["node"]
+        )
         for node, failures in agent.failure_counts.items():
             failing.add_metric([node], failures)
         yield failing
         yield HistogramMetricFamily(
             "ledger_agent_ingest_duration_seconds",
-            "From a post that is whole to its answer",
+            "Time from a complete post to its answer, including the sync to disk; without posts refused for "
+            "their token, type or path. Buckets from 1 ms to 5 s.",
             buckets=self._answer_s.buckets(),
             sum_value=self._answer_s.sum,
         )
@@ -288,30 +342,52 @@ class Metrics:
 
     def _watch_metrics(self) -> Iterator[Metric]:
         files = CounterMetricFamily(
-            "ledger_agent_watch_files", "Files that are finished, by how they ended", labels=["watch", "outcome"]
+            "ledger_agent_watch_files",
+            "Files that are finished, by `watch` and `outcome`: `done`, `failed`. For a followed file, "
+            "`failed` counts rotations that removed unread rows; for a topic, how often a partition lost "
+            "unread messages.",
+            labels=["watch", "outcome"],
         )
         documents = CounterMetricFamily(
-            "ledger_agent_watch_records", "Records read from there, by what became of them", labels=["watch", "outcome"]
+            "ledger_agent_watch_records",
+            "Records read from files, topics and databases, by `watch` and `outcome`: `spooled`, `dead`.",
+            labels=["watch", "outcome"],
         )
         waiting = {
             unit: GaugeMetricFamily(f"ledger_agent_watch_waiting_{unit}", text, labels=["watch"])
             for unit, text in (
-                ("files", "Files of a folder that are to be read"),
-                ("bytes", "Bytes of a followed file that are to be read"),
-                ("messages", "Messages of a topic that are to be read, in this agent's partitions"),
-                ("rows", "Rows of a database that are to be read, counted to 100,000"),
-                ("calls", "Calls in progress, in mirrored traffic"),
+                ("files", "Files in a folder, `watch`, that still have to be read."),
+                ("bytes", "Bytes of a followed file, `watch`, that still have to be read."),
+                (
+                    "messages",
+                    (
+                        "Messages of a topic, `watch`, that still have to be read, in the partitions of this agent. See "
+                        "docs/connect/kafka.md."
+                    ),
+                ),
+                (
+                    "rows",
+                    (
+                        "Rows of a database, `watch`, that still have to be read, counted to 100,000. See "
+                        "docs/connect/databases.md."
+                    ),
+                ),
+                ("calls", "Calls in progress in mirrored traffic, `watch`. See docs/connect/hep.md."),
             )
         }
         partitions = GaugeMetricFamily(
-            "ledger_agent_watch_partitions", "Partitions of a topic that are this agent's", labels=["watch"]
+            "ledger_agent_watch_partitions", "Partitions of a topic, `watch`, that this agent reads.", labels=["watch"]
         )
         failing = GaugeMetricFamily(
-            "ledger_agent_watch_failing", "1 while nothing can be taken in from there", labels=["watch"]
+            "ledger_agent_watch_failing",
+            "1 while nothing can be read from a `watch`; the log says why.",
+            labels=["watch"],
         )
         packets = CounterMetricFamily(
             "ledger_agent_watch_packets",
-            "Packets of mirrored traffic, by what became of them",
+            "Packets of mirrored traffic and RADIUS, by `watch` and `outcome`: `read`, `lost`, `refused`, "
+            '`invalid`, `flooded`; see docs/connect/hep.md, "3. Make one call" and '
+            'docs/connect/radius.md, "Five minutes".',
             labels=["watch", "outcome"],
         )
         for watch in self._watches:

@@ -1,7 +1,7 @@
 """Metrics of a node in the format of Prometheus, collected at each scrape.
 
-Names follow Prometheus' conventions: base units, ``_total`` on counters. Each is described in
-docs/reference/metrics.md.
+Names follow Prometheus' conventions: base units, ``_total`` on counters. The tables in docs/reference/metrics.md are
+generated from the help texts: run ``./scripts/make-reference`` after a change.
 """
 
 from __future__ import annotations
@@ -83,6 +83,8 @@ class _NodeCollector(Collector):
         status = self._node.status()
         yield from self._chain_metrics(status)
         yield from self._node_metrics(status)
+        yield from self._storage_metrics(status)
+        yield from self._signing_metrics(status)
         yield from self._producer_metrics()
         yield from self._peer_metrics()
         yield from self._counter_metrics()
@@ -90,36 +92,50 @@ class _NodeCollector(Collector):
         yield from self._call_metrics()
 
     def _chain_metrics(self, status: NodeStatus) -> Iterator[Metric]:
-        yield _gauge("ledgerd_head_height", "Height of the tip of the best chain.", status.head.height)
+        yield _gauge("ledgerd_head_height", "Height of the newest block of the best chain.", status.head.height)
         yield _gauge("ledgerd_justified_height", "Height of the highest justified block.", status.justified_height)
         yield _gauge("ledgerd_final_height", "Height of the final block.", status.final.height)
         age = status.final_age_ms / MS_PER_S
         yield _gauge("ledgerd_final_age_seconds", "Time since the slot of the final block began.", age)
-        yield _gauge("ledgerd_slot", "Slot of this moment.", status.slot)
+        yield _gauge("ledgerd_slot", "Current slot.", status.slot)
         length = self._node.genesis.parameters.slot_ms / MS_PER_S
-        yield _gauge("ledgerd_slot_length_seconds", "How long a slot is.", length)
+        yield _gauge("ledgerd_slot_length_seconds", "Length of a slot.", length)
         engine = self._node.engine
-        yield _gauge("ledgerd_producers", "Producers of the epoch.", len(engine.producers))
-        yield _gauge("ledgerd_quorum", "Producers that make a quorum.", engine.quorum)
+        yield _gauge("ledgerd_producers", "Producers in this epoch.", len(engine.producers))
+        yield _gauge("ledgerd_quorum", "Producers needed for a quorum.", engine.quorum)
         governed = engine.head.chain.state
         yield _gauge(
-            "ledgerd_voting_set", "Number of the voting set, one more with each change.", governed.voting.set_id
+            "ledgerd_voting_set", "Number of the voting set; rises by one with each change.", governed.voting.set_id
         )
         is_changing = governed.voting.pending is not None
-        yield _gauge("ledgerd_voting_set_changing", "1 while a change of the voting set is not final.", is_changing)
+        yield _gauge(
+            "ledgerd_voting_set_changing",
+            "1 while a change of the voting set is not final; a few minutes at most while producers are up.",
+            is_changing,
+        )
         yield _gauge("ledgerd_members", "Members of the chain.", len(governed.members))
         yield _gauge("ledgerd_members_struck", "Members proven faulty and not readmitted.", len(governed.struck))
-        yield _gauge("ledgerd_proposals", "Proposals that were not carried out yet.", len(governed.proposals))
+        yield _gauge(
+            "ledgerd_proposals",
+            "Proposals that were not carried out yet; expired ones are removed with the next proposal.",
+            len(governed.proposals),
+        )
 
         yield from self._allowance_metrics()
 
     def _allowance_metrics(self) -> Iterator[Metric]:
         """Yield the member's daily allowance and how much of it is used; without values if it has none."""
         limit = GaugeMetricFamily(
-            "ledgerd_allowance_bytes", "What this member may add to the chain in a day.", labels=["part"]
+            "ledgerd_allowance_bytes",
+            "What this node's member may add to the chain in a day, by `part`: `records`, and `other` for "
+            'encrypted messages and all else; see docs/operate/members.md, "Daily allowance". Absent on '
+            "chains without allowances.",
+            labels=["part"],
         )
         used = GaugeMetricFamily(
-            "ledgerd_allowance_used_bytes", "What it has added since midnight, UTC.", labels=["part"]
+            "ledgerd_allowance_used_bytes",
+            "Bytes that this node's member has added to the chain since midnight, UTC, by `part`.",
+            labels=["part"],
         )
         member_id, state = self._node.member_id, self._node.engine.head.chain.state
         for part, use in allowance_uses(state, member_id, now_ms()).items() if member_id is not None else ():
@@ -128,42 +144,92 @@ class _NodeCollector(Collector):
         yield from (limit, used)
 
     def _node_metrics(self, status: NodeStatus) -> Iterator[Metric]:
-        build = InfoMetricFamily("ledgerd_build", "The program and the chain it follows.")
+        build = InfoMetricFamily("ledgerd_build", "Always 1; the labels identify the running program.")
         python = ".".join(map(str, sys.version_info[:3]))
         build.add_metric([], {"version": status.version, "python": python, "chain_id": self._node.chain_id.hex()})
         yield build
         sync = status.sync
         yield _state_metric(
-            "ledgerd_sync", "1 for the state that says whether this node is in step.", SYNC_STATES, sync.state
+            "ledgerd_sync",
+            "1 for the current `state` of synchronisation, 0 for the others: `in-step`, `syncing`, `joining`, "
+            '`alone`, `stalled`; see docs/operate/troubleshooting.md, "The node lags".',
+            SYNC_STATES,
+            sync.state,
         )
-        yield _gauge("ledgerd_sync_behind_blocks", "Blocks this node lacks.", sync.behind_blocks)
-        yield _gauge("ledgerd_sync_target_height", "Height that the peers have come to.", sync.target_height)
+        yield _gauge("ledgerd_sync_behind_blocks", "Blocks that this node lacks.", sync.behind_blocks)
+        yield _gauge(
+            "ledgerd_sync_target_height", "Height that its most reliable peers have reached.", sync.target_height
+        )
         yield _gauge("ledgerd_pool_transactions", "Transactions that are not final yet.", status.pool_transactions)
         yield _gauge("ledgerd_pool_records", "Records that are not final yet.", status.pool_records)
-        yield _gauge("ledgerd_disk_full", "1 while the disk has no room.", status.is_disk_full)
-        yield _gauge("ledgerd_store_damaged", "1 once damage was found in the store.", status.is_store_damaged)
+
+    def _storage_metrics(self, status: NodeStatus) -> Iterator[Metric]:
+        yield _gauge("ledgerd_disk_full", "1 while the disk has no space.", status.is_disk_full)
+        yield _gauge(
+            "ledgerd_store_damaged",
+            '1 while something in the store is damaged; see docs/operate/troubleshooting.md, "The store is damaged".',
+            status.is_store_damaged,
+        )
         if status.disk is not None:
-            yield _gauge("ledgerd_disk_free_bytes", "Room on the disk of the data directory.", status.disk.free_bytes)
-            yield _gauge("ledgerd_store_bytes", "What the data directory holds.", status.disk.store_bytes)
+            yield _gauge(
+                "ledgerd_disk_free_bytes",
+                "Free space on the disk of the data directory, measured once a minute.",
+                status.disk.free_bytes,
+            )
+            yield _gauge(
+                "ledgerd_store_bytes",
+                "Size of the data directory, including the vault, measured once a minute.",
+                status.disk.store_bytes,
+            )
         archive = status.archive or ArchiveStatus(1 if status.joined is None else status.joined.height + 1, "")
-        yield _gauge("ledgerd_whole_from_height", "Lowest block that is here whole.", archive.from_height)
-        yield _gauge("ledgerd_archive_problem", "1 while old blocks cannot be archived.", bool(archive.problem))
+        yield _gauge(
+            "ledgerd_whole_from_height",
+            "The lowest block that the node has whole; with `--retention`, earlier ones are in its archive. "
+            'See docs/operate/archive.md, "Keep a year, archive the rest".',
+            archive.from_height,
+        )
+        yield _gauge(
+            "ledgerd_archive_problem",
+            "1 while old blocks cannot be archived, and therefore stay on the disk.",
+            bool(archive.problem),
+        )
         scrub = status.scrub or ScrubStatus(None, 0, [])
         finished = (scrub.finished_ms or 0) / MS_PER_S
-        yield _gauge("ledgerd_scrub_finished_timestamp_seconds", "When the whole disk was read last.", finished)
-        yield _gauge("ledgerd_scrub_damaged", "Places on the disk that are damaged, and not mended.", len(scrub.found))
+        yield _gauge(
+            "ledgerd_scrub_finished_timestamp_seconds",
+            "When the node had last read its whole disk, in seconds since 1970; 0 if it never had. See "
+            'docs/operate/troubleshooting.md, "The store is damaged".',
+            finished,
+        )
+        yield _gauge(
+            "ledgerd_scrub_damaged", "Damaged places on the disk that have not been repaired.", len(scrub.found)
+        )
         if (export := status.handing_on) is not None:
-            yield _gauge("ledgerd_handed_on_height", "Block up to which records are in the topic.", export.height)
-            text = "1 while final records cannot be handed on to the topic."
+            yield _gauge(
+                "ledgerd_handed_on_height",
+                "Block up to which final records are in the Kafka topic; only with `publish_to`. See "
+                'docs/connect/kafka.md, "Final records".',
+                export.height,
+            )
+            text = "1 while records cannot be published to the Kafka topic (the log says why); only with `publish_to`."
             yield _gauge("ledgerd_handing_on_failing", text, bool(export.problem))
-            exported = CounterMetricFamily("ledgerd_handed_on_records", "Final records handed on to the topic.")
+            exported = CounterMetricFamily(
+                "ledgerd_handed_on_records",
+                "Records published to the Kafka topic since the start; only with `publish_to`.",
+            )
             exported.add_metric([], export.records)
             yield exported
+
+    def _signing_metrics(self, status: NodeStatus) -> Iterator[Metric]:
         skew = status.clock_skew_ms / MS_PER_S
-        yield _gauge("ledgerd_clock_skew_seconds", "How far the clocks of peers are ahead, in the median.", skew)
+        yield _gauge(
+            "ledgerd_clock_skew_seconds", "How far the clocks of the peers are ahead of this one (median).", skew
+        )
         yield _state_metric(
             "ledgerd_signing",
-            "1 for the state that says whether this node may vote and seal.",
+            "1 for the current `state` of signing, 0 for the others: `clear` (it votes and seals), `asking`, "
+            "`new`, `lost`, `old`, `clock-off`; see "
+            'docs/operate/troubleshooting.md, "The node does not sign".',
             SIGNING_STATES,
             status.signing.state,
         )
@@ -171,18 +237,32 @@ class _NodeCollector(Collector):
     def _producer_metrics(self) -> Iterator[Metric]:
         """Yield votes and slots by producer."""
         engine, counters = self._node.engine, self._node.counters
-        votes = CounterMetricFamily("ledgerd_votes_seen", "Votes of each voter that came here.", labels=["producer"])
+        votes = CounterMetricFamily(
+            "ledgerd_votes_seen",
+            "Votes received from each `producer`, including this node; votes for blocks that are already "
+            "final do not count.",
+            labels=["producer"],
+        )
         last = GaugeMetricFamily(
-            "ledgerd_last_vote_height", "Highest block that each voter was seen to vote for.", labels=["producer"]
+            "ledgerd_last_vote_height",
+            "Highest block that each `producer` is known to have voted for, from its vote or a certificate; 0 "
+            "if none is known.",
+            labels=["producer"],
         )
         for voter in engine.head.chain.state.voting.producers:
             counted = counters.votes.get(voter.key_id)
             votes.add_metric([voter.member_id], counted.count if counted is not None else 0)
             last.add_metric([voter.member_id], self._node.last_vote_height(voter.key_id) or 0)
-        sealed = CounterMetricFamily("ledgerd_slots_sealed", "Slots used, in this epoch.", labels=["producer"])
+        sealed = CounterMetricFamily(
+            "ledgerd_slots_sealed",
+            "Slots that each seat, `producer`, has used in this epoch, up to the final block; starts at 0 "
+            "with each epoch.",
+            labels=["producer"],
+        )
         missed = CounterMetricFamily(
             "ledgerd_slots_missed",
-            "Slots unused while votes were owed, in this epoch.",
+            "Slots that each `producer` left unused while votes were due, up to the final block; starts at 0 "
+            "with each epoch.",
             labels=["producer"],
         )
         # Only final blocks count: others may be replaced, and Prometheus would read a lower count as a restart.
@@ -197,11 +277,17 @@ class _NodeCollector(Collector):
         engine, peers = self._node.engine, self._node.peers()
         yield _gauge("ledgerd_peers", "Connected peers.", len(peers))
         is_open = sum(peer.is_open_plaintext for peer in peers)
-        yield _gauge("ledgerd_peers_plaintext", "Peers beyond this machine without TLS.", is_open)
+        yield _gauge("ledgerd_peers_plaintext", "Peers on other machines connected without TLS.", is_open)
         heights = {peer.member_id: peer.head_height for peer in peers}
-        up = GaugeMetricFamily("ledgerd_peer_up", "1 while the voter's node is connected.", labels=["producer"])
+        up = GaugeMetricFamily(
+            "ledgerd_peer_up",
+            "1 while the node of `producer` is connected; this node itself is left out.",
+            labels=["producer"],
+        )
         height = GaugeMetricFamily(
-            "ledgerd_peer_head_height", "Tip that the voter's node told of last.", labels=["producer"]
+            "ledgerd_peer_head_height",
+            "Newest block that the node of `producer` reported; absent while it is not connected.",
+            labels=["producer"],
         )
         for voter in engine.head.chain.state.voting.producers:
             if voter.key_id in engine.ids_of_own_keys:
@@ -211,10 +297,14 @@ class _NodeCollector(Collector):
                 height.add_metric([voter.member_id], heights[voter.member_id] or 0)
         yield from (up, height)
         messages = CounterMetricFamily(
-            "ledgerd_peer_messages", "Messages between peers.", labels=["direction", "message"]
+            "ledgerd_peer_messages",
+            "Messages after the handshake, by `direction` (`in`, `out`) and kind of `message`.",
+            labels=["direction", "message"],
         )
         octets = CounterMetricFamily(
-            "ledgerd_peer_bytes", "Bytes of messages between peers.", labels=["direction", "message"]
+            "ledgerd_peer_bytes",
+            "Bytes of messages after the handshake, by `direction` and `message`.",
+            labels=["direction", "message"],
         )
         for direction, kind, flow in self._node.traffic.counts():
             messages.add_metric([direction, kind], flow.messages)
@@ -223,25 +313,46 @@ class _NodeCollector(Collector):
 
     def _counter_metrics(self) -> Iterator[Metric]:
         counters = self._node.counters
-        records = CounterMetricFamily("ledgerd_records", "Records by what was promised of them.", labels=["promise"])
+        records = CounterMetricFamily(
+            "ledgerd_records",
+            "Records by `promise`: `stored` here, `final` and `void` on the chain.",
+            labels=["promise"],
+        )
         records.add_metric(["stored"], counters.records_stored)
         records.add_metric(["final"], counters.records_final)
         records.add_metric(["void"], counters.records_void)
         yield records
         yield _labelled_counter(
-            "ledgerd_flagged_records", "New records handed in here, by suspicion.", "flag", counters.flagged
+            "ledgerd_flagged_records",
+            "New records submitted here as JSON or CDRs that look suspicious, by `flag`, see "
+            'docs/spec/rules.md, "Flags". Agents count those that they sign.',
+            "flag",
+            counters.flagged,
         )
-        yield _counter("ledgerd_transactions_stored", "Transactions put on disk here.", counters.transactions_stored)
+        yield _counter(
+            "ledgerd_transactions_stored", "Transactions written to disk here.", counters.transactions_stored
+        )
         yield _counter("ledgerd_transactions_dropped", "Transactions that expired or were void.", counters.dropped)
         yield _counter("ledgerd_blocks_sealed", "Blocks sealed by this node.", counters.blocks_sealed)
         yield _counter("ledgerd_blocks_final", "Blocks that became final.", counters.blocks_final)
         yield _counter("ledgerd_votes_cast", "Votes cast by this node.", counters.votes_cast)
-        yield _counter("ledgerd_reorganisations", "Times the tip moved to another branch.", counters.reorganisations)
-        yield _labelled_counter("ledgerd_faults_proven", "Producers proven faulty.", "fault", counters.faults)
+        yield _counter(
+            "ledgerd_reorganisations", "Times that the best chain moved to another branch.", counters.reorganisations
+        )
+        yield _labelled_counter(
+            "ledgerd_faults_proven",
+            "Producers proven faulty, by `fault`: `double-vote`, `surrounding-vote`, `double-block`.",
+            "fault",
+            counters.faults,
+        )
         rejected = dict.fromkeys(PEER_FAULTS, 0) | counters.rejected
-        yield _labelled_counter("ledgerd_rejected", "Messages of peers that were lies.", "reason", rejected)
+        yield _labelled_counter(
+            "ledgerd_rejected", "Invalid messages from peers, by `reason` (an error code).", "reason", rejected
+        )
         requests = CounterMetricFamily(
-            "ledgerd_ingest_requests", "Requests that hand something in.", labels=["route", "status"]
+            "ledgerd_ingest_requests",
+            "Requests that submit something, by `route` and HTTP `status`.",
+            labels=["route", "status"],
         )
         routes = {route for route, _ in counters.ingest_requests}
         failures = {(route, status): 0 for route in routes for status in SERVER_FAULTS}
@@ -252,14 +363,35 @@ class _NodeCollector(Collector):
     def _histogram_metrics(self) -> Iterator[Metric]:
         counters = self._node.counters
         for name, text, histogram in (
-            ("ledgerd_finality_seconds", "From a slot's beginning until its block is final here.", counters.finality_s),
-            ("ledgerd_block_records", "Records of a block that became the tip.", counters.block_records),
-            ("ledgerd_block_bytes", "Bytes of its transactions.", counters.block_bytes),
-            ("ledgerd_event_loop_lag_seconds", "How late the program does what is due.", counters.loop_lag_s),
+            (
+                "ledgerd_finality_seconds",
+                (
+                    "Time from the start of a block's slot until it was final here; only blocks with transactions "
+                    "that arrived while the node was in step."
+                ),
+                counters.finality_s,
+            ),
+            ("ledgerd_block_records", "Records in each new block, while in step.", counters.block_records),
+            (
+                "ledgerd_block_bytes",
+                "Bytes of the transactions in each new block, while in step.",
+                counters.block_bytes,
+            ),
+            (
+                "ledgerd_event_loop_lag_seconds",
+                (
+                    "How late the program does what is due, sampled every second; delays here also delay blocks and "
+                    "votes."
+                ),
+                counters.loop_lag_s,
+            ),
         ):
             yield HistogramMetricFamily(name, text, buckets=histogram.buckets(), sum_value=histogram.sum)
         ingest = HistogramMetricFamily(
-            "ledgerd_ingest_seconds", "From a request until all of it is on disk.", labels=["route"]
+            "ledgerd_ingest_seconds",
+            "Time from the head of a request until everything was on disk and answered, by `route`; without "
+            "refused requests.",
+            labels=["route"],
         )
         for route, histogram in sorted(counters.ingest_s.items()):
             ingest.add_metric([route], buckets=histogram.buckets(), sum_value=histogram.sum)
@@ -269,23 +401,51 @@ class _NodeCollector(Collector):
         figures = self._node.calls.figures
         counters = figures.counters
         yield _labelled_counter(
-            "ledgerd_calls", "Calls that arrived, by what was known of them.", "verdict", counters.verdicts
+            "ledgerd_calls",
+            "Calls from other carriers for which a proxy asked for a verdict, by `verdict`. See "
+            'docs/develop/api.md, "Call verification".',
+            "verdict",
+            counters.verdicts,
         )
         yield HistogramMetricFamily(
             "ledgerd_call_verdict_seconds",
-            "From a proxy's question about a call until its answer.",
+            "Time from the proxy's question to the verdict, including up to 30 ms in which the node waits for "
+            "a late announcement.",
             buckets=counters.verdict_s.buckets(),
             sum_value=counters.verdict_s.sum,
         )
         announced = {"told": counters.announced, "unreachable": counters.not_announced}
-        yield _labelled_counter("ledgerd_calls_announced", "Own calls to numbers of members.", "outcome", announced)
-        yield _gauge("ledgerd_call_announcements", "Announced calls in memory.", figures.announcements)
-        yield _gauge("ledgerd_call_connections", "Nodes that tell this one of calls directly.", figures.direct)
         yield _labelled_counter(
-            "ledgerd_call_alarms", "Calls that somebody should look at.", "kind", self._node.calls.actions.alarms.counts
+            "ledgerd_calls_announced",
+            "Own calls to numbers of other members, by `outcome`: `told`, or `unreachable` if none of the "
+            "member's nodes could be reached.",
+            "outcome",
+            announced,
+        )
+        yield _gauge(
+            "ledgerd_call_announcements", "Calls that others announced within the last minute.", figures.announcements
+        )
+        yield _gauge(
+            "ledgerd_call_connections",
+            "Peers that tell this node of calls directly. If some are missing, they lack the option "
+            "`calls_api`, or a firewall blocks the port. 0 without that option. See "
+            'docs/operate/network.md, "Ports to open".',
+            figures.direct,
         )
         yield _labelled_counter(
-            "ledgerd_call_messages_dropped", "Messages of members about calls.", "reason", figures.dropped
+            "ledgerd_call_alarms",
+            'Alarms about calls, by `kind`. See docs/connect/calls.md, "Alarms" and '
+            'docs/develop/api.md, "Call verification".',
+            "kind",
+            self._node.calls.actions.alarms.counts,
+        )
+        yield _labelled_counter(
+            "ledgerd_call_messages_dropped",
+            "Messages of other members about calls that the node dropped, by `reason`. `too many lookups`: a "
+            "member asked for the SIP addresses of too many numbers that it did not call. `too many status "
+            "questions`: it asked whether too many different numbers were genuine.",
+            "reason",
+            figures.dropped,
         )
 
 

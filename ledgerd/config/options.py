@@ -1,6 +1,7 @@
 """The configuration options of nodes and agents: as flags, in a TOML file, and in the environment.
 
-Flags take precedence over the environment, then the file, then the defaults.
+Flags take precedence over the environment, then the file, then the defaults. The manual's tables are generated from
+the help of each option and the docstring below it: run ``./scripts/make-reference`` after a change.
 
 Source: docs/reference/configuration.md, "Options"; of the agent docs/connect/agent.md, "Options".
 """
@@ -147,110 +148,173 @@ class NodeConfig:
     """The configuration of a node. Durations are in milliseconds."""
 
     genesis: Path | None = option(None, parse_path, "The chain's genesis file. With --dev a new chain is made without.")
+    """Required except with ``--dev``."""
     data: Path = option(
         Path("ledgerd-data"), parse_path, "The node's data directory; nothing else may write there.", secret=True
     )
     key: Path | None = option(None, parse_path, "PEM file of the node key.", secret=True)
     next_key: Path | None = option(None, parse_path, "PEM file of the key that will replace the node key.", secret=True)
+    """See docs/operate/keys.md, "Change a node key"."""
     await_admission: bool = option(
         False, parse_bool, "Start although no member has the node key yet, and wait until one does."
     )
+    """See docs/start/join.md, "Join a chain"."""
     initial_sync: str = option(
         "blocks", parse_choice("blocks", "snapshot"), "blocks | snapshot: what to fetch into an empty data directory."
     )
+    """See docs/start/join.md, "Join by a snapshot"."""
     retention: int | None = option(
         None, parse_duration, "Archive and drop blocks that are older, such as 400d.", default_text="keep all"
     )
+    """Hours are written as ``36h``. See docs/operate/archive.md, "Keep a year, archive the rest"."""
     archive: str = option(
         "", parse_text, "Folder or store for dropped blocks, such as s3://bucket.", default_text="archive in --data"
     )
     scrub_interval: int = option(
         30 * DAY_MS, parse_duration, "How often to read and verify everything on the disk.", default_text="30d"
     )
+    """See docs/operate/troubleshooting.md, "The store is damaged"."""
     rebuild: str = option(
         "yes",
         parse_choice("yes", "keep", "no"),
         "yes | keep | no: rebuild a damaged index from peers; keep: and keep the damaged one.",
     )
+    """See docs/operate/troubleshooting.md, "The store is damaged"."""
     listen: Address = option(Address("127.0.0.1", 9090), parse_address, "HOST:PORT for peers.")
+    """Port 0 takes a free one."""
     api: Address = option(Address("127.0.0.1", 8080), parse_address, "HOST:PORT of the API and the explorer.")
+    """Port 0 takes a free one."""
     public_api: Address | None = option(
         None, parse_address, "HOST:PORT of a small part of the API, for customers and the internet."
     )
+    """Port 0 takes a free one and prints it. See docs/operate/network.md, "The address for customers"."""
     trusted_proxies: tuple[IPv4Network | IPv6Network, ...] = option(
         (ip_network("127.0.0.0/8"), ip_network("::1")),
         parse_networks,
         "Reverse proxies in front of --public-api, such as 192.0.2.7,10.0.0.0/8.",
         default_text="this machine",
     )
+    """From them, the node takes the client's address in the header ``X-Forwarded-For``. The default is
+    ``127.0.0.0/8,::1``.
+    """
     peers: tuple[str, ...] = option((), _parse_peers, "ws://HOST:PORT of peers to connect to, separated by commas.")
+    """Use ``wss://`` for TLS. Further peers are learned from these."""
     endpoint: str = option("", _parse_endpoint, "Address that peers should use, if it differs from --listen.")
     submit_key: Path | None = option(
         None, parse_path, "PEM file of the key that signs records submitted here.", secret=True
     )
+    """It needs the role ``submit``."""
     member_secret: Path | None = option(None, parse_path, "File with the member's secret.", secret=True)
+    """Used for call commitments and the vault."""
     region: str = option("", parse_country_code, _REGION)
+    """For calls in progress, the default is the country in which you serve numbers, if there is only one. See
+    docs/operate/numbers.md.
+    """
     tokens: Path | None = option(None, parse_path, "JSON file of API tokens, made by: ledgerctl token new.")
+    """Without it, nobody can submit records."""
     allowed_hosts: tuple[str, ...] = option(
         (), parse_list, "Host names under which the API may be used, besides loopback."
     )
+    """Ports are ignored."""
     tls_certificate: Path | None = option(
         None, parse_path, "PEM certificate for connections from peers.", reloadable=True
     )
+    """Peers then use ``wss://``. It may be self-signed, because the handshake binds it to the node key."""
     tls_key: Path | None = option(None, parse_path, "PEM key of that certificate.", secret=True, reloadable=True)
     allow_plaintext: bool = option(False, parse_bool, "Allow peers on other machines without TLS.")
+    """Only for encrypted tunnels."""
     log_level: str = option("info", parse_choice(*_LOG_LEVEL.split(" | ")), _LOG_LEVEL, reloadable=True)
     log_format: str = option("auto", parse_choice(*_LOG_FORMAT.split(" | ")), _LOG_FORMAT, reloadable=True)
+    """``auto`` is text on a terminal and JSON otherwise."""
     dev: bool = option(False, parse_bool, "Run a development chain of one node, with new keys and a token.")
+    """Also allows the development keys."""
     energy: Mapping[str, Any] = option({}, parse_table)
+    """See docs/reference/configuration.md, "Energy"."""
     sensitive: Mapping[str, Any] = option({}, parse_table)
+    """Calls of which caller and callee are never stored, see docs/operate/privacy.md, "Sensitive calls"."""
     calls_api: Address | None = option(
         None, parse_address, "HOST:PORT where proxies announce calls and ask for verdicts, besides the API."
     )
+    """A separate process answers there, even while the node is busy with records. Port 0 takes a free one and prints
+    it. See docs/connect/calls.md.
+    """
     calls_listen: Address | None = option(
         None, parse_address, "HOST:PORT where other members' nodes report calls.", default_text="a free port"
     )
+    """The default is at the host of ``listen`` and changes with each start. Behind a firewall, choose a port and open
+    it: docs/operate/network.md, "Ports to open".
+    """
     refuse_calls: tuple[str, ...] = option(
         (),
         parse_choices("contradicted", "altered", "unknown", *_WARNINGS),
         "Why proxies should refuse a call, such as contradicted,altered,pumped.",
     )
+    """Takes the verdicts ``contradicted``, ``altered`` and ``unknown`` (docs/develop/api.md, "Call verification") and
+    the reasons of warnings (docs/operate/numbers.md).
+    """
     number_status: str = option(
         "", parse_text, "CSV file, SQLite database or http://... that says which numbers can only call through you."
     )
+    """Without it, no call from your numbers is refused as forged. See
+    docs/operate/numbers.md, "Which numbers can only call through you".
+    """
     stir_roots: Path | None = option(
         None, parse_path, "PEM file of the authorities whose signatures (STIR) prove a caller's number."
     )
+    """See docs/connect/calls.md, "Calls from other networks"."""
     stir_key: Path | None = option(None, parse_path, "PEM file of the key that signs your calls (STIR).", secret=True)
+    """See docs/connect/calls.md, "Calls from other networks"."""
     stir_certificate: str = option("", parse_text, "https://... where other networks get the certificate of that key.")
+    """Required with ``stir_key``."""
     stir_cps_list: Path | None = option(
         None, parse_path, "JSON file that says where signatures (STIR) of calls to which numbers are left."
     )
+    """For networks that drop them, see docs/connect/calls.md, "Signatures that get lost"."""
     stir_cps_listen: Address | None = option(
         None, parse_address, "HOST:PORT where other networks leave signatures (STIR) of calls to your numbers."
     )
+    """Requires ``stir_roots``, ``tls_certificate`` and ``tls_key``."""
     certificate_keys: tuple[str, ...] = option(
         (), parse_key_ids, "Ids of the submit keys that may sign number certificates."
     )
+    """As ``ledgerctl key list`` shows them; without this option, no key may. Use the same value on all your nodes. See
+    docs/connect/own-number.md.
+    """
     revoked_certificates: Path | None = option(
         None, parse_path, "File that lists revoked number certificates and phone links."
     )
+    """Changes apply without a restart. Keep the same list on all your nodes. See
+    docs/connect/own-number.md, "Revoke a link".
+    """
     phone_url: str = option("", parse_text, "wss://HOST:PORT of your SIP proxy for telephones in browsers.")
+    """For example ``wss://phone.alpha.example/sip``. Pages of this node may connect to it. See docs/connect/phone.md.
+    """
     phone_address: str = option("", parse_text, "HOST:PORT of that proxy, under which others call these telephones.")
+    """Required with ``phone_url``."""
     phone_secret: Path | None = option(None, parse_path, "File with the secret that proxy and node share.", secret=True)
+    """Both compute the telephones' passwords from it. Required with ``phone_url``; ``ledgerctl keygen --secret FILE``
+    creates one.
+    """
     agent_spool: Path | None = option(
         None, parse_path, "Run an agent in this process, with this spool directory.", secret=True
     )
+    """See docs/connect/agent.md."""
     agent_listen: Address = option(Address("127.0.0.1", 8090), parse_address, "HOST:PORT of that agent.")
+    """Port 0 takes a free one and prints it."""
     checkpoint_key: Path | None = option(
         None, parse_path, "PEM file of the key that signs /checkpoint, made by: ledgerctl keygen --log.", secret=True
     )
+    """See docs/audit/transparency-log.md."""
     witnesses: tuple[str, ...] = option((), parse_list, "Verifier keys of witnesses, separated by commas.")
+    """``/checkpoint`` shows their cosignatures."""
     sources: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
+    """Tables ``[sources.NAME]`` of the agent that ``agent_spool`` runs, see docs/connect/agent.md, "Options"."""
     watch: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
+    """Tables ``[watch.NAME]`` of that agent."""
     publish_to: TopicAddress | None = option(
         None, parse_topic_address, "Kafka topic for final records: kafka://HOST:PORT/TOPIC."
     )
+    """Each record is published with its receipt. See docs/connect/kafka.md, "Final records"."""
     publish_records: str = option(
         "own", parse_choice("own", "all"), "own | all: publish this member's records or everybody's."
     )
@@ -261,9 +325,13 @@ class NodeConfig:
     kafka_config: Path | None = option(
         None, parse_path, "client.properties of the Kafka cluster: TLS, password.", secret=True
     )
+    """For ``publish_to``, and for topics that the agent in this process reads. See
+    docs/connect/kafka.md, "TLS and passwords".
+    """
     settle_folder: Path | None = option(
         None, parse_path, "Folder of ledger-settle run, whose results the API and the explorer show."
     )
+    """See docs/operate/settlement-service.md, "In the browser"."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -271,64 +339,102 @@ class AgentConfig:
     """The configuration of an agent, the service that reads a SIP platform's CDRs and submits records to nodes."""
 
     listen: Address = option(Address("127.0.0.1", 8090), parse_address, "HOST:PORT where proxies post their CDRs.")
+    """Port 0 takes a free one and prints it. The connection is not encrypted: put TLS in front of it when you listen
+    beyond loopback.
+    """
     spool: Path = option(
         Path("ledger-agent-spool"), parse_path, "The agent's directory; nothing else may write there.", secret=True
     )
+    """It contains personal data: use mode 0700 and an encrypted disk. Each agent needs its own; a second agent is
+    refused.
+    """
     from_: TopicAddress | DatabaseAddress | None = option(
         None,
         _parse_source,
         "Where to read CDRs: kafka://HOST:PORT/TOPIC, postgresql://USER@HOST/DATABASE or mysql://...",
     )
+    """See docs/connect/kafka.md and docs/connect/databases.md."""
     source: str = option(
         "", parse_text, "With --from: the platform that writes the CDRs to a topic, or your own mapping of a table."
     )
+    """Databases of known platforms need none. See docs/connect/mapping.md."""
     kafka_config: Path | None = option(
         None, parse_path, "client.properties of the Kafka cluster: TLS, password.", secret=True
     )
+    """See docs/connect/kafka.md, "TLS and passwords"."""
     radius: Address | None = option(None, parse_address, "HOST:PORT to receive RADIUS accounting on, as 0.0.0.0:1813.")
+    """See docs/connect/radius.md."""
     radius_clients: Path | None = option(
         None, parse_path, "With --radius: file with each sender's address and secret.", secret=True
     )
     hep: Address | None = option(None, parse_address, "HOST:PORT where SIP servers mirror their traffic (HEP).")
+    """UDP and TCP. See docs/connect/hep.md."""
     hep_senders: tuple[IPv4Network | IPv6Network, ...] = option(
         (), parse_networks, "With --hep: addresses of these servers, such as 192.0.2.10,10.0.0.0/8."
     )
     hep_key_file: Path | None = option(
         None, parse_path, "With --hep: file with the authentication key of senders.", secret=True
     )
+    """Any address may send with this key."""
     nodes: tuple[str, ...] = option((), _parse_nodes, "http://HOST:PORT of nodes' APIs, separated by commas.")
+    """Required. They are tried in this order, starting with the one that answered last."""
     genesis: Path | None = option(None, parse_path, "The chain's genesis file.")
+    """Required. The agent applies its rules and its record window before it signs."""
     member: str = option("", parse_text, "Member that the submit key belongs to, if the genesis file lacks the key.")
+    """Needed if the key was added to the chain after genesis."""
     submit_key: Path | None = option(None, parse_path, "PEM file of the key that signs records.", secret=True)
+    """Required. It needs the role ``submit``."""
     member_secret: Path | None = option(None, parse_path, "File with the member's secret.", secret=True)
+    """Required."""
     vault: Path | None = option(
         None, parse_path, "Directory of private fields.", default_text="vault in --spool", secret=True
     )
+    """Also has the records that are not final yet. Back it up: it outlives the calls."""
     leg: str = option(
         "originating",
         parse_choice(*(leg.name.lower() for leg in Leg)),
         "originating | terminating | transit: the side of the calls that the proxy serves.",
     )
+    """If it serves both, the platform's page says how they are told apart."""
     service: str = option(
         "voice", parse_choice(*(service.name.lower() for service in Service)), "Kind of calls, if CDRs do not say."
     )
     region: str = option("", parse_country_code, _REGION)
+    """Emergency numbers are then not recognised either, and the log and ``ledgerctl doctor`` warn of ``numbers in
+    national form``: these calls are found only as the platform wrote the number. See
+    docs/operate/privacy.md, "Numbers without a country".
+    """
     token_file: Path | None = option(None, parse_path, "File with the token for the nodes.", secret=True)
     ca_file: Path | None = option(None, parse_path, "Certificate authorities to trust for https nodes, and no others.")
+    """A PEM file; without it, those of the system are trusted."""
     ingest_tokens: Path | None = option(None, parse_path, "JSON file of the tokens with which proxies submit CDRs.")
     links: Path | None = option(
         None, parse_path, "File that ledger-settle keeps, to mark calls with partners.", secret=True
     )
+    """See docs/connect/agent.md, "Calls with partners"."""
     links_on: str = option("partners", parse_choice("partners", "all"), "partners | all: which records to mark.")
+    """With ``all``, nobody can count the records of calls with partners."""
     reserve_mib: int = option(64, parse_count, "MiB to leave free on the disk.")
+    """With less, CDRs are answered with 507 and stay with the proxy."""
     incomplete_call_timeout_s: int = option(86_400, parse_count, "Seconds to wait for the missing parts of a call.")
+    """After that, the parts become dead letters."""
     log_level: str = option("info", parse_choice(*_LOG_LEVEL.split(" | ")), _LOG_LEVEL, reloadable=True)
     log_format: str = option("auto", parse_choice(*_LOG_FORMAT.split(" | ")), _LOG_FORMAT, reloadable=True)
+    """``auto`` is text on a terminal and JSON otherwise. No log line contains a field of a CDR."""
     energy: Mapping[str, Any] = option({}, parse_table)
+    """How to calculate the energy of a call, see docs/reference/energy.md."""
     sensitive: Mapping[str, Any] = option({}, parse_table)
+    """Calls of which caller and callee are never stored, see docs/operate/privacy.md, "Sensitive calls"."""
     sources: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
+    """Tables ``[sources.NAME]``: options of each platform's adapter, and ``join_wait_s``."""
     watch: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
+    """Tables ``[watch.NAME]``: directories, files, topics and databases to read CDRs from, see
+    docs/connect/agent.md, "Watched files".
+    """
     partners: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
+    """Tables ``[partners.MEMBER]``: how calls with other carriers are recognised, see
+    docs/connect/agent.md, "Calls with partners".
+    """
 
 
 def option_name(name: str) -> str:

@@ -55,34 +55,66 @@ class SettlementMetrics(Collector):
     def collect(self) -> Iterator[Metric]:
         """Return all metrics."""
         python = ".".join(map(str, sys.version_info[:3]))
-        yield InfoMetricFamily("ledger_settle_build", "The program.", {"version": program_version(), "python": python})
+        yield InfoMetricFamily(
+            "ledger_settle_build",
+            "Always 1; the labels identify the running program.",
+            {"version": program_version(), "python": python},
+        )
         yield from self._call_metrics()
         position, progress = self._tables.read_position(), self._progress
         yield GaugeMetricFamily("ledger_settle_height", "Last block that was read.", position.height)
         behind = max(0, progress.final_height - position.height)
-        yield GaugeMetricFamily("ledger_settle_behind_blocks", "Final blocks that were not read yet.", behind)
+        yield GaugeMetricFamily(
+            "ledger_settle_behind_blocks", "Final blocks of the node that have not been read yet.", behind
+        )
         caught_up = GaugeMetricFamily(
             "ledger_settle_caught_up_timestamp_seconds",
-            "When everything final had been read.",
+            "When `ledger-settle` had last read every final block, in seconds since 1970.",
             progress.caught_up_ms / 1000,
         )
         yield caught_up
-        alerts = CounterMetricFamily("ledger_settle_alerts", "Alerts for the webhook.", labels=["outcome"])
+        alerts = CounterMetricFamily(
+            "ledger_settle_alerts",
+            "Alerts for the webhook, by `outcome`: `sent`, `failed`, or `dropped` because too many waited. "
+            'See docs/operate/settlement-service.md, "Alerts".',
+            labels=["outcome"],
+        )
         for outcome, count in progress.alerts.items():
             alerts.add_metric([outcome], count)
         yield alerts
         waiting = progress.disputes_waiting
-        yield GaugeMetricFamily("ledger_settle_disputes_waiting", "Disputes that wait for our answer.", waiting)
-        due = GaugeMetricFamily("ledger_settle_answer_due_seconds", "Until silence decides the first of them.")
+        yield GaugeMetricFamily(
+            "ledger_settle_disputes_waiting",
+            'Disputes in which a partner waits for your answer. See docs/settle/disputes.md, "Open a dispute".',
+            waiting,
+        )
+        due = GaugeMetricFamily(
+            "ledger_settle_answer_due_seconds",
+            "Time until the first waiting dispute is decided by silence; absent if there is none.",
+        )
         if progress.answer_due_s is not None:
             due.add_metric([], progress.answer_due_s)
         yield due
 
     def _call_metrics(self) -> Iterator[Metric]:
-        calls = GaugeMetricFamily("ledger_settle_calls", "Calls of the last day.", labels=["partner", "outcome"])
+        calls = GaugeMetricFamily(
+            "ledger_settle_calls",
+            "Calls of the last 24 hours with each `partner`, by `outcome`. See "
+            'docs/settle/partners.md, "Follow the calls".',
+            labels=["partner", "outcome"],
+        )
         labels = ["partner", "currency"]
-        charged = GaugeMetricFamily("ledger_settle_charged", "What they cost by our records.", labels=labels)
-        apart = GaugeMetricFamily("ledger_settle_difference", "What those that differ are worth.", labels=labels)
+        charged = GaugeMetricFamily(
+            "ledger_settle_charged",
+            "Cost of the calls of the last 24 hours by your records, by `partner` and `currency`.",
+            labels=labels,
+        )
+        apart = GaugeMetricFamily(
+            "ledger_settle_difference",
+            "Sum of the absolute price differences between the two records of each call of the last 24 hours, "
+            "by `partner` and `currency`.",
+            labels=labels,
+        )
         sums = read_partner_totals(self._tables, self._clock_ms() - DAY_MS)
         for (partner, outcome), count in sums.calls.items():
             calls.add_metric([partner, outcome], count)

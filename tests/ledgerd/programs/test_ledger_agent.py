@@ -103,12 +103,6 @@ def test_an_unknown_option_is_refused(tmp_path: Path) -> None:
         load_agent_config({}, {}, tmp_path / "agent.toml")
 
 
-def test_every_option_is_in_the_document() -> None:
-    assert re.findall(r"^\| `(\w+)` \|", DOCUMENT.split("## Options")[1].split("## Answers")[0], re.MULTILINE) == list(
-        AGENT_OPTIONS
-    )
-
-
 async def test_every_metric_is_in_the_document(tmp_path: Path) -> None:
     settings = AgentSettings(
         tmp_path / "spool", ("http://a",), GENESIS, MEMBER, KEY, CarrierProfile(SECRET), tmp_path / "vault"

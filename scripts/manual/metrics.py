@@ -1,0 +1,60 @@
+"""The tables of metrics, from the collectors of the three services.
+
+A collector yields the name, kind, labels and help of each metric even where it has no values, so it is run on a
+placeholder instead of a service. The tests of each service compare these tables with a real scrape.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+from unittest.mock import MagicMock
+
+from prometheus_client.core import Metric
+
+from ledgerd.agent import http_api as agent
+from ledgerd.api import metrics as node
+from ledgerd.settlement.service import metrics as settlement
+from manual.markup import table, to_markdown
+
+SUFFIXES = {"counter": "_total", "info": "_info"}
+
+
+class Placeholder(MagicMock):
+    """Has every attribute, is true, is empty when iterated, and is neither less nor greater than anything."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.__lt__ = self.__gt__ = lambda *_: False
+
+
+def node_metrics(page: Path) -> str:
+    return _metrics(_with_placeholders(node.Metrics).registry.collect(), page)
+
+
+def agent_metrics(page: Path) -> str:
+    return _metrics(_with_placeholders(agent.Metrics).collect(), page)
+
+
+def settlement_metrics(page: Path) -> str:
+    return _metrics(_with_placeholders(settlement.SettlementMetrics).collect(), page)
+
+
+def _with_placeholders(kind: type) -> Any:
+    return kind(**{name: Placeholder() for name in inspect.signature(kind).parameters})
+
+
+def _metrics(families: Iterable[Metric], page: Path) -> str:
+    rows = []
+    for family in families:
+        labels = getattr(family, "_labelnames", ()) or [
+            label for sample in family.samples[:1] for label in sample.labels if label != "le"
+        ]
+        text = f"{family.documentation.removesuffix('.')}."
+        if unnamed := [f"`{label}`" for label in labels if f"`{label}`" not in text]:
+            text += f" Labels: {', '.join(unnamed)}."
+        kind = "gauge" if family.type == "info" else family.type
+        rows.append((f"`{family.name}{SUFFIXES.get(family.type, '')}`", kind, to_markdown(text, page)))
+    return table(("metric", "kind", "meaning"), rows)

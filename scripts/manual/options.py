@@ -1,0 +1,58 @@
+"""The tables of configuration options, from the fields of ``NodeConfig`` and ``AgentConfig``."""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import re
+from dataclasses import Field, fields
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+from ledgerd.config.options import AGENT_ENVIRONMENT_PREFIX, ENVIRONMENT_PREFIX, AgentConfig, NodeConfig, option_name
+from manual.markup import table, to_markdown
+
+CHOICES = re.compile(r"^[\w-]+(?: \| [\w-]+)+")
+
+
+def node_options(page: Path) -> str:
+    return _options(NodeConfig, ENVIRONMENT_PREFIX, page)
+
+
+def agent_options(page: Path) -> str:
+    return _options(AgentConfig, AGENT_ENVIRONMENT_PREFIX, page)
+
+
+def _options(kind: type, prefix: str, page: Path) -> str:
+    """An option is described by its help, followed by the docstring below its field, if it has one."""
+    details, rows = _field_docstrings(kind), []
+    for field in fields(kind):
+        name, help_text = option_name(field.name), field.metadata["help"]
+        text = f"{CHOICES.sub(_spell_choices, help_text).removesuffix('.')}." if help_text else "Only in the TOML file."
+        flag, variable = (f"`--{name.replace('_', '-')}`", f"`{prefix}{name.upper()}`") if help_text else ("", "")
+        meaning = to_markdown(f"{text} {details.get(field.name, '')}", page)
+        rows.append((f"`{name}`", flag, variable, to_markdown(_default(field), page), meaning))
+    return table(("TOML", "flag", "environment", "default", "meaning"), rows)
+
+
+def _spell_choices(match: re.Match[str]) -> str:
+    *others, last = (f"`{choice}`" for choice in match[0].split(" | "))
+    return f"{', '.join(others)} or {last}"
+
+
+def _default(field: Field[Any]) -> str:
+    if field.metadata["default"]:
+        return field.metadata["default"]
+    if isinstance(field.default, int):
+        return f"`{str(field.default).lower()}`"
+    return f"`{field.default}`" if field.metadata["help"] and field.default else "none"
+
+
+def _field_docstrings(kind: type) -> dict[str, str]:
+    (definition,) = ast.parse(inspect.getsource(kind)).body
+    return {
+        field.target.id: following.value.value
+        for field, following in pairwise(definition.body)
+        if isinstance(field, ast.AnnAssign) and isinstance(following, ast.Expr)
+    }
