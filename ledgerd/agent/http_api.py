@@ -361,8 +361,8 @@ class Metrics:
                 (
                     "messages",
                     (
-                        "Messages of a topic, `watch`, that still have to be read, in the partitions of this agent. See "
-                        "docs/connect/kafka.md."
+                        "Messages of a topic, `watch`, that still have to be read, in the partitions of this agent. "
+                        "See docs/connect/kafka.md."
                     ),
                 ),
                 (
