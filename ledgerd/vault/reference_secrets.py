@@ -57,16 +57,18 @@ def read_reference_secrets(path: Path, member_secret: bytes) -> list[ReferenceSe
             wrapped = bytes.fromhex(line.wrapped)
             secret = cipher.decrypt(wrapped[:NONCE_BYTES], wrapped[NONCE_BYTES:], _associated_data(line))
         except (msgspec.DecodeError, ValueError) as error:
-            raise StoreDamaged(f"not a line of links: {error}", where=f"{path}:{number}", hint=_OWN_FILE_HINT) from None
+            raise StoreDamaged(
+                f"invalid line in links file: {error}", where=f"{path}:{number}", hint=_OWN_FILE_HINT
+            ) from None
         except InvalidTag:
             raise ConfigError(
-                "does not open with this member secret", where=f"{path}:{number}", hint=_OWN_FILE_HINT
+                "cannot be decrypted with this member secret", where=f"{path}:{number}", hint=_OWN_FILE_HINT
             ) from None
         found.append(ReferenceSecret(line.member_id, line.number, line.day, line.last_day, secret))
     return found
 
 
-_OWN_FILE_HINT: Final = "Take the file that ledger-settle keeps beside the same member secret"
+_OWN_FILE_HINT: Final = "Use the file that ledger-settle wrote with the same member secret"
 
 
 def write_reference_secrets(path: Path, member_secret: bytes, links: Iterable[ReferenceSecret]) -> None:

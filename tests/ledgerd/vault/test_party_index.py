@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ledger.errors import StoreDamaged, StoreError
-from ledgerd.vault import key_files, party_index, party_index_merging, record_key_index, vault_files
+from ledgerd.vault import key_files, party_index, party_index_merging, vault_files
 from ledgerd.vault.record_rows import EncodedEntry
 from ledgerd.vault.vault import Vault
 
@@ -97,7 +97,6 @@ def full(tmp_path, monkeypatch):
     monkeypatch.setattr(party_index, "SPAN_RECORDS", 500)
     monkeypatch.setattr(party_index_merging, "SPANS_PER_RUN", 2)
     monkeypatch.setattr(party_index_merging, "BUCKETS_PER_STEP", 256)
-    monkeypatch.setattr(record_key_index, "MERGE_CYCLE_RECORDS", 900)
     vault = Vault(tmp_path, SECRET)
     for first in range(0, 3_000, 300):
         vault.store([entry(vault, number, number % 5, 5, 0) for number in range(first, first + 300)])
@@ -112,9 +111,7 @@ def root_of(db: sqlite3.Connection, name: str) -> int:
     return int((root - 1) * size)
 
 
-@pytest.mark.parametrize(
-    "name", ["party", "party_span", "party_bucket", "party_run", "party_run_bucket", "key_recent", "key_bucket"]
-)
+@pytest.mark.parametrize("name", ["party", "party_span", "party_bucket", "party_run", "party_run_bucket"])
 def test_a_damaged_index_is_made_anew(full, name):
     with closing(sqlite3.connect(full / "vault.sqlite")) as db, db:
         at = root_of(db, name)
