@@ -16,6 +16,7 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from hashlib import sha256
+from typing import TypeVar
 
 import aiohttp
 from aiohttp import web
@@ -57,6 +58,9 @@ LEARNED_FAILURES_MAX = 5
 """Failures after which an address learned from peers is dropped, unless it is a candidate's."""
 
 
+ServerSocket = TypeVar("ServerSocket", bound=web.WebSocketResponse)
+
+
 @dataclass(frozen=True, slots=True)
 class TransportConfig:
     """Network settings of a node.
@@ -72,6 +76,17 @@ class TransportConfig:
     endpoint: str = ""
     allow_plaintext: bool = False
     certificate: bytes | None = None
+
+
+def server_socket(kind: type[ServerSocket]) -> ServerSocket:
+    """Return a WebSocket of class ``kind`` with the settings for accepting a peer."""
+    return kind(
+        max_msg_size=limits.FRAME_BYTES_MAX,
+        heartbeat=limits.PING_INTERVAL_MS / 1000,
+        timeout=limits.CLOSE_TIMEOUT_MS / 1000,
+        autoping=False,
+        compress=False,
+    )
 
 
 def _ignore(_subject: object, _reason: str) -> None:
@@ -229,20 +244,18 @@ class Transport:
         if refusal is not None:
             self._on_refused(address, refusal.text or "")
             return refusal
-        ws = web.WebSocketResponse(
-            max_msg_size=limits.FRAME_BYTES_MAX,
-            heartbeat=limits.PING_INTERVAL_MS / 1000,
-            timeout=limits.CLOSE_TIMEOUT_MS / 1000,
-            autoping=False,
-            compress=False,
-        )
+        ws = server_socket(web.WebSocketResponse)
         await ws.prepare(request)
-        certificate = self.certificate if request.secure else None
+        await self.accept(request, ws)
+        return ws
+
+    async def accept(self, request: web.Request, ws: web.WebSocketResponse) -> None:
+        """Serve an open WebSocket from ``server_socket`` until it ends. The caller decides whether it needs TLS."""
+        address, certificate = request.remote or "?", self.certificate if request.secure else None
         try:
             await self._serve(ws, Side.ACCEPTOR, address, certificate)
         except PeerError as error:
             self._on_refused(address, error.sentence())
-        return ws
 
     def _refusal(self, request: web.Request) -> web.Response | None:
         """Return the error response if a request is not allowed, else None."""

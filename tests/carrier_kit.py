@@ -5,10 +5,10 @@ from contextlib import ExitStack
 
 import msgspec
 
+from ledgerd.agent.routing.trunks import trunks_in
 from ledgerd.carrier.creation import create_carrier
 from ledgerd.carrier.directory import CarrierSettings, ChainKeys, ChainSettings
 from ledgerd.carrier.trunks_file import write_trunks
-from ledgerd.agent.routing.trunks import trunks_in
 from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
 

@@ -25,7 +25,7 @@ class Served:
         token = self.carrier.read_admin_token() if token is None else token
         headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
         data = None if body is None else json.dumps(body).encode()
-        request = urllib.request.Request((base or self.carrier.api_url) + path, data, headers, method=method)  # noqa: S310
+        request = urllib.request.Request((base or self.carrier.api_url) + path, data, headers, method=method)
         try:
             response = _DIRECT.open(request, timeout=WAIT_S)
         except urllib.error.HTTPError as error:

@@ -13,47 +13,36 @@ import contextlib
 import random
 import shutil
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from itertools import groupby
 from operator import itemgetter
-from ledgerd.agent.spool_service import SpoolService, VaultLocation
-from ledgerd.cdr.partner_references import PartnerReferences
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
-
-import structlog
 
 from ledger.crypto import PrivateKey
 from ledger.errors import StoreError, StoreFull
 from ledger.genesis import Genesis, chain_id_of
 from ledger.state.rule_set_cache import RuleInputs
-from ledger.storage.durable_files import store_error_of
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.emergency_documents import EmergencyDocuments
-from ledgerd.agent.building.pending_documents import PendingDocuments
 from ledgerd.agent.building.record_builder import RulesInForce, compile_chain_rules
 from ledgerd.agent.building.worker_pool import WorkerPool
-from ledgerd.agent.dead_letter_handler import DeadLetterHandler
 from ledgerd.agent.dead_letters.erasure import DocumentParser, erase_expired_letters
-from ledgerd.agent.dead_letters.queue import DeadLetterQueue
-from ledgerd.agent.delivery.delivery import BY_OLD_RULES, Delivery, RebuildCallbacks
+from ledgerd.agent.delivery.delivery import Delivery, RebuildCallbacks
 from ledgerd.agent.delivery.erasure_reporter import ErasureReporter
 from ledgerd.agent.delivery.node_client import NodeClient
 from ledgerd.agent.delivery.node_selection import BACKOFF_MS_MAX, NodeSelector
-from ledgerd.agent.delivery.outbox import Outbox, Signer
+from ledgerd.agent.delivery.outbox import Signer
 from ledgerd.agent.delivery.rules_monitor import RulesMonitor
 from ledgerd.agent.delivery.submit_key_check import SubmitKeyCheck
-from ledgerd.agent.intake.intake import Intake
-from ledgerd.agent.spool.spool import FREE_ROOM, RESERVE_BYTES, Spool
-from ledgerd.agent.spool.writer import SpoolWriter
-from ledgerd.agent.spool_processor import IntakePriority, SpoolProcessor, align_spool_with_outbox
+from ledgerd.agent.spool.spool import FREE_ROOM, RESERVE_BYTES
+from ledgerd.agent.spool_processor import IntakePriority, SpoolProcessor
+from ledgerd.agent.spool_service import SpoolService, VaultLocation
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.energy_profile import EnergyProfile
+from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.runtime.clock import LedgerClock, now_ms, steady_ms
-from ledgerd.runtime.disk_usage import free_bytes
-from ledgerd.runtime.spool_files import spool_id
 from ledgerd.vault.vault import Vault
 
 

@@ -26,9 +26,9 @@ from prometheus_client.core import (
 )
 
 from ledger.errors import FieldError, LedgerError
-from ledgerd.agent.spool_service import SpoolService
 from ledgerd.agent.intake.intake import IntakeResult
 from ledgerd.agent.intake.watches import Watch, WatchCounters
+from ledgerd.agent.spool_service import SpoolService
 from ledgerd.cdr.invalid_record_limit import too_many_invalid_error
 from ledgerd.cdr.platforms.base import ANY_TYPES, BODY_BYTES_MAX
 from ledgerd.http import errors

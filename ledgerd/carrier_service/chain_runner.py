@@ -19,7 +19,6 @@ from aiohttp import web
 
 from ledger.errors import LedgerError, StoreDamaged
 from ledger.genesis import Genesis
-from ledger.partner_references import ReferenceSecret
 from ledgerd.agent.agent import Agent
 from ledgerd.agent.routing.table import ChainReferences, RoutingTable
 from ledgerd.api.context import CONTEXT

@@ -28,7 +28,7 @@ from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.sensitive_calls import parse_sensitive
 from ledgerd.config.energy_options import parse_energy_profile
 from ledgerd.config.option_values import convert_table
-from ledgerd.config.options import NO_ENDPOINT, OPTIONS, AgentConfig, NodeConfig, load_agent_config, load_config, read_toml
+from ledgerd.config.options import OPTIONS, AgentConfig, NodeConfig, load_agent_config, load_config, read_toml
 from ledgerd.programs.ledger_agent import MIB, read_join_timeouts
 from ledgerd.programs.settlement_service import SettleSettings
 from ledgerd.remote import Client
@@ -91,7 +91,9 @@ def node_config(chain: Chain, platform: AgentConfig | None = None) -> NodeConfig
     """Return the configuration of a chain's node. Raises ConfigError."""
     carrier, settings = chain.carrier, chain.read_settings()
     platform = platform or read_platform(carrier)
-    options = node_options(carrier.settings.node, carrier.settings_file) | node_options(settings.node, chain.settings_file)
+    options = node_options(carrier.settings.node, carrier.settings_file) | node_options(
+        settings.node, chain.settings_file
+    )
     addresses = {"listen": carrier.settings.listen, "api": carrier.settings.api, "peers": settings.peers}
     return replace(
         load_config(options | addresses, {}),
@@ -101,7 +103,7 @@ def node_config(chain: Chain, platform: AgentConfig | None = None) -> NodeConfig
         submit_key=chain.submit_key,
         member_secret=chain.member_secret,
         await_admission=settings.await_admission,
-        endpoint=carrier.settings.endpoint or NO_ENDPOINT,
+        endpoint=carrier.settings.endpoint,
         tls_certificate=carrier.tls_certificate,
         tls_key=carrier.tls_key,
         agent_spool=chain.spool,
@@ -175,6 +177,5 @@ def settlement_settings(chain: Chain, *, url: str, token: str) -> SettleSettings
         webhook=hook or None,
         balances=options.balances or None,
         tolerance=parse_amount(options.tolerance, f"{where}.tolerance"),
-        govern_key=carrier.govern_key,
         look_s=SETTLEMENT_POLL_S,
     )

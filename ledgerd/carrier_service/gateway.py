@@ -115,7 +115,11 @@ async def put_trunks(request: web.Request) -> web.Response:
         trunks = msgspec.json.decode(body, type=_Assignment).trunks
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise FieldError(f"invalid request: {error}", where="body") from None
-    known = {service.carrier.name, *service.trunks.tables, *(name for each in service.chain_facts() for name in each.partners)}
+    known = {
+        service.carrier.name,
+        *service.trunks.tables,
+        *(name for each in service.chain_facts() for name in each.partners),
+    }
     if partner not in known:
         raise NotFound("no such partner", where="partner", expected=" | ".join(sorted(known)), actual=partner)
     try:
@@ -163,7 +167,9 @@ def _runner_of(request: web.Request) -> ChainRunner:
     service, name = request.app[SERVICE], request.match_info["chain"]
     runner = service.chains.get(name)
     if runner is None:
-        raise NotFound("this chain is closed" if name in service.closed else "no such chain", where="chain", actual=name)
+        raise NotFound(
+            "this chain is closed" if name in service.closed else "no such chain", where="chain", actual=name
+        )
     return runner
 
 

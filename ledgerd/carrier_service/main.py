@@ -17,7 +17,6 @@ from typing import Final
 
 from aiohttp import web
 
-from ledger.errors import ConfigError
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier_service.chain_settings import node_options, settlement_options
 from ledgerd.carrier_service.extensions import peer_routes

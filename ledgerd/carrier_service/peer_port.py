@@ -8,7 +8,6 @@ Source: docs/service.md, "Ports".
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import Callable
 
@@ -19,7 +18,7 @@ from ledger.errors import EncodingError, PeerError
 from p2p.connection import CloseReason, HandshakeLimiter, HandshakeReadBuffer, close, receive_frame
 from p2p.handshake import Side
 from p2p.messages import CloseCode, Hello, decode_message
-from p2p.transport import SOCKET_OPTIONS, Transport
+from p2p.transport import Transport, server_socket
 
 
 class _SocketWithHello(web.WebSocketResponse):
@@ -45,7 +44,7 @@ class PeerPort:
 
     async def handle(self, request: web.Request) -> web.StreamResponse:
         """Serve a peer's connection until it ends."""
-        ws = _SocketWithHello(**SOCKET_OPTIONS)
+        ws = server_socket(_SocketWithHello)
         await ws.prepare(request)
         transport = None
         with contextlib.suppress(TimeoutError, EncodingError, PeerError, OSError, aiohttp.ClientError):

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from aiohttp import web
 
-from ledger.errors import ConfigError, LedgerError
+from ledger.errors import LedgerError
 from ledgerd.agent.routing.router import Router
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import table_of, trunks_in
@@ -163,7 +163,9 @@ class CarrierService:
                     await self._reload_platform()
             except LedgerError as error:
                 self.problems[file] = error.sentence()
-                self._log.warning("file reload failed, keeping previous contents", what=file.name, error=error.sentence())
+                self._log.warning(
+                    "file reload failed, keeping previous contents", what=file.name, error=error.sentence()
+                )
             else:
                 self.problems.pop(file, None)
                 self._log.info("file reloaded", what=file.name, file=str(file))
@@ -252,5 +254,9 @@ def _found_own_chain(carrier: Carrier) -> None:
     if Chain(carrier, carrier.name).path.exists():
         return
     keys = ChainKeys.generate()
-    founder = Founder(carrier.name, 100, keys.node.public_key, keys.submit.public_key, carrier.read_govern_public_key(), "")
-    carrier.add_chain(carrier.name, make_genesis(carrier.name, [founder], genesis_time_ms=now_ms()), keys, ChainSettings())
+    founder = Founder(
+        carrier.name, 100, keys.node.public_key, keys.submit.public_key, carrier.read_govern_public_key(), ""
+    )
+    carrier.add_chain(
+        carrier.name, make_genesis(carrier.name, [founder], genesis_time_ms=now_ms()), keys, ChainSettings()
+    )

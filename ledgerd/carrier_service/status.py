@@ -30,7 +30,9 @@ async def service_status(service: CarrierService) -> ServiceStatus:
     counts, waiting = await asyncio.to_thread(lambda: (held.counts(), held.waiting()))
     chains = [_chain_status(runner) for runner in service.chains.values() if runner.chain.name not in service.closed]
     chains += [
-        ChainStatus(name=name, kind=_kind(each.is_shared, each.partners), partners=sorted(each.partners), state="closed")
+        ChainStatus(
+            name=name, kind=_kind(each.is_shared, each.partners), partners=sorted(each.partners), state="closed"
+        )
         for name, each in service.closed.items()
     ]
     chosen, problems = chain_of_each_partner(facts), list(service.problems.values())
@@ -45,7 +47,8 @@ async def service_status(service: CarrierService) -> ServiceStatus:
         chain = chosen.get(partner)
         if chain is None:
             return "no chain"
-        return "no agreement" if chain.is_ready and partner not in {*chain.agreements, carrier.name} else "not running"
+        is_running = any(each.name == chain.name and each.state == "running" for each in chains)
+        return "no agreement" if is_running and partner not in {*chain.agreements, carrier.name} else "not running"
 
     return ServiceStatus(
         member=carrier.name,

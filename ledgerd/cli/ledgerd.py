@@ -47,7 +47,8 @@ def serve(
         Path | None, typer.Option(help="The carrier's directory. [default: LEDGERD_HOME, else ~/.ledgerd]")
     ] = None,
     log_level: Annotated[
-        Literal["debug", "info", "warning", "error"], typer.Option(envvar="LEDGERD_LOG_LEVEL", help="Lowest level to log.")
+        Literal["debug", "info", "warning", "error"],
+        typer.Option(envvar="LEDGERD_LOG_LEVEL", help="Lowest level to log."),
     ] = "info",
     log_format: Annotated[
         Literal["auto", "text", "json"], typer.Option(envvar="LEDGERD_LOG_FORMAT", help="auto: text on a terminal.")

@@ -95,7 +95,9 @@ def _examine_chain(carrier: Carrier, status: ChainStatus, *, timeout_s: float, i
     urls = [chain.api_url, f"{chain.api_url}/agent"]
     findings = [
         replace(finding, about=about if finding.about in {"chain", "all"} else f"{about}, {_part(finding, chain)}")
-        for finding in _name_spool(examine(gather(urls, genesis=chain.read_genesis(), timeout_s=timeout_s)), chain.spool)
+        for finding in _name_spool(
+            examine(gather(urls, genesis=chain.read_genesis(), timeout_s=timeout_s)), chain.spool
+        )
         # Both members of a private chain are needed by design.
         if not (status.kind == "private" and finding.what.endswith(NO_TOLERANCE))
     ]

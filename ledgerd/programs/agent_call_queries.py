@@ -19,8 +19,8 @@ from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.http.messages import Head, KnownToken, Reply, TokenCheck, check_query
 from ledgerd.runtime.keyfile import Token
-from ledgerd.vault.vault import Vault
 from ledgerd.vault.call_destinations import find_destinations, find_parties, parse_query
+from ledgerd.vault.vault import Vault
 
 READING_ROLE: Final = "private"
 FIND_PATH: Final = b"/v1/records/find"
@@ -86,4 +86,6 @@ class AgentHttpApiWithQueries(AgentHttpApi):
             except Exception as error:  # noqa: BLE001 - the last line of defence; logged under an id
                 answer(internal_error_reply(error))
 
-        asyncio.get_running_loop().run_in_executor(None, look, self._vault, self._profile, bytes(body)).add_done_callback(send_result)
+        asyncio.get_running_loop().run_in_executor(
+            None, look, self._vault, self._profile, bytes(body)
+        ).add_done_callback(send_result)

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any, Final
 
 from ledger.errors import ConfigError, EncodingError
-from ledgerd.agent.spool_service import SpoolService
 from ledgerd.agent.intake.call_journal import CallJournal
 from ledgerd.agent.intake.database_cdrs import adapter_for_mapping
 from ledgerd.agent.intake.document_reader import check_supports_growing_files
@@ -28,6 +27,7 @@ from ledgerd.agent.intake.watched_files import (
     parse_file_watch_settings,
 )
 from ledgerd.agent.intake.watches import Watch, check_name
+from ledgerd.agent.spool_service import SpoolService
 from ledgerd.cdr.databases.address import DatabaseAddress
 from ledgerd.cdr.platforms.base import Adapter
 from ledgerd.cdr.platforms.radius import NAME as RADIUS

@@ -14,7 +14,7 @@ import threading
 import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from decimal import Decimal
 from functools import partial
 from pathlib import Path
@@ -74,6 +74,8 @@ class SettleSettings:
     agents: Sequence[Client]
     wait_ms: int
     """Time to wait for the partner's record of a call."""
+    look_s: float = field(default=LOOK_S, kw_only=True)
+    """Interval of requests to the node, if no events arrive."""
     metrics: Address | None = None
     """Address for Prometheus."""
     alert_over: Decimal | None = None
@@ -264,26 +266,42 @@ def retry_until_answered(open_: Callable[[], SettlementClient]) -> SettlementCli
             time.sleep(AGAIN_S)
 
 
+class SettlementControl:
+    """Lets another thread stop the service, and read its metrics while it runs."""
+
+    def __init__(self) -> None:
+        self.woken, self.stopped = threading.Event(), threading.Event()
+        self.metrics: SettlementMetrics | None = None
+
+    def stop(self) -> None:
+        """Make the service end after its present step."""
+        self.stopped.set()
+        self.woken.set()
+
+
 def run_settle(settings: SettleSettings) -> int:
     """Run the service until SIGTERM or SIGINT; return the exit status. Raises LedgerError if it cannot start."""
-    log, woken, stopped = get_log("ledger-settle"), threading.Event(), threading.Event()
-
-    def stop(_number: int, _frame: object) -> None:
-        stopped.set()
-        woken.set()
-
+    control = SettlementControl()
     for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, stop)
+        signal.signal(number, lambda _number, _frame: control.stop())
     # By default, other users could read DuckDB's files, which show who was called when.
     os.umask(0o077)
+    serve_settlement(settings, control)
+    return 0
+
+
+def serve_settlement(settings: SettleSettings, control: SettlementControl) -> None:
+    """Run the service in this thread until ``control.stop`` is called. Raises LedgerError if it cannot start."""
+    log, woken, stopped = get_log("ledger-settle"), control.woken, control.stopped
     following = SettlementFollower(settings)
     try:
         pages = PageService(following.tables, settings.settlement, settings.folder, AgentQueries(settings.agents))
         posts = AlertSender(settings.folder, settings.webhook)
         following.progress.alerts = posts.counts
         start_tasks(_periodic_tasks(settings, following, posts), stopped)
+        control.metrics = SettlementMetrics(following.tables, following.progress)
         if settings.metrics is not None:
-            serve_metrics(SettlementMetrics(following.tables, following.progress), settings.metrics)
+            serve_metrics(control.metrics, settings.metrics)
         with serve_socket(settings.folder, following.tables, pages):
             position = following.tables.read_position()
             log.info(
@@ -296,11 +314,11 @@ def run_settle(settings: SettleSettings) -> int:
                 log.warning("no agent configured: calls have no routes and prices", option="--agent")
             for client in settings.settlement.signer.clients:
                 threading.Thread(target=_wake_after_final_blocks, args=(client, woken, stopped), daemon=True).start()
-            _follow_chain(following, woken, stopped)
+            _follow_chain(following, woken, stopped, settings.look_s)
     finally:
+        control.metrics = None
         following.tables.close()
     log.info("stopped")
-    return 0
 
 
 def _periodic_tasks(
@@ -329,7 +347,9 @@ def _periodic_tasks(
         yield PeriodicTask(balances.process_due_periods, 60.0, "balances: checking failed")
 
 
-def _follow_chain(following: SettlementFollower, woken: threading.Event, stopped: threading.Event) -> None:
+def _follow_chain(
+    following: SettlementFollower, woken: threading.Event, stopped: threading.Event, look_s: float
+) -> None:
     log, waited_s = get_log("ledger-settle"), 0.0
     while not stopped.is_set():
         woken.clear()
@@ -340,10 +360,11 @@ def _follow_chain(following: SettlementFollower, woken: threading.Event, stopped
             log.warning("settlement: reading calls failed", error=error.sentence())
             stopped.wait(AGAIN_S)
             continue
-        waited_s = 0.0 if waited_s >= TERMS_RETRY_S else waited_s + LOOK_S
+        waited_s = 0.0 if waited_s >= TERMS_RETRY_S else waited_s + look_s
         if following.is_incomplete and not waited_s:
             following.reload_terms()
-        woken.wait(LOOK_S)
+        if not stopped.is_set():
+            woken.wait(look_s)
 
 
 def _wake_after_final_blocks(client: Client, woken: threading.Event, stopped: threading.Event) -> None:

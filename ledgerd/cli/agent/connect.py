@@ -8,17 +8,13 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any, Final
 
 import typer
 
-from contextlib import nullcontext
-from ledgerd.carrier.directory import Carrier
-from ledgerd.cli.common.file_owner import keep_owner
-from ledgerd.carrier.location import is_in_use
-from ledgerd.cli.common.carrier_defaults import Home
 from ledger.errors import ConfigError
 from ledgerd.agent.discovery.source import CallSource
 from ledgerd.agent.discovery.source_finder import (
@@ -27,6 +23,8 @@ from ledgerd.agent.discovery.source_finder import (
     find_platform_configs,
     local_timezone,
 )
+from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.location import is_in_use
 from ledgerd.cdr.numbers import is_national_number
 from ledgerd.cdr.platforms.local_times import parse_zone
 from ledgerd.cdr.platforms.registry import CAPTURES
@@ -34,7 +32,15 @@ from ledgerd.cli.agent.call_samples import CALLS_MAX, LOCAL_TIME_PLATFORMS, Call
 from ledgerd.cli.agent.cdr_trial import REPORT_NOTE, ConvertedCall, IncompleteCall
 from ledgerd.cli.agent.cdr_trial_report import TrialReport
 from ledgerd.cli.agent.check import trial_settings
-from ledgerd.cli.agent.config_writer import LOCAL_NODE_URL, add_source, choose_password_file, find_key_files, save_config
+from ledgerd.cli.agent.config_writer import (
+    LOCAL_NODE_URL,
+    add_source,
+    choose_password_file,
+    find_key_files,
+    save_config,
+)
+from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.cli.common.file_owner import keep_owner
 from ledgerd.cli.common.output import print_line
 from ledgerd.config.options import load_agent_config, parse_address, read_toml
 
@@ -51,7 +57,8 @@ def connect(
         ),
     ] = "",
     config: Annotated[
-        Path | None, typer.Option(help="The agent's TOML file to write. [default: agent.toml, in the carrier's directory]")
+        Path | None,
+        typer.Option(help="The agent's TOML file to write. [default: agent.toml, in the carrier's directory]"),
     ] = None,
     source: Annotated[str, typer.Option(help="Platform that wrote the CDRs. [default: recognised]")] = "",
     region: Annotated[str, typer.Option(help="Country of national phone numbers, such as GB.")] = "",
@@ -111,7 +118,9 @@ def connect(
 def _print_next_step(config: Path, settings: Mapping[str, Any], *, is_service: bool) -> None:
     print_line(f"\nwrote {config}")
     if is_service:
-        print_line("ledgerd serve applies it without a restart. To see the trunks of these calls: ledgerctl trunks list")
+        print_line(
+            "ledgerd serve applies it without a restart. To see the trunks of these calls: ledgerctl trunks list"
+        )
     elif "submit_key" in settings:
         print_line(f"To start the agent: ledger-agent run --config {config}")
     else:

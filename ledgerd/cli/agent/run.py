@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ledgerd.carrier.location import is_in_use
-from ledgerd.cli.common.carrier_defaults import Home
 from ledger.errors import ConfigError, LedgerError
+from ledgerd.carrier.location import is_in_use
 from ledgerd.cli.common.ca_file import set_trusted_ca
+from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.config_options import ConfigFile, add_config_options
 from ledgerd.cli.common.file_owner import keep_owner
 from ledgerd.cli.common.options import warn_unused_options

@@ -5,6 +5,7 @@ Source: docs/operate/troubleshooting.md, "Run the doctor".
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -12,15 +13,13 @@ from typing import Annotated
 
 import typer
 
-import os
 from ledger.errors import ConfigError, LedgerError
 from ledgerd.carrier.location import is_in_use
 from ledgerd.cli.common.carrier_defaults import Home
-from ledgerd.cli.common.options import read_token
-from ledgerd.client.default_tokens import use_default_tokens
-from ledgerd.cli.common.options import Json, Urls, choose_urls
+from ledgerd.cli.common.options import Json, Urls, choose_urls, read_token
 from ledgerd.cli.common.output import escape_unprintable, print_json, print_line
 from ledgerd.cli.verify.auditor_files import read_genesis
+from ledgerd.client.default_tokens import use_default_tokens
 from ledgerd.doctor.examine import examine
 from ledgerd.doctor.findings import EXIT_STATUS, Finding, Level, worst_level
 from ledgerd.doctor.gather import gather

@@ -68,7 +68,9 @@ def assign(
     with keep_owner(carrier.path):
         write_trunks(carrier, partner, map(parse_trunk, trunks), keep=True)
     _print_trunks(carrier, partner)
-    if partner != carrier.name and not any(chain.name == partner or chain.read_settings().shared for chain in carrier.chains()):
+    if partner != carrier.name and not any(
+        chain.name == partner or chain.read_settings().shared for chain in carrier.chains()
+    ):
         typer.echo(f"There is no chain with {partner} yet; its calls wait until there is one", err=True)
 
 
@@ -87,7 +89,9 @@ def remove(
     unwanted = [parse_trunk(text) for text in trunks] if trunks else present
     if missing := [trunk for trunk in unwanted if trunk not in present]:
         expected = " | ".join(map(format_trunk, present))
-        raise ConfigError(f"not a trunk of {partner}", where="TRUNKS", expected=expected, actual=format_trunk(missing[0]))
+        raise ConfigError(
+            f"not a trunk of {partner}", where="TRUNKS", expected=expected, actual=format_trunk(missing[0])
+        )
     with keep_owner(carrier.path):
         write_trunks(carrier, partner, [trunk for trunk in present if trunk not in unwanted])
     _print_trunks(carrier, partner)

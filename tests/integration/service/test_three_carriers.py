@@ -1,6 +1,5 @@
 """Alpha trades with beta and with gamma, each on a private chain; every carrier runs ``ledgerd serve``."""
 
-import asyncio
 import json
 import random
 import ssl
@@ -9,6 +8,7 @@ from contextlib import ExitStack
 from typing import NamedTuple
 
 import aiohttp
+import duckdb
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 from typer.testing import CliRunner
@@ -25,7 +25,6 @@ from tests.carrier_kit import make_carrier, make_chain
 from tests.service_kit import Served, kamailio_cdr, serving
 
 ALPHA, BETA, GAMMA, CUSTOMER = "192.0.2.1", "192.0.2.2", "192.0.2.3", "10.0.0.7"
-COMPARED = ("leg", "service", "setup_ms", "answer_ms", "end_ms", "sip_code", "packets_sent", "quality", "energy")
 
 
 class Carriers(NamedTuple):
@@ -50,7 +49,7 @@ def agree(proposer, accepter, deck):
 
 
 def records(served, chain, member="alpha"):
-    return served.get(f"/chains/{chain}/v1/records?member_id={member}&limit=1000")["records"]
+    return served.get(f"/chains/{chain}/v1/records?carrier={member}&limit=1000")["records"]
 
 
 def is_drained(served):
@@ -93,8 +92,6 @@ def test_calls_from_before_the_agreement_are_settled_in_the_right_direction(carr
 
     def directions(served, chain):
         query = "SELECT direction, seconds_ours FROM calls WHERE outcome = 'matched' ORDER BY 2"
-        import duckdb
-
         copy = served.carrier.path.parent / f"{served.carrier.name}-{now_ms()}.duckdb"
         run(settle, served, "copy", copy, "--chain", chain)
         with duckdb.connect(copy) as db:
@@ -139,7 +136,9 @@ def test_nothing_that_gamma_holds_depends_on_the_calls_with_beta(carriers):
         secrets |= {bytes.fromhex(record[name]) for name in ("party_commitment", "call_commitment", "link")}
     files = [file for file in gamma.carrier.path.rglob("*") if file.is_file() and ".duckdb" not in file.name]
     pages = ("/v1/chains", "/metrics", "/chains/alpha/v1/peers", "/chains/alpha/v1/members", "/chains/alpha/v1/keys")
-    held = b"".join([*map(read_if_there, files), gamma.log.read_bytes(), *(str(gamma.get(page)).encode() for page in pages)])
+    held = b"".join(
+        [*map(read_if_there, files), gamma.log.read_bytes(), *(str(gamma.get(page)).encode() for page in pages)]
+    )
     assert chain_id_of(alpha.carrier.chain("gamma").read_genesis()) in held
     assert [secret for secret in secrets if secret in held or secret.hex().encode() in held] == []
 
@@ -177,8 +176,9 @@ async def test_the_port_for_partners_shows_no_chain_and_no_api(carriers):
 
 def test_reading_needs_a_token_and_tokens_apply_without_a_restart(carriers):
     alpha = carriers.alpha
-    for path in ("/v1/chains", "/metrics", "/chains/beta/v1/head", "/chains/beta/agent/healthz", "/chains/beta/v1/events",
-                 "/chains/beta/explorer/../v1/head", "/explorer/%2e%2e/v1/chains"):  # fmt: skip
+    for path in ("/v1/chains", "/metrics", "/chains/beta/v1/head", "/chains/beta/agent/healthz"):
+        assert alpha.request("GET", path, token="")[0] == 401, path
+    for path in ("/chains/beta/explorer/../v1/head", "/explorer/%2e%2e/v1/chains"):
         assert alpha.request("GET", path, token="")[0] in {401, 404}, path
     for path in ("/healthz", "/chains/beta/", "/chains/beta/explorer/app.js"):
         assert alpha.request("GET", path, token="")[0] == 200, path
@@ -210,7 +210,12 @@ def test_one_scrape_has_every_part_of_every_chain(carriers):
     families = text_string_to_metric_families(carriers.alpha.get("/metrics"))
     samples = [(sample.name, tuple(sorted(sample.labels.items()))) for each in families for sample in each.samples]
     assert len(samples) == len(set(samples))
-    for name in ("ledgerd_final_height", "ledger_agent_backlog_records", "ledger_settle_height", "ledgerd_service_chain_up"):
+    for name in (
+        "ledgerd_final_height",
+        "ledger_agent_backlog_records",
+        "ledger_settle_height",
+        "ledgerd_service_chain_up",
+    ):
         assert {(name, (("chain", chain),)) for chain in ("beta", "gamma")} <= set(samples)
 
 
@@ -232,7 +237,11 @@ def test_a_connected_platform_is_read_without_a_restart(carriers, tmp_path):
 
 def test_a_failed_chain_and_an_absent_partner_delay_no_other(carriers):
     alpha, beta, gamma = carriers
-    chain, with_gamma, with_beta = alpha.carrier.chain("beta"), len(records(gamma, "alpha")), len(records(beta, "alpha"))
+    chain, with_gamma, with_beta = (
+        alpha.carrier.chain("beta"),
+        len(records(gamma, "alpha")),
+        len(records(beta, "alpha")),
+    )
     beta.process.kill()
     beta.process.wait()
     alpha.post_cdrs([kamailio_cdr("beta is down", BETA, GAMMA)])
