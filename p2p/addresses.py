@@ -49,6 +49,12 @@ def is_remote(address: str) -> bool:
     return not is_loopback(host_in(address))
 
 
+def announced_endpoint(endpoint: str, peer_address: str) -> str:
+    """Return the address to announce to a peer: none if it could not dial ``endpoint`` from its machine."""
+    is_local = not is_remote(endpoint) or host_in(endpoint) in {"0.0.0.0", "::"}  # noqa: S104 - nothing is bound here
+    return "" if is_local and is_remote(peer_address) else endpoint
+
+
 def host_in(address: str) -> str:
     """Return the host in ``address``, which is a URL or a host."""
     return urlsplit(address).hostname or "" if "://" in address else address

@@ -17,8 +17,10 @@ from ledger.errors import LedgerError, PeerError
 from p2p import limits
 from p2p.handshake import AuthenticatedPeer, Side
 from p2p.messages import CloseCode, close_message, encode_message
+from p2p.tunnel import Tunnel
 
 WebSocket: TypeAlias = ClientWebSocketResponse | web.WebSocketResponse
+Channel: TypeAlias = WebSocket | Tunnel
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +45,7 @@ class Connection:
     )
 
     def __init__(
-        self, peer: AuthenticatedPeer, ws: WebSocket, side: Side, own_key_id: bytes, *, is_open_plaintext: bool = False
+        self, peer: AuthenticatedPeer, ws: Channel, side: Side, own_key_id: bytes, *, is_open_plaintext: bool = False
     ) -> None:
         self.peer = peer
         self.own_key_id = own_key_id
@@ -55,6 +57,11 @@ class Connection:
         self.outbox_bytes = 0
         self.wake = asyncio.Event()
         self.end: asyncio.Future[CloseReason] = asyncio.get_running_loop().create_future()
+
+    @property
+    def is_relayed(self) -> bool:
+        """Return whether the connection runs in a tunnel through another peer."""
+        return isinstance(self.ws, Tunnel)
 
     def put(self, frame: bytes) -> str | None:
         """Queue a frame to be sent. Return None, or a text with the size of the queue if it exceeds the limit."""
@@ -187,8 +194,13 @@ class ConnectionLostError(LedgerError):
     code = "peer"
 
 
-async def receive_frame(ws: WebSocket) -> bytes:
+async def receive_frame(ws: Channel) -> bytes:
     """Return the next binary frame. Raises PeerError for another kind of frame, ConnectionLostError at the end."""
+    if isinstance(ws, Tunnel):
+        try:
+            return await ws.receive_bytes()
+        except ConnectionError as error:
+            raise ConnectionLostError(str(error), where="connection") from None
     message = await ws.receive()
     while message.type in {WSMsgType.PING, WSMsgType.PONG}:
         if message.type is WSMsgType.PING:
@@ -217,7 +229,7 @@ def unverified_tls_context() -> ssl.SSLContext:
     return context
 
 
-async def close(ws: WebSocket, reason: CloseReason) -> None:
+async def close(ws: Channel, reason: CloseReason) -> None:
     """Send a Close message with the reason, and close ``ws``, with a timeout for slow peers."""
     try:
         async with asyncio.timeout(limits.CLOSE_TIMEOUT_MS / 1000):

@@ -280,3 +280,18 @@ BACKOFF_MAX_MS = 2_000
 """Longest delay before dialling again, plus or minus half: the network recovers within a few slots after an outage."""
 DIALS_MAX = 64
 """Addresses to dial, configured or received from peers."""
+
+# --- Relays ---------------------------------------------------------------------------------------------------
+
+TUNNEL_DELAY_MS = 1_000
+"""Delay before a tunnel is opened, plus or minus half: a direct connection is preferred."""
+TUNNEL_SILENCE_MS = 20_000
+"""A tunnel without a message for this long is closed: an honest peer sends its status four times as often."""
+TUNNEL_QUEUED_BYTES_MAX = 1024 * 1024
+"""A tunnel's messages wait while this much is queued for its relay."""
+RELAY_QUEUED_BYTES_MAX = OUTBOX_BYTES_MAX // 4
+"""A relay ends a tunnel if this much is queued for its target, long before it would disconnect the target."""
+TUNNEL_WAITING_BYTES_MAX = OUTBOX_BYTES_MAX
+"""Unread messages in all tunnels through one relay; beyond this, the tunnel with the most is closed."""
+TUNNEL_MESSAGE_OVERHEAD_BYTES = OUTBOX_BYTES_MAX // OUTBOX_MESSAGES_MAX // 2
+"""Added to the size of each message for these three limits, which thereby limit the number of messages too."""

@@ -16,7 +16,7 @@ from msgspec import Meta
 from consensus.snapshot_reader import Section
 from consensus.voting_set_proof import VotingProof
 from ledger.block import BLOCK_TRANSACTIONS_MAX, Block, BodyItem, BodyItems, SealedHeader, Vote
-from ledger.codec import U16, Bytes20, Bytes32, Bytes33, Bytes64, Count, MemberId, TimeMs, Wire, decode, encode
+from ledger.codec import U16, Bytes16, Bytes20, Bytes32, Bytes33, Bytes64, Count, MemberId, TimeMs, Wire, decode, encode
 from ledger.errors import EncodingError, FieldError
 from ledger.genesis import MEMBERS_MAX, Endpoint
 from ledger.state.decision import Decision, KeySignature
@@ -24,9 +24,10 @@ from ledger.transaction import TRANSACTION_BYTES_MAX
 from p2p import limits
 from p2p.call_messages import CallFrame, Cards, GetNotices, NoticeDigests, Notices, Reaches, Sealed
 
-VERSIONS = (1, 2)
-"""Supported protocol versions. Version 2 added ``Decisions``, snapshots and calls."""
+VERSIONS = (1, 2, 3)
+"""Supported versions of the peering. Version 2 added ``Decisions``, snapshots and calls, version 3 relays."""
 DECISIONS_SINCE = SNAPSHOTS_SINCE = CALLS_SINCE = 2
+RELAYS_SINCE = 3
 
 Text = Annotated[
     str,
@@ -38,6 +39,7 @@ Agent = Annotated[
 SkewMs = Annotated[int, Meta(ge=-(2**42), le=2**42)]
 Ids = Annotated[list[Bytes32], Meta(min_length=1, max_length=limits.ANNOUNCE_IDS_MAX)]
 RowKey = Annotated[bytes, Meta(max_length=limits.SNAPSHOT_KEY_BYTES_MAX)]
+TunnelData = Annotated[bytes, Meta(max_length=limits.FRAME_BYTES_MAX)]
 Raw = Annotated[bytes, Meta(min_length=1, max_length=TRANSACTION_BYTES_MAX)]
 
 
@@ -304,10 +306,42 @@ class Begins(Wire, frozen=True):
     height: Count
 
 
+class TunnelStep(IntEnum):
+    """What a message in a tunnel does."""
+
+    OPEN = 1
+    """It begins the tunnel, with the dialler's ephemeral key."""
+    DATA = 2
+    """The acceptor's first has its ephemeral key; all others have an encrypted frame."""
+    CLOSE = 3
+    UNREACHABLE = 4
+    """From the relay itself: it is not connected to the other end."""
+
+
+class Relay(Wire, frozen=True):
+    """Asks the receiver to pass a step of a tunnel on to its peer ``target``."""
+
+    target: Bytes20
+    tunnel_id: Bytes16
+    step: TunnelStep
+    data: TunnelData
+
+
+class Relayed(Wire, frozen=True):
+    """A step of a tunnel that the sender has received from its peer ``source``."""
+
+    source: Bytes20
+    tunnel_id: Bytes16
+    step: TunnelStep
+    data: TunnelData
+
+
 Message: TypeAlias = (
     Hello
     | Proof
     | Close
+    | Relay
+    | Relayed
     | Status
     | Peers
     | Seen
@@ -341,6 +375,8 @@ TYPE_BYTES: dict[type[Any], int] = {
     Hello: 1,
     Proof: 2,
     Close: 3,
+    Relay: 4,
+    Relayed: 5,
     Status: 16,
     Peers: 17,
     Seen: 18,

@@ -2,7 +2,8 @@
 
 One binary frame is one message. After the handshake, every message is passed to ``on_message``, a few from each peer
 in turn. Messages to send wait in a limited queue; a peer that is too slow is disconnected. If two nodes dial each
-other, they keep only the connection that was dialled by the node with the lower key id.
+other, they keep only the connection that was dialled by the node with the lower key id. If neither can dial the other,
+``p2p.relays`` connects them through a common peer.
 
 Source: docs/protocol.md, "Peering".
 """
@@ -24,14 +25,14 @@ from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, EncodingError, PeerError
 from ledger.state_entries import KeyEntry
 from p2p import limits
-from p2p.addresses import DialledPeers, check_url, host_in, is_loopback, is_remote
+from p2p.addresses import DialledPeers, announced_endpoint, check_url, host_in, is_loopback, is_remote
 from p2p.connection import (
+    Channel,
     CloseReason,
     Connection,
     ConnectionLostError,
     HandshakeLimiter,
     HandshakeReadBuffer,
-    WebSocket,
     close,
     receive_frame,
     unverified_tls_context,
@@ -45,11 +46,15 @@ from p2p.messages import (
     PeerAddress,
     Peers,
     Proof,
+    Relay,
+    Relayed,
     decode_message,
     encode_message,
 )
 from p2p.peer_scores import PeerId
+from p2p.relays import Relays
 from p2p.traffic import Traffic
+from p2p.tunnel import Tunnel
 
 PATH = "/p2p/1"
 """HTTP path at which a node accepts peers."""
@@ -134,6 +139,13 @@ class Transport:
         self._session: aiohttp.ClientSession | None = None
         self._stopping = False
         self._encoded: tuple[Message, bytes] | None = None
+        self._relays = Relays(
+            self._connections,
+            send=self.send,
+            serve=self._serve_tunnel,
+            is_wanted=lambda key_id: is_producer_or_candidate(key_id) and not self._stopping,
+            on_refused=on_refused,
+        )
         self.traffic = Traffic()
 
     # --- For the driver -------------------------------------------------------------------------------------------
@@ -156,7 +168,7 @@ class Transport:
         if self._running:
             await asyncio.wait(set(self._running), timeout=3 * limits.CLOSE_TIMEOUT_MS / 1000)
         # Remaining tasks wait to dial again, or for a slow handshake.
-        left = {*self._dials.values(), *self._running}
+        left = {*self._dials.values(), *self._relays.tasks, *self._running}
         for task in left:
             task.cancel()
         await asyncio.gather(*left, return_exceptions=True)
@@ -270,7 +282,7 @@ class Transport:
             began, failed = clock(), False
             try:
                 connection = self._connections.get(self._dialled_peers.peer_at(url))
-                if connection is not None:
+                if connection is not None and not connection.is_relayed:
                     await asyncio.wait([connection.end])
                 else:
                     await self._dial_once(url)
@@ -291,7 +303,8 @@ class Transport:
             # A connection that ended at once was refused by the peer: this needs the backoff as well.
             lasted = not failed and 1000 * (clock() - began) > wait_ms
             wait_ms = limits.BACKOFF_MIN_MS if lasted else min(2 * wait_ms, limits.BACKOFF_MAX_MS)
-            if not self._stopping and self._dialled_peers.peer_at(url) not in self._connections:
+            connection = self._connections.get(self._dialled_peers.peer_at(url))
+            if not self._stopping and (connection is None or connection.is_relayed):
                 await asyncio.sleep(wait_ms * random.uniform(0.5, 1.5) / 1000)  # noqa: S311 - jitter
 
     async def _dial_once(self, url: str) -> None:
@@ -319,7 +332,10 @@ class Transport:
 
     # --- Running a connection ------------------------------------------------------------------------------------
 
-    async def _serve(self, ws: WebSocket, side: Side, address: str, certificate: bytes | None) -> None:
+    async def _serve_tunnel(self, tunnel: Tunnel, address: str) -> None:
+        await self._serve(tunnel, tunnel.side, address, await tunnel.exchange_keys())
+
+    async def _serve(self, ws: Channel, side: Side, address: str, certificate: bytes | None) -> None:
         """Run a connection until it ends. Raises PeerError if the handshake failed."""
         task = asyncio.current_task()
         assert task is not None
@@ -329,21 +345,21 @@ class Transport:
         finally:
             self._running.discard(task)
 
-    async def _serve_running(self, ws: WebSocket, side: Side, address: str, certificate: bytes | None) -> None:
+    async def _serve_running(self, ws: Channel, side: Side, address: str, certificate: bytes | None) -> None:
         own_key_id = self._key.key_id
         try:
             # Only at addresses that the operator configured.
             is_configured = side is Side.DIALLER and address in self._config.peers
             peer = await self._run_handshake(
-                ws, side, certificate, self._may_have_joined if is_configured else accept_no_key
+                ws, side, address, certificate, self._may_have_joined if is_configured else accept_no_key
             )
         except PeerError as error:
             await close(ws, CloseReason(error.sentence(), CloseCode.HANDSHAKE))
             raise
-        if side is Side.DIALLER:
+        if side is Side.DIALLER and not isinstance(ws, Tunnel):
             self._dialled_peers.set_peer(address, peer.key_id)
         is_open = certificate is None and is_remote(address)
-        peer = replace(peer, host=host_in(address))
+        peer = replace(peer, host="" if isinstance(ws, Tunnel) else host_in(address))
         connection = Connection(peer, ws, side, own_key_id, is_open_plaintext=is_open)
         refusal = self._admit(connection)
         if refusal is not None:
@@ -354,7 +370,12 @@ class Transport:
         await self._run(connection)
 
     async def _run_handshake(
-        self, ws: WebSocket, side: Side, certificate: bytes | None, accepts_unknown_key: Callable[[bytes], bool]
+        self,
+        ws: Channel,
+        side: Side,
+        address: str,
+        certificate: bytes | None,
+        accepts_unknown_key: Callable[[bytes], bool],
     ) -> AuthenticatedPeer:
         handshake = Handshake(
             side,
@@ -363,19 +384,20 @@ class Transport:
             nonce=secrets.token_bytes(NONCE_BYTES),
             node_key=self._node_key,
             nonces=self._nonces,
-            endpoint=self._config.endpoint,
+            endpoint=announced_endpoint(self._config.endpoint, address),
             fingerprints=[] if certificate is None else [sha256(certificate).digest()],
             accepts_unknown_key=accepts_unknown_key,
         )
         try:
             async with self._handshakes.begin(side):
-                reader = HandshakeReadBuffer(ws)
+                reader = None if isinstance(ws, Tunnel) else HandshakeReadBuffer(ws)
                 await ws.send_bytes(handshake.start())
                 while handshake.peer is None:
                     answer = handshake.receive(await receive_frame(ws))
                     if answer is not None:
                         await ws.send_bytes(answer)
-                reader.release()
+                if reader is not None:
+                    reader.release()
         except TimeoutError:
             raise PeerError(
                 "the handshake took too long", where="handshake", expected=f"{limits.HANDSHAKE_TIMEOUT_MS} ms"
@@ -396,7 +418,7 @@ class Transport:
             return CloseReason("this node stops", CloseCode.SHUTDOWN)
         old = self._connections.get(peer.key_id)
         if old is not None:
-            if old.side is not connection.side and old.side is self._kept_side(peer.key_id):
+            if self._is_better(old, connection):
                 return CloseReason("another connection between the two is kept", CloseCode.DUPLICATE)
             # The same side dialled again because it lost the old connection, or the new connection is the one to keep.
             self._end_connection(old, CloseReason("another connection between the two is kept", CloseCode.DUPLICATE))
@@ -407,15 +429,19 @@ class Transport:
             self._end_connection(spare, CloseReason("a candidate needs the room", CloseCode.BUSY))
         self._connections[peer.key_id] = connection
         self._on_peer_up(peer)
-        self._exchange_addresses(peer)
+        if not connection.is_relayed:
+            self._exchange_addresses(peer)
         return None
 
-    def _kept_side(self, key_id: PeerId) -> Side:
-        """Return whether this node is the dialler or the acceptor in the only connection that it keeps with a peer.
+    def _is_better(self, old: Connection, new: Connection) -> bool:
+        """Return whether to keep the old of two connections to one peer.
 
-        The node with the lower key id is the dialler.
+        A direct connection is better than a relayed one; otherwise that which the node with the lower key id dialled.
         """
-        return Side.DIALLER if self._key.key_id < key_id else Side.ACCEPTOR
+        if old.is_relayed != new.is_relayed:
+            return new.is_relayed
+        kept_side = Side.DIALLER if self._key.key_id < old.peer.key_id else Side.ACCEPTOR
+        return old.side is not new.side and old.side is kept_side
 
     async def _run(self, connection: Connection) -> None:
         """Read and write until the connection is to be closed."""
@@ -453,8 +479,10 @@ class Transport:
                     self._on_fault(peer, reason.text)
                     return
                 if isinstance(message, Peers):
-                    self._dial_candidates(message)
+                    self._dial_candidates(message, connection.peer)
                     await asyncio.sleep(limits.ADDRESSES_PAUSE_MS / 1000)
+                elif isinstance(message, Relay | Relayed):
+                    self._relays.receive(message, peer)
                 else:
                     pending = self._on_message(peer, message, len(frame))
                     if pending is not None:
@@ -485,24 +513,27 @@ class Transport:
         connection.end.set_result(reason)
         if self._connections.get(connection.peer.key_id) is connection:
             del self._connections[connection.peer.key_id]
+            self._relays.peer_down(connection.peer.key_id)
             self._on_peer_down(connection.peer.key_id, reason.text)
 
     # --- Addresses ------------------------------------------------------------------------------------------------
 
     def _exchange_addresses(self, peer: AuthenticatedPeer) -> None:
-        """Send a new peer the addresses of the other peers, and send them its address."""
-        known = [c.peer for c in self._connections.values() if c.peer.endpoint and c.peer.key_id != peer.key_id]
-        if known:
-            addresses = [PeerAddress(p.key_id, p.endpoint) for p in known]
+        """Send a new peer the addresses of the other direct peers, and send them its address, even if it has none."""
+        others = [c.peer for c in self._connections.values() if not c.is_relayed and c.peer.key_id != peer.key_id]
+        if others:
+            addresses = [PeerAddress(other.key_id, other.endpoint) for other in others]
             self.send(peer.key_id, Peers(addresses[: limits.PEER_ADDRESSES_MAX]))
-        if peer.endpoint:
-            news = Peers([PeerAddress(peer.key_id, peer.endpoint)])
-            for other in [key_id for key_id in self._connections if key_id != peer.key_id]:
-                self.send(other, news)
+        news = Peers([PeerAddress(peer.key_id, peer.endpoint)])
+        for other in others:
+            self.send(other.key_id, news)
 
-    def _dial_candidates(self, message: Peers) -> None:
-        """Connect to producers and candidates for producer at the addresses that a peer has sent."""
+    def _dial_candidates(self, message: Peers, sender: AuthenticatedPeer) -> None:
+        """Connect to the producers and candidates that a peer names: at their addresses, or else through that peer."""
+        has_endpoint = bool(announced_endpoint(self._config.endpoint, sender.host))
         for address in message.addresses:
+            if not (has_endpoint and address.endpoint) and address.key_id != self._key.key_id:
+                self._relays.introduce(sender.key_id, address.key_id)
             # [IGNORE] No candidate, this node itself, connected already, or a forbidden address.
             known = address.key_id in self._connections or address.key_id == self._key.key_id
             if known or not address.endpoint or not self._is_producer_or_candidate(address.key_id):

@@ -45,6 +45,8 @@ ENVIRONMENT_PREFIX = "LEDGERD_"
 AGENT_ENVIRONMENT_PREFIX = "LEDGER_AGENT_"
 _PEER = re.compile(r"wss?://[A-Za-z0-9.:\[\]_-]{1,200}")
 """Addresses of peers, as ``ledger.genesis.Endpoint`` allows them."""
+NO_ENDPOINT: Final = "none"
+"""The ``endpoint`` of a node that can only dial out."""
 
 Config = TypeVar("Config", "NodeConfig", "AgentConfig")
 
@@ -97,7 +99,7 @@ def _parse_peers(value: Any, *, where: str) -> tuple[str, ...]:
 def _parse_endpoint(value: Any, *, where: str) -> str:
     """Parse the address at which peers reach this node; empty: that of the option ``--listen``. Raises ConfigError."""
     text = parse_text(value, where=where)
-    return _parse_peer(text, where=where) if text else ""
+    return text if text in {"", NO_ENDPOINT} else _parse_peer(text, where=where)
 
 
 def _parse_source(value: Any, *, where: str) -> TopicAddress | DatabaseAddress:
@@ -184,7 +186,11 @@ class NodeConfig:
         default_text="this machine",
     )
     peers: tuple[str, ...] = option((), _parse_peers, "ws://HOST:PORT of peers to connect to, separated by commas.")
-    endpoint: str = option("", _parse_endpoint, "Address that peers should use, if it differs from --listen.")
+    endpoint: str = option(
+        "",
+        _parse_endpoint,
+        "Address that peers should use, if it differs from --listen, or none.",
+    )
     submit_key: Path | None = option(
         None, parse_path, "PEM file of the key that signs records submitted here.", secret=True
     )

@@ -38,7 +38,7 @@ from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.sensitive_calls import parse_sensitive
 from ledgerd.client.connection_errors import describe_certificate
 from ledgerd.config.energy_options import parse_energy_profile
-from ledgerd.config.options import Address, NodeConfig, secret_paths
+from ledgerd.config.options import NO_ENDPOINT, Address, NodeConfig, secret_paths
 from ledgerd.config.reloading import ConfigReloader, watch_file
 from ledgerd.http.client_limits import ClientLimits
 from ledgerd.http.connection_limits import PortLimits, PortListener
@@ -399,7 +399,7 @@ async def _serve_peers(
     listen = await serve_app(stack, app, config.listen, "--listen", context, FOR_PEERS)
     # With port 0, the actual port is only known now.
     endpoint = config.endpoint or f"{'wss' if tls else 'ws'}://{listen}"
-    transport = make_transport(node, config, endpoint, tls.der if tls else None)
+    transport = make_transport(node, config, "" if endpoint == NO_ENDPOINT else endpoint, tls.der if tls else None)
     stack.push_async_callback(transport.stop)
 
     def apply_certificate(fresh: NodeConfig) -> None:

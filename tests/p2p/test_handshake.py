@@ -61,8 +61,8 @@ def test_two_members():
     """Each knows the other's key, member, endpoint and version."""
     a, b = pair(endpoint="ws://127.0.0.1:9090")
     run(a, b)
-    assert a.peer == AuthenticatedPeer(KEYS["carrier-b"].key_id, "carrier-b", "ws://127.0.0.1:9090", 2)
-    assert b.peer == AuthenticatedPeer(KEYS["carrier-a"].key_id, "carrier-a", "", 2)
+    assert a.peer == AuthenticatedPeer(KEYS["carrier-b"].key_id, "carrier-b", "ws://127.0.0.1:9090", 3)
+    assert b.peer == AuthenticatedPeer(KEYS["carrier-a"].key_id, "carrier-a", "", 3)
 
 
 def test_one_side_after_the_other():
@@ -93,10 +93,10 @@ def test_no_common_version():
     """Versions are listed by both."""
     hello = encode_message(Hello(CHAIN, [7, 9], KEYS["carrier-b"].public_key, bytes(32), ""))
     error = refusal(side(Side.DIALLER), hello)
-    assert (error.where, error.expected, error.actual) == ("handshake.hello.versions", "[1, 2]", "[7, 9]")
+    assert (error.where, error.expected, error.actual) == ("handshake.hello.versions", "[1, 2, 3]", "[7, 9]")
 
 
-@pytest.mark.parametrize(("offered", "spoken"), [([1], 1), ([1, 2], 2), ([2, 3], 2), ([1, 3], 1)])
+@pytest.mark.parametrize(("offered", "spoken"), [([1], 1), ([1, 2], 2), ([3, 4], 3), ([1, 4], 1)])
 def test_the_highest_common_version_is_spoken(offered: list[int], spoken: int) -> None:
     """A program of before offers the first alone."""
     key, asked = KEYS["carrier-b"], side(Side.DIALLER)
@@ -224,7 +224,7 @@ def test_a_stranger_at_an_address_that_the_operator_named():
     )  # fmt: skip
     b = side(Side.ACCEPTOR, STRANGER)
     run(a, b)
-    assert a.peer == AuthenticatedPeer(STRANGER.key_id, "", "", 2)
+    assert a.peer == AuthenticatedPeer(STRANGER.key_id, "", "", 3)
     a = Handshake(
         Side.DIALLER, key=KEYS["carrier-a"], chain_id=CHAIN, nonce=b"\x03" * 32, node_key=known.get,
         nonces=NonceMemory(), accepts_unknown_key=lambda key_id: key_id == STRANGER.key_id,

@@ -24,7 +24,7 @@ from ledgerd.setup.cluster import free_ports
 from p2p import limits
 from p2p.addresses import check_url, is_loopback
 from p2p.connection import HandshakeLimiter
-from p2p.handshake import Handshake, NonceMemory, Side
+from p2p.handshake import AuthenticatedPeer, Handshake, NonceMemory, Side
 from p2p.messages import (
     Announce,
     Close,
@@ -52,6 +52,7 @@ def quick(monkeypatch):
     monkeypatch.setattr(limits, "BACKOFF_MIN_MS", 10)
     monkeypatch.setattr(limits, "BACKOFF_MAX_MS", 50)
     monkeypatch.setattr(limits, "CLOSE_TIMEOUT_MS", 300)
+    monkeypatch.setattr(limits, "TUNNEL_DELAY_MS", 3_600_000)  # test_relays.py has the tunnels
 
 
 class End:
@@ -537,7 +538,7 @@ async def test_addresses_of_candidates_are_learned(make):
 async def test_a_learned_address_is_given_up(make):
     """One where nobody listens, or that is no candidate's, or may not be dialled."""
     a = await make(LOW)
-    dead = "ws://127.0.0.1:9"
+    dead, sender = "ws://127.0.0.1:9", AuthenticatedPeer(MIDDLE.key_id, "carrier-b", "", 2)
     a.transport._dial_candidates(
         Peers(
             [
@@ -546,10 +547,11 @@ async def test_a_learned_address_is_given_up(make):
                 PeerAddress(HIGH.key_id, ""),
                 PeerAddress(HIGH.key_id, "ws://192.0.2.1:9090"),
             ]
-        )
+        ),
+        sender,
     )
     assert not a.transport._dials
-    a.transport._dial_candidates(Peers([PeerAddress(HIGH.key_id, dead)]))
+    a.transport._dial_candidates(Peers([PeerAddress(HIGH.key_id, dead)]), sender)
     await until(lambda: len(a.refused) == 5 and not a.transport._dials)
     assert "cannot connect" in a.refused[0]
 
@@ -559,6 +561,7 @@ async def test_a_candidate_that_was_met_at_a_learned_address_is_met_there_again(
     a = await make(LOW)
     b = await make(MIDDLE, peers=[a.url])
     c = await met_through(a, b)
+    assert not b.transport._connections[c.key_id].is_relayed
     for site in list(c.runner.sites):
         await site.stop()
     c.transport._connections[b.key_id].ws._req.transport.abort()
