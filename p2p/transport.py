@@ -5,7 +5,7 @@ in turn. Messages to send wait in a limited queue; a peer that is too slow is di
 other, they keep only the connection that was dialled by the node with the lower key id. If neither can dial the other,
 ``p2p.relays`` connects them through a common peer.
 
-Source: docs/protocol.md, "Peering".
+Source: docs/spec/protocol.md, "Peering".
 """
 
 from __future__ import annotations

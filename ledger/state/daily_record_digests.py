@@ -4,7 +4,7 @@ The state has these digests. So a node that begins with a snapshot can verify th
 and complete, by the header of one final block. The state also has the ids of transactions without records until they
 expire. Nothing older than the retention cutoff can affect a later block.
 
-Source: docs/protocol.md, "Counted days".
+Source: docs/spec/protocol.md, "Counted days".
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from ledger.state.record_index import Overlay
 from ledger.state.record_pages import KEY_BYTES
 from ledger.state.state import State, StateKey
 from ledger.state_entries import DailyRecordDigest, RetentionEntry, UsedTransactionsEntry
+from ledger.time_units import DAY_MS
 
-DAY_MS: Final = 86_400_000
 DAY_MINUTES: Final = 1_440
 
 Row = tuple[int, bytes]

@@ -4,7 +4,7 @@ A producer and the nodes that validate its block build the body with the same co
 producer leaves out is exactly what a validator rejects. Validation then compares the result with the header, field by
 field, and names the first difference.
 
-Source: docs/protocol.md, "Applying a block".
+Source: docs/spec/protocol.md, "Applying a block".
 """
 
 from __future__ import annotations
@@ -48,8 +48,9 @@ from ledger.state.governance_payloads import TransactionContext
 from ledger.state.protocol_versions import apply_non_record_payload
 from ledger.state.record_index import RecordsOnBranch
 from ledger.state.state import State
-from ledger.state.validation import EDGE_MS, MINUTE_MS, CheckedTransaction, record_keys
+from ledger.state.validation import EDGE_MS, CheckedTransaction, record_keys
 from ledger.state_entries import PAYLOADS_PER_BLOCK_MAX
+from ledger.time_units import MINUTE_MS
 from ledger.transaction import Envelope, Kind
 
 PAYLOADS_PER_MEMBER_MAX = 8

@@ -1,6 +1,6 @@
 """Checks records before they are signed: against the rules in force, and the chain's record window.
 
-Every node applies the same checks, and one invalid record makes its whole transaction invalid: docs/protocol.md,
+Every node applies the same checks, and one invalid record makes its whole transaction invalid: docs/spec/protocol.md,
 "Transaction". The record window is how long after its end a call can be recorded, 35 days by default.
 """
 
@@ -16,7 +16,8 @@ from ledger.genesis import Parameters
 from ledger.merkle import root_of
 from ledger.rules.record_checks_in_c import check_records_in_c
 from ledger.state.daily_record_digests import AHEAD_SLOTS, CALL_MS_MAX, SINCE_VERSION
-from ledger.state.validation import MINUTE_MS, Rules
+from ledger.state.validation import Rules
+from ledger.time_units import MINUTE_MS
 from ledger.transaction import ITEMS_MAX
 
 WINDOW_MARGIN_MS: Final = 600_000

@@ -1,6 +1,6 @@
 """Creates the genesis of a new chain from its members, their weights and public keys.
 
-Source: docs/join.md, "Found a chain".
+Source: docs/start/join.md, "Found a chain".
 """
 
 from __future__ import annotations
@@ -28,8 +28,7 @@ from ledger.genesis import (
 )
 from ledger.readable_json import from_readable, to_readable
 from ledger.rules.ruleset import default_rule_set_pin
-
-DAY_MS: Final = 86_400_000
+from ledger.time_units import DAY_MS
 
 DEFAULT_PARAMETERS: Final = Parameters(
     slot_ms=1_000,

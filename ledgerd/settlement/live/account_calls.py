@@ -1,6 +1,6 @@
 """Reads the calls of an account from the database of ``ledger-settle run``: as sums, or one day at a time.
 
-Source: docs/balances.md, "How calls are billed".
+Source: docs/settle/balances.md, "How calls are billed".
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
-from ledger.partner_references import DAY_MS
+from ledger.time_units import DAY_MS
 from ledgerd.settlement.accounts.books import Basis, CallGroup, Sums
 from ledgerd.settlement.accounts.entries import Side, other_side
 from ledgerd.settlement.accounts.lines import make_gap

@@ -1,7 +1,7 @@
 """The database of ``ledger-settle run``: a DuckDB file that analysts can open.
 
-docs/settlement-service.md, "The tables", documents the views ``call``, ``difference`` and ``left_out``. The other
-tables are internal:
+docs/operate/settlement-service.md, "The tables", documents the views ``call``, ``difference`` and ``left_out``. The
+other tables are internal:
 
     settled    calls with a final outcome
     record     records that wait for the partner's record, and for some time also matched ones
@@ -30,7 +30,8 @@ from threading import Lock
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ledger.errors import ConfigError, StoreError, StoreLocked
-from ledger.partner_references import DAY_MS, ReferenceSecret
+from ledger.partner_references import ReferenceSecret
+from ledger.time_units import DAY_MS
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection

@@ -3,7 +3,7 @@
 The service of one carrier sends its statement, and the other carrier's service agrees if its own records have the same
 totals. The carriers take turns in sending, so that tolerated differences favour neither.
 
-Source: docs/balances.md, "Agree automatically".
+Source: docs/settle/balances.md, "Agree automatically".
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Final, Literal
 import msgspec
 
 from ledger.errors import ConfigError, LedgerError
-from ledger.state.agreements import DAY_MS
+from ledger.time_units import DAY_MS
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.accounts.entries import other_side
 from ledgerd.settlement.accounts.posting import deviation

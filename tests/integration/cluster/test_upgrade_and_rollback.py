@@ -1,4 +1,4 @@
-"""A network is upgraded from each earlier release, under load, and set back, with the commands of docs/upkeep.md."""
+"""A network is upgraded from each earlier release, under load, and set back, with the commands of upkeep.md."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from chaoslab.judge import check_promises  # noqa: E402
 from chaoslab.load import Sender  # noqa: E402
 from chaoslab.machines import Machine  # noqa: E402
 from chaoslab.releases import Release  # noqa: E402
+from harness.warm_start import run_program  # noqa: E402
 
 from ledgerd.setup.local_processes import stop_all  # noqa: E402
 from tests.integration.cluster_kit import MEMBERS, get, is_final, wait_until  # noqa: E402
 from tests.integration.documented_commands import blocks_of, logical_lines  # noqa: E402
-from tests.integration.warm_start import run_program  # noqa: E402
 from tests.unpacking import unpack_commit  # noqa: E402
 
 RELEASES = "4fea4c1", "33aa0435"
@@ -58,8 +58,8 @@ def hand_in(node: Machine, call_id: str) -> None:
 
 
 def type_section(section: str, node: Machine) -> None:
-    """Type the commands of a section of docs/upkeep.md, except for systemctl and apt, on the machine of a node."""
-    (block,) = (one for one in blocks_of("docs/upkeep.md") if one.section == section)
+    """Type the commands of a section of upkeep.md, except for systemctl and apt, on the machine of a node."""
+    (block,) = (one for one in blocks_of("docs/operate/upkeep.md") if one.section == section)
     for line in logical_lines(block.commands):
         if not re.match(r"systemctl|apt ", line):
             subprocess.run(line.replace("/var/lib/ledgerd", str(node.place.data)), shell=True, check=True)

@@ -1,4 +1,4 @@
-"""docs/runbook.md: it knows every alert and message, and what it has an operator type helps against the fault.
+"""docs/operate/runbook.md: it knows every alert and message, and what it has an operator type helps against the fault.
 
 The commands of each section are carried out as they stand there, on a network with that fault. What is not ours is
 played: systemctl, journalctl and chronyc do to a process of this test what they would do to a service.
@@ -21,6 +21,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from harness.warm_start import run_program
 
 from ledger.block import Vote, vote_digest
 from ledger.crypto import PrivateKey
@@ -32,7 +33,6 @@ from p2p.messages import Votes
 from tests.integration.cluster_kit import Feeder, WarmAgent, is_final, running_cluster, wait_until
 from tests.integration.fault_kit import Loop, OddPeer, events, fill, flip, set_option, small_disk
 from tests.integration.operations.test_monitoring import rules
-from tests.integration.warm_start import run_program
 
 ROOT = Path(__file__).parents[3]
 sys.path.insert(0, str(ROOT / "scripts"))
@@ -41,7 +41,7 @@ from chaoslab.machines import Machine  # noqa: E402
 
 pytestmark = pytest.mark.xdist_group("runbook")
 """One network for all, which takes long to begin."""
-PAGE = (ROOT / "docs" / "runbook.md").read_text()
+PAGE = (ROOT / "docs" / "operate" / "runbook.md").read_text()
 SECTIONS = {part.partition("\n")[0]: part for part in PAGE.split("\n## ")}
 DISK_MIB = 160
 STEP_S = 60.0

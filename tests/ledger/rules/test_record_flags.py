@@ -9,10 +9,10 @@ from random import Random
 from typing import Any
 
 import pytest
+from harness.synthetic_records import Traffic, generate_records
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
-from synthetic_records import Traffic, generate_records
 
 from ledger.cdr import CallRecord, record_type_of_json
 from ledger.readable_json import from_readable
@@ -99,7 +99,7 @@ def test_no_record_crashes_the_flags(data):
 
 def test_every_flag_is_documented():
     """Each with what it means, why it is suspicious and why it may be true all the same."""
-    text = (ROOT / "docs" / "rules.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs" / "spec" / "rules.md").read_text(encoding="utf-8")
     rows = [row.strip("|").split(" | ") for row in text.splitlines() if row.startswith("| `")]
     documented = {row[0].strip(" `"): [cell.strip() for cell in row[1:]] for row in rows}
     for name, meaning in FLAGS.items():

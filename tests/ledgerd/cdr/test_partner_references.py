@@ -25,8 +25,9 @@ from ledger.cdr import (
 from ledger.codec import encode
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
-from ledger.partner_references import DAY_MS, NO_CALL, ReferenceSecret, ReferenceTokens, first_secret, read_references
+from ledger.partner_references import NO_CALL, ReferenceSecret, ReferenceTokens, first_secret, read_references
 from ledger.rules.ruleset import RuleSet
+from ledger.time_units import DAY_MS
 from ledgerd.agent.building.build_results import BuiltRecord, PostponedDocument
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import ChainRules, RecordBuilder
@@ -279,8 +280,8 @@ def test_a_table_that_says_nothing_is_refused(name: str, table: dict[str, Any], 
 
 
 def documented_asterisk() -> dict[str, Any]:
-    """Return the options that docs/asterisk.md has for rows with columns of one's own."""
-    text = (Path(__file__).parents[3] / "docs" / "asterisk.md").read_text()
+    """Return the options that docs/connect/asterisk.md has for rows with columns of one's own."""
+    text = (Path(__file__).parents[3] / "docs" / "connect" / "asterisk.md").read_text()
     blocks = map(tomllib.loads, re.findall(r"^```toml\n(.*?)^```$", text, re.MULTILINE | re.DOTALL))
     options = [block["sources"]["asterisk"] for block in blocks if "sources" in block]
     return next(one for one in options if "columns" in one) | {"timezone": "UTC"}
