@@ -454,7 +454,7 @@ class Engine(KnownChain):
         begin = parent.state_before_child(slot, finality_with(parent, certificate))
         seen = RecordsOnBranch(self.index, self.tree.overlays(parent))
         time_ms = block_time_ms(self.genesis, slot)
-        builder = BodyBuilder(begin, parent.height + 1, time_ms, seen, self.pending.read_records)
+        builder = BodyBuilder(begin, parent.height + 1, time_ms, seen, self.pending.read_items)
         self.pending.fill_body(builder, self.rule_changes.may_put_into_force)
         if not builder.body:
             is_hearing = self.has_active_quorum(now_ms)

@@ -14,15 +14,15 @@ from typing import Final, Protocol
 
 from consensus.engine_output import EngineOutput, TransactionDropped
 from consensus.transaction_pool import TransactionPool, signer_of
-from ledger.cdr import CallRecord, read_records
-from ledger.codec import decode
+from ledger.codec import decode_noncanonical
 from ledger.errors import EncodingError, InvalidTransaction, LedgerError, StoreDamaged, UnusableTransaction
 from ledger.state.allowance import BlockUsage
 from ledger.state.block_eligibility import check_for_block
 from ledger.state.decision import Decision, SignedDecision
+from ledger.state.duplicates import has_only_duplicates
 from ledger.state.record_index import RecordIndex, RecordsOnBranch
 from ledger.state.state import State
-from ledger.state.transition import BodyBuilder, NoRoomInBlock, has_only_duplicates
+from ledger.state.transition import BodyBuilder, NoRoomInBlock
 from ledger.state.validation import CheckedTransaction
 from ledger.storage.store import KeySpace, Store, space_range
 from ledger.transaction import Kind, Transaction
@@ -122,12 +122,12 @@ class PendingTransactions:
             self.add(checked)
         return checked
 
-    def read_records(self, tx_id: bytes) -> list[CallRecord]:
-        """Return the records of a stored transaction. Raises StoreDamaged if it is missing."""
+    def read_items(self, tx_id: bytes) -> list[bytes]:
+        """Return the encoded records of a stored transaction. Raises StoreDamaged if it is missing."""
         raw = self._store.body(tx_id)
         if raw is None:
             raise StoreDamaged("a stored transaction is not on disk", where=f"transaction {tx_id.hex()}")
-        return read_records(decode(raw, Transaction).items)
+        return decode_noncanonical(raw, Transaction).items
 
     def fill_body(self, builder: BodyBuilder, may_put_into_force: Callable[[Decision], bool] = lambda _: False) -> None:
         """Add pending transactions to the body of the next block, as many as fit.
@@ -223,7 +223,7 @@ class PendingTransactions:
             if not tx.is_checked_for(state) and tx.envelope.kind is not Kind.AMEND:
                 left -= tx.record_count * (REVIEWED_RECORDS_MAX // RECHECKED_RECORDS_MAX)
                 tx = self._check_again(tx, state) or tx
-            if has_only_duplicates(tx, final, self.read_records):
+            if has_only_duplicates(tx, final, self.read_items):
                 self._drop(tx_id, "void")
             elif are_rules_final and tx_id in self._refused:
                 self._drop(tx_id, "refused")

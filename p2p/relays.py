@@ -2,7 +2,7 @@
 
 A connection in a tunnel has the same handshake and messages as a direct one, so the rest of the node treats both alike.
 
-Source: docs/protocol.md, "Relays".
+Source: docs/spec/protocol.md, "Relays".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The two ends agree on keys with ephemeral X25519 keys. The handshake then signs these keys as it signs a TLS
 certificate, so the relay can interrupt the channel, but cannot read or forge a message.
 
-Source: docs/protocol.md, "Relays".
+Source: docs/spec/protocol.md, "Relays".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Each setup minute is in one of three forms:
 
 - a set in memory, while blocks keep adding to it;
-- pages on disk (``ledger.state.record_pages``), once a busy minute has left memory;
+- pages on disk (``ledger.state.record_pages``), once a busy minute has left memory; the latest keep a filter there;
 - only the rows that its blocks wrote, if it has few keys or was written by an earlier release or a snapshot.
 
 Python hashes byte strings with a secret of the process, so nobody can choose record keys that collide.
@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from itertools import chain
 
-from ledger.state.record_pages import KEY_BYTES, GetRow, PagedMinute, Row, has_key, split_keys
+from ledger.state.record_pages import KEY_BYTES, GetRow, KeyFilter, PagedMinute, Row, has_key, split_keys
 
 PAGED_KEYS_MIN = 4_096
 """A minute with this many keys is busy: it is never read into a set, and is paged when it leaves memory."""
@@ -34,6 +34,9 @@ MINUTES_MAX = 50_000
 """Most sets: somebody may report calls of scattered times, and most minutes are then empty."""
 DIRECTORY_BYTES_MAX = 16 << 20
 """Greatest total size of the directories of pages in memory."""
+FILTERS_MAX = 240
+FILTER_BYTES_MAX = 48 << 20
+"""Greatest number and total size of filters: half an hour at a billion calls a day, in which nearly all calls end."""
 NEW_PAGES_BYTES_MAX = 32 << 20
 """Most keys, in bytes, that lookups page between two writes. Beyond that, they search the rows of a minute."""
 SEARCHED_KEYS_MAX = 8
@@ -53,6 +56,7 @@ class FinalKeys:
         self._keys_in_sets = 0
         self._directories: OrderedDict[int, PagedMinute] = OrderedDict()
         self._directory_bytes = 0
+        self._filters: dict[int, KeyFilter] = {}
         self._new_pages: dict[int, PagedMinute] = {}
         """Pages that ``add`` has not returned yet."""
         self._unwritten_pages: dict[int, PagedMinute] = {}
@@ -61,6 +65,10 @@ class FinalKeys:
     def find(self, minute: int, keys: AbstractSet[bytes]) -> AbstractSet[bytes]:
         """Return those of ``keys`` that have counted for a call set up in ``minute``. Raises StoreError."""
         held = self._sets.get(minute)
+        if (key_filter := self._filters.get(minute)) is not None:
+            keys = set(key_filter.candidates(keys))
+            if not keys:
+                return keys
         if held is None and self._pages_of(minute) is None:
             held = self._load(minute)
         if held is not None:
@@ -83,6 +91,8 @@ class FinalKeys:
                 self._touch(minute)
             elif (pages := self._pages_of(minute)) is not None:
                 rows += pages.rows_for_later(keys)
+                if minute in self._filters:
+                    self._filters[minute].add(keys)
         self._evict_sets()
         for pages in self._new_pages.values():
             rows += pages.rows()
@@ -129,7 +139,7 @@ class FinalKeys:
             return None
         keys = set(chain(*map(split_keys, rows), *self._unwritten_keys.get(minute, ())))
         if is_busy:
-            self._new_pages[minute] = PagedMinute.from_keys(minute, keys)
+            self._page(minute, keys)
             return None
         self._sets[minute] = keys
         self._keys_in_sets += len(keys)
@@ -168,4 +178,13 @@ class FinalKeys:
         del self._used_at[minute]
         self._keys_in_sets -= len(held)
         if len(held) >= PAGED_KEYS_MIN:
-            self._new_pages[minute] = PagedMinute.from_keys(minute, held)
+            self._page(minute, held)
+
+    def _page(self, minute: int, keys: AbstractSet[bytes]) -> None:
+        """Sort all keys of a minute into pages, and keep a filter of them if the minute is among the latest."""
+        self._new_pages[minute] = PagedMinute.from_keys(minute, keys)
+        filters = self._filters
+        filters[minute] = KeyFilter(keys)
+        excess = sum(len(key_filter.cells) for key_filter in filters.values()) - FILTER_BYTES_MAX
+        while excess > 0 or len(filters) > FILTERS_MAX:
+            excess -= len(filters.pop(min(filters)).cells)

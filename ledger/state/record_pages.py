@@ -26,6 +26,8 @@ PAGES_HEIGHT: Final = KeySpace.RECORD_PAGE.value + b"\xff" * 5
 RESYNC: Final = "Move the data directory away and let the node sync from its peers"
 
 _DIRECTORY, _PAGE, _LATER_KEY = b"\x00", b"\x01", b"\x02"
+_MASKS: Final = ([byte for byte in range(256) if byte.bit_count() == 3] * 5)[:256]
+"""The bits that a key sets in its cell of a KeyFilter, by the first byte of its hash."""
 
 Row = tuple[bytes, bytes | None]
 GetRow = Callable[[bytes], bytes | None]
@@ -42,6 +44,30 @@ def has_key(row: bytes, key: bytes) -> bool:
     while offset > 0 and offset % KEY_BYTES:
         offset = row.find(key, offset + 1)
     return offset >= 0
+
+
+class KeyFilter:
+    """A Bloom filter of the keys of one minute, which spares the disk about 97 of 100 lookups of new keys.
+
+    It uses Python's hash of byte strings, which has a secret of the process, and is therefore never stored.
+    """
+
+    __slots__ = ("cells",)
+
+    def __init__(self, keys: AbstractSet[bytes]) -> None:
+        self.cells = bytearray(2 * len(keys) + 1)
+        self.add(keys)
+
+    def add(self, keys: Iterable[bytes]) -> None:
+        """Add keys."""
+        cells, size, masks = self.cells, len(self.cells), _MASKS
+        for number in map(hash, keys):
+            cells[number % size] |= masks[number >> 56]
+
+    def candidates(self, keys: Iterable[bytes]) -> list[bytes]:
+        """Return those of ``keys`` that may have been added."""
+        cells, size, masks = self.cells, len(self.cells), _MASKS
+        return [key for key in keys if not masks[(number := hash(key)) >> 56] & ~cells[number % size]]
 
 
 class PagedMinute:

@@ -31,10 +31,8 @@ from ledger.block import (
     certificate_hash,
     genesis_block_id,
     sum_totals,
-    totals_of,
     void_bitmap,
 )
-from ledger.cdr import CallRecord
 from ledger.codec import encode
 from ledger.errors import InvalidBlock, UnusableTransaction
 from ledger.genesis import Genesis, Parameters, chain_id_of
@@ -43,14 +41,14 @@ from ledger.state.allowance import BlockUsage
 from ledger.state.block_eligibility import BlockTransactionChecker, member_limits_in_block
 from ledger.state.daily_record_digests import UsedTransaction, add_counted_records, drop_old_days
 from ledger.state.disputes import STEP_PREFIX, DisputeStep, make_step_row
+from ledger.state.duplicates import ReadItems, judge_records
 from ledger.state.erasures import ERASURE_PREFIX, ErasureNotes, ErasureRow
 from ledger.state.governance_payloads import TransactionContext
 from ledger.state.protocol_versions import apply_non_record_payload
 from ledger.state.record_index import RecordsOnBranch
 from ledger.state.state import State
-from ledger.state.validation import EDGE_MS, CheckedTransaction, record_keys
+from ledger.state.validation import CheckedTransaction
 from ledger.state_entries import PAYLOADS_PER_BLOCK_MAX
-from ledger.time_units import MINUTE_MS
 from ledger.transaction import Envelope, Kind
 
 PAYLOADS_PER_MEMBER_MAX = 8
@@ -60,9 +58,6 @@ TOGETHER: Final = 256
 """Transactions that are added to a block in one step."""
 TOGETHER_RECORDS_MAX: Final = 16
 """Larger transactions are added one by one: joining their record keys first would take longer."""
-
-ReadRecords = Callable[[bytes], list[CallRecord]]
-"""Returns the records of a transaction by id; called only if one of them may be a duplicate."""
 
 
 class NoRoomInBlock(UnusableTransaction):
@@ -129,13 +124,11 @@ class BodyBuilder:
         state: the state with the changes by transactions without records that were added so far.
     """
 
-    def __init__(
-        self, begin: State, height: int, time_ms: int, seen: RecordsOnBranch, read_records: ReadRecords
-    ) -> None:
+    def __init__(self, begin: State, height: int, time_ms: int, seen: RecordsOnBranch, read_items: ReadItems) -> None:
         self.state = self._begin = drop_old_days(begin, height, time_ms)
         self._height = height
         self._time_ms = time_ms
-        self._read_records = read_records
+        self._read_items = read_items
         self.seen = seen
         self.body: list[BodyItem] = []
         self._totals: list[Totals] = []
@@ -186,14 +179,14 @@ class BodyBuilder:
             raise UnusableTransaction("in the chain already", where="tx_id", actual=tx.tx_id)
         if tx.payload is not None:
             self._apply_payload(tx)
-        if _certainly_has_no_duplicate(tx, self.seen):
-            bitmap, totals = b"", tx.totals
-            for group in tx.minutes:
-                self.seen.overlay.add(group.minute, group.keys)
-        else:
-            bitmap, totals = self._count_and_mark_duplicates(tx)
+        void, counted, totals = judge_records(tx, self.seen, self._read_items)
+        # [IGNORE] At least one record counts
+        if void and not totals.records:
+            raise UnusableTransaction("all its records are void", where="tx_id", actual=tx.tx_id)
+        for minute, keys in counted:
+            self.seen.overlay.add(minute, keys)
         self.seen.overlay.tx_ids.add(tx.tx_id)
-        self.body.append(BodyItem(tx.tx_id, bitmap))
+        self.body.append(BodyItem(tx.tx_id, void_bitmap(void, tx.envelope.item_count)))
         self._totals.append(totals)
         self._room.take(tx)
         self._usage.add(tx.envelope, tx.size)
@@ -268,18 +261,6 @@ class BodyBuilder:
     def totals(self) -> Totals:
         """Return the totals of the records in the body."""
         return sum_totals(self._totals)
-
-    def _count_and_mark_duplicates(self, tx: CheckedTransaction) -> tuple[bytes, Totals]:
-        """Add the record keys of a transaction to the block; return the bitmap of its duplicates, and its totals."""
-        # [IGNORE] At least one record counts
-        if has_only_duplicates(tx, self.seen, self._read_records):
-            raise UnusableTransaction("all its records are void", where="tx_id", actual=tx.tx_id)
-        records = self._read_records(tx.tx_id)
-        voids, counted = find_duplicate_records(tx.envelope.member_id, records, self.seen)
-        for minute, keys in counted.items():
-            self.seen.overlay.add(minute, keys)
-        kept = totals_of([r for i, r in enumerate(records) if i not in voids])
-        return void_bitmap(voids, len(records)), _with_void(kept, len(voids))
 
 
 class _BlockCapacity:
@@ -392,78 +373,6 @@ class _RecordKeysToCheck:
         )
 
 
-def _certainly_has_no_duplicate(tx: CheckedTransaction, seen: RecordsOnBranch) -> bool:
-    """Return True if a transaction certainly has no duplicate record, and False if it may have one.
-
-    This is fast, because it compares whole sets of record keys.
-    """
-    if tx.has_repeats:
-        return False
-    for group in tx.minutes:
-        minute = group.minute
-        if (
-            seen.find(minute, group.keys)
-            or (group.near_previous and seen.find(minute - 1, group.near_previous))
-            or (group.near_next and seen.find(minute + 1, group.near_next))
-        ):
-            return False
-    return True
-
-
-def has_only_duplicates(tx: CheckedTransaction, seen: RecordsOnBranch, read_records: ReadRecords) -> bool:
-    """Return whether every record of a transaction is a duplicate of one in ``seen``; False if it has no records."""
-    for group in tx.minutes:
-        new = group.keys - seen.find(group.minute, group.keys)
-        for minute, near in ((group.minute - 1, group.near_previous), (group.minute + 1, group.near_next)):
-            if near_and_new := near & new:
-                new -= seen.find(minute, near_and_new)
-        if new:
-            return False
-    if not tx.has_repeats:
-        return bool(tx.minutes)
-    # Of two records with one key, only one may be near the edge of the minute. The keys do not tell.
-    records = read_records(tx.tx_id)
-    return len(find_duplicate_records(tx.envelope.member_id, records, seen)[0]) == len(records)
-
-
-def find_duplicate_records(
-    member_id: str, records: Sequence[CallRecord], seen: RecordsOnBranch
-) -> tuple[set[int], dict[int, set[bytes]]]:
-    """Find duplicate records; return their indexes, and the record keys of all other records by setup minute.
-
-    A record is a duplicate (void) if a record with the same key, whose call was set up in the same minute, has already
-    counted. If the setup was within EDGE_MS of the minute before or after, that minute is searched as well.
-    """
-    keys = list(record_keys(member_id, records))
-    minutes = [_minutes_to_search(record.setup_ms) for record in records]
-    asked: defaultdict[int, set[bytes]] = defaultdict(set)
-    for key, searched in zip(keys, minutes, strict=True):
-        for minute in searched:
-            asked[minute].add(key)
-    known = {minute: set(seen.find(minute, some)) for minute, some in asked.items()}
-    voids: set[int] = set()
-    counted: dict[int, set[bytes]] = {}
-    for index, (key, searched) in enumerate(zip(keys, minutes, strict=True)):
-        if any(key in known[minute] for minute in searched):
-            voids.add(index)
-        else:
-            known[searched[0]].add(key)
-            counted.setdefault(searched[0], set()).add(key)
-    return voids, counted
-
-
-def _minutes_to_search(setup_ms: int) -> tuple[int, ...]:
-    """Return the minute of a setup time, and the neighbouring one if the time is within EDGE_MS of it."""
-    minute, offset = divmod(setup_ms, MINUTE_MS)
-    if offset < EDGE_MS and minute:
-        return minute, minute - 1
-    return (minute, minute + 1) if offset >= MINUTE_MS - EDGE_MS else (minute,)
-
-
-def _with_void(totals: Totals, void: int) -> Totals:
-    return sum_totals([totals, Totals(0, void, 0, 0, 0, 0, 0, 0, [])])
-
-
 def make_header(
     parent: ChainState,
     slot: int,
@@ -509,7 +418,7 @@ def apply_block(
     transactions: Sequence[CheckedTransaction],
     time_ms: int,
     seen: RecordsOnBranch,
-    read_records: ReadRecords,
+    read_items: ReadItems,
 ) -> ChainState:
     """Validate the contents of a block, and return the chain after it.
 
@@ -519,7 +428,7 @@ def apply_block(
     Raises InvalidBlock naming the first field of the header that differs. Consensus checks producer, signature and
     certificate.
     """
-    builder = BodyBuilder(begin, parent.height + 1, time_ms, seen, read_records)
+    builder = BodyBuilder(begin, parent.height + 1, time_ms, seen, read_items)
     _, refusal = next(builder.add_all(transactions), (None, None))
     # [REJECT] The void records are those
     if builder.body != block.body:

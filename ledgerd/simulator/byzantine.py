@@ -132,7 +132,7 @@ class ByzantineNode(SimNode):
         seen = RecordsOnBranch(self.engine.index, self.engine.tree.overlays(parent))
         finality = parent.finality.with_certificate_on(link_of(certificate)) if certificate else parent.finality
         begin = parent.state_before_child(header.slot, finality)
-        builder = BodyBuilder(begin, parent.height + 1, time_ms, seen, self.engine.pending.read_records)
+        builder = BodyBuilder(begin, parent.height + 1, time_ms, seen, self.engine.pending.read_items)
         for item in block.body[:-1]:
             builder.add(self.engine.pending.transaction(item.tx_id, parent.chain.state))
         key = self.key if self.next_key is None or header.producer_key_id == self.key.key_id else self.next_key

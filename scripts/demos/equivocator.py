@@ -89,7 +89,7 @@ class Equivocator(Engine):
         seen = RecordsOnBranch(self.index, self.tree.overlays(parent))
         time_ms = block_time_ms(self.genesis, header.slot)
         begin = parent.state_before_child(header.slot, finality)
-        builder = BodyBuilder(begin, parent.height + 1, time_ms, seen, self.pending.read_records)
+        builder = BodyBuilder(begin, parent.height + 1, time_ms, seen, self.pending.read_items)
         for item in body:
             builder.add(self.pending.transaction(item.tx_id, parent.chain.state))
         other = seal_block(parent, header.slot, self._keys[header.producer_key_id], builder, carried).block

@@ -61,7 +61,7 @@ class Desk:
 
     def builder(self, *overlays: Overlay) -> BodyBuilder:
         seen = RecordsOnBranch(self.index, list(overlays))
-        return BodyBuilder(genesis_state(self.world.genesis), 1, time_of(1), seen, self.pending.read_records)
+        return BodyBuilder(genesis_state(self.world.genesis), 1, time_of(1), seen, self.pending.read_items)
 
     def make_final(self, builder: BodyBuilder) -> None:
         self.store.write(WriteBatch(self.index.add(1, builder.seen.overlay), []))
@@ -167,7 +167,7 @@ def test_after_a_change_of_rules_a_slot_reads_only_what_it_can_check(monkeypatch
     body = desk.store.body
     monkeypatch.setattr(desk.store, "body", lambda tx_id: (read.append(tx_id), body(tx_id))[1])
     state = genesis_state(desk.world.genesis).changed({("rules",): STRICT_RULES})
-    builder = BodyBuilder(state, 1, time_of(1), RecordsOnBranch(desk.index, []), desk.pending.read_records)
+    builder = BodyBuilder(state, 1, time_of(1), RecordsOnBranch(desk.index, []), desk.pending.read_items)
     desk.pending.fill_body(builder)
     assert len(read) == 3
 
@@ -236,7 +236,7 @@ def test_who_stole_a_key_that_has_ended_keeps_its_member_from_nothing() -> None:
     raw = desk.world.make_governance_transaction(1, Kind.CANDIDATE, CandidateChange(None), now_ms=time_of(0), key=fresh)
     own = desk.world.check(raw, state.keys.get)
     desk.pending.add(own)
-    builder = BodyBuilder(state, 1, time_of(1), RecordsOnBranch(desk.index, []), desk.pending.read_records)
+    builder = BodyBuilder(state, 1, time_of(1), RecordsOnBranch(desk.index, []), desk.pending.read_items)
     desk.pending.fill_body(builder)
     assert [item.tx_id for item in builder.body] == [own.tx_id]
 

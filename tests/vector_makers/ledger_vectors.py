@@ -27,7 +27,6 @@ from ledger.block import (
     block_id_of,
     certificate_hash,
 )
-from ledger.cdr import CallRecord
 from ledger.codec import encode
 from ledger.crypto import ORDER, TAGS, PrivateKey, key_id_of, tagged_hash
 from ledger.genesis import (
@@ -219,7 +218,7 @@ class _Chain:
         self.position = genesis_position(self.genesis)
         self.schedule = schedule_of(self.chain.state)
         self.overlays: list[Overlay] = []
-        self.records: dict[bytes, list[CallRecord]] = {}
+        self.records: dict[bytes, list[bytes]] = {}
         self.checked: list[CheckedTransaction] = []
         rules = RuleSet(self.genesis.rules, carbon_basis="lifecycle")
         for _, tx in sample_transactions(self.chain.chain_id):
@@ -227,7 +226,7 @@ class _Chain:
                 encode(tx), chain_id=self.chain.chain_id, key_of=self.chain.state.keys.get, rules=rules
             )
             self.checked.append(checked)
-            self.records[checked.tx_id] = [msgspec.msgpack.decode(item, type=CallRecord) for item in tx.items]
+            self.records[checked.tx_id] = tx.items
 
     @property
     def chain(self) -> ChainState:

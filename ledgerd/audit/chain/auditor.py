@@ -27,8 +27,8 @@ from ledger.block import (
     block_id_of,
     certificate_hash,
 )
-from ledger.cdr import RECORD_TYPES, CallRecord, read_records
-from ledger.codec import decode, type_name
+from ledger.cdr import RECORD_TYPES
+from ledger.codec import decode, decode_noncanonical, type_name
 from ledger.errors import EncodingError, InvalidBlock, InvalidVote, LedgerError
 from ledger.genesis import Genesis
 from ledger.state.record_index import Overlay, RecordsOnBranch
@@ -134,7 +134,7 @@ class ChainAuditor:
         time_ms = block_time_ms(self.genesis, header.slot)
         begin = parent.state_before_child(header.slot, finality)
         # [REJECT] Bounds, void records, counts, totals and roots are what the contents give
-        chain = apply_block(parent.chain, begin, block, transactions, time_ms, counted, self._read_records)
+        chain = apply_block(parent.chain, begin, block, transactions, time_ms, counted, self._read_items)
         self._check_signature(sealed, schedule)
         # [REJECT] It is stored under its own id
         if raw.stated_id is not None and raw.stated_id != chain.block_id:
@@ -279,8 +279,8 @@ class ChainAuditor:
         is_same = (key.member_id, key.public_key, key.roles) == (used.member_id, used.public_key, used.roles)
         return prechecked.tx if is_same and prechecked.tx.is_checked_for(self.chain.state) else None
 
-    def _read_records(self, tx_id: bytes) -> list[CallRecord]:
-        return read_records(decode(self._raw[tx_id], Transaction).items)
+    def _read_items(self, tx_id: bytes) -> list[bytes]:
+        return decode_noncanonical(self._raw[tx_id], Transaction).items
 
 
 def _field_suffix(where: str) -> str:

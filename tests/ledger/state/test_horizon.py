@@ -133,10 +133,10 @@ def test_records_that_come_again_are_refused_by_the_rows_alone(many: list[list[t
     index = RecordIndex(MemoryStore())
     seen = RecordsOnBranch(index, [])
 
-    def read(tx_id: bytes) -> list[object]:
-        return [make_record(call, setup_ms=at, end_ms=NOW_MS) for call, at in records[tx_id]]
+    def read(tx_id: bytes) -> list[bytes]:
+        return [encode(make_record(call, setup_ms=at, end_ms=NOW_MS)) for call, at in records[tx_id]]
 
-    builder = BodyBuilder(SECOND, 1, NOW_MS, seen, read)  # type: ignore[arg-type]
+    builder = BodyBuilder(SECOND, 1, NOW_MS, seen, read)
     taken = []
     for calls in many:
         tx = checked(*(at for _, at in calls), calls=[call for call, _ in calls])
@@ -150,7 +150,7 @@ def test_records_that_come_again_are_refused_by_the_rows_alone(many: list[list[t
     assert days_of_index(rows) == builder.state_after().entries_of("counted")
     known = Overlay()
     known.minutes = seen.overlay.minutes
-    newcomer = BodyBuilder(builder.state_after(), 2, NOW_MS, RecordsOnBranch(index, [known]), read)  # type: ignore[arg-type]
+    newcomer = BodyBuilder(builder.state_after(), 2, NOW_MS, RecordsOnBranch(index, [known]), read)
     for tx in taken:
         with pytest.raises(UnusableTransaction, match="all its records are void"):
             newcomer.add(tx)

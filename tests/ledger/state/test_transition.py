@@ -40,7 +40,6 @@ from ledger.state.transition import (
     apply_block,
     block_time_ms,
     chain_after,
-    find_duplicate_records,
     genesis_chain,
     make_header,
 )
@@ -85,9 +84,9 @@ class Taken:
         self.records[tx.tx_id] = records
         return tx
 
-    def read(self, tx_id: bytes) -> list[CallRecord]:
+    def read(self, tx_id: bytes) -> list[bytes]:
         self.asked.append(tx_id)
-        return self.records[tx_id]
+        return [*map(encode, self.records[tx_id])]
 
 
 def builder_on(taken: Taken, *overlays: Overlay, index: RecordIndex | None = None) -> BodyBuilder:
@@ -146,15 +145,14 @@ def test_other_legs_and_members_are_other_records() -> None:
     from ledger.cdr import Leg
 
     record = make_record(1)
-    voids, counted = find_duplicate_records(
-        "alba", [record, replace(record, leg=Leg.TERMINATING)], RecordsOnBranch(RecordIndex(MemoryStore()), [])
-    )
-    assert voids == set()
-    seen = RecordsOnBranch(RecordIndex(MemoryStore()), [])
-    for minute, keys in counted.items():
-        seen.overlay.add(minute, keys)
-    assert find_duplicate_records("bora", [record], seen)[0] == set()
-    assert find_duplicate_records("alba", [record], seen)[0] == {0}
+    taken = Taken()
+    builder = builder_on(taken)
+    builder.add(taken.take([record, replace(record, leg=Leg.TERMINATING)]))
+    builder.add(taken.take([record, make_record(2)]))
+    assert [item.void_bitmap for item in builder.body] == [b"", b"\x01"]
+    key_of_bora = {record_key_of("bora", record)}
+    assert not builder.seen.find(record.setup_ms // MINUTE_MS, key_of_bora)
+    assert builder.seen.find(record.setup_ms // MINUTE_MS, {record_key_of("alba", record)})
 
 
 def test_records_are_read_only_where_one_may_be_void() -> None:

@@ -42,9 +42,10 @@ from ledger.genesis import Role
 from ledger.rules.base import Violation
 from ledger.rules.ruleset import RuleSet, default_rule_set_pin
 from ledger.state.block_eligibility import BlockTransactionChecker, check_for_block, member_limits_in_block
+from ledger.state.duplicates import judge_records
 from ledger.state.record_index import RecordIndex, RecordsOnBranch
 from ledger.state.state import State, genesis_state
-from ledger.state.transition import block_time_ms, find_duplicate_records
+from ledger.state.transition import block_time_ms
 from ledger.state.validation import (
     CheckedTransaction,
     RecordKeysOfMinute,
@@ -424,9 +425,32 @@ def test_any_record_of_the_right_types_is_judged_without_a_crash(records: list[C
         check_transaction(raw, chain_id=CHAIN_ID, key_of=STATE.keys.get, rules=released)
     checked = check(raw, AllMethods)
     seen = RecordsOnBranch(RecordIndex(MemoryStore()), [])
-    voids, _ = find_duplicate_records("alba", records, seen)
+    voids = judge_records(checked, seen, lambda _: [*map(encode, records)]).void
     assert checked.has_repeats or not voids
     assert decode(encode(checked.totals), Totals) == checked.totals
+
+
+@settings(max_examples=150, deadline=None)
+@given(
+    st.lists(values_of(CallRecord), min_size=1, max_size=3),
+    st.lists(st.tuples(st.integers(0, 5), st.integers(0, 2), st.integers(1_000, 1_003)), min_size=1, max_size=12),
+    st.integers(0, 11),
+)
+def test_totals_are_those_of_the_records_that_count(samples, drawn, split) -> None:
+    def record_of(call, sample, mos_milli):
+        record = samples[sample % len(samples)]
+        quality = record.quality and replace(record.quality, mean=replace(record.quality.mean, mos_milli=mos_milli))
+        return replace(record, call_commitment=bytes([call]) * 16, leg=1, setup_ms=90_000, quality=quality)
+
+    records = [record_of(*each) for each in drawn]
+    seen, calls = RecordsOnBranch(RecordIndex(MemoryStore()), []), set()
+    for part in filter(None, (records[:split], records[split:])):
+        kept = [one for one in part if one.call_commitment not in calls and not calls.add(one.call_commitment)]
+        tx = check(encode(sign_records(part)), AllMethods)
+        judgement = judge_records(tx, seen, lambda _, part=part: [*map(encode, part)])
+        assert judgement.totals == replace(totals_of(kept), void=len(part) - len(kept))
+        for minute, keys in judgement.counted:
+            seen.overlay.add(minute, keys)
 
 
 # -- chunks ----------------------------------------------------------------------------------------------------------

@@ -33,7 +33,7 @@ from ledger.block import (
     certificate_hash,
     void_bitmap,
 )
-from ledger.cdr import CallRecord, QualityMethod, read_records
+from ledger.cdr import CallRecord, QualityMethod
 from ledger.codec import decode, encode
 from ledger.crypto import PrivateKey
 from ledger.errors import LedgerError, UnknownParent
@@ -188,10 +188,10 @@ class World:
         overlays = [step.overlay for step in self.steps[1:height]]
         seen = RecordsOnBranch(RecordIndex(MemoryStore()), overlays[::-1])
         self._reading.clear()
-        return BodyBuilder(begin, height, time_ms, seen, self._read_records)
+        return BodyBuilder(begin, height, time_ms, seen, self._read_items)
 
-    def _read_records(self, tx_id: bytes) -> list[CallRecord]:
-        return read_records(decode(self._reading[tx_id], Transaction).items)
+    def _read_items(self, tx_id: bytes) -> list[bytes]:
+        return decode(self._reading[tx_id], Transaction).items
 
     @property
     def _reading(self) -> dict[bytes, bytes]:
