@@ -201,7 +201,7 @@ def shred(
     target = PartyTarget(party) if party else MonthTarget(period)
     with vault.open() as opened:
         letters = open_dead_letters(opened, vault.vault, agent)
-        parties = stored_spellings(opened, party, config.region) if party else []
+        parties = stored_spellings(opened, party, config.region, is_exact=True) if party else []
         # Counted first, because this fails while an agent uses the spool.
         left = UnfinishedCalls(
             spooled_documents=letters.count_spooled_cdrs(target),
@@ -293,7 +293,7 @@ def hold(
             subjects=[
                 party
                 for subject in subjects or ()
-                for party in stored_spellings(opened, read_party(subject, region), region)
+                for party in stored_spellings(opened, read_party(subject, region), region, is_exact=True)
             ],
             periods=parse_months(period, "--period") if period else (),
         )

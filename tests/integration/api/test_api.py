@@ -508,7 +508,7 @@ async def test_a_receipt_shows_the_private_fields_asked_for_and_no_other(api):
     assert await shown("all") == {"callee": ""}
     status, problem = await api.get(f"{url}?reveal=caller", **OWNER)
     assert (status, problem["field"]) == (404, "reveal.caller")
-    assert "this field was shredded" in problem["detail"]
+    assert "this field was erased" in problem["detail"]
 
 
 async def test_another_members_record_shows_no_private_fields(api):
