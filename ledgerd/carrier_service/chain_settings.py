@@ -28,7 +28,15 @@ from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.sensitive_calls import parse_sensitive
 from ledgerd.config.energy_options import parse_energy_profile
 from ledgerd.config.option_values import convert_table
-from ledgerd.config.options import OPTIONS, AgentConfig, NodeConfig, load_agent_config, load_config, read_toml
+from ledgerd.config.options import (
+    NO_ENDPOINT,
+    OPTIONS,
+    AgentConfig,
+    NodeConfig,
+    load_agent_config,
+    load_config,
+    read_toml,
+)
 from ledgerd.programs.ledger_agent import MIB, read_join_timeouts
 from ledgerd.programs.settlement_service import SettleSettings
 from ledgerd.remote import Client
@@ -103,7 +111,7 @@ def node_config(chain: Chain, platform: AgentConfig | None = None) -> NodeConfig
         submit_key=chain.submit_key,
         member_secret=chain.member_secret,
         await_admission=settings.await_admission,
-        endpoint=carrier.settings.endpoint,
+        endpoint=carrier.settings.endpoint or NO_ENDPOINT,
         tls_certificate=carrier.tls_certificate,
         tls_key=carrier.tls_key,
         agent_spool=chain.spool,
