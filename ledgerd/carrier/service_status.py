@@ -1,6 +1,6 @@
 """The response to ``GET /v1/chains``: the state of a carrier's service.
 
-Source: docs/service.md, "The API".
+Source: docs/operate/service.md, "The API".
 """
 
 from __future__ import annotations

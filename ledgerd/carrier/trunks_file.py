@@ -1,6 +1,6 @@
 """Reads and changes ``trunks.toml``, which says by which addresses and CDR fields each partner's calls are recognised.
 
-Source: docs/service.md, "Assign trunks".
+Source: docs/operate/service.md, "Assign trunks".
 """
 
 from __future__ import annotations

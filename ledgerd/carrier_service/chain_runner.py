@@ -1,6 +1,6 @@
 """Runs the node, agent and settlement of one chain, and starts them again after a failure.
 
-Source: docs/service.md, "When a chain fails".
+Source: docs/operate/service.md, "When a chain fails".
 """
 
 from __future__ import annotations

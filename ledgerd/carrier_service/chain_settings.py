@@ -1,6 +1,6 @@
 """Derives the settings of each chain's node, agent and settlement from the carrier's directory.
 
-Source: docs/service.md, "Settings".
+Source: docs/operate/service.md, "Settings".
 """
 
 from __future__ import annotations
@@ -85,7 +85,9 @@ def node_options(options: Mapping[str, Any], file: Path) -> dict[str, Any]:
     for name, value in options.items():
         where = f"{file}: node.{name}"
         if name in _OWN_NODE_OPTIONS:
-            raise ConfigError("the service sets this option itself", where=where, hint="See docs/service.md, Settings")
+            raise ConfigError(
+                "the service sets this option itself", where=where, hint="See docs/operate/service.md, Settings"
+            )
         if name not in OPTIONS:
             raise ConfigError("unknown option", where=where, expected=suggest_name(name, OPTIONS))
         try:

@@ -1,6 +1,6 @@
 """Chooses the chain that receives each partner's calls.
 
-Source: docs/service.md, "Where a call goes".
+Source: docs/operate/service.md, "Where a call goes".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The service's API port: its own routes, and each chain's API and agent under ``/chains/NAME``.
 
-Source: docs/service.md, "The API".
+Source: docs/operate/service.md, "The API".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Starts the service with its ports and signal handlers.
 
-Source: docs/service.md, "Start it".
+Source: docs/operate/service.md, "Start it".
 """
 
 from __future__ import annotations

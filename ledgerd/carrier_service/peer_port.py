@@ -3,7 +3,7 @@
 A peer that dials sends its hello at once, and that names its chain. So the port reads the hello, and passes the
 connection to the node of that chain. The protocol is unchanged, and nothing is sent that names another chain.
 
-Source: docs/service.md, "Ports".
+Source: docs/operate/service.md, "Ports".
 """
 
 from __future__ import annotations

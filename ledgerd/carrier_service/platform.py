@@ -1,6 +1,6 @@
 """Runs the intake that all chains share: the router, with the sources and the port of an agent.
 
-Source: docs/service.md, "Connect your platform".
+Source: docs/operate/service.md, "Connect your platform".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The service: keeps the running chains, the intake and the routes in step with the carrier's directory.
 
-Source: docs/service.md.
+Source: docs/operate/service.md.
 """
 
 from __future__ import annotations

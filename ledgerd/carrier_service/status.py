@@ -1,6 +1,6 @@
 """The state of the service and its chains, for the API, the doctor and Prometheus.
 
-Source: docs/service.md, "The API".
+Source: docs/operate/service.md, "The API".
 """
 
 from __future__ import annotations

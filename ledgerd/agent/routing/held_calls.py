@@ -2,7 +2,7 @@
 
 It also counts every routed call under exactly one state.
 
-Source: docs/service.md, "Where a call goes".
+Source: docs/operate/service.md, "Where a call goes".
 """
 
 from __future__ import annotations

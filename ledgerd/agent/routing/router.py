@@ -3,7 +3,7 @@
 A step first writes calls to the chains' spools, and then commits its own position, the held calls and the counts. After
 a crash between the two, the step is repeated, and the chains' agents recognise the documents that they already have.
 
-Source: docs/service.md, "Where a call goes".
+Source: docs/operate/service.md, "Where a call goes".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A trunk may be the address or extension of a person, so it is stored encrypted, and deleted once it has been unused for
 some weeks.
 
-Source: docs/service.md, "Assign trunks".
+Source: docs/operate/service.md, "Assign trunks".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The documents of a call are joined here, because a quality report does not name a trunk. They are passed on unchanged
 and together, and the chain's agent builds the record from them. All methods block.
 
-Source: docs/service.md, "Where a call goes".
+Source: docs/operate/service.md, "Where a call goes".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Decides which chains a call goes to. No I/O.
 
-Source: docs/service.md, "Where a call goes".
+Source: docs/operate/service.md, "Where a call goes".
 """
 
 from __future__ import annotations

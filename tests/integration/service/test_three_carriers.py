@@ -8,7 +8,6 @@ from contextlib import ExitStack
 from typing import NamedTuple
 
 import aiohttp
-import duckdb
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 from typer.testing import CliRunner
@@ -19,6 +18,8 @@ from ledgerd.carrier.directory import ChainKeys
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.agent import agent
 from ledgerd.cli.settle import settle
+from ledger.time_units import DAY_MS
+from ledgerd.settlement.periods import format_day
 from ledgerd.runtime.clock import now_ms
 from p2p.messages import VERSIONS, Close, Hello, decode_message, encode_message
 from tests.carrier_kit import make_carrier, make_chain
@@ -90,15 +91,14 @@ def test_calls_from_before_the_agreement_are_settled_in_the_right_direction(carr
     alpha, beta, _ = carriers
     beta.until(lambda: len(records(alpha, "beta", "beta")) == 2)
 
-    def directions(served, chain):
-        query = "SELECT direction, seconds_ours FROM calls WHERE outcome = 'matched' ORDER BY 2"
-        copy = served.carrier.path.parent / f"{served.carrier.name}-{now_ms()}.duckdb"
-        run(settle, served, "copy", copy, "--chain", chain)
-        with duckdb.connect(copy) as db:
-            return db.execute(query).fetchall()
+    def seconds(served, partner):
+        """Return the seconds in each direction, by our records and by theirs."""
+        days = f"{format_day(now_ms() // DAY_MS - 1)}..{format_day(now_ms() // DAY_MS)}"
+        lines = json.loads(run(settle, served, "statement", partner, days, "--json"))["lines"]
+        return {line["direction"]: (line["ours"]["seconds"], line["theirs"]["seconds"]) for line in lines}
 
-    alpha.until(lambda: directions(alpha, "beta") == [("outgoing", 60), ("incoming", 120)])
-    beta.until(lambda: directions(beta, "alpha") == [("incoming", 60), ("outgoing", 120)])
+    alpha.until(lambda: seconds(alpha, "beta") == {"outgoing": (60, 60), "incoming": (120, 120)})
+    beta.until(lambda: seconds(beta, "alpha") == {"incoming": (60, 60), "outgoing": (120, 120)})
 
 
 def test_nothing_that_gamma_holds_depends_on_the_calls_with_beta(carriers):

@@ -1,0 +1,176 @@
+"""One installation with a private chain for each of 20 partners: its cost for a call, and when it is idle."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack, contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from benchmarks.processes import end, rss_bytes, tree_cpu_s
+from benchmarks.report import Figure
+from benchmarks.scale import scaled
+from ledgerd.agent.routing.trunks import Trunk
+from ledgerd.carrier.creation import create_carrier
+from ledgerd.carrier.directory import Carrier, CarrierSettings, ChainKeys, ChainSettings
+from ledgerd.carrier.trunks_file import write_trunks
+from ledgerd.carrier_service.main import THREADS_MAX, running_service
+from ledgerd.remote import Client
+from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.file_limit import raise_file_limit
+from ledgerd.setup.cluster import HOST, free_ports
+from ledgerd.setup.founding import Founder, make_genesis
+
+PARTNERS = scaled(20, 1)
+CALLS = scaled(40_000, 20)
+POST_CALLS = 1_000
+REST_S = scaled(40.0, 0.1)
+"""After the last call: settlement catches up, and worker processes end."""
+MEASURE_S = scaled(120.0, 0.5)
+"""Two heartbeat blocks of each chain."""
+WAIT_S = 400.0
+
+
+def run() -> list[Figure]:
+    """Measure the hub's process. Its partners are connected, have agreements, and run in this process."""
+    with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
+        folder = Path(directory)
+        hub, *partners = _make_carriers(folder)
+        deck = folder / "deck.csv"
+        deck.write_text("prefix,destination,rate,currency\n33,France,0.02,EUR\n")
+        api = Client(hub.api_url, hub.read_admin_token())
+        with _serving_here(partners), _serving(hub) as pid:
+            _until_all_chains(api, lambda chain: chain["sync"] == "in-step")
+            with ThreadPoolExecutor(4) as threads:
+                list(threads.map(partial(_agree, hub, deck), partners))
+            _until_all_chains(api, lambda chain: chain["agreements"])
+            before_s = tree_cpu_s(pid)
+            _deliver_calls(hub, api)
+            call_us = 1e6 * (tree_cpu_s(pid) - before_s) / CALLS
+            time.sleep(REST_S)
+            before_s, began_s = tree_cpu_s(pid), time.monotonic()
+            time.sleep(MEASURE_S)
+            percent = 100 * (tree_cpu_s(pid) - before_s) / (time.monotonic() - began_s)
+            megabytes = rss_bytes(pid) / 1e6
+            _until_all_chains(api, lambda chain: chain["peers"] == 1 and not chain["settlement_error"])
+    label = f"ledgerd serve with {PARTNERS} partners"
+    return [
+        Figure("partners_idle_cpu_percent", f"{label}, idle", percent, "%", target=10, at_most=True),
+        Figure("partners_rss_mb", f"{label}, memory", megabytes, "MB", target=2_000, at_most=True),
+        Figure("partners_call_us", f"{label}, CPU time from a CDR to its final record", call_us, "us"),
+    ]
+
+
+def _make_carriers(folder: Path) -> list[Carrier]:
+    """Return the hub and its partners, each of which has a chain with it."""
+    names = ["hub", *(f"partner-{number}" for number in range(PARTNERS))]
+    addresses = iter(f"{HOST}:{port}" for port in free_ports(3 * len(names)))
+    carriers = []
+    for name, listen, api, agent in zip(names, addresses, addresses, addresses, strict=True):
+        settings = CarrierSettings(name=name, endpoint=f"wss://{listen}", listen=listen, api=api, agent_listen=agent)
+        carriers.append(create_carrier(folder / name, settings))
+    hub = carriers[0]
+    for number, partner in enumerate(carriers[1:]):
+        keys = {hub: ChainKeys.generate(), partner: ChainKeys.generate()}
+        founders = [
+            Founder(each.name, 100, own.node.public_key, own.submit.public_key, each.read_govern_public_key())
+            for each, own in keys.items()
+        ]
+        genesis = make_genesis(f"hub-{partner.name}", founders, genesis_time_ms=now_ms())
+        for one, other in ((hub, partner), (partner, hub)):
+            one.add_chain(other.name, genesis, keys[one], ChainSettings(peers=[other.settings.endpoint]))
+        write_trunks(hub, partner.name, [Trunk("address", f"192.0.2.{number}")])
+    return carriers
+
+
+@contextmanager
+def _serving(carrier: Carrier) -> Iterator[int]:
+    """Run a carrier's service as a process of its own, and yield its id."""
+    command = [sys.executable, "-m", "ledgerd.cli.ledgerd", "serve", "--home", str(carrier.path), "--log-level", "error"]
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:
+        try:
+            if not process.stdout or not process.stdout.readline():
+                raise RuntimeError("ledgerd serve did not start")
+            yield process.pid
+        finally:
+            end(process)
+
+
+@contextmanager
+def _serving_here(carriers: Sequence[Carrier]) -> Iterator[None]:
+    """Run the services of several carriers in a thread."""
+    raise_file_limit()
+    done = threading.Event()
+
+    async def serve() -> None:
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(THREADS_MAX))
+        stop = asyncio.Event()
+        async with AsyncExitStack() as stack:
+            services = [await stack.enter_async_context(running_service(carrier)) for carrier in carriers]
+            running = asyncio.gather(*(service.run(stop) for service in services))
+            await asyncio.to_thread(done.wait)
+            stop.set()
+            await running
+
+    with ThreadPoolExecutor(1) as thread:
+        serving = thread.submit(asyncio.run, serve())
+        try:
+            yield
+        finally:
+            done.set()
+            serving.result()
+
+
+def _until_all_chains(api: Client, condition: Callable[[dict[str, Any]], object]) -> None:
+    _until(api, lambda status: sum(bool(condition(chain)) for chain in status["chains"]) == PARTNERS)
+
+
+def _until(api: Client, condition: Callable[[dict[str, Any]], bool]) -> None:
+    deadline_s = time.monotonic() + WAIT_S
+    while not condition(status := api.get("/v1/chains")):
+        if time.monotonic() > deadline_s:
+            raise RuntimeError(f"timed out with {status}")
+        time.sleep(0.5)
+
+
+def _agree(hub: Carrier, deck: Path, partner: Carrier) -> None:
+    def agreement(carrier: Carrier, *arguments: str) -> str:
+        command = [sys.executable, "-m", "ledgerd.cli.settle.settle", "agreement", *arguments, "--home", str(carrier.path)]
+        return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
+
+    agreement(partner, "mailbox")
+    prices = ("--prices", str(deck), "--their-prices", str(deck), "--from", "2026-01-01")
+    agreement(partner, "accept", hub.name, agreement(hub, "propose", partner.name, *prices).split()[-1])
+
+
+def _deliver_calls(hub: Carrier, api: Client) -> None:
+    """Post calls from customers to the partners in turn, and wait until all are final."""
+    intake, end_s = Client(hub.agent_url, hub.read_admin_token(), timeout_s=WAIT_S), now_ms() // 1000
+    cdrs = [
+        {
+            "call_id": f"{number}@hub.example",
+            "from_tag": "1",
+            "start_time": f"{end_s - 60 - number % 600}.000",
+            "end_time": f"{end_s - number % 600}.000",
+            "sip_code": "200",
+            "from": f"sip:+4420718{number:05}@hub.example",
+            "to": f"sip:+331426{number:05}@hub.example",
+            "src_ip": f"10.0.0.{number % 50}",
+            "dst_ip": f"192.0.2.{number % PARTNERS}",
+        }
+        for number in range(CALLS)
+    ]
+    for first in range(0, CALLS, POST_CALLS):
+        body = json.dumps(cdrs[first : first + POST_CALLS]).encode()
+        intake.post("/v1/ingest/kamailio", body, content_type="application/json")
+    _until(api, lambda status: status["calls"]["delivered"] == CALLS)
+    _until_all_chains(api, lambda chain: not chain["backlog"] and not chain["dead_letters"])
