@@ -32,7 +32,7 @@ def tracked_files() -> list[Path]:
     try:
         listed = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
     except (OSError, subprocess.CalledProcessError):
-        hidden = {".venv", "build", "dist"}
+        hidden = {".venv", "build", "dist", "node_modules"}
         found = [path for path in ROOT.rglob("*") if not hidden & set(path.relative_to(ROOT).parts)]
     else:
         found = [ROOT / name.decode() for name in listed.split(b"\0") if name]

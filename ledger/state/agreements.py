@@ -93,7 +93,14 @@ def offer_digest(chain_id: bytes, offering: str, accepting: str, offer: Offer, *
     offering, accepting: the two members. cleared_height: from the ``MemberEntry`` of the accepting member. With it, the
     offer is not valid for a new member that later gets the same name.
     """
-    return hash_of("agreement", (chain_id, offering, accepting, cleared_height, offer))
+    return hash_of("agreement", signed_offer(chain_id, offering, accepting, offer, cleared_height=cleared_height))
+
+
+def signed_offer(
+    chain_id: bytes, offering: str, accepting: str, offer: Offer, *, cleared_height: int
+) -> tuple[bytes, str, str, int, Offer]:
+    """Return the value whose hash is ``offer_digest``."""
+    return chain_id, offering, accepting, cleared_height, offer
 
 
 def pair_of(a: str, b: str) -> tuple[str, str]:

@@ -6,6 +6,7 @@ import { h, setContent } from "./lib/dom.js";
 import { watchNodeStatus } from "./chain/node_status.js";
 import { showOverview } from "./chain/overview.js";
 import { restoreFirstPosition, restorePosition, startVisit } from "./lib/scroll_positions.js";
+import { authoriseApiLinks, showSignIn } from "./lib/sign_in.js";
 import { isPersonalData, REFUSAL_TEXT, SEARCH_HINT } from "./chain/search_privacy.js";
 import { showBlock, showBlocks, showKey, showMember, showMembers, showSearch, showTransaction } from "./chain/chain_views.js";
 
@@ -50,6 +51,8 @@ const ROUTES = [
   [/^settlement\/corrections$/, lazyView("./settlement/corrections.js", "showCorrections"), "settlement"],
   [/^settlement\/correction\/(?<id>[0-9a-f]{64})$/, lazyView("./settlement/corrections.js", "showCorrection"), "settlement"],
   [/^settlement\/note\/(?<id>[0-9a-f]{64})$/, lazyView("./settlement/corrections.js", "showNote"), "settlement"],
+  [/^settlement\/agreements$/, lazyView("./settlement/agreements.js", "showAgreements"), "settlement"],
+  [/^settlement\/offer\/(?<partner>[a-z0-9-]+)\/(?<id>[0-9a-f]{64})$/, lazyView("./settlement/offer.js", "showOffer"), "settlement"],
   [/^settlement\/rates$/, lazyView("./settlement/rates.js", "showRates"), "settlement"],
   [/^settlement\/rates\/(?<id>[0-9a-f]{64})$/, lazyView("./settlement/rates.js", "showRateNotice"), "settlement"],
   [/^settlement\/transit$/, lazyView("./settlement/transit.js", "showTransit"), "settlement"],
@@ -109,7 +112,7 @@ async function show(visit) {
       name = await route[1](main, { ...route[0].groups, query }, mine.signal);
     } else {
       name = "Not found";
-      setContent(main, pageHeading("Not found"), h("p", null, "There is no such view."));
+      setContent(main, pageHeading("Not found"), h("p", null, "This page does not exist."));
     }
   } catch (error) {
     if (mine.signal.aborted) return;
@@ -118,7 +121,8 @@ async function show(visit) {
     overview = null;
     clearTimeout(refreshTimer);
     if (!(error instanceof ApiError) || error.status >= 500) refreshTimer = setTimeout(() => show(null), RETRY_MS);
-    setContent(main, pageHeading(error instanceof ApiError && error.status === 404 ? "Not found" : "Error"), errorBanner(error, error instanceof ApiError ? error.document.hint : "This page tries again automatically."));
+    if (error.status === 401) showSignIn(main, name = "Sign in", error);
+    else setContent(main, pageHeading(error instanceof ApiError && error.status === 404 ? "Not found" : "Error"), errorBanner(error, error instanceof ApiError ? error.document.hint : "Retrying automatically."));
   }
   if (mine.signal.aborted) return;
   main.removeAttribute("aria-busy");
@@ -209,7 +213,7 @@ function setUpSearchField() {
   const field = form.elements.q;
   const refused = document.getElementById("q-refused");
   const refuse = (isRefused) => {
-    setContent(refused, isRefused ? [`${REFUSAL_TEXT} ${SEARCH_HINT} `, h("a", { href: "#/own" }, "Own calls by number")] : null);
+    setContent(refused, isRefused ? [`${REFUSAL_TEXT} ${SEARCH_HINT} `, h("a", { href: "#/own" }, "Find your own calls by number")] : null);
     if (isRefused) field.setAttribute("aria-invalid", "true");
     else field.removeAttribute("aria-invalid");
   };
@@ -238,6 +242,7 @@ function setUpSearchField() {
 
 setUpThemeButton();
 setUpSearchField();
+authoriseApiLinks();
 document.getElementById("skip").addEventListener("click", (event) => {
   // The part behind "#" says which view is shown: it must not change.
   event.preventDefault();

@@ -83,6 +83,8 @@ class SettleSettings:
     """For each such period, a balance is agreed with partners automatically. None: only by hand."""
     tolerance: int = 0
     """Value of differences accepted in automatic balances, in 10^-4 of the currency."""
+    govern_key: Path | None = None
+    """The key that signs agreements made in the browser. It is read only then, so it may be offline."""
 
 
 class SettlementFollower:
@@ -278,7 +280,9 @@ def run_settle(settings: SettleSettings) -> int:
     os.umask(0o077)
     following = SettlementFollower(settings)
     try:
-        pages = PageService(following.tables, settings.settlement, settings.folder, AgentQueries(settings.agents))
+        pages = PageService(
+            following.tables, settings.settlement, settings.folder, AgentQueries(settings.agents), settings.govern_key
+        )
         posts = AlertSender(settings.folder, settings.webhook)
         following.progress.alerts = posts.counts
         start_tasks(_periodic_tasks(settings, following, posts), stopped)

@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from ledger.codec import Wire, encode
-from ledger.crypto import PrivateKey
+from ledger.crypto import PrivateKey, hash_of
 from ledger.errors import ConfigError, LedgerError
+from ledger.state.decision import KeySignature
 from ledger.transaction import Kind, Transaction, make_transaction, tx_id_of
 from ledgerd.remote.api_client import ApiFault, Client
 
@@ -108,6 +109,10 @@ class TransactionSubmitter:
             expires_ms=now_ms + lifetime_ms,
             kind=kind,
         )
+
+    def sign_value(self, tag: str, value: Any) -> KeySignature:
+        """Return the signature of ``H(tag, value)``."""
+        return KeySignature(self.key.key_id, self.key.sign(hash_of(tag, value)))
 
     def submit(self, raw: bytes) -> Client:
         """Submit a transaction; return the node that stored it. Raises ApiFault."""

@@ -165,6 +165,7 @@ class LocalSettlement(LocalProcess):
         options = {
             "submit-key": node.home / "submit.pem",
             "member-secret": node.home / "secret",
+            "key": node.home / "govern.pem",
             "folder": node.home / "settle",
             "node": node.url,
             "token-file": node.home / "token",

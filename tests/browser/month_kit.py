@@ -97,7 +97,7 @@ def three_carriers(home: Path) -> Iterator[Network]:
         carriers[name] = Carrier(WarmNode(place, ("--settle-folder", str(place.home / "settle"))), agent)
     running = [carrier.node for carrier in carriers.values()]
     try:
-        _start(running)
+        start_all(running)
         for buyer, seller in (("alpha", "beta"), ("beta", "gamma")):
             deck = write_deck(home / f"{seller}.csv", RATES[seller])
             carriers[seller].said("mailbox")
@@ -113,13 +113,13 @@ def three_carriers(home: Path) -> Iterator[Network]:
             config.write_text(f'links = "{carrier.folder / "links"}"\n{config.read_text()}{tables}')
             services += [Settling(carrier), WarmAgent(carrier.agent)]
         running = [*services, *running]
-        _start(services)
+        start_all(services)
         yield Network(carriers, tokens)
     finally:
         stop_all(running)
 
 
-def _start(processes) -> None:
+def start_all(processes) -> None:
     for process in processes:
         process.start()
     for process in processes:

@@ -30,10 +30,14 @@ from ledgerd.settlement.service.page_requests import (
     ClaimRequest,
     CorrectionRequest,
     DisputeStepRequest,
+    MailboxRequest,
     NoteRequest,
     NoteStepRequest,
+    OfferRequest,
+    OfferStepRequest,
     RateNoticeRequest,
     RequestPage,
+    SignatureRequest,
     WebPageRequest,
     WebPageResponse,
 )
@@ -150,6 +154,53 @@ async def post_rate_notice(request: web.Request) -> web.Response:
     rates = await _read_body(request, RateNoticeRequest, REQUEST_BYTES_MAX - BODY_BYTES_MAX)
     _check_partner(rates.partner)
     return await _service_response(request_page, WebPageRequest("send-rates", rates=rates))
+
+
+async def get_agreements(request: web.Request) -> web.Response:
+    """Return the agreement and the offers with each other member."""
+    return await _service_response(_authorized_query(request), WebPageRequest("agreements"))
+
+
+async def get_offer(request: web.Request) -> web.Response:
+    """Return the terms and the rate decks of an offer."""
+    request_page, partner, subject = _authorized_query(request), _path_partner(request), _read_id(request, "offer_id")
+    return await _service_response(request_page, WebPageRequest("offer", partner, subject=subject))
+
+
+async def get_offer_deck(request: web.Request) -> web.Response:
+    """Return what one carrier charges in an offer, as CSV."""
+    request_page, partner, subject = _authorized_query(request), _path_partner(request), _read_id(request, "offer_id")
+    deck = WebPageRequest("file", partner, subject=subject, file="deck", names=(request.match_info["member_id"], ""))
+    return await _service_response(request_page, deck, "text/csv")
+
+
+async def post_offer(request: web.Request) -> web.Response:
+    """Propose an agreement, or preview the offer."""
+    request_page = _authorized_signing(request)
+    offer = await _read_body(request, OfferRequest, REQUEST_BYTES_MAX - BODY_BYTES_MAX)
+    _check_partner(offer.partner)
+    return await _service_response(request_page, WebPageRequest("propose", offer=offer))
+
+
+async def post_offer_step(request: web.Request) -> web.Response:
+    """Accept or decline an offer, or end an agreement; return the offer once the step is final."""
+    request_page, partner, subject = _authorized_signing(request), _path_partner(request), _read_id(request, "offer_id")
+    step = await _read_body(request, OfferStepRequest)
+    return await _service_response(
+        request_page, WebPageRequest("offer-step", partner, subject=subject, offer_step=step)
+    )
+
+
+async def post_mailbox(request: web.Request) -> web.Response:
+    """Publish the key with which partners encrypt their offers."""
+    request_page, mailbox = _authorized_signing(request), await _read_body(request, MailboxRequest)
+    return await _service_response(request_page, WebPageRequest("mailbox", mailbox=mailbox))
+
+
+async def post_signature(request: web.Request) -> web.Response:
+    """Take a signature from a client that holds the governance key; return the next message to sign."""
+    request_page, signature = _authorized_query(request, DISPUTING_ROLE), await _read_body(request, SignatureRequest)
+    return await _service_response(request_page, WebPageRequest("signature", signature=signature))
 
 
 async def post_corrections(request: web.Request) -> web.Response:
@@ -332,7 +383,7 @@ def _read_id(request: web.Request, name: str) -> str:
     """Return the id in the path. name: its parameter, such as ``dispute_id``."""
     text = request.match_info[name]
     if not _ID.fullmatch(text):
-        what = f"not the id of a {name.removesuffix('_id')}"
+        what = f"invalid {name.removesuffix('_id')} id"
         raise FieldError(what, where="path", expected="64 hexadecimal digits", actual=text)
     return text
 

@@ -5,9 +5,8 @@ Source: docs/settle/partners.md, "Agree with a partner".
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass
-from datetime import UTC, date, datetime
+from datetime import UTC, datetime
 from functools import wraps
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
@@ -19,23 +18,24 @@ from ledgerd.cli.common.file_owner import keep_owner
 from ledgerd.cli.common.options import Json, Nodes, Token, TokenFile, expand_option_classes
 from ledgerd.cli.settle.billing_options import BillingOptions, describe_billing
 from ledgerd.settlement.periods import EPOCH, format_day
-from ledgerd.settlement.reading.choices import parse_holiday
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from ledger.partner_references import ReferenceSecret
-    from ledger.state.agreements import Offer
     from ledger.state_entries import AgreementEntry
-    from ledgerd.settlement.documents.terms import PriceConditions, PriceListDigest, PriceRow
+    from ledgerd.settlement.documents.terms import PriceListDigest
     from ledgerd.settlement.ledger.settlement_client import Correspondence, ReceivedOffer, SettlementClient
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with other carriers on how calls are settled.")
 
 Partner = Annotated[str, typer.Argument(help="The other carrier, by its name on the chain.")]
-_PRICE_COLUMNS = ("prefix", "destination", "rate", "fee", "minimum", "increment", "valid from", "valid to", "currency")
-_CONDITION_COLUMNS = ("price a minute in the minimum", "minimum charge", "calls")
-"""Additional columns of a price list (CSV) if the price of a call depends on more than its destination."""
+_STATES = {
+    "open": "",
+    "void": ": void, because another was accepted",
+    "earlier": ": before the last agreement",
+}
+"""What ``show`` prints after an offer, where it is not the name of the state."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +67,7 @@ class SettlementOptions:
         from ledgerd.settlement.ledger.settlement_client import SettlementClient
 
         if signs and self.key is None:
-            raise ConfigError("a govern key has to sign this", where="--key", expected="PEM file of a govern key")
+            raise ConfigError("the governance key is required", where="--key", expected="a PEM file")
         submit = read_key(self.submit_key, is_dev=True)
         clients = make_clients(self.node, self.token, self.token_file)
         known = clients[0].get("/v1/keys")["keys"]
@@ -114,7 +114,7 @@ def mailbox(at: SettlementOptionsWithJson) -> None:
     _print_result(
         at,
         {"member_id": settlement.member_id, "is_new": is_new},
-        "Your mailbox is open: others can send you offers." if is_new else "Your mailbox is open already.",
+        "Your mailbox is open: others can send you offers." if is_new else "Your mailbox is already open.",
     )
 
 
@@ -123,12 +123,14 @@ def propose(
     member: Partner,
     at: SettlementOptionsWithJson,
     billing: BillingOptions,
-    prices: Annotated[Path | None, typer.Option(help="Price list of what you charge: CSV or Excel.")] = None,
-    their_prices: Annotated[Path | None, typer.Option(help="Price list of what the other carrier charges you.")] = None,
-    currency: Annotated[str, typer.Option(help="Such as EUR, if the price lists do not name it.")] = "",
+    prices: Annotated[Path | None, typer.Option(help="Rate deck of what you charge: CSV or Excel.")] = None,
+    their_prices: Annotated[Path | None, typer.Option(help="Rate deck of what the partner charges you.")] = None,
+    currency: Annotated[str, typer.Option(help="Currency, e.g. EUR, if the rate decks do not state it.")] = "",
     first: Annotated[str, typer.Option("--from", metavar="DATE", help="First day. [default: tomorrow, UTC]")] = "",
-    talk_tolerance: Annotated[int, typer.Option(help="Seconds of talk that may differ.", min=0, max=60)] = 2,
-    clock_tolerance: Annotated[int, typer.Option(help="Seconds that clocks may be apart.", min=0, max=3600)] = 300,
+    talk_tolerance: Annotated[int, typer.Option(help="Tolerance for call durations, in seconds.", min=0, max=60)] = 2,
+    clock_tolerance: Annotated[
+        int, typer.Option(help="Tolerance for clock differences, in seconds.", min=0, max=3600)
+    ] = 300,
     dispute_days: Annotated[int, typer.Option(help="Days to object to a statement.", min=1, max=365)] = 30,
     answer_days: Annotated[int, typer.Option(help="Days for each answer in a dispute.", min=1, max=366)] = 30,
     unanswered: Annotated[
@@ -137,55 +139,45 @@ def propose(
     arbiter: Annotated[str, typer.Option(metavar="KEY", help="Public key of the person who may decide disputes.")] = "",
     valid_days: Annotated[int, typer.Option(help="Days in which the offer can be accepted.", min=1, max=365)] = 14,
     timezone: Annotated[
-        str, typer.Option(help="Time zone of prices by the hour. [default: that of the currency's country]")
+        str, typer.Option(help="Time zone of time-of-day rates. [default: that of the currency's country]")
     ] = "",
     holiday: Annotated[
-        list[str] | None, typer.Option(metavar="YYYY-MM-DD", help="A day on which the prices of weekends hold.")
+        list[str] | None, typer.Option(metavar="YYYY-MM-DD", help="A day billed at weekend rates.")
     ] = None,
 ) -> None:
     """Offer another carrier terms and prices, in messages that only the two of you can read."""
-    import secrets
+    from dataclasses import asdict
 
     from ledger.readable_json import to_readable
-    from ledger.state_entries import DisputeRules, OverdueOutcome
-    from ledgerd.settlement.documents.account_messages import billing_digest
-    from ledgerd.settlement.documents.terms import Rounding, Terms, price_list_digest
+    from ledgerd.settlement.agreements.proposal import draft_offer, send_offer
+    from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
     from ledgerd.setup.founding import parse_public_key
 
-    first_day = _parse_day(first, "--from") if first else _today() + 1
-    holidays = tuple(map(parse_holiday, holiday or ()))
-    ours, theirs, money = _read_price_lists(
-        prices, their_prices, (currency, billing.their_currency), timezone, holidays
+    terms = ProposedTerms(
+        first_day=first,
+        currency=currency,
+        talk_tolerance=talk_tolerance,
+        clock_tolerance=clock_tolerance,
+        dispute_days=dispute_days,
+        answer_days=answer_days,
+        unanswered=unanswered,
+        arbiter=parse_public_key(arbiter, where="--arbiter").hex() if arbiter else "",
+        valid_days=valid_days,
+        timezone=timezone,
+        holidays=tuple(holiday or ()),
+        **asdict(billing),
     )
     settlement = at.open(signs=True)
-    order = 1 if settlement.member_id < member else -1
-    stated = billing.to_terms(money[::order])
-    terms = Terms(
-        1 if stated is None else 2,
-        secrets.token_bytes(32) if stated is None else billing_digest(stated),
-        money[::order][0],
-        [price_list_digest(*each) if each[0] else None for each in (ours, theirs)][::order],
-        talk_tolerance * 1000,
-        clock_tolerance * 1000,
-        billing.call_places(),
-        2,
-        Rounding.HALF_UP,
-        dispute_days,
-    )
-    judge = parse_public_key(arbiter, where="--arbiter") if arbiter else None
-    rules, decks = (
-        DisputeRules(answer_days, OverdueOutcome[unanswered.upper()], judge),
-        [one for one in (ours, theirs) if one[0]],
-    )
-    offer = settlement.offer_agreement(
-        member, terms, decks, first_day=first_day, days=valid_days, disputes=rules, billing=stated
-    )
+    draft = draft_offer(settlement.member_id, member, terms, prices=prices, their_prices=their_prices)
+    for note in draft.notes:
+        typer.echo(f"Note on {note}.", err=True)
+    offer = send_offer(settlement, draft)
     name = offer.terms.hex()[:16]
     _print_result(
         at,
         {"member_id": settlement.member_id, "with": member, "offer": to_readable(offer)},
-        f"Offered to {member}: agreement {offer.number} from {format_day(first_day)} on, terms {name}.",
-        f"It stands for {valid_days} days. {member} accepts with:",
+        f"Offered to {member}: agreement {offer.number} from {format_day(offer.first_day)} on, terms {name}.",
+        f"The offer is valid for {valid_days} days. {member} can accept it in the browser, or with:",
         f"  ledger-settle agreement accept {settlement.member_id} {name}",
     )
 
@@ -193,7 +185,7 @@ def propose(
 @_add_command
 def accept(
     member: Partner,
-    terms: Annotated[str, typer.Argument(help="The terms, as show names them: the first 8 digits or more.")],
+    terms: Annotated[str, typer.Argument(help="The offer's terms id, as listed by show: the first 8 digits or more.")],
     at: SettlementOptionsWithJson,
 ) -> None:
     """Accept another carrier's offer. This records the agreement on the chain."""
@@ -202,14 +194,30 @@ def accept(
     _print_result(
         at,
         _entry_to_json(settlement.member_id, member, entry),
-        f"Agreement {entry.number} with {member} holds from {format_day(entry.first_day)} on.",
+        f"Agreement {entry.number} with {member} applies from {format_day(entry.first_day)}.",
         _describe_link_file(settlement),
     )
 
 
 @_add_command
+def decline(
+    member: Partner,
+    terms: Annotated[str, typer.Argument(help="The offer's terms id, as listed by show: the first 8 digits or more.")],
+    at: SettlementOptionsWithJson,
+    words: Annotated[str, typer.Option(help="Comment for the partner.")] = "",
+) -> None:
+    """Decline another carrier's offer, and notify that carrier."""
+    from ledgerd.settlement.agreements.offers import decline_offer
+
+    settlement = at.open()
+    digest = decline_offer(settlement, member, terms, comment=words, actor="").hex()
+    facts = {"member_id": settlement.member_id, "with": member, "declined": digest}
+    _print_result(at, facts, f"Declined the offer from {member}, terms {digest[:16]}.")
+
+
+@_add_command
 def end(member: Partner, at: SettlementOptionsWithJson) -> None:
-    """End an agreement today. What was agreed stands for the calls up to then."""
+    """End an agreement today. It still applies to calls up to then."""
     settlement = at.open(signs=True)
     entry = settlement.end_agreement(member)
     _print_result(
@@ -223,7 +231,9 @@ def end(member: Partner, at: SettlementOptionsWithJson) -> None:
 def show(
     member: Partner,
     at: SettlementOptionsWithJson,
-    save: Annotated[Path | None, typer.Option(metavar="DIR", help="Write the price lists there, as CSV.")] = None,
+    save: Annotated[
+        Path | None, typer.Option(metavar="DIR", help="Write the rate decks to this directory as CSV.")
+    ] = None,
 ) -> None:
     """Show the agreement with another carrier, and all offers with their terms."""
     from ledgerd.cli.common.output import print_json
@@ -265,11 +275,12 @@ def forget(
     import sys
 
     from ledgerd.runtime.keyfile import read_secret
+    from ledgerd.settlement.agreements.proposal import parse_day
     from ledgerd.settlement.ledger.key_store import KeyStore
     from ledgerd.settlement.ledger.reference_key_deletion import delete_reference_keys
 
     key_store = KeyStore(at.folder, read_secret(at.member_secret))
-    day = _parse_day(before, "--before")
+    day = parse_day(before, "--before")
     links = key_store.read_reference_keys()
     _check_keys_are_unused(links, day, before)
     partners = sorted({link.member_id for link in links})
@@ -359,117 +370,17 @@ def _request_reference_key_deletion(
 # -- what is read and shown ----------------------------------------------------------------------------------------
 
 
-_Prices = tuple["list[PriceRow]", "PriceConditions | None"]
-
-
-def _read_price_lists(
-    prices: Path | None,
-    their_prices: Path | None,
-    currencies: tuple[str, str],
-    timezone: str,
-    holidays: tuple[str, ...],
-) -> tuple[_Prices, _Prices, list[str]]:
-    """Return our prices, the partner's, and the currency of each. currencies: as the user gave them, or empty."""
-    from ledger.errors import ConfigError
-
-    if prices is None and their_prices is None:
-        raise ConfigError("no prices", where="--prices", expected="a price list, or one with --their-prices")
-    ours, first = _read_price_list(prices, currencies[0], timezone, holidays)
-    theirs, second = _read_price_list(their_prices, currencies[1] or currencies[0], timezone, holidays)
-    found = [
-        first or (currencies[0].upper() if currencies[1] else "") or second,
-        second or currencies[1].upper() or first,
-    ]
-    if not all(re.fullmatch(r"[A-Z]{3}", name) for name in found):
-        actual = " and ".join(sorted(set(found) - {""})) or "none"
-        raise ConfigError("a currency is required", where="--currency", expected="e.g. EUR", actual=actual)
-    if found[0] != found[1] and not currencies[1]:
-        hint = f"If each of you charges in its own currency, add --their-currency {found[1]}"
-        raise ConfigError(
-            "the price lists have different currencies", "--currency", actual=" and ".join(found), hint=hint
-        )
-    return ours, theirs, found
-
-
-def _read_price_list(path: Path | None, currency: str, timezone: str, holidays: tuple[str, ...]) -> tuple[_Prices, str]:
-    """Return the rows, conditions and currency of a price list."""
-    import tempfile
-
-    import duckdb
-
-    from ledgerd.cdr.platforms.local_times import parse_zone
-    from ledgerd.settlement.documents.terms import conditions_for_terms, price_rows_for_terms
-    from ledgerd.settlement.prices.price_conditions import CURRENCY_TIME_ZONES, PriceListConditions, describe_conditions
-    from ledgerd.settlement.prices.price_list import load_price_list
-
-    if path is None:
-        return ([], None), ""
-    zone = str(parse_zone(timezone, "--timezone")) if timezone else ""
-    with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder, duckdb.connect() as db:
-        found = load_price_list(db, path, Path(folder), columns={}, currency=currency)
-        given = PriceListConditions(
-            found.conditions, found.region, zone or CURRENCY_TIME_ZONES.get(found.currency, "UTC"), holidays
-        )
-        has_conditions = bool(found.conditions or found.has_more_terms)
-        for note in filter(None, [*found.notes, describe_conditions(given)]):
-            typer.echo(f"Note on {path}: {note}.", err=True)
-        rows = price_rows_for_terms(db, str(path), has_conditions=has_conditions)
-        return (rows, conditions_for_terms(given) if has_conditions else None), found.currency
-
-
 def _save_prices(folder: Path, own: str, other: str, mail: Correspondence) -> None:
-    """Write the price lists of all offers as CSV."""
-    import csv
-    from io import StringIO
-
+    """Write the rate decks of all offers as CSV."""
     from ledgerd.cli.common.output import write_new_file
+    from ledgerd.settlement.agreements.views import deck_files
 
     folder.mkdir(parents=True, exist_ok=True)
-    for found in mail.offers:
-        terms = found.offered.terms
-        for name, pin, currency in zip(sorted((own, other)), terms.decks, mail.currencies_of(terms), strict=True):
-            rows = mail.prices.get(pin.digest) if pin is not None else None
-            if pin is None or rows is None:
-                continue
-            text = StringIO()
-            writer = csv.writer(text)
-            more = _CONDITION_COLUMNS if pin.digest in mail.conditions else ()
-            writer.writerow([*_PRICE_COLUMNS, *more])
-            writer.writerows(_price_cells(row, currency) for row in rows)
-            path = folder / f"{name}-{found.offered.offer.terms.hex()[:16]}.csv"
-            write_new_file(str(path), text.getvalue().encode(), force=True)
-            typer.echo(f"{path}: {len(rows):,} prices")
-
-
-def _price_cells(row: PriceRow, currency: str) -> list[str]:
-    from decimal import Decimal
-
-    from ledgerd.settlement.comparison.report import escape_formula
-    from ledgerd.settlement.documents.terms import ConditionalPriceRow
-    from ledgerd.settlement.prices.price_conditions import describe_condition
-
-    def moment(time_ms: int | None) -> str:
-        return datetime.fromtimestamp(time_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S") if time_ms else ""
-
-    def amounts(*units: int) -> list[str]:
-        return [f"{Decimal(each).scaleb(-8):f}" for each in units]
-
-    more = (
-        [*amounts(row.first_rate, row.least), describe_condition(row.condition)]
-        if isinstance(row, ConditionalPriceRow)
-        else []
-    )
-    return [
-        row.prefix,
-        escape_formula(row.destination),
-        *amounts(row.rate, row.fee),
-        str(row.minimum_s),
-        str(row.increment_s),
-        moment(row.from_ms),
-        moment(row.until_ms),
-        currency,
-        *more,
-    ]
+    for received in mail.offers:
+        for name, text in deck_files(own, other, received, mail).items():
+            path = folder / f"{name}-{received.offered.offer.terms.hex()[:16]}.csv"
+            write_new_file(str(path), text, force=True)
+            typer.echo(f"{path}: {len(text.splitlines()) - 1:,} rates")
 
 
 def _print_result(at: SettlementOptionsWithJson, facts: dict[str, Any], *sentences: str) -> None:
@@ -485,7 +396,7 @@ def _print_result(at: SettlementOptionsWithJson, facts: dict[str, Any], *sentenc
 
 def _describe_link_file(settlement: SettlementClient) -> str:
     links = settlement.key_store.links
-    return f"Agents make links with {links}: copy it to them when it has changed, and restart them."
+    return f"Agents that run separately need a copy of {links}, and a restart whenever it changes."
 
 
 def _describe_agreement(member: str, entry: AgreementEntry | None) -> str:
@@ -503,6 +414,8 @@ def _print_offer(
 ) -> None:
     from ledgerd.cli.common.formatting import format_time
     from ledgerd.cli.common.output import print_facts
+    from ledgerd.settlement.agreements.offers import offer_state
+    from ledgerd.settlement.documents.comments import comment_text
 
     offer, terms = received.offered.offer, received.offered.terms
     rules, billing, currencies = offer.disputes, mail.billing_of(terms), mail.currencies_of(terms)
@@ -510,7 +423,9 @@ def _print_offer(
     rounding = "calls rounded up" if billing is not None and billing.rounding == "up" else "rounded half up"
     by, to = ("you", member) if received.sender == own else (member, "you")
     typer.echo("")
-    typer.echo(f"Offered by {by} to {to}, terms {offer.terms.hex()[:16]}{describe_offer_state(offer, entry)}")
+    state = offer_state(received, entry, mail)
+    typer.echo(f"Offered by {by} to {to}, terms {offer.terms.hex()[:16]}{_STATES.get(state, f': {state}')}")
+    reasons = [comment_text(step.words) for _, step in mail.steps_on(received) if step.step == "decline"]
     prices = {
         f"{name} charges": _describe_price_list(pin, mail) if pin is not None else "nothing"
         for name, pin in zip(sorted((own, member)), terms.decks, strict=True)
@@ -530,19 +445,10 @@ def _print_offer(
                 "to object to a statement": f"{terms.dispute_days} days",
                 "to answer in a dispute": f"{rules.answer_days} days, else the claim is {rules.silence.name.lower()}",
                 "arbiter": rules.arbiter.hex() if rules.arbiter is not None else "none",
+                **({"declined because": reasons[0]} if reasons and reasons[0] else {}),
             }
         }
     )
-
-
-def describe_offer_state(offer: Offer, entry: AgreementEntry | None) -> str:
-    """Return the state of an offer, such as accepted or expired; empty if it can still be accepted."""
-    if entry is not None and entry.terms == offer.terms:
-        return ": agreed"
-    if entry is not None and offer.number <= entry.number:
-        # The chain names the terms of the last agreement only.
-        return ": void, because another was accepted" if offer.number == entry.number else ": before the last agreement"
-    return ": expired" if offer.expires_ms <= 1000 * datetime.now(UTC).timestamp() else ""
 
 
 def _describe_price_list(pin: PriceListDigest, mail: Correspondence) -> str:
@@ -592,16 +498,3 @@ def _entry_to_json(own: str, member: str, entry: AgreementEntry | None) -> dict[
 
 def _today() -> int:
     return (datetime.now(UTC).date() - EPOCH).days
-
-
-def _parse_day(text: str, option: str) -> int:
-    import msgspec
-
-    from ledger.errors import ConfigError
-    from ledger.state_entries import Day
-
-    try:
-        return msgspec.convert((date.fromisoformat(text) - EPOCH).days, Day)
-    except (ValueError, msgspec.ValidationError):
-        expected = "as 2026-12-01, from 1970 to 2099"
-        raise ConfigError("not a date", where=option, expected=expected, actual=text) from None

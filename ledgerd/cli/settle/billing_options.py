@@ -5,7 +5,7 @@ Source: docs/settle/partners.md, "Agree with a partner".
 
 from __future__ import annotations
 
-from dataclasses import astuple, dataclass
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
@@ -41,46 +41,6 @@ class BillingOptions:
         int | None,
         typer.Option(min=0, max=366, help="Allow rate notices, with this many days of notice for increases."),
     ] = None
-
-    def call_places(self) -> int:
-        """Return the decimals of a call's charge. Raises ConfigError."""
-        from ledgerd.settlement.prices.increments import parse_rounding_option
-
-        return parse_rounding_option(self.call_rounding or "4").places
-
-    def to_terms(self, currencies: list[str]) -> BillingTerms | None:
-        """Return the billing terms; None if all have their defaults. Raises ConfigError.
-
-        currencies: the one in which each carrier charges, in the order of their names.
-        """
-        import secrets
-
-        from ledger.errors import ConfigError
-        from ledgerd.cdr.platforms.local_times import parse_zone
-        from ledgerd.settlement.documents.account_messages import BillingTerms
-        from ledgerd.settlement.money import parse_amount
-        from ledgerd.settlement.periods import is_known_zone
-        from ledgerd.settlement.prices.increments import parse_rounding_option
-
-        if all(value in {"", None} for value in astuple(self)) and len(set(currencies)) == 1:
-            return None
-        zone = str(parse_zone(self.billing_timezone or "UTC", "--billing-timezone"))
-        if not is_known_zone(zone):
-            raise ConfigError("unknown time zone", "--billing-timezone", "e.g. Europe/Vienna", self.billing_timezone)
-        # An amount has four decimals, so a percentage parsed like one is in millionths.
-        ppm = parse_amount(self.dispute_threshold_percent.removesuffix("%") or "0", "--dispute-threshold-percent")
-        if ppm > 1_000_000:
-            raise ConfigError("must be between 0 and 100", where="--dispute-threshold-percent")
-        return BillingTerms(
-            salt=secrets.token_bytes(32),
-            cycle=self.cycle or "month",
-            zone=zone,
-            currencies=currencies,
-            rounding="up" if parse_rounding_option(self.call_rounding or "4").is_up else "half-up",
-            threshold_ppm=ppm,
-            threshold=parse_amount(self.dispute_threshold or "0", "--dispute-threshold"),
-            notice_days=self.notice_days,
-        )
 
 
 def describe_billing(billing: BillingTerms) -> dict[str, str]:

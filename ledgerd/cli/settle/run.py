@@ -107,7 +107,16 @@ def run(
     hook = read_webhook(webhook_file, webhook_format) if webhook_file is not None else None
     given = parse_amount(tolerance, "--tolerance")
     settings = SettleSettings(
-        retry_until_answered(at.open), at.folder, agents, wait * 1000, listen, limit, hook, balances or None, given
+        retry_until_answered(at.open),
+        at.folder,
+        agents,
+        wait * 1000,
+        listen,
+        limit,
+        hook,
+        balances or None,
+        given,
+        at.key,
     )
     raise typer.Exit(run_settle(settings))
 

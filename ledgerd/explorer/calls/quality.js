@@ -68,7 +68,7 @@ function mosDistribution(mos, total) {
         `, lowest ${f.milli(mos.minimum_milli)}`),
       h("p", { class: "note" }, h("strong", null, f.percent(mos.poor, mos.count)), " below 3.6, where many users are dissatisfied")),
     barChart({
-      values: mos.bins, height: 80, kind: "mos", ticks: ["1", "2", "3", "4", "5"],
+      values: mos.bins, height: 80, kind: "mos", ticks: ["1", "2", "3", "4", "5"], axes: ["MOS", "Calls"],
       label: `How MOS is spread: mean ${f.milli(mean(mos))}, ${f.percent(mos.poor, mos.count)} below 3.6.`,
       titles: mos.bins.map((count, place) => `MOS ${part(place)}: ${f.count(count)}`),
     }));
@@ -114,9 +114,8 @@ function timeChart(rated, name) {
   const most = Math.min(5, Math.ceil(2 * Math.max(...known) + 0.2) / 2);
   const scale = `Mean MOS, on a scale from ${least} to ${most}`;
   return !known.length ? null : [
-    h("p", { class: "note" }, scale),
     lineChart({
-      points, least, most, height: 60, ticks: [name(rated[0].row), name(rated.at(-1).row)], label: scale,
+      points, least, most, height: 60, ticks: [name(rated[0].row), name(rated.at(-1).row)], label: scale, axes: ["Time, UTC", "Mean MOS"],
       titles: rated.map(({ row, mos }) => `${name(row)}: ${mos ? `mean ${f.milli(mean(mos))} of ${f.count(mos.count)}` : "none rated"}`),
     }),
   ];

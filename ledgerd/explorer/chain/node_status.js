@@ -65,7 +65,8 @@ export function watchNodeStatus(bar, onFault) {
       answeredMs = Date.now();
       showFault(await describeFault(status));
     } catch (error) {
-      showFault(["bad", error instanceof ApiError ? "This node has a fault." : "This node cannot be reached.",
+      // The view asks the user to sign in.
+      showFault(error.status === 401 ? null : ["bad", error instanceof ApiError ? "This node has a fault." : "This node cannot be reached.",
         `This page shows the state at ${f.utcShort(answeredMs)} UTC. It tries again automatically.`]);
     }
     clearTimeout(due);

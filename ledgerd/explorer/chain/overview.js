@@ -154,11 +154,11 @@ function rateView(data) {
     h("p", { class: "lead" }, h("strong", null, f.count(total)), " in the last hour",
       most ? h("span", { class: "soft" }, ` · at most ${f.count(most)} in a minute`) : null),
     !most ? null : barChart({
-      values, height: 110, kind: "rate", isGrowing: true,
+      values, height: 110, kind: "rate", isGrowing: true, axes: ["Time, UTC", "Records"],
       label: `Records of each of the last 60 minutes: ${f.count(total)} in all, at most ${f.count(most)} in a minute.`,
       titles: data.minutes.map((m, place) => `${f.utcMinute(m.start_ms)} UTC: ${f.plural(m.records, "record")}`
         + (place === data.minutes.length - 1 ? " so far" : "")),
-      ticks: [`${f.utcMinute(data.minutes[0].start_ms)} UTC`, f.utcMinute(data.minutes[30].start_ms),
+      ticks: [f.utcMinute(data.minutes[0].start_ms), f.utcMinute(data.minutes[30].start_ms),
         f.utcMinute(data.minutes.at(-1).start_ms)],
     }),
     !hours.length ? null : h("details", null, h("summary", null, "By the hour"), table("Records of the last 24 hours",
@@ -235,16 +235,15 @@ function methodView(scale, { trend, by }) {
     h("p", { class: "lead" }, h("strong", null, mean), " mean",
       muted(` · ${f.percent(scale.poor, scale.count)} below 3.6 · ${f.count(scale.count)} rated`)),
     barChart({
-      values: scale.bins, height: 80, kind: "mos", ticks: ["1", "2", "3", "4", "5"],
+      values: scale.bins, height: 80, kind: "mos", ticks: ["1", "2", "3", "4", "5"], axes: ["MOS", "Calls"],
       label: `How MOS is spread: mean ${mean}, ${f.percent(scale.poor, scale.count)} below 3.6.`,
       titles: bins.map((bin) => `MOS ${span(bin)}: ${f.count(bin[1])}`),
     }),
     points.filter((value) => value !== null).length > 1 ? [
-      h("p", { class: "note" }, `Mean by the ${by}, scale 1 to 5`),
       lineChart({
-        points, least: MOS_LEAST, most: MOS_MOST, height: 46, label: `Mean MOS by the ${by}`,
+        points, least: MOS_LEAST, most: MOS_MOST, height: 46, label: `Mean MOS by ${by}`, axes: ["Time, UTC", `Mean MOS by ${by}`],
         titles: points.map((value, place) => value === null ? "" : `${at(trend[place])} UTC: mean ${value.toFixed(2)}`),
-        ticks: [`${at(trend[0])} UTC`, at(trend.at(-1))],
+        ticks: [at(trend[0]), at(trend.at(-1))],
       }),
     ] : null,
     h("details", null, h("summary", null, "Table"), table(`MOS by ${name}`, [["MOS"], ["Records", "n"], ["Share", "n"]],

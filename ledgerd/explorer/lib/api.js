@@ -3,7 +3,7 @@
 /** A node's answer with an error status; its problem document has the details. */
 export class ApiError extends Error {
   constructor(status, document) {
-    super(document?.detail || document?.title || `The node answered ${status}`);
+    super(document?.detail || document?.title || `The node returned status ${status}`);
     this.status = status;
     this.document = document ?? {};
   }
@@ -12,15 +12,15 @@ export class ApiError extends Error {
 /** Return the node's answer at `path`; `options` are those of fetch. Throws Error if the node does not answer. */
 export async function request(path, options = {}) {
   return fetch(path, { cache: "no-store", credentials: "omit", ...options }).catch((error) => {
-    throw error.name === "AbortError" ? error : new Error("The node does not answer.");
+    throw error.name === "AbortError" ? error : new Error("The node is not responding.");
   });
 }
 
 /**
- * Return the node's answer at `path`, as "v1/head". With a `body`, this posts it as JSON; a `token` authorises the request.
+ * Return the node's answer at `path`, as "v1/head". With a `body`, this posts it as JSON; the `token` defaults to the user's.
  * Throws ApiError for an error status, and Error if the node does not answer.
  */
-export async function fetchAnswer(path, { signal, token, body } = {}) {
+export async function fetchAnswer(path, { signal, token = savedToken(), body } = {}) {
   const headers = { ...(token && { Authorization: `Bearer ${token}` }), ...(body && { "Content-Type": "application/json" }) };
   const response = await request(path, { signal, headers, ...(body && { method: "POST", body: JSON.stringify(body) }) });
   if (!response.ok) throw new ApiError(response.status, await response.json().catch(() => null));
@@ -32,42 +32,58 @@ export const fetchJson = async (path, options) => (await fetchAnswer(path, optio
 export const fetchText = async (path, options) => (await fetchAnswer(path, options)).text();
 export const fetchFile = async (path, options) => (await fetchAnswer(path, options)).blob();
 
-const RETRY_MS = 5_000;
+const RETRY_MS = 3_000;
 
 /**
  * Call `onEvent(name, data)` for each event, and `onState(isLive)` when the stream connects or disconnects. It is only
  * open while the page is visible, to save the node's resources.
  */
 export function followEvents(onEvent, onState) {
-  let source = null;
+  let connection = null;
   let retry = 0;
   const stop = () => {
     clearTimeout(retry);
-    source?.close();
-    source = null;
+    connection?.abort();
   };
-  const start = () => {
+  const start = async () => {
     stop();
     if (document.hidden) return;
-    source = new EventSource("v1/events");
-    source.onopen = () => onState(true);
-    source.onerror = () => {
-      onState(false);
-      // Browsers reconnect by themselves after a lost connection, but not after an error status.
-      if (source?.readyState === EventSource.CLOSED) retry = setTimeout(start, RETRY_MS);
-    };
-    for (const name of ["block", "final", "dropped", "fault"]) {
-      source.addEventListener(name, (event) => onEvent(name, JSON.parse(event.data)));
-    }
+    const { signal } = connection = new AbortController();
+    // EventSource cannot send a token.
+    await fetchAnswer("v1/events", { signal }).then((response) => {
+      onState(true);
+      return readEvents(response, onEvent);
+    }).catch(() => {});
+    if (signal.aborted) return;
+    onState(false);
+    retry = setTimeout(start, RETRY_MS);
   };
-  document.addEventListener("visibilitychange", () => (document.hidden ? stop() : start()));
+  document.addEventListener("visibilitychange", start);
+  addEventListener("tokenchange", start);
   start();
+}
+
+/** Call `onEvent(name, data)` for each server-sent event of a response, until it ends. */
+async function readEvents(response, onEvent) {
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let rest = "";
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    const events = (rest + chunk.value).split("\n\n");
+    rest = events.pop();
+    for (const event of events) {
+      const [name, data] = [/^event: ?(.*)$/m, /^data: ?(.*)$/m].map((line) => event.match(line)?.[1]);
+      if (["block", "final", "dropped", "fault"].includes(name)) onEvent(name, JSON.parse(data));
+    }
+  }
 }
 
 const TOKEN_STORAGE_KEY = "ledgerd-token";
 
 export const savedToken = () => readStored("sessionStorage", TOKEN_STORAGE_KEY);
-export const saveToken = (token) => store("sessionStorage", TOKEN_STORAGE_KEY, token);
+export function saveToken(token) {
+  store("sessionStorage", TOKEN_STORAGE_KEY, token);
+  dispatchEvent(new Event("tokenchange"));
+}
 
 /** Return the text that the browser stores under a key, "" if there is none; `storage`: localStorage or sessionStorage. */
 export function readStored(storage, key) {

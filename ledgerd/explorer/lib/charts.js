@@ -1,17 +1,19 @@
 // Small charts in SVG, with the figures as text for screen readers.
 
 import { h, s } from "./dom.js";
+import * as f from "./format.js";
 
 const WIDTH = 400;
 
 /**
- * Return bars. `values`: numbers; `label`: what a screen reader says; `titles`: of each bar; `ticks`: [place from 0 to
- * 1, text] below; `marks`: [value, text] lines across; `height`: in units of which the width has 400; `isGrowing`: the
+ * Return bars. `values`: numbers; `label`: what a screen reader says; `titles`: of each bar; `ticks`: evenly spaced
+ * labels below; `axes`: the titles [horizontal, vertical]; `height`: in units of which the width has 400; `isGrowing`: the
  * last bar is drawn differently, because its period is not over.
  */
 export function barChart({
-  values, label, titles = [], ticks = [], height = 90, most = Math.max(...values, 1), kind = "", isGrowing = false,
+  values, label, titles = [], ticks = [], height = 90, axes = [], kind = "", isGrowing = false,
 }) {
+  const most = axisMaximum(Math.max(...values, 1));
   const step = WIDTH / values.length;
   const gap = Math.min(2, step * 0.25);
   const drawn = values.map((value, place) => {
@@ -22,13 +24,17 @@ export function barChart({
       s("rect", { class: "hit", x: place * step, y: 0, width: step, height }),
       s("rect", { class: look, x: place * step + gap / 2, y: height - size, width: step - gap, height: size, rx: 1 }));
   });
-  return chartFrame(height, label, kind, ticks, [
-    s("line", { class: "base", x1: 0, x2: WIDTH, y1: height, y2: height }), ...drawn,
-  ]);
+  return chartFrame({ height, label, kind, ticks, axes, levels: [most, most / 2, 0].map(f.count) }, drawn);
+}
+
+/** Return the smallest round number from `value` up whose half is a whole number. */
+function axisMaximum(value) {
+  const unit = 10 ** Math.floor(Math.log10(value));
+  return [1, 2, 3, 4, 5, 6, 8, 10].map((factor) => factor * unit).find((most) => most >= value && most % 2 === 0);
 }
 
 /** Return a line through the points that have a value: `points` are numbers or null, between `least` and `most`. */
-export function lineChart({ points, label, titles = [], ticks = [], height = 50, least, most }) {
+export function lineChart({ points, label, titles = [], ticks = [], height = 50, least, most, axes = [] }) {
   const step = WIDTH / points.length;
   const at = (value) => height - ((value - least) / (most - least)) * height;
   const runs = [[]];
@@ -42,9 +48,8 @@ export function lineChart({ points, label, titles = [], ticks = [], height = 50,
   const hits = points.map((value, place) => value === null ? null : s("g", null,
     s("title", null, titles[place] ?? String(value)),
     s("rect", { class: "hit", x: place * step, y: 0, width: step, height })));
-  return chartFrame(height, label, "trend", ticks, [
-    s("line", { class: "base", x1: 0, x2: WIDTH, y1: height, y2: height }), strokes, dots, hits,
-  ]);
+  const levels = [most, (most + least) / 2, least].map(String);
+  return chartFrame({ height, label, kind: "trend", ticks, axes, levels }, [strokes, dots, hits]);
 }
 
 /** Return rows for consecutive periods of `width` milliseconds, with empty rows for periods without calls. */
@@ -57,11 +62,17 @@ export function fillGaps(rows, width) {
   });
 }
 
-function chartFrame(height, label, kind, ticks, content) {
+/** Return a chart with its axes. `levels`: the labels of the vertical axis, from the top. */
+function chartFrame({ height, label, kind, ticks, axes: [horizontal, vertical], levels }, content) {
+  const gridLines = levels.map((_, place) => place * height / (levels.length - 1)).map((y) =>
+    s("line", { class: y === height ? "base" : "level", x1: 0, x2: WIDTH, y1: y, y2: y }));
+  const labels = (name, texts) => h("div", { class: name, "aria-hidden": "true" }, texts.map((text) => h("span", null, text)));
   return h("div", { class: `chart ${kind}` },
-    s("svg", { viewBox: `0 0 ${WIDTH} ${height + 1}`, preserveAspectRatio: "none", role: "img", "aria-label": label },
-      content),
-    ticks.length ? h("div", { class: "ticks", "aria-hidden": "true" }, ticks.map((text) => h("span", null, text))) : null);
+    vertical ? labels("axis-title vertical", [vertical]) : null,
+    labels("levels", levels),
+    s("svg", { viewBox: `0 0 ${WIDTH} ${height}`, preserveAspectRatio: "none", role: "img", "aria-label": label }, gridLines, content),
+    ticks.length ? labels("ticks", ticks) : null,
+    horizontal ? labels("axis-title", [horizontal]) : null);
 }
 
 /** Return a bar for a share from 0 to 1, next to its figure. */

@@ -114,15 +114,18 @@ export function factList(...pairs) {
  * Ask a question in a dialog; return whether the user chose `action`. The browser's own `confirm` would stop a call that is
  * under way.
  */
-export function ask(question, action) {
+export const ask = (question, action) => showDialog(question,
+  h("button", { value: "", autofocus: true }, "Cancel"), " ", h("button", { value: "yes", class: "primary" }, action));
+
+/** Show a message in a dialog, until the user closes it. */
+export const notify = (message) => showDialog(message, h("button", { class: "primary" }, "Close"));
+
+function showDialog(text, ...buttons) {
   return new Promise((resolve) => {
-    const text = h("p", { id: "question" }, question);
     const dialog = h("dialog", { "aria-labelledby": "question", onclose: () => {
       dialog.remove();
       resolve(dialog.returnValue === "yes");
-    } }, h("form", { method: "dialog" }, text,
-      h("p", { class: "answers" }, h("button", { value: "", autofocus: true }, "Cancel"), " ",
-        h("button", { value: "yes", class: "primary" }, action))));
+    } }, h("form", { method: "dialog" }, h("p", { id: "question" }, text), h("p", { class: "answers" }, buttons)));
     document.body.append(dialog);
     dialog.showModal();
   });

@@ -6,7 +6,7 @@ import { fetchJson, fetchText, savedToken, saveToken } from "../lib/api.js";
 import { dropKeys, loadCalls, loadKeys, saveCall, saveKeys } from "./browser_storage.js";
 import * as records from "../protocol/callrecord.js";
 import { field } from "../lib/components.js";
-import { factList, h, link, setContent } from "../lib/dom.js";
+import { ask, factList, h, link, setContent } from "../lib/dom.js";
 import { readGenesis } from "../protocol/genesis.js";
 import { LoopbackCall } from "./loopback_call.js";
 import { generateKey, keyIdOf, publicKeyOf } from "../protocol/p256.js";
@@ -86,7 +86,7 @@ class CallPage {
   }
 
   async forgetKey() {
-    if (!confirm("Forget this key for good? What it signed stays; your carrier should revoke it.")) return;
+    if (!await ask("Delete this key permanently? Records that it signed remain valid. Ask your carrier to revoke it.", "Delete the key")) return;
     await dropKeys(this.chain);
     await this.showKey(undefined);
     this.keyBox.focus();

@@ -6,7 +6,7 @@ import { errorText, periodName, requestSettlement } from "./settlement_api.js";
 
 /** Duration of a request that waits for a result: proxies may close longer ones after a minute. */
 const WAIT_S = 30;
-const UPLOAD_BYTES_MAX = 16 * 1024 * 1024;
+export const UPLOAD_BYTES_MAX = 16 * 1024 * 1024;
 
 export const textInput = (name, attributes) => h("input", { name, autocomplete: "off", ...attributes });
 export const commentField = (label = "Comment for the partner", attributes = {}) => field(label, h("textarea", { name: "words", rows: 2, maxlength: 500, ...attributes }));
@@ -14,7 +14,7 @@ export const options = (pairs, value) => pairs.map(([key, words]) => h("option",
 export const select = (name, pairs, value) => h("select", { name }, options(pairs, value));
 export const statusArea = () => h("div", { "data-status": true, role: "status" });
 export const showProblem = (form, text) => setContent(form.querySelector("[data-status]"), h("p", { class: "banner warn", role: "alert" }, text));
-export const readOnlyNote = () => h("p", { class: "panel empty-note" }, "Your token is read-only. Signing requires a token with the role settle.");
+export const readOnlyNote = () => h("p", { class: "panel empty-note" }, "Your token is read-only. Making changes requires a token with the settle role.");
 
 /** Return a form that calls `onSubmit(values, form)`. */
 export function signingForm(label, onSubmit, ...content) {
@@ -58,13 +58,16 @@ export async function submitStep(path, body) {
 }
 
 /** Submit `body` (or a promise of it) for a form, and call `done` with the result. Errors appear in the form. */
-export async function submitForm(form, path, body, done) {
+export const submitForm = (form, path, body, done) => runForm(form, async () => done(await submitStep(path, await body)));
+
+/** Run `action` with the buttons of a form disabled. Errors appear in the form. */
+export async function runForm(form, action) {
   const status = form.querySelector("[data-status]");
   const buttons = [...form.querySelectorAll("button:enabled")];
   for (const button of buttons) button.disabled = true;
   setContent(status, h("p", { class: "soft" }, "Submitting… This takes a few seconds."));
   try {
-    await done(await submitStep(path, await body));
+    await action();
     setContent(status);
   } catch (error) {
     showProblem(form, errorText(error));

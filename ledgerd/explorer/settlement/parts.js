@@ -33,6 +33,12 @@ export const paymentsText = (payments, own) => payments.map((payment) => payment
 
 export const statementPath = (partner, period) => `settlement/statement/${partner}/${period}`;
 
+export const offerPath = ({ partner, id }) => `settlement/offer/${partner}/${id}`;
+
+const OFFER_STATES = { agreed: ["accepted", "good"], declined: ["declined", "bad"], expired: ["expired", ""], void: ["superseded", ""], earlier: ["superseded", ""] };
+
+export const offerTag = ({ state, sender, partner }) => tag(...OFFER_STATES[state] ?? (sender === partner ? ["to review", "warn-tag"] : ["awaiting answer", ""]));
+
 const PERIOD_STATES = {
   running: ["running", ""], due: ["ready to send", "warn-tag"], draft: ["draft", ""], sent: ["awaiting approval", ""], received: ["to review", "warn-tag"],
   agreed: ["agreed", "good"], superseded: ["superseded", ""],

@@ -1,7 +1,7 @@
 // The page on which a statement is reviewed and signed: its lines beside ours, disputes, gaps, and the amount to pay.
 
 import { queryString, readStored, store, viewUrl } from "../lib/api.js";
-import { downloadButton, emptyCell, field, fullId, muted, pageHeading } from "../lib/components.js";
+import { downloadButton, emptyCell, field, fullId, pageHeading } from "../lib/components.js";
 import { h, link, setContent, table } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { isZero, money, periodName, refreshRegularly, requestFile, requestSettlement, signedMoney, sumAmounts } from "./settlement_api.js";

@@ -11,7 +11,7 @@ export async function searchSettlement(text, signal) {
   const request = (path) => requestSettlement(path, { signal }).catch(() => ({}));
   const start = text.replace(/^0x/, "");
   const isDigest = start.length >= DIGITS_MIN && /^[0-9a-f]+$/.test(start);
-  const [{ accounts = [] }, { disputes = [] }, { statements = [] }] = await Promise.all([request("/accounts"), request("/disputes"), isDigest ? request(`/statements?digest=${start}`) : {}]);
+  const [{ accounts = [] }, { disputes = [] }, { statements = [] }] = await Promise.all([request("/accounts"), request("/disputes"), isDigest ? request(`/statements?digest=${start}`) : { statements: [] }]);
   const partners = accounts.map((account) => account.partner).filter((name) => name.startsWith(text));
   const hasId = (item) => isDigest && item.id.startsWith(start);
   const inAccounts = (list, kind) => accounts.flatMap((account) => account[list]).filter(hasId).map(({ id, partner }) => ({ kind, id, path: `settlement/${kind}/${id}`, about: `with ${partner}` }));

@@ -1,13 +1,13 @@
 // Requests settlement data from the node, and formats periods and amounts.
 
-import { fetchFile, fetchJson, savedToken } from "../lib/api.js";
+import { fetchFile, fetchJson } from "../lib/api.js";
 import * as f from "../lib/format.js";
 
 /** Return the JSON at `path` below v1/settlement; `options` as for fetchJson. */
-export const requestSettlement = (path, options = {}) => fetchJson(`v1/settlement${path}`, { token: savedToken(), ...options });
+export const requestSettlement = (path, options = {}) => fetchJson(`v1/settlement${path}`, options);
 
 /** Return the file at `path` below v1/settlement as a blob. */
-export const requestFile = (path) => fetchFile(`v1/settlement${path}`, { token: savedToken() });
+export const requestFile = (path) => fetchFile(`v1/settlement${path}`);
 
 /** Return whether a day or month is over, in UTC. */
 export const isOver = (period) => period < f.utcDay(Date.now()).slice(0, period.length);

@@ -27,6 +27,7 @@ function trend({ name, days }) {
   const points = days.map((day) => day.mos_milli / 1000);
   return days.length < 2 ? f.dayName(days[0].day) : lineChart({
     points, least: 1, most: 5, height: 30, label: `Mean MOS of ${name}, ${days[0].day} to ${days.at(-1).day}`,
+    ticks: [days[0], days.at(-1)].map((day) => f.dayName(day.day)),
     titles: days.map((day) => `${f.dayName(day.day)}: mean ${f.milli(day.mos_milli)} of ${f.count(day.calls)}`),
   });
 }

@@ -7,7 +7,7 @@ import * as f from "../lib/format.js";
 import { errorText, money, periodName, refreshRegularly, requestSettlement } from "./settlement_api.js";
 import { isRefused, mustAnswer, rejectionText } from "./disputes.js";
 import { settlementPage } from "./frame.js";
-import { asSentence, capitalised, listing, minutes, paymentsText, paymentText, problemBanners, section, statementPath, tag, utcMinute } from "./parts.js";
+import { asSentence, capitalised, listing, minutes, offerPath, paymentsText, paymentText, problemBanners, section, statementPath, tag, utcMinute } from "./parts.js";
 
 const DAY_MS = 86_400_000;
 /** A deadline is highlighted this long before it ends. */
@@ -18,8 +18,7 @@ const RECENT_MS = 7 * DAY_MS;
 export const showToDo = settlementPage("To do", async (page, { session }, signal) => {
   const [content, trouble] = [h("div"), h("div", { role: "status" })];
   const load = async () => {
-    const answers = await Promise.all(["/accounts", "/disputes", "/rates"].map((path) => requestSettlement(path, { signal })));
-    update(content, overview(Object.assign({}, ...answers), session.member_id));
+    update(content, overview(await loadAccounts((path) => requestSettlement(path, { signal })), session.member_id));
   };
   setContent(page, pageHeading("Settlement"), trouble, content);
   await load();
@@ -28,10 +27,21 @@ export const showToDo = settlementPage("To do", async (page, { session }, signal
   return "Settlement";
 });
 
-function overview({ accounts, problems, disputes, notices }, own) {
+/** Return all that this page shows of one chain. `request` returns the JSON at a path below v1/settlement. */
+export const loadAccounts = async (request) => Object.assign({}, ...await Promise.all(["/accounts", "/disputes", "/rates", "/agreements"].map(request)));
+
+/** Return what needs action, from the result of `loadAccounts`. */
+export function findTasks({ accounts, disputes, partners }, own) {
   const each = (items) => accounts.flatMap((account) => items(account, own));
-  const tasks = [...disputeItems(disputes), ...each(receivedItems), ...each(noteItems), ...each(dueItems), ...each(unpricedItems), ...each(lateItems)];
-  const news = [...noticeItems(notices, own), ...each(correctionItems), ...gapItems(accounts)];
+  return [...disputeItems(disputes), ...partners.flatMap((partner) => agreementItems(partner, partners.length === 1)),
+    ...each(receivedItems), ...each(noteItems), ...each(dueItems), ...each(unpricedItems), ...each(lateItems)];
+}
+
+function overview(data, own) {
+  const { accounts, problems, notices } = data;
+  const each = (items) => accounts.flatMap((account) => items(account, own));
+  const tasks = findTasks(data, own);
+  const news = [...data.partners.flatMap(sentOfferItems), ...noticeItems(notices, own), ...each(correctionItems), ...gapItems(accounts)];
   return [
     problemBanners(problems),
     section("Needs action", tasks.length ? muted(f.plural(tasks.length, "item")) : null, tasks.length ? itemList(tasks) : h("p", { class: "empty-note" }, "Nothing needs action.")),
@@ -40,9 +50,30 @@ function overview({ accounts, problems, disputes, notices }, own) {
   ];
 }
 
-const itemList = (items) => h("ul", { class: "tasks" }, items.map(({ kind, title, detail, href, action, isUrgent }) => h("li", null,
+export const itemList = (items) => h("ul", { class: "tasks" }, items.map(({ kind, title, detail, href, action, isUrgent }) => h("li", null,
   h("span", null, tag(kind, isUrgent ? "bad" : "")), h("div", null, h("p", null, title), h("p", { class: "note" }, detail)),
   href ? h("a", { class: "button", href }, action) : null)));
+
+/** On a shared chain, most members are not partners: a missing agreement needs action only on a chain of two. */
+function agreementItems({ partner, agreement, offers }, isOnlyPartner) {
+  const open = offers.filter((offer) => offer.state === "open");
+  const items = open.filter((offer) => offer.sender === partner).map((offer) => ({
+    kind: "Agreement", title: `${partner} proposes an agreement from ${f.dayName(offer.first_day)}`, detail: `Answer by ${utcMinute(offer.expires_ms)} (${timeLeft(offer.expires_ms)}).`,
+    isUrgent: offer.expires_ms - Date.now() < URGENT_MS, href: `#/${offerPath(offer)}`, action: "Review",
+  }));
+  return agreement || open.length || !isOnlyPartner ? items : [{
+    kind: "Agreement", title: `You have no agreement with ${partner}`, detail: "Calls are compared and billed once you have agreed on rates.",
+    href: "#/settlement/agreements", action: "Propose",
+  }];
+}
+
+function sentOfferItems({ partner, offers: [latest] }) {
+  if (!latest || latest.sender === partner || !["open", "declined"].includes(latest.state) || latest.expires_ms < Date.now()) return [];
+  return [{
+    kind: "Agreement", title: latest.state === "open" ? `${partner} has not answered your offer yet` : `${partner} declined your offer`,
+    detail: latest.steps.find((step) => step.step === "decline")?.words ?? "", href: `#/${offerPath(latest)}`, action: "Show",
+  }];
+}
 
 function disputeItems(disputes) {
   const open = disputes.filter((dispute) => mustAnswer(dispute) || isRefused(dispute));

@@ -141,7 +141,18 @@ class SignedStep(Wire, frozen=True, tag=6):
     """What the actor accepted in order to sign, such as a difference of 0.10 EUR."""
 
 
-AccountMessage = StatementDetails | BillingTerms | Correction | Note | NoteAnswer | SignedStep
+class OfferStep(Wire, frozen=True, tag=7):
+    """Declines the offer of an agreement, or records who proposed or accepted it."""
+
+    terms: Bytes32
+    """The digest of the offer's terms."""
+    step: Literal["propose", "accept", "decline"]
+    words: Comment
+    actor: Actor
+    time_ms: TimeMs
+
+
+AccountMessage = StatementDetails | BillingTerms | Correction | Note | NoteAnswer | SignedStep | OfferStep
 
 
 def statement_salt(secret: bytes, details: StatementDetails | None) -> bytes:

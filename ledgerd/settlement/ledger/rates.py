@@ -219,14 +219,15 @@ def _change_view(change: RateChange, seconds: int, units: int) -> ChangeView:
         condition=describe_condition(change.condition) if change.condition else "",
         kind=change.kind,
         from_ms=change.from_ms,
-        old=_rate_view(change.old),
-        new=_rate_view(change.new),
+        old=rate_view(change.old),
+        new=rate_view(change.new),
         seconds=seconds,
         effect=format_total(units),
     )
 
 
-def _rate_view(row: PriceRow | None) -> RateView | None:
+def rate_view(row: PriceRow | None) -> RateView | None:
+    """Return a rate as pages show it."""
     if row is None:
         return None
     terms = [f"{row.minimum_s}/{row.increment_s}", f"fee {_format_rate(row.fee)}" if row.fee else ""]

@@ -5,6 +5,7 @@ Source: docs/settle/partners.md, "Agree with a partner".
 
 from __future__ import annotations
 
+import copy
 import secrets
 import time
 from bisect import bisect_right
@@ -17,8 +18,7 @@ from ledger.codec import decode, encode
 from ledger.errors import ConfigError, LedgerError
 from ledger.partner_references import ORIGIN_SINCE
 from ledger.readable_json import from_readable
-from ledger.state.agreements import AcceptedOffer, Agreement, EncryptedMessage, Mailbox, Offer, offer_digest, pair_of
-from ledger.state.decision import KeySignature
+from ledger.state.agreements import AcceptedOffer, Agreement, EncryptedMessage, Mailbox, Offer, pair_of, signed_offer
 from ledger.state.disputes import DisputeStep
 from ledger.state.statements import StatementDigest
 from ledger.state_entries import (
@@ -37,7 +37,13 @@ from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, tx_id_of
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.governance import TransactionSubmitter, not_final_error
-from ledgerd.settlement.documents.account_messages import BillingTerms, StatementDetails, billing_digest, statement_salt
+from ledgerd.settlement.documents.account_messages import (
+    BillingTerms,
+    OfferStep,
+    StatementDetails,
+    billing_digest,
+    statement_salt,
+)
 from ledgerd.settlement.documents.balance import is_consistent
 from ledgerd.settlement.documents.encrypted_messages import (
     ConditionalPrices,
@@ -118,6 +124,15 @@ class Correspondence:
             if isinstance(message.contents.account, kind):
                 yield tx_id, message, message.contents.account
 
+    def steps_on(self, received: ReceivedOffer) -> list[tuple[str, OfferStep]]:
+        """Return the steps on an offer, each with its sender. Only the recipient of an offer can answer it."""
+        return [
+            (message.sender, step)
+            for _, message, step in self.account_messages(OfferStep)
+            if step.terms == received.offered.offer.terms
+            and (message.sender == received.sender) == (step.step == "propose")
+        ]
+
     def billing_of(self, terms: Terms) -> BillingTerms | None:
         """Return the billing terms that terms of version 2 name; None if they name none, or these are missing."""
         sent = (billing for _, _, billing in self.account_messages(BillingTerms))
@@ -156,6 +171,16 @@ class SettlementClient:
     def member_id(self) -> str:
         """Return the name of this member."""
         return self.signer.member_id
+
+    def with_signer(self, signer: TransactionSubmitter) -> SettlementClient:
+        """Return a client that signs agreements with ``signer``, and shares everything else with this one."""
+        client = copy.copy(self)
+        client.signer = signer
+        return client
+
+    def has_mailbox(self, member_id: str) -> bool:
+        """Return whether a member has published a key for encrypted messages."""
+        return self._state_entry(f"mailbox/{member_id}", MailboxEntry) is not None
 
     def update_reference_keys_with(self, partner: str) -> AgreementEntry | None:
         """Update the partner-reference keys from the last agreement with a member, and return this agreement.
@@ -216,8 +241,8 @@ class SettlementClient:
         offer = Offer(number, first_day, terms_digest(terms), key.public_key, expires_ms, disputes)
         member: MemberEntry | None = self._state_entry(f"member/{partner}", MemberEntry)
         cleared_height = member.cleared_height if member is not None else 0
-        digest = offer_digest(self.signer.chain_id, self.member_id, partner, offer, cleared_height=cleared_height)
-        consent = KeySignature(self.signer.key.key_id, self.signer.key.sign(digest))
+        signed = signed_offer(self.signer.chain_id, self.member_id, partner, offer, cleared_height=cleared_height)
+        consent = self.signer.sign_value("agreement", signed)
         parts = [
             part
             for rows, conditions in price_lists
@@ -240,35 +265,35 @@ class SettlementClient:
                 hint="The members decide on it: ledgerctl upgrade",
             )
 
-    def accept_offer(self, partner: str, terms: str) -> AgreementEntry:
-        """Accept a member's offer. terms: the first digits of the digest of its terms. Raises ConfigError."""
-        entry = self.update_reference_keys_with(partner)
+    def find_open_offer(self, partner: str, terms: str, mail: Correspondence) -> OfferWithTerms:
+        """Return a member's offer that can still be answered. Raises ConfigError.
+
+        terms: the first digits of the digest of its terms.
+        """
+        entry, now_ms = self.update_reference_keys_with(partner), time.time_ns() // 1_000_000
         number = entry.number + 1 if entry is not None else 1
-        mail, now_ms = self.correspondence(partner), time.time_ns() // 1_000_000
         standing = [
-            found.offered
-            for found in mail.offers
-            if found.sender == partner
-            and found.offered.offer.number == number
-            and found.offered.offer.expires_ms > now_ms
+            received.offered
+            for received in mail.offers
+            if received.sender == partner
+            and received.offered.offer.number == number
+            and received.offered.offer.expires_ms > now_ms
+            and not any(step.step == "decline" for _, step in mail.steps_on(received))
         ]
         chosen = [one for one in standing if one.offer.terms.hex().startswith(terms.lower())]
         if not chosen or len(terms) < 8:
             names = ", ".join(one.offer.terms.hex()[:16] for one in standing)
-            hint = "ledger-settle agreement show has the terms" if standing else f"Ask {partner} for a new one"
+            hint = "ledger-settle agreement show lists the offers" if standing else f"Ask {partner} for a new one"
             raise ConfigError("there is no such offer", where="TERMS", expected=names, actual=terms, hint=hint)
-        offered = chosen[-1]
-        if terms_digest(offered.terms) != offered.offer.terms:
-            raise ConfigError(
-                "the terms in the message are not those of the offer", where=partner, hint="Ask for another offer"
-            )
-        if offered.terms.version > 1 and mail.billing_of(offered.terms) is None:
-            raise ConfigError("the billing terms of the offer are missing", where=partner, hint="Ask for another offer")
-        if missing := missing_price_lists(offered.terms, mail):
-            expected = f"{missing[0].rows} rows"
-            raise ConfigError(
-                "not all prices have been received", where=partner, expected=expected, hint="Try again in a minute"
-            )
+        return chosen[-1]
+
+    def accept_offer(self, partner: str, terms: str) -> AgreementEntry:
+        """Accept a member's offer. terms: the first digits of the digest of its terms. Raises ConfigError."""
+        mail = self.correspondence(partner)
+        offered = self.find_open_offer(partner, terms, mail)
+        if problem := offer_problem(offered, mail):
+            hint = "Retry in a minute" if missing_price_lists(offered.terms, mail) else "Ask for another offer"
+            raise ConfigError(problem, where=partner, hint=hint)
         key = self.key_store.create_agreement_key(partner)
         self._submit_transaction(
             self.signer,
@@ -408,7 +433,7 @@ class SettlementClient:
         """Return the public key for encrypting messages to a member. Raises ConfigError if it has none."""
         found: MailboxEntry | None = self._state_entry(f"mailbox/{partner}", MailboxEntry)
         if found is None:
-            hint = "Ask it to run: ledger-settle agreement mailbox"
+            hint = "Ask it to enable offers on its Agreements page. It can also run ledger-settle agreement mailbox"
             raise ConfigError("this member has no mailbox yet", where=partner, hint=hint)
         return found.public_key
 
@@ -471,6 +496,20 @@ def _add_statement(
     mail.statements[digest] = sent
     mail.statement_messages.setdefault(digest, message)
     return True
+
+
+def offer_problem(offered: OfferWithTerms, mail: Correspondence) -> str:
+    """Return why an offer cannot be accepted as it was received; empty if it can."""
+    offer, terms = offered.offer, offered.terms
+    if terms_digest(terms) != offer.terms:
+        return "the terms in the message are not those of the offer"
+    # Users name an offer by its terms, which do not cover its first day and its rules for disputes.
+    others = (received.offered.offer for received in mail.offers)
+    if any((other.terms, other.number) == (offer.terms, offer.number) and other != offer for other in others):
+        return "two different offers have the same id"
+    if terms.version > 1 and mail.billing_of(terms) is None:
+        return "the billing terms of the offer are missing"
+    return "not all prices have been received" if missing_price_lists(terms, mail) else ""
 
 
 def missing_price_lists(terms: Terms, mail: Correspondence) -> list[PriceListDigest]:

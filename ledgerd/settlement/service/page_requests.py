@@ -17,6 +17,7 @@ import msgspec
 from ledgerd.http.errors import ServiceDown
 from ledgerd.runtime.control_socket import socket_address
 from ledgerd.runtime.logs import get_log
+from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.live.overview import CallQuery
 from ledgerd.settlement.periods import Days
 
@@ -124,6 +125,49 @@ class DisputeStepRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True
     words: str = ""
 
 
+SessionId = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{32}$")]
+"""A random id by which a browser finds the messages that it has to sign."""
+
+
+class BrowserKey(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Says that the client holds the governance key, and will sign through `/v1/settlement/signatures`."""
+
+    session: SessionId
+    public_key: Annotated[bytes, msgspec.Meta(min_length=33, max_length=33)]
+
+
+class SignatureRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Asks for the next message to sign, and returns the signature of the previous one."""
+
+    session: SessionId
+    signature: Annotated[bytes, msgspec.Meta(max_length=64)] = b""
+
+
+class OfferRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Asks to propose an agreement, or to preview the offer."""
+
+    partner: str
+    prices: Upload | None = None
+    their_prices: Upload | None = None
+    terms: ProposedTerms = ProposedTerms()
+    is_preview: bool = False
+    browser_key: BrowserKey | None = None
+
+
+class OfferStepRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Asks to accept or decline an offer, or to end the agreement that it became."""
+
+    step: Literal["accept", "decline", "end"]
+    words: str = ""
+    browser_key: BrowserKey | None = None
+
+
+class MailboxRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Asks to publish the key with which partners encrypt their offers."""
+
+    browser_key: BrowserKey | None = None
+
+
 class WebPageRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """Asks for the data of a page or for a file, or to sign something. ``view`` decides which other fields are used."""
 
@@ -131,6 +175,7 @@ class WebPageRequest(msgspec.Struct, frozen=True, omit_defaults=True):
         "overview", "differences", "call", "disputes", "balances", "claim", "open", "answer", "state", "task", "file",
         "session", "accounts", "review", "statements", "unpriced", "parties", "dispute-calls", "correction-calls",
         "rates", "rate-notice", "transit", "correct", "note", "note-step", "send-rates",
+        "agreements", "offer", "propose", "offer-step", "mailbox", "signature",
     ]  # fmt: skip
     partner: str = ""
     """Empty: all partners."""
@@ -148,15 +193,19 @@ class WebPageRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     note: NoteRequest | None = None
     note_step: NoteStepRequest | None = None
     rates: RateNoticeRequest | None = None
+    offer: OfferRequest | None = None
+    offer_step: OfferStepRequest | None = None
+    mailbox: MailboxRequest | None = None
+    signature: SignatureRequest | None = None
     subject: str = ""
-    """Id of a note, correction or rate notice, or the first digits of a statement's digest."""
+    """Id of a note, correction, offer or rate notice, or the first digits of a statement's digest."""
     actor: str = ""
     """Name of the token with which something is signed."""
     is_draft: bool = False
     """The statement that we would send, even if the period has one."""
-    file: Literal["", "balance", "statement", "calls", "workbook", "evidence"] = ""
+    file: Literal["", "balance", "statement", "calls", "workbook", "evidence", "deck"] = ""
     names: tuple[str, str] = ("", "")
-    """Name, address and account of both carriers, for the PDF page of a balance."""
+    """Name, address and account of both carriers, for the PDF page of a balance. For a deck: who charges it."""
     task_id: str = ""
     wait_s: float = SIGNING_WAIT_S
     """Time to wait until a signed transaction is final."""

@@ -56,6 +56,7 @@ from ledgerd.settlement.live.overview import (
 from ledgerd.settlement.live.transit_margin import read_recent_months, read_transit_routes
 from ledgerd.settlement.periods import Days, format_period, parse_period_days
 from ledgerd.settlement.service.agent_queries import AgentQueries
+from ledgerd.settlement.service.page_agreements import AgreementPages
 from ledgerd.settlement.service.page_errors import NoSuchObject, hint_for_page, make_error_details
 from ledgerd.settlement.service.page_requests import NO_DAYS, RequestErrorDetails, WebPageRequest, WebPageResponse
 from ledgerd.settlement.service.page_signing import RATE_CHANGES_MAX, SIGNERS, SigningQueue
@@ -73,7 +74,7 @@ KEEP_FACTOR: Final = 10
 READ_AGAIN_S: Final = 60.0
 """Time after which disputes are read again, because some end by a deadline."""
 _REASONS: Final = {reason_name(reason): text for reason, text in REASONS.items()}
-CACHED_VIEWS: Final = ("overview", "accounts", "review", "balances", "disputes", "rates")
+CACHED_VIEWS: Final = ("overview", "accounts", "review", "balances", "disputes", "rates", "agreements")
 """The views that open pages request again every few seconds."""
 EXPORT_KEEP_S: Final = 3_600
 
@@ -138,13 +139,26 @@ class PageService:
     """Answers requests of a node's web pages about settlement. Its methods can be called from any thread."""
 
     def __init__(
-        self, tables: DatabaseReader, settlement: SettlementClient, folder: Path, agents: AgentQueries | None = None
+        self,
+        tables: DatabaseReader,
+        settlement: SettlementClient,
+        folder: Path,
+        agents: AgentQueries | None = None,
+        govern_key: Path | None = None,
     ) -> None:
-        """settlement: reads and signs messages. folder: for exports. agents: have the numbers of calls."""
+        """settlement: reads and signs messages. folder: for exports. agents: have the numbers of calls.
+
+        govern_key: the file of the key that signs agreements; it may be offline.
+        """
         self._tables, self._settlement, self._folder = tables, settlement, folder
         self._agents = agents or AgentQueries(())
         self._signing = SigningQueue()
         self._dispute_cache = DisputeCache(settlement)
+        self._agreements = AgreementPages(settlement, govern_key)
+        self._signers: dict[str, Callable[[WebPageRequest], object]] = {
+            **{view: partial(sign, settlement, tables) for view, sign in SIGNERS.items()},
+            **self._agreements.signers,
+        }
         self._readers: dict[str, Callable[[WebPageRequest], object]] = {
             "session": lambda _: {"member_id": settlement.member_id},
             "accounts": lambda request: self._read_accounts(request.partner),
@@ -163,13 +177,14 @@ class PageService:
             "rates": lambda _: self._list_rate_notices(),
             "rate-notice": self._read_rate_notice,
             "transit": self._read_transit,
+            **self._agreements.readers,
         }
         self._caches = {view: ResponseCache() for view in CACHED_VIEWS}
 
     def answer(self, request: WebPageRequest) -> WebPageResponse:
         """Return the response to a request."""
         try:
-            if request.view == "task" or request.view in SIGNERS:
+            if request.view == "task" or request.view in self._signers:
                 return self._sign_change(request)
             if request.partner:
                 self._settlement.check_member(request.partner)
@@ -189,7 +204,7 @@ class PageService:
 
         def sign() -> msgspec.Raw:
             try:
-                return msgspec.Raw(msgspec.json.encode(SIGNERS[request.view](self._settlement, self._tables, request)))
+                return msgspec.Raw(msgspec.json.encode(self._signers[request.view](request)))
             finally:
                 # Also after a refusal, whose reason may be that a cached page was out of date.
                 for cache in self._caches.values():
@@ -292,7 +307,9 @@ class PageService:
         return preview_claim(self._settlement, self._tables, claim.partner, days, claim.reason, choice)
 
     def _make_file(self, request: WebPageRequest) -> WebPageResponse:
-        """Return the evidence of a dispute, a workbook, or a statement as PDF or CSV."""
+        """Return the evidence of a dispute, a workbook, a rate deck, or a statement as PDF or CSV."""
+        if request.file == "deck":
+            return WebPageResponse(file=self._agreements.export_deck(request))
         if request.file == "evidence":
             case = find_dispute(self._settlement, request.dispute_id)
             return WebPageResponse(file=encode_evidence(make_evidence(self._settlement, self._tables, case)))

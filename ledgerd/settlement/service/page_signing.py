@@ -79,7 +79,7 @@ def _correct(settlement: SettlementClient, tables: DatabaseReader, request: WebP
     assert correction is not None
     changes = [RecordChange(change.record, "", change.seconds) for change in correction.changes]
     if correction.file is not None:
-        with _uploaded_file(correction.file) as path:
+        with uploaded_file(correction.file) as path:
             changes = read_changes(path, correction.kind)
     return send_corrections(
         settlement,
@@ -113,7 +113,7 @@ def _change_note(settlement: SettlementClient, _tables: DatabaseReader, request:
 def _send_rates(settlement: SettlementClient, tables: DatabaseReader, request: WebPageRequest) -> NoticeDetails:
     rates = request.rates
     assert rates is not None
-    with _uploaded_file(rates.file) as path:
+    with uploaded_file(rates.file) as path:
         draft = draft_notice(
             settlement, rates.partner, path, rates.effective, is_complete=rates.is_complete, actor=request.actor
         )
@@ -122,7 +122,7 @@ def _send_rates(settlement: SettlementClient, tables: DatabaseReader, request: W
 
 
 @contextmanager
-def _uploaded_file(upload: Upload) -> Iterator[Path]:
+def uploaded_file(upload: Upload) -> Iterator[Path]:
     """Write an upload to a temporary file. Errors name the user's file, not the temporary one."""
     name = re.sub(r"[^A-Za-z0-9._-]", "_", upload.name)[-100:].lstrip(".") or "upload"
     with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder:

@@ -163,7 +163,7 @@ export class Check {
     try {
       if (this.#path) return await request();
     } catch (error) {
-      if (error.status !== 404) throw error;
+      if (!(error instanceof RequestError) || error.status !== 404) throw error;
     }
     await restore();
     return request();

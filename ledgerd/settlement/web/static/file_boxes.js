@@ -11,7 +11,7 @@ const HINTS = {
 
 /** @param {number} bytes @returns {string} */
 export function formatSize(bytes) {
-  const [unit, size] = [["GB", 2 ** 30], ["MB", 2 ** 20]].find(([, least]) => bytes >= least) ?? ["kB", 2 ** 10];
+  const [unit, size] = bytes >= 2 ** 30 ? ["GB", 2 ** 30] : bytes >= 2 ** 20 ? ["MB", 2 ** 20] : ["kB", 2 ** 10];
   return `${Math.ceil((bytes / size) * 10) / 10} ${unit}`;
 }
 

@@ -1,6 +1,6 @@
 // Connects the parts of the page: files, choices, the running check and its outcome.
 
-import { Check, UNUSED_MINUTES, hasToken, send, sendForJson, setToken } from "./api.js";
+import { Check, RequestError, UNUSED_MINUTES, hasToken, send, sendForJson, setToken } from "./api.js";
 import { h, setContent } from "./explorer/lib/dom.js";
 import { fileBox, formatSize } from "./file_boxes.js";
 import { findingPanels, sentenceList } from "./findings.js";
@@ -31,7 +31,7 @@ function showProblem(message, heading) {
 
 /** @type {import("./api.js").Progress} */
 function showProgress(step, share) {
-  const [panel, bar] = [element("progress"), document.querySelector("progress")];
+  const [panel, bar] = [element("progress"), element("progress").querySelector("progress")];
   if (panel.hidden) {
     panel.hidden = false;
     element("inputs").disabled = element("outcome").disabled = true;
@@ -52,8 +52,8 @@ async function attempt(action) {
   try {
     return await action();
   } catch (error) {
-    if (error.status === 401) showSignIn("The access token is not valid.");
-    else if (!current?.isClosed) showProblem(error.message);
+    if (error instanceof RequestError && error.status === 401) showSignIn("The access token is not valid.");
+    else if (!current?.isClosed) showProblem(error instanceof Error ? error.message : String(error));
     return undefined;
   } finally {
     clearInterval(timer);
@@ -88,11 +88,12 @@ function markStale(isStale) {
 
 function showReading() {
   element("reading").hidden = !outcome;
-  if (!outcome) return;
-  const settled = outcome.findings?.settled ?? [];
+  const shown = outcome;
+  if (!shown) return;
+  const settled = shown.findings?.settled ?? [];
   const sections = Object.entries(form.roles).filter(([role]) => files[role]?.length).map(([role, title]) => (
     { role, title, files: files[role], settings: form.settings.filter((setting) => setting.role === role) }));
-  setContent(element("files"), sections.map((section) => fileSection(section, outcome, choices, () => markStale(true))),
+  setContent(element("files"), sections.map((section) => fileSection(section, shown, choices, () => markStale(true))),
     settled.length > 0 && h("section", { class: "file" }, h("h3", null, "Assumptions"), sentenceList(settled)));
 }
 
@@ -100,7 +101,7 @@ function showReading() {
 function showOutcome(next) {
   outcome = next;
   const findings = outcome?.findings;
-  const loadCalls = (line, offset) => attempt(async () => (await check.ask("calls", { line, offset })).json());
+  const loadCalls = (line, offset) => attempt(async () => (await currentCheck().ask("calls", { line, offset })).json());
   setContent(element("findings"), findings && findingPanels(findings, runCheck, loadCalls));
   element("package").hidden = !findings;
   setContent(element("package-note"), findings?.package_note);
@@ -114,12 +115,14 @@ function showOutcome(next) {
 /** @param {import("./api.js").Choices} next */
 async function runCheck(next) {
   choices = next;
-  check ??= new Check(files, showProgress);
+  const running = currentCheck();
   showProblem("");
   if (outcome) markStale(true);
-  const result = await attempt(() => check.run(choices));
+  const result = await attempt(() => running.run(choices));
   if (result) showOutcome(result);
 }
+
+const currentCheck = () => (check ??= new Check(files, showProgress));
 
 function closeCheck() {
   check?.close();
@@ -195,8 +198,8 @@ async function downloadPackage() {
   const details = Object.fromEntries(new FormData(element("package")));
   showProblem("");
   showProgress("Preparing the dispute package");
-  const response = await check.ask("package", details);
-  download(await response.blob(), `${["dispute", slug(details.reference)].filter(Boolean).join("-")}.zip`);
+  const response = await currentCheck().ask("package", details);
+  download(await response.blob(), `${["dispute", slug(String(details.reference))].filter(Boolean).join("-")}.zip`);
 }
 
 /** @param {string} [problem] */

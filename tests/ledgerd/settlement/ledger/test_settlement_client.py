@@ -29,6 +29,7 @@ class ToldDesk:
     """Signs for ``alba``, and has a node with a state for whoever asks."""
 
     member_id, chain_id = "alba", CHAIN_ID
+    sign_value = TransactionSubmitter.sign_value
 
     def __init__(self, state: dict[str, Wire]) -> None:
         self.key = PrivateKey.from_seed(b"govern alba")

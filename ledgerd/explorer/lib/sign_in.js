@@ -1,0 +1,59 @@
+// The sign-in form, and downloads from a node that requires a token.
+
+import { ApiError, fetchAnswer, savedToken, saveToken } from "./api.js";
+import { pageHeading, save } from "./components.js";
+import { h, notify, setContent } from "./dom.js";
+
+/** Show the current view again. The router handles its errors and its title. */
+export const reloadPage = () => dispatchEvent(new HashChangeEvent("hashchange"));
+
+/** @param {unknown} error */
+export const isAboutToken = (error) => error instanceof ApiError && [401, 403].includes(error.status);
+
+/**
+ * Replace the contents of `main` with the sign-in form.
+ * @param {HTMLElement} main
+ * @param {string} title
+ * @param {any} error why the node refused the request
+ */
+export function showSignIn(main, title, error) {
+  const problem = savedToken() && error.message.replace(/^Authorization: /, "").replace(/^./, (first) => first.toUpperCase());
+  const input = h("input", {
+    name: "token", type: "password", placeholder: "lt_…", autocomplete: "off", required: true, "aria-invalid": problem ? "true" : null, "aria-describedby": "token-note",
+  });
+  const onsubmit = (event) => {
+    event.preventDefault();
+    saveToken(input.value.trim());
+    reloadPage();
+  };
+  setContent(main, pageHeading(title), h("form", { class: "panel own token", "aria-label": "Sign in", onsubmit },
+    problem ? h("p", { class: "warn", role: "alert" }, problem) : h("p", null, "This data is confidential. Sign in with your access token."),
+    h("div", { class: "other" }, h("label", null, h("span", null, "Token"), input), h("button", { class: "primary" }, "Sign in")),
+    h("p", { class: "note", id: "token-note" }, "Your operator issues tokens. Settlement needs the settle-read or settle role. You stay signed in until you sign out or close this tab.")));
+}
+
+export function signOut() {
+  saveToken("");
+  // Loading the page again also discards the figures in its memory.
+  location.reload();
+}
+
+/** Make links to the node's API download with the token, because a plain link cannot send one. */
+export function authoriseApiLinks() {
+  document.addEventListener("click", async (event) => {
+    const anchor = event.target instanceof Element ? event.target.closest("a") : null;
+    const path = anchor?.getAttribute("href") ?? "";
+    if (!anchor || !savedToken() || !/^(v1\/|metrics|openapi\.json)/.test(path)) return;
+    event.preventDefault();
+    anchor.setAttribute("aria-busy", "true");
+    try {
+      const response = await fetchAnswer(path);
+      const [, named] = response.headers.get("Content-Disposition")?.match(/filename="([^"]+)"/) ?? [];
+      save(anchor.download || named || path.replace(/\?.*/, "").replace(/.*\//, ""), await response.blob());
+    } catch (error) {
+      await notify(`The download failed. ${error instanceof Error ? error.message : error}`);
+    } finally {
+      anchor.removeAttribute("aria-busy");
+    }
+  });
+}

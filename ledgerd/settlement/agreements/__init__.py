@@ -1,0 +1,1 @@
+"""Proposes, describes and answers offers of agreements, for commands and web pages."""

@@ -1,0 +1,200 @@
+"""Turns the terms and rate decks that a user enters into an offer.
+
+Errors name the options of ``ledger-settle agreement propose``; the pages replace them with their labels.
+
+Source: docs/settle/partners.md, "Agree with a partner".
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+import tempfile
+from dataclasses import dataclass
+from datetime import date
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from ledger.crypto import check_public_key
+from ledger.errors import ConfigError, LedgerError
+from ledger.state.agreements import Offer
+from ledger.state_entries import Day, DisputeRules, OverdueOutcome
+from ledger.time_units import DAY_MS
+from ledgerd.cdr.platforms.local_times import parse_zone
+from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
+from ledgerd.settlement.documents.account_messages import BillingTerms, billing_digest
+from ledgerd.settlement.documents.terms import (
+    PriceConditions,
+    PriceRow,
+    Rounding,
+    Terms,
+    conditions_for_terms,
+    price_list_digest,
+    price_rows_for_terms,
+)
+from ledgerd.settlement.ledger.settlement_client import SettlementClient
+from ledgerd.settlement.money import parse_amount
+from ledgerd.settlement.periods import EPOCH, is_known_zone
+from ledgerd.settlement.prices.increments import parse_rounding_option
+from ledgerd.settlement.prices.price_conditions import CURRENCY_TIME_ZONES, PriceListConditions, describe_conditions
+from ledgerd.settlement.prices.price_list import load_price_list
+from ledgerd.settlement.reading.choices import parse_holiday
+
+
+class Deck(NamedTuple):
+    """A rate deck in the form that an agreement contains, and notes on how its file was read."""
+
+    rows: list[PriceRow]
+    conditions: PriceConditions | None
+    currency: str
+    notes: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class DraftOffer:
+    """An offer that has not been signed. ``decks`` has the deck of each carrier, in the order of their names."""
+
+    partner: str
+    first_day: int
+    valid_days: int
+    terms: Terms
+    billing: BillingTerms | None
+    disputes: DisputeRules
+    decks: list[Deck]
+
+    @property
+    def notes(self) -> list[str]:
+        """Return what the user should check about how the files were read."""
+        return list(dict.fromkeys(note for deck in self.decks for note in deck.notes))
+
+
+def draft_offer(
+    own: str, partner: str, proposed: ProposedTerms, *, prices: Path | None, their_prices: Path | None
+) -> DraftOffer:
+    """Read the rate decks and check the terms, without sending anything. Raises ConfigError."""
+    first_day = parse_day(proposed.first_day, "--from") if proposed.first_day else now_ms() // DAY_MS + 1
+    disputes = DisputeRules(proposed.answer_days, OverdueOutcome[proposed.unanswered.upper()], _arbiter(proposed))
+    if prices is None and their_prices is None:
+        raise ConfigError("at least one rate deck is required", where="--prices", expected="yours or the partner's")
+    ours = _read_deck(prices, proposed.currency, proposed)
+    theirs = _read_deck(their_prices, proposed.their_currency or proposed.currency, proposed)
+    order = 1 if own < partner else -1
+    decks, currencies = [ours, theirs][::order], _currencies(ours, theirs, proposed)[::order]
+    billing = _billing_terms(proposed, currencies)
+    terms = Terms(
+        version=1 if billing is None else 2,
+        salt=secrets.token_bytes(32) if billing is None else billing_digest(billing),
+        currency=currencies[0],
+        decks=[price_list_digest(deck.rows, deck.conditions) if deck.rows else None for deck in decks],
+        talk_tolerance_ms=proposed.talk_tolerance * 1000,
+        clock_tolerance_ms=proposed.clock_tolerance * 1000,
+        call_places=parse_rounding_option(proposed.call_rounding or "4").places,
+        total_places=2,
+        rounding=Rounding.HALF_UP,
+        dispute_days=proposed.dispute_days,
+    )
+    return DraftOffer(partner, first_day, proposed.valid_days, terms, billing, disputes, decks)
+
+
+def send_offer(settlement: SettlementClient, draft: DraftOffer) -> Offer:
+    """Sign an offer with the governance key, and return it once it is final. Raises LedgerError."""
+    return settlement.offer_agreement(
+        draft.partner,
+        draft.terms,
+        [(deck.rows, deck.conditions) for deck in draft.decks if deck.rows],
+        first_day=draft.first_day,
+        days=draft.valid_days,
+        disputes=draft.disputes,
+        billing=draft.billing,
+    )
+
+
+def parse_day(text: str, option: str) -> int:
+    """Return a date as days since 1970. Raises ConfigError."""
+    try:
+        return msgspec.convert((date.fromisoformat(text) - EPOCH).days, Day)
+    except (ValueError, msgspec.ValidationError):
+        expected = "e.g. 2026-12-01, between 1970 and 2099"
+        raise ConfigError("invalid date", where=option, expected=expected, actual=text) from None
+
+
+def _arbiter(proposed: ProposedTerms) -> bytes | None:
+    if not proposed.arbiter:
+        return None
+    try:
+        key = bytes.fromhex(proposed.arbiter)
+        check_public_key(key)
+    except (ValueError, LedgerError):
+        raise ConfigError("invalid public key", where="--arbiter", expected="66 hexadecimal digits") from None
+    return key
+
+
+def _read_deck(path: Path | None, currency: str, proposed: ProposedTerms) -> Deck:
+    import duckdb
+
+    holidays = tuple(map(parse_holiday, proposed.holidays))
+    zone = str(parse_zone(proposed.timezone, "--timezone")) if proposed.timezone else ""
+    if path is None:
+        return Deck([], None, "", [])
+    with tempfile.TemporaryDirectory(prefix="ledger-settle-") as folder, duckdb.connect() as db:
+        deck = load_price_list(db, path, Path(folder), columns={}, currency=currency)
+        has_conditions = bool(deck.conditions or deck.has_more_terms)
+        rows = price_rows_for_terms(db, str(path), has_conditions=has_conditions)
+    if not rows:
+        raise ConfigError("the file has no rates", where=str(path))
+    conditions = PriceListConditions(
+        deck.conditions, deck.region, zone or CURRENCY_TIME_ZONES.get(deck.currency, "UTC"), holidays
+    )
+    notes = [f"{path.name}: {note}" for note in (*deck.notes, describe_conditions(conditions)) if note]
+    return Deck(rows, conditions_for_terms(conditions) if has_conditions else None, deck.currency, notes)
+
+
+def _currencies(ours: Deck, theirs: Deck, proposed: ProposedTerms) -> list[str]:
+    """Return the currency in which we charge, and the partner's."""
+    names = [
+        ours.currency or (proposed.currency.upper() if proposed.their_currency else "") or theirs.currency,
+        theirs.currency or proposed.their_currency.upper() or ours.currency,
+    ]
+    if not all(re.fullmatch(r"[A-Z]{3}", name) for name in names):
+        actual = " and ".join(sorted(set(names) - {""})) or "none"
+        raise ConfigError("a currency is required", where="--currency", expected="e.g. EUR", actual=actual)
+    if names[0] != names[1] and not proposed.their_currency:
+        hint = f"If each of you charges in its own currency, set --their-currency to {names[1]}"
+        raise ConfigError(
+            "the rate decks have different currencies", "--currency", actual=" and ".join(names), hint=hint
+        )
+    return names
+
+
+def _billing_terms(proposed: ProposedTerms, currencies: list[str]) -> BillingTerms | None:
+    """Return the billing terms; None if the user stated none, so that release 1.0.0 can accept the offer."""
+    stated = (
+        proposed.cycle,
+        proposed.billing_timezone,
+        proposed.call_rounding,
+        proposed.dispute_threshold,
+        proposed.dispute_threshold_percent,
+        proposed.their_currency,
+    )
+    if not any(stated) and proposed.notice_days is None:
+        return None
+    zone = str(parse_zone(proposed.billing_timezone or "UTC", "--billing-timezone"))
+    if not is_known_zone(zone):
+        raise ConfigError("unknown time zone", "--billing-timezone", "e.g. Europe/Vienna", proposed.billing_timezone)
+    # An amount has four decimals, so a percentage parsed like one is in millionths.
+    ppm = parse_amount(proposed.dispute_threshold_percent.removesuffix("%") or "0", "--dispute-threshold-percent")
+    if ppm > 1_000_000:
+        raise ConfigError("must be between 0 and 100", where="--dispute-threshold-percent")
+    return BillingTerms(
+        salt=secrets.token_bytes(32),
+        cycle=proposed.cycle or "month",
+        zone=zone,
+        currencies=currencies,
+        rounding="up" if parse_rounding_option(proposed.call_rounding or "4").is_up else "half-up",
+        threshold_ppm=ppm,
+        threshold=parse_amount(proposed.dispute_threshold or "0", "--dispute-threshold"),
+        notice_days=proposed.notice_days,
+    )

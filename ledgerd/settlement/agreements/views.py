@@ -1,0 +1,292 @@
+"""Describes agreements, offers and their rate decks for pages and files.
+
+Source: docs/settle/partners.md, "Agree with a partner".
+"""
+
+from __future__ import annotations
+
+import csv
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from decimal import Decimal
+from io import StringIO
+from typing import Final, Literal
+
+import msgspec
+
+from ledger.state.agreements import pair_of
+from ledger.state_entries import AgreementEntry, DisputeRules
+from ledger.time_units import DAY_MS
+from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.agreements.offers import OfferState, offer_state
+from ledgerd.settlement.agreements.proposal import DraftOffer
+from ledgerd.settlement.comparison.report import escape_formula
+from ledgerd.settlement.documents.account_messages import BillingTerms, default_billing
+from ledgerd.settlement.documents.comments import comment_text
+from ledgerd.settlement.documents.terms import (
+    ConditionalPriceRow,
+    PriceConditions,
+    PriceRow,
+    Terms,
+    conditions_from_terms,
+)
+from ledgerd.settlement.ledger.rates import RateView, rate_view
+from ledgerd.settlement.ledger.settlement_client import Correspondence, ReceivedOffer, SettlementClient, offer_problem
+from ledgerd.settlement.money import RATE_PLACES, format_amount
+from ledgerd.settlement.periods import Cycle, format_day
+from ledgerd.settlement.prices.price_conditions import describe_condition, describe_conditions
+
+LISTED_RATES: Final = 50
+"""Number of rates of a deck that a page lists. The CSV file has all of them."""
+_COLUMNS: Final = (
+    "prefix", "destination", "rate", "fee", "minimum", "increment", "valid from", "valid to", "currency",
+)  # fmt: skip
+_CONDITION_COLUMNS: Final = ("price a minute in the minimum", "minimum charge", "calls")
+
+
+class OfferStepView(msgspec.Struct, frozen=True):
+    """Who proposed, accepted or declined an offer."""
+
+    step: Literal["propose", "accept", "decline"]
+    member: str
+    actor: str
+    time_ms: int
+    words: str
+
+
+class OfferSummary(msgspec.Struct, frozen=True):
+    """An offer of an agreement. Its id is the digest of its terms, and empty in a preview."""
+
+    id: str
+    partner: str
+    sender: str
+    number: int
+    state: OfferState
+    first_day: str
+    expires_ms: int
+    steps: list[OfferStepView]
+
+
+class AgreementSummary(msgspec.Struct, frozen=True):
+    """The latest agreement with a partner. Its id is that of the accepted offer."""
+
+    id: str
+    number: int
+    first_day: str
+    last_day: str | None
+
+
+class PartnerAgreements(msgspec.Struct, frozen=True):
+    """The latest agreement with another member of the chain, and all offers, the latest first."""
+
+    partner: str
+    has_mailbox: bool
+    agreement: AgreementSummary | None
+    offers: list[OfferSummary]
+
+
+class TermsView(msgspec.Struct, frozen=True):
+    """The terms of an offer, with defaults filled in."""
+
+    cycle: Cycle
+    billing_timezone: str
+    call_decimals: int
+    call_rounding: Literal["half-up", "up"]
+    talk_tolerance_ms: int
+    clock_tolerance_ms: int
+    dispute_days: int
+    answer_days: int
+    unanswered: str
+    dispute_threshold: str
+    dispute_threshold_percent: str
+    notice_days: int | None
+    arbiter: str | None
+
+
+class DeckRate(msgspec.Struct, frozen=True):
+    """One row of a rate deck."""
+
+    prefix: str
+    destination: str
+    condition: str
+    price: RateView
+    from_ms: int
+    until_ms: int | None
+
+
+class DeckView(msgspec.Struct, frozen=True):
+    """What one carrier charges: the number of rates, and the highest ones."""
+
+    charged_by: str
+    currency: str
+    count: int
+    conditions: str
+    rates: list[DeckRate]
+
+
+class OfferDetails(msgspec.Struct, frozen=True):
+    """An offer with its terms and rate decks. ``problem`` says why it cannot be accepted."""
+
+    offer: OfferSummary
+    terms: TermsView
+    decks: list[DeckView]
+    notes: list[str]
+    problem: str
+
+
+def list_agreements(settlement: SettlementClient) -> list[PartnerAgreements]:
+    """Return the agreement and the offers with every other member of the chain."""
+    correspondents, partners = settlement.partners(), []
+    members = {member["member_id"] for member in settlement.signer.get("/v1/members")["members"]}
+    for partner in sorted((members | correspondents) - {settlement.member_id}):
+        entry = settlement.agreement_with(partner)
+        mail = settlement.correspondence(partner) if partner in correspondents else Correspondence([], {}, 0)
+        offers = [_summarize(partner, received, entry, mail) for received in reversed(mail.offers)]
+        has_mailbox = settlement.has_mailbox(partner)
+        partners.append(PartnerAgreements(partner, has_mailbox, _summarize_agreement(entry), offers))
+    return partners
+
+
+def describe_offer(settlement: SettlementClient, partner: str, offer_id: str) -> OfferDetails | None:
+    """Return an offer between this member and a partner; None if there is no such offer."""
+    entry, mail = settlement.agreement_with(partner), settlement.correspondence(partner)
+    received = _find_offer(mail, entry, offer_id)
+    if received is None:
+        return None
+    terms, decks = received.offered.terms, []
+    for name, pin, currency in zip(
+        pair_of(settlement.member_id, partner), terms.decks, mail.currencies_of(terms), strict=True
+    ):
+        if pin is not None:
+            rows = mail.prices.get(pin.digest, [])
+            decks.append(_describe_deck(name, currency, pin.rows, rows, mail.conditions.get(pin.digest)))
+    return OfferDetails(
+        offer=_summarize(partner, received, entry, mail),
+        terms=_describe_terms(terms, mail.billing_of(terms), received.offered.offer.disputes),
+        decks=decks,
+        notes=[],
+        problem=offer_problem(received.offered, mail),
+    )
+
+
+def describe_draft(settlement: SettlementClient, draft: DraftOffer) -> OfferDetails:
+    """Return an offer as the partner would see it."""
+    own, entry = settlement.member_id, settlement.agreement_with(draft.partner)
+    summary = OfferSummary(
+        id="",
+        partner=draft.partner,
+        sender=own,
+        number=1 if entry is None else entry.number + 1,
+        state="open",
+        first_day=format_day(draft.first_day),
+        expires_ms=now_ms() + draft.valid_days * DAY_MS,
+        steps=[],
+    )
+    decks = [
+        _describe_deck(name, deck.currency, len(deck.rows), deck.rows, deck.conditions)
+        for name, deck in zip(pair_of(own, draft.partner), draft.decks, strict=True)
+        if deck.rows
+    ]
+    return OfferDetails(summary, _describe_terms(draft.terms, draft.billing, draft.disputes), decks, draft.notes, "")
+
+
+def export_deck(settlement: SettlementClient, partner: str, offer_id: str, charged_by: str) -> bytes | None:
+    """Return what one carrier charges in an offer, as CSV; None if there is no such deck."""
+    mail = settlement.correspondence(partner)
+    received = _find_offer(mail, settlement.agreement_with(partner), offer_id)
+    return None if received is None else deck_files(settlement.member_id, partner, received, mail).get(charged_by)
+
+
+def deck_files(own: str, partner: str, received: ReceivedOffer, mail: Correspondence) -> dict[str, bytes]:
+    """Return the complete rate decks of an offer as CSV, by the carrier that charges them."""
+    terms, files = received.offered.terms, {}
+    for name, pin, currency in zip(pair_of(own, partner), terms.decks, mail.currencies_of(terms), strict=True):
+        if pin is not None and pin.digest in mail.prices:
+            text = StringIO()
+            writer = csv.writer(text)
+            writer.writerow([*_COLUMNS, *(_CONDITION_COLUMNS if pin.digest in mail.conditions else ())])
+            writer.writerows(price_cells(row, currency) for row in mail.prices[pin.digest])
+            files[name] = text.getvalue().encode()
+    return files
+
+
+def price_cells(row: PriceRow, currency: str) -> list[str]:
+    """Return a row of a rate deck as the cells of a CSV file."""
+
+    def moment(time_ms: int | None) -> str:
+        return datetime.fromtimestamp(time_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S") if time_ms else ""
+
+    def amounts(*units: int) -> list[str]:
+        return [f"{Decimal(each).scaleb(-RATE_PLACES):f}" for each in units]
+
+    cells = [row.prefix, escape_formula(row.destination), *amounts(row.rate, row.fee)]
+    cells += [str(row.minimum_s), str(row.increment_s), moment(row.from_ms), moment(row.until_ms), currency]
+    if isinstance(row, ConditionalPriceRow):
+        cells += [*amounts(row.first_rate, row.least), describe_condition(row.condition)]
+    return cells
+
+
+def _find_offer(mail: Correspondence, entry: AgreementEntry | None, offer_id: str) -> ReceivedOffer | None:
+    """Return the latest offer with an id; if a sender has reused the id, the one that was agreed."""
+    matches = [received for received in reversed(mail.offers) if received.offered.offer.terms.hex() == offer_id]
+    return max(matches, key=lambda received: offer_state(received, entry, mail) == "agreed", default=None)
+
+
+def _summarize(
+    partner: str, received: ReceivedOffer, entry: AgreementEntry | None, mail: Correspondence
+) -> OfferSummary:
+    offer, state = received.offered.offer, offer_state(received, entry, mail)
+    steps = [
+        OfferStepView(step.step, member, step.actor, step.time_ms, comment_text(step.words))
+        for member, step in mail.steps_on(received)
+        if step.step != "accept" or state in {"agreed", "earlier"}
+    ]
+    return OfferSummary(
+        id=offer.terms.hex(),
+        partner=partner,
+        sender=received.sender,
+        number=offer.number,
+        state=state,
+        first_day=format_day(offer.first_day),
+        expires_ms=offer.expires_ms,
+        steps=steps,
+    )
+
+
+def _summarize_agreement(entry: AgreementEntry | None) -> AgreementSummary | None:
+    if entry is None:
+        return None
+    last_day = None if entry.last_day is None else format_day(entry.last_day)
+    return AgreementSummary(entry.terms.hex(), entry.number, format_day(entry.first_day), last_day)
+
+
+def _describe_terms(terms: Terms, billing: BillingTerms | None, disputes: DisputeRules) -> TermsView:
+    billing = billing or default_billing(terms.currency)
+    return TermsView(
+        cycle=billing.cycle,
+        billing_timezone=billing.zone,
+        call_decimals=terms.call_places,
+        call_rounding=billing.rounding,
+        talk_tolerance_ms=terms.talk_tolerance_ms,
+        clock_tolerance_ms=terms.clock_tolerance_ms,
+        dispute_days=terms.dispute_days,
+        answer_days=disputes.answer_days,
+        unanswered=disputes.silence.name.lower(),
+        dispute_threshold=format_amount(billing.threshold),
+        dispute_threshold_percent=f"{billing.threshold_ppm / 10_000:g}",
+        notice_days=billing.notice_days,
+        arbiter=None if disputes.arbiter is None else disputes.arbiter.hex(),
+    )
+
+
+def _describe_deck(
+    name: str, currency: str, count: int, rows: Sequence[PriceRow], conditions: PriceConditions | None
+) -> DeckView:
+    rates = []
+    for row in sorted(rows, key=lambda row: -row.rate)[:LISTED_RATES]:
+        price, condition = rate_view(row), row.condition if isinstance(row, ConditionalPriceRow) else ""
+        assert price is not None
+        condition = describe_condition(condition) if condition else ""
+        rates.append(DeckRate(row.prefix, row.destination, condition, price, row.from_ms, row.until_ms))
+    described = "" if conditions is None else describe_conditions(conditions_from_terms(conditions, rows))
+    return DeckView(name, currency, count, described, rates)

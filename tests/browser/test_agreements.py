@@ -1,0 +1,156 @@
+"""Two analysts agree on terms in their browsers. Each carrier runs its node, agent and settlement service separately."""
+
+from __future__ import annotations
+
+import re
+
+import msgspec
+import pytest
+from playwright.async_api import expect
+
+from ledgerd.runtime.keyfile import new_token, read_tokens
+from ledgerd.setup.cluster import add_agent, make_cluster
+from ledgerd.setup.founding import DEFAULT_PARAMETERS
+from ledgerd.setup.local_processes import stop_all
+from tests.browser.kit import BROWSER
+from tests.browser.month_kit import MONTH, RATES, Analyst, Network, start_all, write_deck
+from tests.integration.cluster_kit import WarmNode, wall_ms
+from tests.integration.openapi_check import check_answer
+from tests.integration.settlement.test_agreements import Carrier
+from tests.integration.settlement.test_settle_run import Settling
+
+pytestmark = [*BROWSER, pytest.mark.timeout(600)]
+COMMAND_OR_OPTION = re.compile(r"ledger-settle|ledgerctl|ledger-agent|--[a-z]")
+
+
+@pytest.fixture
+def network(tmp_path):
+    """Alpha's settlement service can read its governance key. Beta's key is offline."""
+    parameters = msgspec.structs.replace(DEFAULT_PARAMETERS, slot_ms=250)
+    cluster = make_cluster(tmp_path / "network", ("alpha", "beta"), genesis_time_ms=wall_ms(), parameters=parameters)
+    carriers, tokens = {}, {}
+    for place in cluster.nodes:
+        name, file, agent = place.member_id, place.home / "tokens.json", add_agent(cluster, place)
+        tokens[name], token = new_token(f"billing-{name}", ["settle"])
+        file.write_bytes(msgspec.json.encode([*read_tokens(file), token]))
+        carriers[name] = Carrier(WarmNode(place, ("--settle-folder", str(place.home / "settle"))), agent)
+    nodes, services = [carrier.node for carrier in carriers.values()], list(map(Settling, carriers.values()))
+    (carriers["beta"].home / "govern.pem").rename(tmp_path / "govern.pem")
+    try:
+        start_all(nodes)
+        start_all(services)
+        yield Network(carriers, tokens)
+    finally:
+        stop_all([*services, *nodes])
+
+
+async def test_an_offer_is_declined_and_the_next_one_accepted(browser, network, tmp_path):
+    analysts, faults, responses = [], [], []
+    for name, carrier in network.carriers.items():
+        page = await browser.new_page(viewport={"width": 1280, "height": 800})
+        page.on("pageerror", lambda error: faults.append(str(error)))
+        page.on("response", lambda response: responses.append(response))
+        analysts.append(Analyst(page))
+        await page.goto(f"{carrier.node.url}/#/settlement")
+        await analysts[-1].sign_in(network.tokens[name])
+    alpha, beta = analysts
+    keys = {"alpha": network.carriers["alpha"].home / "govern.pem", "beta": tmp_path / "govern.pem"}
+    deck = write_deck(tmp_path / "beta rates.csv", RATES["beta"])
+    try:
+        await enable_offers(alpha, beta, keys, network.carriers["beta"].home)
+        await refuse_bad_input(alpha, deck, tmp_path)
+        await propose(alpha, "The partner's rate deck", deck)
+        await beta.take_task("alpha proposes an agreement")
+        await beta.sees("billing-alpha for alpha proposed", "What you charge alpha", "0.3000")
+        assert b"4477,UK mobile,0.12000000" in await beta.download("Download all rates")
+        await beta.page.get_by_label("Comment").fill("<b>Weekly</b>, please")
+        await beta.press("Decline the offer", confirm=True)
+        await beta.sees("billing-beta for beta declined")
+        await alpha.take_task("beta declined your offer")
+        await alpha.sees("<b>Weekly</b>, please")
+
+        await beta.go("Agreements")
+        await beta.page.get_by_label("Billing cycle").select_option("Weekly")
+        await propose(beta, "Your rate deck", deck, keys["beta"])
+        await alpha.take_task("beta proposes an agreement")
+        await alpha.sees("Weekly, time zone UTC", "What beta charges you")
+        await alpha.press("Accept the offer", confirm=True)
+        await alpha.sees("Agreement 1 with beta", "billing-alpha for alpha accepted")
+        await beta.go("To do")
+        await expect(beta.region("Accounts")).to_contain_text("week, UTC")
+
+        await beta.go("Agreements")
+        await beta.page.get_by_role("link", name="Agreement 1").click()
+        await beta.page.get_by_label("Governance key file").set_input_files(keys["beta"])
+        await beta.press("End the agreement", confirm=True)
+        await beta.sees("when it was ended")
+        await check_requests(responses, keys["beta"])
+        assert faults == []
+    finally:
+        for analyst in analysts:
+            await analyst.page.close()
+
+
+async def enable_offers(alpha, beta, keys, home):
+    await alpha.take_task("You have no agreement with beta")
+    await alpha.sees("Ask beta to enable offers")
+    await beta.go("Agreements")
+    for file, outcome in (
+        (home / "secret", "secret is not a private key"),
+        (keys["alpha"], "This is not an active governance key of beta"),
+        (home / "submit.pem", "This is not an active governance key of beta"),
+    ):
+        await beta.page.get_by_label("Governance key file").set_input_files(file)
+        await beta.press("Enable offers")
+        await beta.sees(outcome)
+    await beta.page.get_by_label("Governance key file").set_input_files(keys["beta"])
+    await beta.press("Enable offers")
+    await expect(beta.page.get_by_role("button", name="Enable offers")).to_be_hidden()
+    await alpha.page.reload()
+
+
+async def refuse_bad_input(alpha, deck, folder):
+    async def refused(message):
+        await alpha.press("Preview")
+        await alpha.sees(message)
+        assert not COMMAND_OR_OPTION.search(await alpha.page.get_by_role("main").inner_text())
+
+    ours = alpha.page.get_by_label("Your rate deck")
+    await refused("Rate decks: at least one rate deck is required")
+    await alpha.page.get_by_label("The partner's rate deck").set_input_files(deck)
+    for text, message in (
+        ("Dear customer\n", "ours.csv"),
+        ("prefix,rate,currency\n44,0.01,USD\n", 'set "Partner\'s currency" to EUR'),
+    ):
+        (folder / "ours.csv").write_text(text)
+        await ours.set_input_files(folder / "ours.csv")
+        await refused(message)
+    await ours.set_input_files([])
+    await alpha.page.get_by_text("More terms").click()
+    await alpha.page.get_by_label("Billing time zone").fill("Mars")
+    await refused("Billing time zone: ")
+    await alpha.page.get_by_label("Billing time zone").fill("")
+
+
+async def propose(analyst, label, deck, key=None):
+    await analyst.page.get_by_label(label).set_input_files(deck)
+    await analyst.page.get_by_label("First day").fill(f"{MONTH}-01")
+    await analyst.press("Preview")
+    await analyst.sees("Preview of your offer", "Nigeria")
+    if key:
+        await analyst.page.get_by_label("Governance key file").set_input_files(key)
+    await analyst.press("Send the offer")
+    await analyst.sees("awaiting answer", "can accept this offer until")
+
+
+async def check_requests(responses, key):
+    """The key was never sent, and the last answer of each route is as the API's document says."""
+    secret = key.read_text().split("PRIVATE KEY-----")[1].split()[1]
+    assert not [response for response in responses if secret in (response.request.post_data or "")]
+    latest = {
+        (response.request.method, response.url.partition("/v1/")[2].partition("?")[0]): response
+        for response in responses
+        if response.status == 200 and re.search("/agreements(?!.*/rates/)|/signatures", response.url)
+    }
+    for (method, path), response in latest.items():
+        check_answer(method, f"/v1/{path}", 200, "application/json", await response.json())
