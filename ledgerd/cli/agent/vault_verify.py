@@ -28,7 +28,7 @@ from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.count_format import format_count
 from ledgerd.vault.erasure_reports import ErasureTransaction
 from ledgerd.vault.private_parts import LoggedErasure
-from ledgerd.vault.schema import FORMAT_VERSION
+from ledgerd.vault.schema import KEY_NAMES_SINCE
 from ledgerd.vault.stored_spellings import stored_spellings
 from ledgerd.vault.vault import Vault
 
@@ -89,7 +89,7 @@ def verify_forgotten(
     party = read_party(subject, region) if subject else ""
     with vault.open() as opened:
         # If several spellings are still stored, one is enough to show it.
-        party = stored_spellings(opened, party, region)[0] if party else ""
+        party = stored_spellings(opened, party, region, is_exact=True)[0] if party else ""
         letters = open_dead_letters(opened, vault.vault, agent)
         found = verify_erasures(opened, letters, backups or [], url, party)
     if as_json:
@@ -203,7 +203,7 @@ def _check_backup(
 def _has_party_hashes(database: Path) -> bool:
     """Return whether a vault's database has a format before 7, which contains hashes of callers and callees."""
     with database.open("rb") as file:
-        return int.from_bytes(file.read(FORMAT_VERSION_SLICE.stop)[FORMAT_VERSION_SLICE]) < FORMAT_VERSION
+        return int.from_bytes(file.read(FORMAT_VERSION_SLICE.stop)[FORMAT_VERSION_SLICE]) < KEY_NAMES_SINCE
 
 
 def compare_with_chain(vault: Vault, url: str, result: VerificationResult) -> None:

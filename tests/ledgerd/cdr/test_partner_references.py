@@ -250,6 +250,23 @@ def test_records_of_later_versions_keep_what_they_say(tmp_path: Path) -> None:
     assert any(conference.link)
 
 
+@pytest.mark.parametrize(
+    "raw",
+    [
+        '{"call":[{"trunk":"beta-1"}],"reports":["VQSessionReport"]}',
+        '{"call":[{"trunk":""},{"trunk":"beta-1"}]}',
+        '{"call":[{"trunk":"beta-1"},{"trunk":"other"}]}',
+    ],
+    ids=["with a report", "in the second part", "in the first part"],
+)
+def test_a_partner_is_found_in_a_call_of_several_documents(raw: str) -> None:
+    references = linking("bora", {"incoming": {"trunk": "beta-*"}})
+    assert references.find_partners("", raw).first == "bora"
+    assert references.is_from_partner("bora", "", raw)
+    assert references.partner_trunk_of("bora", "", raw) == "beta-1"
+    assert references.find_partners("", '{"call":[{}],"reports":[{"trunk":"beta-1"}]}').first == ""
+
+
 def test_a_field_within_the_document_and_one_that_is_a_number() -> None:
     partners = parse_partners({"bora": {"variables.gateway": "b?ra"}, "cima": {"trunk": "7"}})
     own = PartnerReferences(partners, ())

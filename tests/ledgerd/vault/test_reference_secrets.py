@@ -24,7 +24,7 @@ def test_what_is_written_is_read_by_its_member_alone(tmp_path: Path) -> None:
     assert read_reference_secrets(path, MEMBER) == ALL
     assert path.stat().st_mode & 0o777 == 0o600
     assert not any(link.secret.hex() in path.read_text() or link.secret in path.read_bytes() for link in ALL)
-    with pytest.raises(ConfigError, match="does not open with this member secret"):
+    with pytest.raises(ConfigError, match="cannot be decrypted with this member secret"):
         read_reference_secrets(path, bytes(32))
     assert [each.name for each in tmp_path.iterdir()] == ["links"]
 
@@ -34,10 +34,10 @@ def test_a_line_of_another_carrier_or_none_is_refused(tmp_path: Path) -> None:
     write_reference_secrets(path, MEMBER, ALL)
     good = path.read_text()
     path.write_text(good.replace('"cima"', '"dora"'))
-    with pytest.raises(ConfigError, match=r"does not open.*links:3|links:3.*does not open"):
+    with pytest.raises(ConfigError, match=r"links:3.*cannot be decrypted"):
         read_reference_secrets(path, MEMBER)
     path.write_text(good[:-20])
-    with pytest.raises(StoreDamaged, match="not a line of links"):
+    with pytest.raises(StoreDamaged, match="invalid line in links file"):
         read_reference_secrets(path, MEMBER)
 
 
