@@ -5,7 +5,7 @@ Source: docs/spec/protocol.md, "Block".
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from hashlib import sha256
 from typing import Annotated, NewType
 
@@ -191,7 +191,7 @@ def is_void(bitmap: bytes, index: int) -> bool:
     return index >> 3 < len(bitmap) and bool(bitmap[index >> 3] >> (index & 7) & 1)
 
 
-def void_bitmap(indexes: set[int] | list[int], count: int) -> bytes:
+def void_bitmap(indexes: Collection[int], count: int) -> bytes:
     """Return the bitmap that marks the duplicates among ``count`` records; empty if there are no duplicates."""
     if not indexes:
         return b""

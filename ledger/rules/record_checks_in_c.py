@@ -2,7 +2,8 @@
 
 The C module returns the summary of a transaction that it finds valid, and nothing for any other. Then
 ``ledger.state.validation`` checks the transaction in Python, and gives the reason if it is invalid. The rules in Python
-are the definition: the C module must never accept a record that they refuse.
+are the definition: the C module must never accept a record that they refuse. Rules that members wrote are applied in
+Python afterwards, to only the fields that they name.
 
 Source: docs/adr/0035-usual-records-are-checked-in-c.md.
 """
@@ -11,11 +12,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
-from functools import cache, partial
+from functools import cache
 from types import MappingProxyType, NoneType
-from typing import Annotated, Any, Final, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, NamedTuple, get_args, get_origin, get_type_hints
 
-from msgspec import Meta
+from msgspec import Meta, msgpack
 
 from ledger import merkle
 from ledger.cdr import (
@@ -29,7 +30,7 @@ from ledger.cdr import (
     QualityMethod,
     Service,
 )
-from ledger.codec import Wire, encode
+from ledger.codec import Wire, decode_noncanonical, encode
 from ledger.crypto import tagged_preimage
 from ledger.models import (
     emodel,
@@ -45,6 +46,9 @@ from ledger.models import (
 from ledger.models.tables import CODECS, INTENSITY_MG_PER_KWH, load_delay_impairments
 from ledger.rules import levels, limits, mos_limits
 from ledger.rules.mos_method_rules import EMODELS
+from ledger.rules.written_rule_compiler import compile_for_encoded_records
+from ledger.state_entries import WrittenRule
+from ledger.transaction import Transaction
 
 try:
     from ledger import _records
@@ -68,15 +72,32 @@ STREAM_MODULES: Final = frozenset({("streaming", 1)})
 """Rule modules only about streaming sessions, whose records are always checked in Python."""
 PARAMETER_MAX: Final = 10**9
 """Greatest parameter for the C module, so that products stay below 128 bits."""
+_decode_items: Final = msgpack.Decoder(list[bytes]).decode
+
+
+class Plan(NamedTuple):
+    """The rules of a chain, compiled for the functions of this module.
+
+    Attributes:
+        native: the rule modules.
+        is_refused: tells whether a written rule refuses one of some encoded records; None without such rules.
+    """
+
+    native: _records.Plan
+    is_refused: Callable[[Sequence[bytes]], bool] | None
 
 
 def compile_rules_for_c(
-    modules: Mapping[tuple[str, int], Mapping[str, int]], carbon_tables: Iterable[str], *, version: int
-) -> _records.Plan | None:
+    modules: Mapping[tuple[str, int], Mapping[str, int]],
+    carbon_tables: Iterable[str],
+    *,
+    version: int,
+    refusals: Sequence[WrittenRule] = (),
+) -> Plan | None:
     """Compile the rules of a chain for the C module; return None if it cannot apply them.
 
     modules: parameters of the modules in force, by name and version. carbon_tables: ids of the chain's carbon tables.
-    version: of the protocol.
+    version: of the protocol. refusals: the written rules that refuse records.
     """
     modules = {key: own for key, own in modules.items() if key not in STREAM_MODULES}
     parameters = {name: value for own in modules.values() for name, value in own.items()}
@@ -90,10 +111,11 @@ def compile_rules_for_c(
     pinned = frozenset(carbon_tables) if ("energy", 1) in modules else {table for table, _ in INTENSITY_MG_PER_KWH}
     zones = [(table, zone, mg) for (table, zone), mg in INTENSITY_MG_PER_KWH.items() if table in pinned]
     try:
-        return _records.new_plan({name: [value] for name, value in constants.items()}, _tables_for_c(), zones)
+        native = _records.new_plan({name: [value] for name, value in constants.items()}, _tables_for_c(), zones)
     except ValueError:
         # The C module was built from an older source, which lacks one of them.
         return None
+    return Plan(native, compile_for_encoded_records(refusals) if refusals else None)
 
 
 def split_transaction(raw: bytes) -> tuple[bytes, bytes, int, int] | None:
@@ -105,17 +127,23 @@ def split_transaction(raw: bytes) -> tuple[bytes, bytes, int, int] | None:
 
 
 def check_records_in_c(
-    plan: _records.Plan, raw: bytes, begin: int, count: int, *, root: bytes, key_prefix: bytes
+    plan: Plan, raw: bytes, begin: int, count: int, *, root: bytes, key_prefix: bytes
 ) -> _records.Summary | None:
     """Check the records of a transaction, and return their summary; None if one is invalid or only Python can check it.
 
     begin: offset of the first record in ``raw``. root: the Merkle root that the records must have.
     key_prefix: the result of ``ledger.cdr.record_key_prefix``, from which the record keys are computed.
     """
-    return _records.summary(plan, raw, begin, count, root, key_prefix)
+    summary = _records.summary(plan.native, raw, begin, count, root, key_prefix)
+    return None if summary is None or _is_refused(plan, raw, begin, count) else summary
 
 
-def check_short_transactions(plan: _records.Plan, raws: list[bytes]) -> list[_records.Looked | None]:
+def _is_refused(plan: Plan, raw: bytes, begin: int, count: int) -> bool:
+    """Return whether a written rule refuses one of the records from ``begin`` on, which the C module found valid."""
+    return plan.is_refused is not None and plan.is_refused(_decode_items(b"\xdd" + count.to_bytes(4) + raw[begin:]))
+
+
+def check_short_transactions(plan: Plan, raws: list[bytes]) -> list[_records.Looked | None]:
     """Check several short transactions of call records in C.
 
     Return for each the encoded envelope, the signature, the tx id, the number of records and their summary.
@@ -125,7 +153,13 @@ def check_short_transactions(plan: _records.Plan, raws: list[bytes]) -> list[_re
     if not hasattr(_records, "summaries"):
         # Built from an older source.
         return [None] * len(raws)
-    return _records.summaries(plan, raws, tagged_preimage("tx", b""), tagged_preimage("record", b"\x93"))
+    results = _records.summaries(plan.native, raws, tagged_preimage("tx", b""), tagged_preimage("record", b"\x93"))
+    if plan.is_refused is None:
+        return results
+    return [
+        None if result is None or plan.is_refused(decode_noncanonical(raw, Transaction).items) else result
+        for raw, result in zip(raws, results, strict=True)
+    ]
 
 
 def find_transaction_ids(raws: Sequence[bytes]) -> list[bytes | None]:
@@ -136,7 +170,7 @@ def find_transaction_ids(raws: Sequence[bytes]) -> list[bytes | None]:
 
 
 def encode_csv_rows(
-    plan: _records.Plan,
+    plan: Plan,
     names: tuple[tuple[bytes, ...], ...],
     raws: list[bytes | None],
     ids: list[bytes],
@@ -156,18 +190,24 @@ def encode_csv_rows(
     if not hasattr(_records, "rows"):
         # Built from an older source.
         return b"", begin, position
-    return _records.rows(plan, names, raws, ids, bitmaps, begin, position)
+    return _records.rows(plan.native, names, raws, ids, bitmaps, begin, position)
 
 
 def start_record_check(
-    plan: _records.Plan, raw: bytes, begin: int, count: int, *, root: bytes, key_prefix: bytes
+    plan: Plan, raw: bytes, begin: int, count: int, *, root: bytes, key_prefix: bytes
 ) -> Callable[[], _records.Summary | None]:
     """Start to check the records of a transaction in a worker thread; return a function that waits for their summary.
 
     If no worker has begun by the time that the returned function is called, that function checks the records itself.
     Arguments: see ``check_records_in_c``.
     """
-    return partial(_records.finish, _records.begin(plan, raw, begin, count, root, key_prefix))
+    running = _records.begin(plan.native, raw, begin, count, root, key_prefix)
+
+    def finish() -> _records.Summary | None:
+        summary = _records.finish(running)
+        return None if summary is None or _is_refused(plan, raw, begin, count) else summary
+
+    return finish
 
 
 def start_workers(count: int) -> int:
@@ -175,7 +215,7 @@ def start_workers(count: int) -> int:
     return _records.employ(count) if IS_NATIVE else 0
 
 
-def accepts_record(plan: _records.Plan, record: bytes) -> bool:
+def accepts_record(plan: Plan, record: bytes) -> bool:
     """Return whether the C module finds one encoded record valid; False also if only Python can check the record."""
     raw = encode([record])[1:]
     return check_records_in_c(plan, raw, 0, 1, root=merkle.leaf_hash(record), key_prefix=b"") is not None

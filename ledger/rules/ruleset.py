@@ -132,9 +132,9 @@ class RuleSet:
             self._modules.append(module)
             parameters[module.name, module.version] = _merge_parameters(module, rule_pin)
             self._checks.append(module.compile_check(parameters[module.name, module.version], context))
-        refusals = [compile_written_rule(rule) for rule in written if rule.verdict is RuleEffect.REFUSE]
-        self._checks += refusals
-        self.plan = None if refusals else compile_rules_for_c(parameters, carbon_tables, version=version)
+        refusals = [rule for rule in written if rule.verdict is RuleEffect.REFUSE]
+        self._checks += map(compile_written_rule, refusals)
+        self.plan = compile_rules_for_c(parameters, carbon_tables, version=version, refusals=refusals)
 
     def check_record(self, record: CallRecord) -> Violation | None:
         """Return the first violation of a record in the order of the modules, or None if it is valid."""

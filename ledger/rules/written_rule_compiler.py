@@ -9,10 +9,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from enum import IntEnum
 from types import MappingProxyType, UnionType
 from typing import Any, Final, Union, get_args, get_origin, get_type_hints
+
+import msgspec
 
 from ledger.cdr import CallRecord, StreamRecord
 from ledger.codec import INT_MAX, Wire
@@ -52,7 +55,7 @@ def _fields(kind: Any, prefix: str = "") -> dict[str, RuleField]:
     """Return the fields of a struct that rules may name, by dotted name: all fields except those with bytes."""
     found: dict[str, RuleField] = {}
     for name, hint in get_type_hints(kind).items():
-        inner = next((one for one in get_args(hint) if one is not type(None)), hint) if _is_union(hint) else hint
+        inner = _without_none(hint)
         path = prefix + name
         if isinstance(inner, type) and issubclass(inner, Wire):
             found |= _fields(inner, f"{path}.")
@@ -65,8 +68,9 @@ def _fields(kind: Any, prefix: str = "") -> dict[str, RuleField]:
     return found
 
 
-def _is_union(hint: Any) -> bool:
-    return get_origin(hint) in {Union, UnionType}
+def _without_none(hint: Any) -> Any:
+    is_union = get_origin(hint) in {Union, UnionType}
+    return next(option for option in get_args(hint) if option is not type(None)) if is_union else hint
 
 
 _OF_STREAMS: Final = {
@@ -283,6 +287,37 @@ def compile_written_rule(rule: WrittenRule) -> Check:
         return Violation(f"written/{rule.name}", first, _value_in(found, first), "another call", message)
 
     return check
+
+
+def compile_for_encoded_records(rules: Sequence[WrittenRule]) -> Callable[[Sequence[bytes]], bool]:
+    """Return a function that tells whether any rule matches any of some valid, encoded records of calls.
+
+    It decodes only the fields that the rules name. It is not for records of streaming sessions.
+    """
+    roots = [parse_rule(rule.text) for rule in rules]
+    finds = [_compile(root) for root in roots]
+    paths = {"version", *(path for root in roots for path in field_names(root))}
+    decode = msgspec.msgpack.Decoder(_partial_type(CallRecord, paths)).decode
+
+    def is_any_matched(items: Sequence[bytes]) -> bool:
+        records = [*map(decode, items)]
+        return any(find(records) is not None for find in finds)
+
+    return is_any_matched
+
+
+def _partial_type(kind: type[Wire], paths: AbstractSet[str]) -> Any:
+    """Return a type that decodes like ``kind`` up to the last of ``paths``, and skips all other fields."""
+    hints, fields = get_type_hints(kind), list[tuple[str, Any]]()
+    for name in kind.__struct_fields__:
+        inner = {path.removeprefix(f"{name}.") for path in paths if path.startswith(f"{name}.")}
+        if inner:
+            fields.append((name, _partial_type(_without_none(hints[name]), inner) | None))
+        else:
+            fields.append((name, Any if name in paths else msgspec.Raw))
+    while fields and fields[-1][1] is msgspec.Raw:
+        fields.pop()
+    return msgspec.defstruct(kind.__name__, fields, array_like=True, gc=False)
 
 
 def compile_flagging_rules(rules: Sequence[WrittenRule]) -> Callable[[CallRecord], list[str]]:

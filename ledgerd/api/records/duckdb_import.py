@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from functools import cache
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
@@ -16,9 +16,6 @@ from ledger.errors import StoreDamaged
 from ledger.genesis import VERSION_NEWEST
 from ledger.rules import record_checks_in_c
 from ledgerd.api.records.columns import BLOCK_BITS, COLUMNS, NATIVE_NAMES, transaction_rows
-
-if TYPE_CHECKING:
-    from ledger import _records
 
 ROWS_AT_ONCE: Final = 100
 """Number of rows that Python encodes before other threads can run. It takes a third of a millisecond."""
@@ -96,6 +93,6 @@ def _encode_transaction(raw: bytes | None, item: BodyItem, position: int) -> Ite
 
 
 @cache
-def _native_plan() -> _records.Plan | None:
+def _native_plan() -> record_checks_in_c.Plan | None:
     """Return the plan by which the C module decodes records, without checking any rules; None without a C module."""
     return record_checks_in_c.compile_rules_for_c({}, (), version=VERSION_NEWEST)

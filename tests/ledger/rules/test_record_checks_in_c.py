@@ -20,8 +20,10 @@ from ledger.genesis import VERSION_NEWEST, RuleParameter, RuleSetPin
 from ledger.models import emodel, rtpengine10_mos
 from ledger.rules import record_checks_in_c
 from ledger.rules.ruleset import MODULES, RuleSet, default_rule_set_pin
+from ledger.rules.written_rule_compiler import FIELDS
 from ledger.state.validation import (
     CheckedTransaction,
+    begin_check,
     check_together,
     check_transaction,
 )
@@ -239,11 +241,36 @@ def sign_items(items: list[bytes], **changes: Any) -> Transaction:
     return make_transaction(items, **({"chain_id": CHAIN_ID} | fields | changes))
 
 
+@settings(max_examples=200, deadline=None)
+@given(RANDOMS, st.sampled_from(METHODS), st.lists(st.sampled_from(sorted(FIELDS)), min_size=1, max_size=3))
+def test_written_rules_give_the_same_verdict_on_every_fast_path(random, method, paths) -> None:
+    records = [good_record(random, method) for _ in range(3)]
+
+    def condition(path: str) -> str:
+        value = records[0]
+        for name in path.split("."):
+            value = getattr(value, name, None)
+        names = {number: name for name, number in (FIELDS[path].names or {}).items()}
+        if names or FIELDS[path].is_text:
+            text = names.get(value, next(iter(names.values()))) if names else value
+            return f'{path} {random.choice(["==", "!="])} "{text}"'
+        return f"{path} {random.choice(['==', '<', '>'])} {max(value or 0, 0)}"
+
+    written = [WrittenRule(f"r{n}", RuleEffect.REFUSE, condition(path)) for n, path in enumerate(paths)]
+    pin = default_rule_set_pin("lifecycle", VERSION_NEWEST)
+    rules = RuleSet(pin, carbon_basis="lifecycle", version=VERSION_NEWEST, written=written)
+    items = [*map(encode, records)]
+    is_fast = natively(items, NEWEST) is not None and rules.are_all_valid(records)
+    assert natively(items, rules) == (in_python(items, rules) if is_fast else None)
+    raw, arguments = encode(sign_items(items)), {"chain_id": CHAIN_ID, "key_of": STATE.keys.get, "rules": rules}
+    assert (begin_check(raw, **arguments).finish() is not None) == is_fast
+    (together,) = check_together([raw], **arguments, are_valid=lambda claims: [True] * len(claims))
+    assert (together is not None) == is_fast
+
+
 def test_rules_that_only_python_knows_have_no_plan() -> None:
     pin = default_rule_set_pin("lifecycle")
-    refusal = WrittenRule("short", RuleEffect.REFUSE, "sip_code == 200")
     assert RuleSet(pin, carbon_basis="lifecycle", version=2).plan is not None
-    assert RuleSet(pin, carbon_basis="lifecycle", version=2, written=[refusal]).plan is None
     assert changed_rules(packet_slack=record_checks_in_c.PARAMETER_MAX + 1).plan is None
     without_times = [module for module in pin.modules if module.module != "call-shape"]
     assert RuleSet(RuleSetPin(without_times, pin.tables), carbon_basis="lifecycle").plan is None
