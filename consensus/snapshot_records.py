@@ -2,7 +2,8 @@
 
 The state has a digest of each day's record keys, computed block by block. But the rows arrive minute by minute, so a
 day can be verified only when all its rows are on disk. A verified day is kept even if the transfer of the snapshot
-fails: the next transfer continues after it.
+fails: the next transfer continues after it. Busy minutes are sorted into pages as they arrive, so that the node never
+has to search their rows for a late record.
 
 Source: docs/spec/protocol.md, "Counted days".
 """
@@ -10,15 +11,17 @@ Source: docs/spec/protocol.md, "Counted days".
 from __future__ import annotations
 
 from array import array
+from collections import Counter
 from collections.abc import Iterable, Mapping
-from itertools import groupby
+from itertools import chain, groupby
 from typing import Final
 
 from consensus.rows import JOINING_DAY_PREFIX
 from ledger.codec import encode
 from ledger.errors import InvalidProof
 from ledger.state.daily_record_digests import DAY_MINUTES, NOTHING_COUNTED, update_counted_days
-from ledger.state.record_pages import KEY_BYTES
+from ledger.state.final_keys import KEYS_MAX, PAGED_KEYS_MIN
+from ledger.state.record_pages import KEY_BYTES, PAGES_HEIGHT, PagedMinute, Row, pages_key, split_keys
 from ledger.state.state import State
 from ledger.state_entries import DailyRecordDigest
 from ledger.storage.store import KeySpace, Store, WriteBatch, record_keys_key
@@ -58,6 +61,8 @@ class ReceivedRecordKeys:
         self.records = sum(self._days[name].records for name in complete)
         self.records_in_all = sum(day.records for day in self._days.values())
         self._is_cleared = False
+        self._keys_by_minute: Counter[int] = Counter()
+        """Numbers of received keys in the minutes that are not paged yet."""
         self._begin_day(b"")
 
     def _clear(self) -> None:
@@ -67,11 +72,13 @@ class ReceivedRecordKeys:
         gone = [key for key in read_complete_days(self._store) if key.removeprefix(JOINING_DAY_PREFIX) not in complete]
         if gone:
             self._store.write(WriteBatch([(key, None) for key in gone]))
-        begin = KeySpace.RECORD.value
-        for name in sorted(complete):
-            self._store.drop_range(begin, _first_row_key(name))
-            begin = _first_row_key(name, after=1)
-        self._store.drop_range(begin, KeySpace.RECORD.value + _END)
+        starts = [int.from_bytes(name) * DAY_MINUTES for name in sorted(complete)]
+        ends = [start + DAY_MINUTES for start in starts]
+        for first, end in zip([0, *ends], [*starts, int.from_bytes(_END)], strict=True):
+            self._store.drop_range(record_keys_key(first), record_keys_key(end))
+            self._store.drop_range(pages_key(first), pages_key(end))
+        if self._store.get(PAGES_HEIGHT) is not None:
+            self._store.write(WriteBatch([self._pages_height_row]))
 
     def _begin_day(self, name: bytes) -> None:
         """Expect the rows of the day ``name`` next; ``_END`` if there are no more days."""
@@ -97,6 +104,7 @@ class ReceivedRecordKeys:
             return []
         self._places.setdefault(name, array("Q")).append(row_sort_number(minute, height))
         self.records += len(value) // KEY_BYTES
+        self._keys_by_minute[minute] += len(value) // KEY_BYTES
         return [(KeySpace.RECORD.value + key, value)]
 
     def check_complete(self) -> None:
@@ -112,9 +120,26 @@ class ReceivedRecordKeys:
             self._clear()
         if puts:
             self._store.write(WriteBatch(puts))
+        self._page_complete_minutes()
         for name in [name for name in self._places if name < self._day]:
             verify_day(self._store, name, self._places.pop(name), self._days[name])
             self._store.write(WriteBatch([(JOINING_DAY_PREFIX + name, encode(self._days[name]))]))
+
+    @property
+    def _pages_height_row(self) -> Row:
+        return PAGES_HEIGHT, self._height.to_bytes(8)
+
+    def _page_complete_minutes(self) -> None:
+        """Write the pages of the busy minutes whose rows are all stored."""
+        minutes = [*self._keys_by_minute]
+        if minutes and (minutes[-1] // DAY_MINUTES).to_bytes(4) == self._day:
+            minutes.pop()
+        for minute in minutes:
+            # The upper limit bounds the memory that a peer can make this node use before the day is verified.
+            if PAGED_KEYS_MIN <= self._keys_by_minute.pop(minute) <= KEYS_MAX:
+                rows = self._store.scan(record_keys_key(minute), record_keys_key(minute + 1))
+                keys = set(chain.from_iterable(split_keys(row) for _, row in rows))
+                self._store.write(WriteBatch([*PagedMinute.from_keys(minute, keys).rows(), self._pages_height_row]))
 
 
 def row_sort_number(minute: int, height: int) -> int:
@@ -137,6 +162,6 @@ def verify_day(store: Store, name: bytes, places: Iterable[int], expected: Daily
         raise InvalidProof("other records than those that counted", where="records", actual=name)
 
 
-def _first_row_key(name: bytes, after: int = 0) -> bytes:
-    """Return the first key of the rows of a day, or of the day ``after`` days later."""
-    return record_keys_key((int.from_bytes(name) + after) * DAY_MINUTES)
+def _first_row_key(name: bytes) -> bytes:
+    """Return the first key of the rows of a day."""
+    return record_keys_key(int.from_bytes(name) * DAY_MINUTES)

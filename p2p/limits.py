@@ -153,6 +153,9 @@ SNAPSHOT_IDLE_MS = 30_000
 """A snapshot that nobody read for this long is closed: it keeps deleted rows on the disk."""
 SNAPSHOT_AGE_MS = 3_600_000
 """Greatest age of a snapshot: it is then closed, even if a peer still reads it."""
+SNAPSHOT_RECORDS_PER_S = 200_000
+"""The two times above grow by a second for this many record keys: the age for all keys, which takes a peer at a
+tenth of the rate, and the idle time for the busiest day, which the peer verifies between two requests."""
 SNAPSHOT_BEHIND_BLOCKS = 1_000
 """A snapshot may be this much older than the final height in the sender's status: the rest is synced quickly."""
 SNAPSHOT_ANSWER_MS = 15_000

@@ -62,7 +62,7 @@ class _Request:
     from_height: int
     due_ms: int
     end_ms: int
-    """When the whole transfer must be finished: the server closes the snapshot then."""
+    """When a transfer without record keys must be finished: the server closes the snapshot then."""
     block_id: bytes = b""
     """Id of the final block of the snapshot that the peer sends; empty before its first answer."""
 
@@ -157,7 +157,8 @@ class SnapshotClient:
         if receiver.wanted is None:
             self._request = None
             return
-        request.due_ms = min(now_ms + limits.SNAPSHOT_ANSWER_MS, request.end_ms)
+        end_ms = request.end_ms + receiver.records[1] // limits.SNAPSHOT_RECORDS_PER_S * 1000
+        request.due_ms = min(now_ms + limits.SNAPSHOT_ANSWER_MS, end_ms)
         self._sends.append((request.peer, GetPart(request.block_id, *receiver.wanted)))
 
     def _reject(self, sender: PeerId, error: LedgerError, now_ms: int) -> None:

@@ -80,7 +80,7 @@ class PagedMinute:
     __slots__ = ("_last_keys", "_prefix", "unwritten")
 
     def __init__(self, minute: int, last_keys: bytes, unwritten: bytes = b"") -> None:
-        self._prefix = _prefix_of(minute)
+        self._prefix = pages_key(minute)
         self._last_keys = last_keys
         self.unwritten = unwritten
 
@@ -94,7 +94,7 @@ class PagedMinute:
     @classmethod
     def read(cls, minute: int, get: GetRow) -> PagedMinute | None:
         """Return the directory of a minute from the store; None if the minute has no pages."""
-        last_keys = get(_prefix_of(minute) + _DIRECTORY)
+        last_keys = get(pages_key(minute) + _DIRECTORY)
         return None if last_keys is None else cls(minute, last_keys)
 
     @property
@@ -143,5 +143,6 @@ class PagedMinute:
         return self._prefix + _PAGE + number.to_bytes(4)
 
 
-def _prefix_of(minute: int) -> bytes:
+def pages_key(minute: int) -> bytes:
+    """Return how the keys of all rows of a minute's pages begin."""
     return KeySpace.RECORD_PAGE.value + minute.to_bytes(4)

@@ -10,7 +10,7 @@ from consensus import snapshot_reader
 from consensus.rows import history_root_key
 from consensus.snapshot_reader import Section, read_part
 from ledger.block import block_id_of
-from ledger.storage.store import MemoryStore, MemoryView
+from ledger.storage.store import KeySpace, MemoryStore, MemoryView
 from p2p import limits
 from p2p.messages import GetPart, GetSnapshot, Message, NoSnapshot, Snapshot, SnapshotPart, SnapshotRefusal
 from p2p.snapshot_server import BEHIND, BUSY, GATHERING, GONE, SnapshotServer
@@ -128,6 +128,17 @@ def test_a_reader_without_end_is_ended(store: CountingStore, giver: SnapshotServ
     for now_ms in range(0, limits.SNAPSHOT_AGE_MS, limits.SNAPSHOT_IDLE_MS // 2):
         assert isinstance(ask(giver, question, PEERS[0], now_ms), SnapshotPart)
     assert ask(giver, question, PEERS[0], limits.SNAPSHOT_AGE_MS) is GONE
+
+
+def test_a_large_snapshot_stays_open_longer(monkeypatch: pytest.MonkeyPatch, giver: SnapshotServer) -> None:
+    monkeypatch.setattr(limits, "SNAPSHOT_RECORDS_PER_S", 1)
+    monkeypatch.setattr(limits, "SNAPSHOT_AGE_MS", 0)
+    monkeypatch.setattr(limits, "SNAPSHOT_IDLE_MS", 1)
+    records = sum(len(row) // 16 for key, row in governed_rows().items() if key[:1] == KeySpace.RECORD)
+    found = ask(giver, GetSnapshot(0), PEERS[0], 0)
+    question = GetPart(block_id_of(found.sealed.header), Section.BLOCKS, b"", 0)
+    assert isinstance(ask(giver, question, PEERS[0], 1000 * records - 1), SnapshotPart)
+    assert ask(giver, question, PEERS[0], 1000 * records) is GONE
 
 
 def test_it_says_why_it_gives_none() -> None:

@@ -7,9 +7,10 @@ from collections.abc import Callable
 import msgspec
 import pytest
 
-from consensus import snapshot, snapshot_reader
+from consensus import snapshot, snapshot_reader, snapshot_records
 from consensus.rows import JOINING, read_final_id, read_final_point, read_header, read_joined_snapshot
 from consensus.snapshot_reader import Section
+from ledger.state.record_pages import PAGES_HEIGHT, PagedMinute, split_keys
 from ledger.storage.store import KeySpace, MemoryStore, Store, WriteBatch, space_range
 from ledgerd.simulator.disk import Crashed, SimStore, WriteOutcome
 from p2p import limits
@@ -27,6 +28,20 @@ def _small_subtrees(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot, "HISTORY_LEAVES", 8)
 
 
+@pytest.fixture(autouse=True)
+def _every_minute_is_busy(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(snapshot_records, "PAGED_KEYS_MIN", 1)
+
+
+def expected_pages(store: Store) -> dict[bytes, bytes | None]:
+    """Return the rows of pages that the rows of record keys in ``store`` give."""
+    minutes: dict[int, set[bytes]] = {}
+    for key, row in store.scan(*space_range(KeySpace.RECORD)):
+        minutes.setdefault(int.from_bytes(key[1:5]), set()).update(split_keys(row))
+    pages = dict(row for minute, keys in minutes.items() for row in PagedMinute.from_keys(minute, keys).rows())
+    return pages | {PAGES_HEIGHT: read_final_point(store).height.to_bytes(8)}
+
+
 def with_a_liar() -> Net:
     """Return a newcomer with two peers, of which the first one asked may lie."""
     return Net({BRAVO: store_of(governed_rows()), ALFA: store_of(governed_rows())})
@@ -39,7 +54,9 @@ def is_joined(net: Net) -> bool:
         dict(net.store.scan(*space_range(space))) == {key: value for key, value in rows.items() if key[:1] == space}
         for space in (KeySpace.STATE, KeySpace.RECORD)
     ]
-    return net.is_finished and all(same) and read_final_point(net.store) == read_final_point(store_of(rows))
+    if not (net.is_finished and all(same) and read_final_point(net.store) == read_final_point(store_of(rows))):
+        return False
+    return dict(net.store.scan(*space_range(KeySpace.RECORD_PAGE))) == expected_pages(net.store)
 
 
 def test_a_newcomer_has_what_its_peer_has() -> None:
