@@ -7,6 +7,7 @@ import re
 import subprocess
 import sys
 import tomllib
+from collections import Counter
 from importlib import import_module
 from pathlib import Path
 
@@ -25,8 +26,8 @@ from ledger.storage.store import FORMAT_VERSION, KeySpace
 from ledgerd.calls.messages import TYPE_BYTES as CALL_TYPES
 from p2p import messages
 from tests.ledger import ledger_samples
-from tests.manual import DOCS
-from tests.test_project import PACKAGES, named, tracked_files
+from tests.manual import DOCS, page_path
+from tests.test_project import PACKAGES, anchors_of, named, tracked_files
 
 ROOT = Path(__file__).parent.parent
 PROTOCOL = (ROOT / "docs" / "spec" / "protocol.md").read_text()
@@ -167,7 +168,7 @@ def test_pages_that_files_name_exist() -> None:
     missing = {
         (named(path), page)
         for path in tracked_files()
-        if path.name not in {"CHANGELOG.md", "released_links.txt"} and path != DOCS / "README.md"
+        if path.name not in {"CHANGELOG.md", "released_links.txt"}
         for page in re.findall(rb"\bdocs/[\w/-]+\.md", path.read_bytes())
         if not (ROOT / page.decode()).exists()
     }
@@ -223,6 +224,19 @@ def test_generated_tables_match_the_code() -> None:
     assert [named(page) for page in outdated_pages()] == [], "run ./scripts/make-reference"
     blocks = [block[2] for page in DOCS.rglob("*.md") for block in GENERATED.finditer(page.read_text())]
     assert sorted(blocks) == sorted(GENERATORS)
+
+
+def test_pages_and_sections_that_release_1_0_names_still_exist() -> None:
+    """Its hints, alert rules and units name a page without its directory, so file names must be unique."""
+    links = (ROOT / "tests" / "interface" / "released_links.txt").read_text().split()
+    targets = [Path(link).name.partition("#")[::2] for link in links]
+    assert [(name, anchor) for name, anchor in targets if anchor not in {"", *anchors_of(page_path(name))}] == []
+
+
+def test_pages_are_in_sections_and_have_unique_names() -> None:
+    assert [path.name for path in DOCS.glob("*.md")] == ["README.md"]
+    names = Counter(path.name for path in DOCS.glob("*/*.md") if path.name != "README.md")
+    assert [name for name, count in names.items() if count > 1] == []
 
 
 def headings_of(path: Path) -> set[str]:

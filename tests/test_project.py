@@ -6,6 +6,7 @@ import ast
 import re
 import subprocess
 import tomllib
+from collections import Counter
 from graphlib import TopologicalSorter
 from pathlib import Path
 
@@ -16,6 +17,9 @@ PACKAGES = ("ledger", "consensus", "p2p", "ledgerd")
 INTEGERS_ONLY = ("ledger/rules", "ledger/models", "consensus")
 
 FUNCTION_LINES_MAX = 70
+DIRECTORY_FILES_MAX = 35
+LONG_DIRECTORIES = {"scripts/benchmarks", "docs/adr"}
+"""Lists of things of one kind, which subdirectories would not make clearer."""
 
 # Absolute paths into somebody's machine. Each pattern is written so that it does not match itself.
 MACHINE_PATH = re.compile(r"(?<![\w.~-])/(?:home|root|work|Users)/[\w.]")
@@ -106,6 +110,20 @@ def test_the_rules_catch_what_they_forbid() -> None:
 def test_functions_fit_a_screen() -> None:
     found = {named(path): long_functions(path.read_text()) for path in package_modules()}
     assert {name: functions for name, functions in found.items() if functions} == {}
+
+
+def test_no_directory_has_too_many_files() -> None:
+    counts = Counter(named(path.parent) for path in tracked_files())
+    crowded = {directory: count for directory, count in counts.items() if count > DIRECTORY_FILES_MAX}
+    assert {directory: crowded[directory] for directory in crowded.keys() - LONG_DIRECTORIES} == {}
+
+
+def test_scripts_has_only_commands_and_none_imports_from_the_tests() -> None:
+    files = [path for path in tracked_files() if named(path).startswith("scripts/")]
+    loose = [path.name for path in files if path.parent.name == "scripts" and not path.read_bytes().startswith(b"#!")]
+    assert loose == ["_setup.sh"]
+    importing = re.compile(rb"^ *(?:from|import) tests\b", re.MULTILINE)
+    assert [named(path) for path in files if importing.search(path.read_bytes())] == []
 
 
 def test_rules_models_and_consensus_use_integers_only() -> None:

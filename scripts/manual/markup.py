@@ -22,7 +22,7 @@ def anchor_of(heading: str) -> str:
 
 
 def to_markdown(text: str, page: Path) -> str:
-    """Return plain text as one line of Markdown for ``page``. Code spans stay, and mentions of pages become links."""
+    """Return plain text as Markdown for a table cell on ``page``. Code spans stay; mentions of pages become links."""
 
     def link(mention: re.Match[str]) -> str:
         target, section = ROOT / mention[1], mention[2]
@@ -31,9 +31,9 @@ def to_markdown(text: str, page: Path) -> str:
 
     parts = CODE_SPAN.split(" ".join(text.replace("``", "`").split()))
     for index in range(0, len(parts), 2):
-        escaped = re.sub(r"([*|\[\]])", r"\\\1", parts[index]).replace("<", "&lt;")
+        escaped = re.sub(r"([*\[\]])", r"\\\1", parts[index]).replace("<", "&lt;")
         parts[index] = PAGE_MENTION.sub(link, FLAG.sub(r"`\g<0>`", escaped))
-    return "".join(parts)
+    return "".join(parts).replace("|", r"\|")
 
 
 def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:

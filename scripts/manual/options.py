@@ -30,10 +30,10 @@ def _options(kind: type, prefix: str, page: Path) -> str:
     for field in fields(kind):
         name, help_text = option_name(field.name), field.metadata["help"]
         text = f"{CHOICES.sub(_spell_choices, help_text).removesuffix('.')}." if help_text else "Only in the TOML file."
-        flag, variable = (f"`--{name.replace('_', '-')}`", f"`{prefix}{name.upper()}`") if help_text else ("", "")
+        names = [name, f"--{name.replace('_', '-')}", prefix + name.upper()] if help_text else [name]
         meaning = to_markdown(f"{text} {details.get(field.name, '')}", page)
-        rows.append((f"`{name}`", flag, variable, to_markdown(_default(field), page), meaning))
-    return table(("TOML", "flag", "environment", "default", "meaning"), rows)
+        rows.append(("<br>".join(f"`{each}`" for each in names), to_markdown(_default(field), page), meaning))
+    return table(("TOML key, flag, variable", "default", "meaning"), rows)
 
 
 def _spell_choices(match: re.Match[str]) -> str:

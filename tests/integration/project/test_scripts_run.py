@@ -91,7 +91,7 @@ def test_a_dictionary_is_made(tmp_path, monkeypatch):
     assert (tmp_path / "ledgerd" / "vault" / "packing_9.dict").stat().st_size > 1_000
 
 
-@pytest.mark.parametrize("name", ["bundle-jssip", "lock", "package", "release", "sanitize"])
+@pytest.mark.parametrize("name", ["bundle-jssip", "docs", "lock", "package", "release", "sanitize"])
 def test_a_script_that_downloads_or_compiles_has_valid_syntax(environment, name):
     run(environment, "bash", "-n", SCRIPTS / name)
 
