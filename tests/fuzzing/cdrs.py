@@ -33,7 +33,7 @@ from tests.ledgerd.cdr.captures.capture_kit import call_with_audio, capture_of, 
 from tests.ledgerd.cdr.documents import split_documents
 from tests.ledgerd.cdr.platforms.fuzzing import outcome
 from tests.ledgerd.cdr.test_builder import KEY, SALTS, energy_profile
-from tests.ledgerd.cdr.test_record_holds import CASES, KAMAILIO, bodies_of, holds
+from tests.ledgerd.cdr.test_record_validity import CASES, KAMAILIO, bodies_of, holds
 
 PROFILE: Final = CarrierProfile(KEY, energy=energy_profile(), region="GB")
 NOW_MS: Final = 1_798_000_000_000

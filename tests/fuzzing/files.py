@@ -59,8 +59,8 @@ from tests.fuzzing.target import Target
 from tests.ledger.ledger_samples import GENESIS
 from tests.ledger.storage.test_segments import IDS, place_of
 from tests.ledgerd.agent.spool.test_frames import DOCUMENTS, START
-from tests.ledgerd.audit.transparency_log.test_notes import CHECKPOINT, EXAMPLE
-from tests.ledgerd.settlement.test_forms import FORMS, PLAIN
+from tests.ledgerd.audit.transparency_log.test_signed_notes import CHECKPOINT, EXAMPLE
+from tests.ledgerd.settlement.test_call_file_formats import FORMS, PLAIN
 from tests.ledgerd.vault.test_old_kamailio_compression import WHOLE_CDR
 from tests.p2p.message_vectors import IDS as BLOCK_IDS
 from tests.p2p.message_vectors import example_block
