@@ -26,6 +26,8 @@ PAGES_HEIGHT: Final = KeySpace.RECORD_PAGE.value + b"\xff" * 5
 RESYNC: Final = "Move the data directory away and let the node sync from its peers"
 
 _DIRECTORY, _PAGE, _LATER_KEY = b"\x00", b"\x01", b"\x02"
+_MASKS: Final = ([byte for byte in range(256) if byte.bit_count() == 3] * 5)[:256]
+"""The bits that a key sets in its cell of a KeyFilter, by the first byte of its hash."""
 
 Row = tuple[bytes, bytes | None]
 GetRow = Callable[[bytes], bytes | None]
@@ -44,6 +46,30 @@ def has_key(row: bytes, key: bytes) -> bool:
     return offset >= 0
 
 
+class KeyFilter:
+    """A Bloom filter of the keys of one minute, which spares the disk about 97 of 100 lookups of new keys.
+
+    It uses Python's hash of byte strings, which has a secret of the process, and is therefore never stored.
+    """
+
+    __slots__ = ("cells",)
+
+    def __init__(self, keys: AbstractSet[bytes]) -> None:
+        self.cells = bytearray(2 * len(keys) + 1)
+        self.add(keys)
+
+    def add(self, keys: Iterable[bytes]) -> None:
+        """Add keys."""
+        cells, size, masks = self.cells, len(self.cells), _MASKS
+        for number in map(hash, keys):
+            cells[number % size] |= masks[number >> 56]
+
+    def candidates(self, keys: Iterable[bytes]) -> list[bytes]:
+        """Return those of ``keys`` that may have been added."""
+        cells, size, masks = self.cells, len(self.cells), _MASKS
+        return [key for key in keys if not masks[(number := hash(key)) >> 56] & ~cells[number % size]]
+
+
 class PagedMinute:
     """The directory of one minute's pages: the last key of each page.
 
@@ -54,7 +80,7 @@ class PagedMinute:
     __slots__ = ("_last_keys", "_prefix", "unwritten")
 
     def __init__(self, minute: int, last_keys: bytes, unwritten: bytes = b"") -> None:
-        self._prefix = _prefix_of(minute)
+        self._prefix = pages_key(minute)
         self._last_keys = last_keys
         self.unwritten = unwritten
 
@@ -68,7 +94,7 @@ class PagedMinute:
     @classmethod
     def read(cls, minute: int, get: GetRow) -> PagedMinute | None:
         """Return the directory of a minute from the store; None if the minute has no pages."""
-        last_keys = get(_prefix_of(minute) + _DIRECTORY)
+        last_keys = get(pages_key(minute) + _DIRECTORY)
         return None if last_keys is None else cls(minute, last_keys)
 
     @property
@@ -117,5 +143,6 @@ class PagedMinute:
         return self._prefix + _PAGE + number.to_bytes(4)
 
 
-def _prefix_of(minute: int) -> bytes:
+def pages_key(minute: int) -> bytes:
+    """Return how the keys of all rows of a minute's pages begin."""
     return KeySpace.RECORD_PAGE.value + minute.to_bytes(4)
