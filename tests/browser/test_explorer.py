@@ -419,7 +419,7 @@ async def test_a_problem_is_told_as_the_node_tells_it(
     assert len(faults) == 1
     faults.clear()
     await show(page, node, "no/such/view")
-    await expect(page.locator("main")).to_contain_text("There is no such view.")
+    await expect(page.locator("main")).to_contain_text("This page does not exist.")
 
 
 async def test_a_node_that_is_away_is_said_to_be_and_comes_back(
@@ -455,7 +455,7 @@ async def test_a_view_asked_of_a_node_that_is_away_comes_once_it_is_back(
         await page.route("**/v1/**", refuse)
         await page.goto("about:blank")
         await show(page, node, path)
-        await expect(page.get_by_role("alert")).to_contain_text("does not answer")
+        await expect(page.get_by_role("alert")).to_contain_text("is not responding")
         await page.unroute("**/v1/**", refuse)
         await expect(page.get_by_role("heading", level=1)).to_contain_text(heading)
         await expect(page.get_by_role("alert")).to_have_count(0)
