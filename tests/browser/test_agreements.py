@@ -1,4 +1,4 @@
-"""Two analysts agree on terms in their browsers. Each carrier runs its node, agent and settlement service separately."""
+"""Two analysts agree on terms in their browsers. Node, agent and settlement service run separately."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ async def test_an_offer_is_declined_and_the_next_one_accepted(browser, network, 
     for name, carrier in network.carriers.items():
         page = await browser.new_page(viewport={"width": 1280, "height": 800})
         page.on("pageerror", lambda error: faults.append(str(error)))
-        page.on("response", lambda response: responses.append(response))
+        page.on("response", lambda response: responses.append(response))  # noqa: PLW0108 - must not be a built-in
         analysts.append(Analyst(page))
         await page.goto(f"{carrier.node.url}/#/settlement")
         await analysts[-1].sign_in(network.tokens[name])
