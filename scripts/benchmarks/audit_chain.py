@@ -18,14 +18,14 @@ from benchmarks.processes import own_bytes
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from benchmarks.solo import fill_chain
-from benchmarks.traffic import DAY_RECORDS, prepare_records
+from benchmarks.traffic import TRAFFIC_RECORDS, prepare_records
 from ledger.genesis import genesis_from_json, genesis_to_json
 from ledgerd.audit.chain.report import Progress
 from ledgerd.audit.chain.source import DirectorySource
 from ledgerd.audit.chain.verify import verify_chain
 
-RECORDS = DAY_RECORDS
-FIRST_RECORDS = DAY_RECORDS * 3 // 5
+RECORDS = TRAFFIC_RECORDS
+FIRST_RECORDS = TRAFFIC_RECORDS * 3 // 5
 """From here on memory is to stay as it is: the index holds as many keys as it ever does."""
 LOAD_S = 180.0
 ROUNDS = scaled(7, 1)

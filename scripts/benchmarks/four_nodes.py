@@ -12,7 +12,7 @@ from benchmarks.load import Load, percentile
 from benchmarks.processes import cpu_s, pid_of, running_cluster
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
-from benchmarks.traffic import DAY_RECORDS, prepare_records, read_batches, sign_batches
+from benchmarks.traffic import TRAFFIC_RECORDS, prepare_records, read_batches, sign_batches
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
 from ledgerd.runtime.clock import now_ms
@@ -30,7 +30,7 @@ for 75,000 a second, and a larger window only makes finality slower."""
 
 def run() -> list[Figure]:
     """Measure records a second and finality under that load."""
-    paths = prepare_records(DAY_RECORDS)
+    paths = prepare_records(TRAFFIC_RECORDS)
     with (
         tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory,
         running_cluster(Path(directory), NODES) as (cluster, nodes),
@@ -56,7 +56,7 @@ def sign(cluster: Cluster, batches: Iterable[list[bytes]]) -> deque[tuple[bytes,
 
 
 async def _measure(cluster: Cluster, nodes: list[LocalNode], paths: list[Path]) -> list[Figure]:
-    raws = sign_for(cluster, paths, DAY_RECORDS)
+    raws = sign_for(cluster, paths, TRAFFIC_RECORDS)
     load = Load(cluster, unfinal_records_max=WINDOW_RECORDS)
     before = [cpu_s(pid_of(node)) for node in nodes]
     took_s = await load.run(raws, seconds=LOAD_S)

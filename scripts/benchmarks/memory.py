@@ -13,11 +13,11 @@ from benchmarks.load import Load
 from benchmarks.processes import pid_of, rss_bytes, running_cluster
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
-from benchmarks.traffic import BATCH_RECORDS, DAY_RECORDS, prepare_records
+from benchmarks.traffic import BATCH_RECORDS, TRAFFIC_RECORDS, prepare_records
 from ledgerd.setup.cluster import Cluster
 
 FIRST_RECORDS = scaled(100_000, 2_000)
-LAST_RECORDS = DAY_RECORDS
+LAST_RECORDS = TRAFFIC_RECORDS
 UNFINAL_RECORDS_MAX = 50_000
 LOAD_S = 400.0
 SETTLE_S = scaled(3.0, 0.1)

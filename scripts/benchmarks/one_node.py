@@ -12,7 +12,7 @@ from benchmarks.processes import pin_to_one_core
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from benchmarks.solo import fill_chain, make_chain
-from benchmarks.traffic import DAY_RECORDS, prepare_records
+from benchmarks.traffic import TRAFFIC_RECORDS, prepare_records
 
 LOAD_S = scaled(20.0, 0.5)
 """Batches are handed in for this long; then the node finishes."""
@@ -22,7 +22,7 @@ SLOT_MS = 500
 
 def run() -> list[Figure]:
     """Measure records a second from the first submission to the finality of the last record."""
-    paths = prepare_records(DAY_RECORDS)
+    paths = prepare_records(TRAFFIC_RECORDS)
     pin_to_one_core()
     return [measure(paths, "one_node_records_per_s", "one node, one core", target=200_000)]
 
@@ -31,7 +31,7 @@ def measure(paths: list[Path], key: str, label: str, *, target: float) -> Figure
     """Return the rate on whichever cores this process may use."""
     with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:
         data = Path(directory) / "data"
-        filled = fill_chain(data, paths, records_max=DAY_RECORDS, seconds=LOAD_S, chain=make_chain(SLOT_MS))
+        filled = fill_chain(data, paths, records_max=TRAFFIC_RECORDS, seconds=LOAD_S, chain=make_chain(SLOT_MS))
     return Figure(
         key,
         label,

@@ -6,12 +6,12 @@ import os
 
 from benchmarks.one_node import measure
 from benchmarks.report import Figure
-from benchmarks.traffic import DAY_RECORDS, prepare_records
+from benchmarks.traffic import TRAFFIC_RECORDS, prepare_records
 
 
 def run() -> list[Figure]:
     """Measure records a second; nothing where there is one core."""
-    paths = prepare_records(DAY_RECORDS)
+    paths = prepare_records(TRAFFIC_RECORDS)
     cores = sorted(os.sched_getaffinity(0))[:2]
     if len(cores) < 2:
         return []

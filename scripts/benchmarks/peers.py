@@ -8,13 +8,13 @@ from benchmarks import own_systems, peer_cgrates, peer_cometbft, peer_logs
 from benchmarks.peer_programs import MissingPeerError
 from benchmarks.report import Figure
 from benchmarks.side_by_side import Group, Measured, figures_of, print_groups
-from benchmarks.traffic import DAY_RECORDS, prepare_records, read_batches
+from benchmarks.traffic import TRAFFIC_RECORDS, prepare_records, read_batches
 
 
 def run() -> list[Figure]:
     """Measure every system that can be had here; the tables go to standard error."""
-    paths = prepare_records(DAY_RECORDS)
-    batches = list(read_batches(paths, DAY_RECORDS))
+    paths = prepare_records(TRAFFIC_RECORDS)
+    batches = list(read_batches(paths, TRAFFIC_RECORDS))
     missing: dict[str, str] = {}
 
     def peers(**measures: Callable[[], Measured]) -> list[Measured]:
@@ -34,7 +34,7 @@ def run() -> list[Figure]:
         ),
         Group(
             "One machine keeps records that nobody can change unseen",
-            own_systems.measure_one(paths, DAY_RECORDS),
+            own_systems.measure_one(paths, TRAFFIC_RECORDS),
             peers(Tessera=lambda: peer_logs.measure_tessera(batches), immudb=lambda: peer_logs.measure_immudb(batches)),
         ),
         Group("CDRs of a proxy are taken", own_systems.measure_intake(), peers(CGRateS=peer_cgrates.measure)),

@@ -1,4 +1,4 @@
-"""The records that every part uses: a day of one carrier's traffic, made once and kept, signed anew for each chain.
+"""The records that every part uses: traffic at a billion calls a day, made once, and signed anew for each chain.
 
 Making a record costs far more than checking one, so the encoded records are kept in a directory for temporary files
 and found there by the next run of the same day with the same generator.
@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
 from hashlib import sha256
 from importlib import import_module
-from itertools import islice
+from itertools import islice, repeat
 from multiprocessing import get_context
 from pathlib import Path
 
@@ -27,10 +27,11 @@ from ledger.crypto import PrivateKey
 from ledger.transaction import ITEMS_MAX, make_transaction
 
 DAY_MS = 86_400_000
-DAY_RECORDS = scaled(2_000_000, 20_000)
-"""Call attempts of the day: 23 a second on average."""
+TRAFFIC_RECORDS = scaled(2_000_000, 20_000)
+RECORDS_PER_S = 12_000
+"""Calls that end each second: a billion a day. The calls that end in one second began in some twenty minutes."""
 CHUNK_RECORDS = scaled(50_000, 10_000)
-"""Records of one file, 36 minutes of the day."""
+"""Records of one file."""
 BATCH_RECORDS = scaled(ITEMS_MAX, 20)
 LIFETIME_MS = 4 * 3_600_000
 KEEP_S = 86_400
@@ -44,10 +45,10 @@ def yesterday_ms() -> int:
     return (time.time_ns() // 1_000_000 // DAY_MS - 1) * DAY_MS
 
 
-def prepare_records(count: int) -> list[Path]:
-    """Return the files that hold the first ``count`` records of the day, having made those that were not there."""
-    if not 0 < count <= DAY_RECORDS:
-        raise ValueError(f"1 to {DAY_RECORDS} records, not {count}")
+def prepare_records(count: int, per_s: int = RECORDS_PER_S) -> list[Path]:
+    """Return the files with the first ``count`` calls that ended after noon yesterday; missing files are made."""
+    if not 0 < count <= TRAFFIC_RECORDS:
+        raise ValueError(f"1 to {TRAFFIC_RECORDS} records, not {count}")
     directory = cache_directory()
     day_ms = yesterday_ms()
     prefix = f"{fingerprint()}-{day_ms // DAY_MS}-"
@@ -55,12 +56,12 @@ def prepare_records(count: int) -> list[Path]:
         # Not at once: a benchmark of another version may be running.
         if not old.name.startswith(prefix) and time.time() - old.stat().st_mtime > KEEP_S:
             old.unlink(missing_ok=True)
-    paths = [directory / f"{prefix}{index:03d}.msgpack" for index in range(-(-count // CHUNK_RECORDS))]
+    paths = [directory / f"{prefix}{per_s}-{index:03d}.msgpack" for index in range(-(-count // CHUNK_RECORDS))]
     missing = [(index, path) for index, path in enumerate(paths) if not path.exists()]
     if missing:
         print(f"  making {len(missing) * CHUNK_RECORDS:,} records (kept for the next run)", file=sys.stderr)
         with ProcessPoolExecutor(os.cpu_count(), mp_context=get_context("spawn")) as pool:
-            list(pool.map(_make_chunk, missing, [day_ms] * len(missing)))
+            list(pool.map(_make_chunk, missing, repeat(day_ms + DAY_MS // 2), repeat(per_s)))
     return paths
 
 
@@ -93,13 +94,13 @@ def sign_batches(
         yield encode(transaction)
 
 
-def _make_chunk(job: tuple[int, Path], day_ms: int) -> None:
+def _make_chunk(job: tuple[int, Path], start_ms: int, per_s: int) -> None:
     """Write one file of records; under another name first, so that it is there whole or not at all."""
     index, path = job
-    chunk_ms = DAY_MS * CHUNK_RECORDS // DAY_RECORDS
+    chunk_ms = 1_000 * CHUNK_RECORDS // per_s
     # A seed of its own gives every chunk call ids of its own, so no record counts twice.
     traffic = Traffic(
-        seed=index + 1, start_ms=day_ms + index * chunk_ms, calls_per_hour=DAY_RECORDS // 24, member_secret=bytes(32)
+        seed=index + 1, start_ms=start_ms + index * chunk_ms, calls_per_hour=3_600 * per_s, member_secret=bytes(32)
     )
     items = [encode(record) for record in islice(generate_records(traffic), CHUNK_RECORDS)]
     partial = path.with_suffix(f".{os.getpid()}")
@@ -118,7 +119,7 @@ def cache_directory(name: str = "") -> Path:
 
 def fingerprint() -> str:
     """Return what tells records of one version of the generator from those of another."""
-    digest = sha256(f"{DAY_RECORDS} {CHUNK_RECORDS}".encode())
+    digest = sha256(f"{TRAFFIC_RECORDS} {CHUNK_RECORDS}".encode())
     for name in SOURCES:
         digest.update(Path(import_module(name).__file__ or "").read_bytes())
     return digest.hexdigest()[:16]
