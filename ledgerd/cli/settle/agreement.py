@@ -67,7 +67,7 @@ class SettlementOptions:
         from ledgerd.settlement.ledger.settlement_client import SettlementClient
 
         if signs and self.key is None:
-            raise ConfigError("the governance key is required", where="--key", expected="a PEM file")
+            raise ConfigError("this command needs the governance key", where="--key", hint="Pass its PEM file")
         submit = read_key(self.submit_key, is_dev=True)
         clients = make_clients(self.node, self.token, self.token_file)
         known = clients[0].get("/v1/keys")["keys"]
@@ -195,7 +195,7 @@ def accept(
         at,
         _entry_to_json(settlement.member_id, member, entry),
         f"Agreement {entry.number} with {member} applies from {format_day(entry.first_day)}.",
-        _describe_link_file(settlement),
+        *_describe_link_file(settlement),
     )
 
 
@@ -251,7 +251,8 @@ def show(
         return
     typer.echo(_describe_agreement(member, entry))
     if entry is not None and entry.last_day is None:
-        typer.echo(_describe_link_file(settlement))
+        for line in _describe_link_file(settlement):
+            typer.echo(line)
     if said := _reference_key_deletion_days(settlement.member_id, member, mail):
         asked, confirmed = said["asked_before"], said["confirmed_before"]
         has_done = f"{member} has forgotten those before {confirmed}" if confirmed else f"{member} has not confirmed it"
@@ -394,9 +395,12 @@ def _print_result(at: SettlementOptionsWithJson, facts: dict[str, Any], *sentenc
         typer.echo(sentence)
 
 
-def _describe_link_file(settlement: SettlementClient) -> str:
+def _describe_link_file(settlement: SettlementClient) -> list[str]:
+    """Return what to do with the file of partner-reference keys; nothing in a carrier's directory."""
     links = settlement.key_store.links
-    return f"Agents that run separately need a copy of {links}, and a restart whenever it changes."
+    if (links.parent.parent / "chain.toml").exists():
+        return []
+    return [f"Copy {links} to your agents whenever it has changed, and restart them."]
 
 
 def _describe_agreement(member: str, entry: AgreementEntry | None) -> str:
