@@ -88,7 +88,7 @@ def endless_batches(*, is_new: bool = True) -> Iterator[list[bytes]]:
 
     is_new: none of them is in the chain.
     """
-    paths = prepare_records(DISTINCT_RECORDS)
+    paths = prepare_records(DISTINCT_RECORDS, per_s=24)  # a million in half a day, repeated: this part is about age
     for number in count(RECORDS // DISTINCT_RECORDS if is_new else 0):
         mark = number.to_bytes(2)
         for items in read_batches(paths, DISTINCT_RECORDS):

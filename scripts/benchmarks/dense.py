@@ -155,7 +155,7 @@ class Chain:
 
 
 def run() -> list[Figure]:
-    """Seal the hour, measure a node with the next minutes and a file of late records, and audit the chain."""
+    """Seal the hour, measure a node that goes on from there, and audit the chain."""
     calls = Calls()
     pin_to_one_core()
     with tempfile.TemporaryDirectory(prefix="ledgerd-bench-") as directory:

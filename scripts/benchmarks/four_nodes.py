@@ -39,7 +39,7 @@ def run() -> list[Figure]:
 
 
 def sign_for(cluster: Cluster, paths: list[Path], count: int) -> deque[tuple[bytes, int]]:
-    """Return the first ``count`` records of the day as transactions of the first member."""
+    """Return the first ``count`` records as transactions of the first member."""
     return sign(cluster, read_batches(paths, count))
 
 

@@ -1,4 +1,4 @@
-"""Whether a node's memory grows with its chain: one process, a day's records, in the order of their calls."""
+"""Whether a node's memory grows with its chain: one process, dense traffic, in the order of their calls."""
 
 from __future__ import annotations
 

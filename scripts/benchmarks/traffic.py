@@ -36,7 +36,7 @@ BATCH_RECORDS = scaled(ITEMS_MAX, 20)
 LIFETIME_MS = 4 * 3_600_000
 KEEP_S = 86_400
 """Records of another day or version are deleted when they are this old."""
-SOURCES = ("synthetic_records", "ledger.cdr", "ledger.codec", "ledger.models.tables")
+SOURCES = ("harness.synthetic_records", "ledger.cdr", "ledger.codec", "ledger.models.tables")
 """Modules whose change makes other records."""
 
 
