@@ -187,5 +187,6 @@ def settlement_settings(chain: Chain, *, url: str, token: str) -> SettleSettings
         webhook=hook or None,
         balances=options.balances or None,
         tolerance=parse_amount(options.tolerance, f"{where}.tolerance"),
+        govern_key=carrier.govern_key,
         look_s=SETTLEMENT_POLL_S,
     )

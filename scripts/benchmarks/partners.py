@@ -95,7 +95,16 @@ def _make_carriers(folder: Path) -> list[Carrier]:
 @contextmanager
 def _serving(carrier: Carrier) -> Iterator[int]:
     """Run a carrier's service as a process of its own, and yield its id."""
-    command = [sys.executable, "-m", "ledgerd.cli.ledgerd", "serve", "--home", str(carrier.path), "--log-level", "error"]
+    command = [
+        sys.executable,
+        "-m",
+        "ledgerd.cli.ledgerd",
+        "serve",
+        "--home",
+        str(carrier.path),
+        "--log-level",
+        "error",
+    ]
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:
         try:
             if not process.stdout or not process.stdout.readline():
@@ -144,7 +153,15 @@ def _until(api: Client, condition: Callable[[dict[str, Any]], bool]) -> None:
 
 def _agree(hub: Carrier, deck: Path, partner: Carrier) -> None:
     def agreement(carrier: Carrier, *arguments: str) -> str:
-        command = [sys.executable, "-m", "ledgerd.cli.settle.settle", "agreement", *arguments, "--home", str(carrier.path)]
+        command = [
+            sys.executable,
+            "-m",
+            "ledgerd.cli.settle.settle",
+            "agreement",
+            *arguments,
+            "--home",
+            str(carrier.path),
+        ]
         return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
 
     agreement(partner, "mailbox")

@@ -19,6 +19,7 @@ from ledger.cdr import record_key_of
 from ledger.commitment import PRIVATE_FIELDS, PrivateField, check_field
 from ledger.errors import ConfigError
 from ledgerd.agent.dead_letters.erasure import ErasureTarget, MonthTarget, PartyTarget, RetentionTarget
+from ledgerd.agent.routing.held_calls import HeldCalls
 from ledgerd.audit.receipts.receipt_file import read_member_and_record
 from ledgerd.audit.receipts.revealed_fields import RevealedField, add_revealed_fields, parse_private_fields
 from ledgerd.cli.agent.vault_dead_letters import (
@@ -202,13 +203,23 @@ def shred(
     with vault.open() as opened:
         letters = open_dead_letters(opened, vault.vault, agent)
         parties = stored_spellings(opened, party, config.region, is_exact=True) if party else []
+        routed = letters.find_held_calls(target, opened)
+        held = [call for call in routed if not call.waits_for]
         # Counted first, because this fails while an agent uses the spool.
         left = UnfinishedCalls(
             spooled_documents=letters.count_spooled_cdrs(target),
             waiting_documents=letters.count_incomplete_calls(target, opened),
             mirrored_calls=letters.count_mirrored_calls(target),
+            undelivered_calls=len(routed) - len(held),
         )
-        if party and not any(dataclasses.astuple(left)) and not _has_data(opened, letters, target, parties[0]):
+        if held and not is_dry:
+            HeldCalls(opened).erase(held)
+        if (
+            party
+            and not held
+            and not any(dataclasses.astuple(left))
+            and not _has_data(opened, letters, target, parties[0])
+        ):
             if not is_dry:
                 # The number may be in a dropped dead letter, for example.
                 letters.purge(now_ms())
@@ -228,7 +239,7 @@ def shred(
         else:
             done = opened.erasure.erase_month(period, reason=reason, now_ms=now_ms())
             report = letters.shred(target, now_ms())
-    print_shredding(done, letters, report, left, is_dry=is_dry, as_json=as_json)
+    print_shredding(done, letters, report, left, is_dry=is_dry, as_json=as_json, held_calls=len(held))
     if party and config.partners and not as_json:
         print_line(
             "the keys of links can still test the number: ledger-settle agreement forget, see docs/operate/privacy.md"

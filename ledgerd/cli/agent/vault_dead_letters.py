@@ -23,6 +23,7 @@ from ledgerd.agent.dead_letters.erasure import (
 )
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue
 from ledgerd.agent.intake.call_journal import Cipher, find_journals
+from ledgerd.agent.routing.held_calls import HeldCalls, RoutedCall
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.registry import Adapters
@@ -51,6 +52,8 @@ class UnfinishedCalls:
     spooled_documents: int
     waiting_documents: int
     mirrored_calls: int
+    undelivered_calls: int = 0
+    """Calls that a carrier's service holds until their partner's chain can take them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,6 +132,14 @@ class AgentDeadLetters:
         """Return how many CDRs of incomplete calls belong, or may belong, to a person or month. Raises StoreError."""
         return self.count_matches(target, PendingDocuments.documents_in(vault))
 
+    def find_held_calls(self, target: ErasureTarget, vault: Vault) -> list[RoutedCall]:
+        """Return the calls of a person or month that the router of a carrier's service holds. Raises StoreError."""
+        return [
+            call
+            for call in (HeldCalls(vault) if HeldCalls.exist_in(vault) else ())
+            if self.count_matches(target, ((*document, call.taken_ms) for document in call.documents))
+        ]
+
     def count_mirrored_calls(self, target: ErasureTarget, *, include_ended: bool = False) -> int:
         """Return how many mirrored calls in progress belong to a person or month. Raises StoreError.
 
@@ -200,11 +211,12 @@ def print_shredding(
     *,
     is_dry: bool,
     as_json: bool,
+    held_calls: int = 0,
 ) -> None:
-    """Print what was deleted, or would be with --dry-run."""
+    """Print what was deleted, or would be with --dry-run. held_calls: the calls deleted from a service's intake."""
     if as_json:
         spool = str(letters.spool) if letters.spool is not None else None
-        beside = {"spool": spool, "dead_letters": asdict(report)}
+        beside = {"spool": spool, "dead_letters": asdict(report), "held_calls": held_calls}
         print_json({"dry_run": is_dry, **asdict(done), **beside, **asdict(left)})
         return
     for line in (
@@ -212,6 +224,10 @@ def print_shredding(
         *describe_dead_letters(letters, report, left.spooled_documents, is_dry=is_dry),
     ):
         print_line(line)
+    if held_calls:
+        print_line(f"{format_count(held_calls, 'held call')} {'to be forgotten' if is_dry else 'forgotten'}")
+    if left.undelivered_calls:
+        print_line(f"{format_count(left.undelivered_calls, 'call')} waiting for a partner: shred again after delivery")
     if waiting := left.waiting_documents:
         print_line(f"{waiting} in the vault, parts of incomplete calls: shred once more when they are a day old")
     if left.mirrored_calls:

@@ -19,6 +19,7 @@ from ledger.state.erasures import ErasureNotes
 from ledger.transaction import Transaction
 from ledgerd.agent.dead_letters.erasure import ErasedDataTarget, ErasureTarget
 from ledgerd.agent.intake.call_journal import find_journals
+from ledgerd.agent.routing.held_calls import HeldCalls
 from ledgerd.cli.agent.vault_copies import documents_in_backup
 from ledgerd.cli.agent.vault_dead_letters import MIRRORED_CALLS_HINT, AgentDeadLetters, open_dead_letters
 from ledgerd.cli.agent.vault_options import AgentOptions, VaultOptions, read_party
@@ -160,6 +161,8 @@ def _check_agent_cdrs(
 ) -> None:
     """Search the spool, dead letters and incomplete calls for CDRs of deleted records."""
     result.add("parts of calls", letters.count_incomplete_calls(target, vault), "document", "they go within a day")
+    if HeldCalls.exist_in(vault):
+        result.add("held calls", len(letters.find_held_calls(target, vault)), "call", SHRED_AGAIN_HINT)
     if letters.spool is None:
         result.open.append("spool, dead letters: not looked at, for none is beside this vault; name it with --spool")
         return

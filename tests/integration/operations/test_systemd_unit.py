@@ -32,7 +32,10 @@ def systemd_analyze(unit: Path, tmp_path: Path, *arguments: str) -> subprocess.C
         pytest.skip("needs systemd-analyze")
     copy = tmp_path / unit.name
     text, count = re.subn(
-        rf"^ExecStart={unit.stem} ", f"ExecStart={sys.executable} ", unit.read_text(), flags=re.MULTILINE
+        rf"^ExecStart={unit.stem.removesuffix('-serve')} ",
+        f"ExecStart={sys.executable} ",
+        unit.read_text(),
+        flags=re.MULTILINE,
     )
     assert count == 1
     copy.write_text(text)
@@ -41,7 +44,7 @@ def systemd_analyze(unit: Path, tmp_path: Path, *arguments: str) -> subprocess.C
 
 
 def test_each_service_has_one() -> None:
-    assert [path.stem for path in UNITS] == ["ledger-agent", "ledger-settle", "ledgerd"]
+    assert {path.stem for path in UNITS} == {"ledger-agent", "ledger-settle", "ledgerd", "ledgerd-serve"}
 
 
 @each_unit

@@ -2,7 +2,11 @@
 
 import json
 import random
+import re
+import shlex
 import ssl
+import subprocess
+import sys
 from collections import Counter
 from contextlib import ExitStack
 from typing import NamedTuple
@@ -14,15 +18,16 @@ from typer.testing import CliRunner
 
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
+from ledger.time_units import DAY_MS
 from ledgerd.carrier.directory import ChainKeys
 from ledgerd.cli import ledgerctl
 from ledgerd.cli.agent import agent
 from ledgerd.cli.settle import settle
-from ledger.time_units import DAY_MS
-from ledgerd.settlement.periods import format_day
 from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.periods import format_day
 from p2p.messages import VERSIONS, Close, Hello, decode_message, encode_message
 from tests.carrier_kit import make_carrier, make_chain
+from tests.integration.documented_commands import blocks_of, logical_lines
 from tests.service_kit import Served, kamailio_cdr, serving
 
 ALPHA, BETA, GAMMA, CUSTOMER = "192.0.2.1", "192.0.2.2", "192.0.2.3", "10.0.0.7"
@@ -34,8 +39,8 @@ class Carriers(NamedTuple):
     gamma: Served
 
 
-def run(program, served, *arguments, status=0, stdin=None):
-    result = CliRunner().invoke(program.app, [*map(str, arguments), "--home", str(served.carrier.path)], input=stdin)
+def run(program, served, *arguments, status=0):
+    result = CliRunner().invoke(program.app, [*map(str, arguments), "--home", str(served.carrier.path)])
     assert result.exit_code == status, (result.output, result.exception)
     return result.stdout
 
@@ -219,18 +224,40 @@ def test_one_scrape_has_every_part_of_every_chain(carriers):
         assert {(name, (("chain", chain),)) for chain in ("beta", "gamma")} <= set(samples)
 
 
+def test_the_commands_in_the_manual_work(carriers):
+    alpha = carriers.alpha
+    before = alpha.carrier.trunks.read_text()
+    blocks = [block for block in blocks_of("docs/operate/service.md") if block.section != "Start it"]
+    said = ""
+    for line in (line for block in blocks for line in logical_lines(block.commands)):
+        arguments = [*shlex.split(line)[1:], "--home", str(alpha.carrier.path)]
+        result = CliRunner().invoke(ledgerctl.app, arguments)
+        # On a busy machine the doctor may warn of missed slots.
+        assert result.exit_code in ({0, 3} if "doctor" in line else {0}), result.output
+        said += result.stdout
+    assert re.search(rf"^{GAMMA} +[0-9]+ +gamma$", said, re.MULTILINE)
+    assert f"beta: {BETA}, 203.0.113.0/24\n" in said
+    assert re.search(r"^OK +proof +chain beta", said, re.MULTILINE)
+    assert "bears no failure" not in said
+    alpha.carrier.trunks.write_text(before)
+    alpha.until(lambda: "alpha" not in alpha.get("/v1/trunks")["assigned"])
+
+
 def test_a_connected_platform_is_read_without_a_restart(carriers, tmp_path):
     alpha = carriers.alpha
     before, file = len(records(alpha, "gamma")), tmp_path / "cdrs.json"
     file.write_text(json.dumps(kamailio_cdr("followed", CUSTOMER, GAMMA)) + "\n")
     assert "without a restart" in run(agent, alpha, "connect", file, "--source", "kamailio")
     alpha.until(lambda: len(records(alpha, "gamma")) == before + 1)
+    fed = json.dumps(kamailio_cdr("fed", CUSTOMER, GAMMA))
+    command = [sys.executable, "-m", agent.__name__, "feed", "kamailio", "--home", alpha.carrier.path]
+    assert subprocess.run(command, input=fed, text=True, capture_output=True, check=True).stdout == "1 on disk\n"
     good = alpha.carrier.agent_config.read_text()
     alpha.carrier.agent_config.write_text(good + '[watch.bad]\nsource = "nothing"\ndirectory = "/nowhere"\n')
     alpha.until(lambda: alpha.get("/v1/chains")["problems"])
     with file.open("a") as stream:
         stream.write(json.dumps(kamailio_cdr("still followed", CUSTOMER, GAMMA)) + "\n")
-    alpha.until(lambda: len(records(alpha, "gamma")) == before + 2)
+    alpha.until(lambda: len(records(alpha, "gamma")) == before + 3)
     alpha.carrier.agent_config.write_text(good)
     alpha.until(lambda: alpha.get("/v1/chains")["problems"] == [])
 

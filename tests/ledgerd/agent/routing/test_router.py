@@ -6,6 +6,7 @@ import random
 from collections import Counter, defaultdict
 
 import pytest
+from typer.testing import CliRunner
 
 from ledger.errors import StoreError, StoreFull
 from ledger.time_units import DAY_MS
@@ -16,6 +17,7 @@ from ledgerd.agent.routing.router import Router, RouterSettings
 from ledgerd.agent.routing.table import Destination, RoutingTable
 from ledgerd.cdr.platforms.base import FoundDocument
 from ledgerd.cdr.sensitive_calls import parse_sensitive
+from ledgerd.cli.agent import agent
 from ledgerd.runtime.clock import now_ms
 from tests.service_kit import kamailio_cdr
 
@@ -36,7 +38,7 @@ class Installation:
 
     def __init__(self, folder, **settings):
         self.ahead_ms = 0
-        self.settings = RouterSettings(folder, bytes(32), now_ms=lambda: now_ms() + self.ahead_ms, **settings)
+        self.settings = RouterSettings(folder, bytes(range(32)), now_ms=lambda: now_ms() + self.ahead_ms, **settings)
         self.tables, self.destinations, self.keeps_other_calls = {}, {}, False
         self.spools, self.failing = defaultdict(list), set()
 
@@ -250,6 +252,25 @@ async def test_a_call_that_matches_two_partners_without_directions_is_counted(tm
         alpha.tables = {"beta": {"incoming": {"trunk_a": "b"}}, "gamma": {"outgoing": {"trunk_b": "g"}}}
         alpha.apply()
         assert await alpha.settle() == {"beta": ["one"], "gamma": ["one"]}
+
+
+async def test_shredding_deletes_the_held_calls_of_a_person_but_none_that_wait_for_a_partner(tmp_path):
+    async with Installation(tmp_path / "agent") as alpha:
+        alpha.assign("beta")
+        another = {"from": "sip:+442079460000@example.net"}
+        await alpha.post(cdr("waits", "", "beta"), cdr("held", "", "gamma"), cdr("another", "", "gamma", **another))
+        await alpha.settle()
+    (tmp_path / "secret").write_text(alpha.settings.secret.hex())
+    vault = ["--vault", str(tmp_path / "agent" / "vault"), "--member-secret", str(tmp_path / "secret")]
+    result = CliRunner().invoke(
+        agent.app, ["vault", "shred", *vault, "--subject", "+442071838750", "--reason", "asked"]
+    )
+    assert "1 held call forgotten\n1 call waiting for a partner" in result.stdout, result.output
+    async with alpha:
+        alpha.assign("gamma")
+        alpha.connect("beta", "gamma")
+        assert await alpha.settle() == {"beta": ["waits"], "gamma": ["another"]}
+        assert alpha.counts() == {"delivered": 2, "erased": 1}
 
 
 async def test_agents_collect_until_the_router_has_passed_on_its_backlog(tmp_path, monkeypatch):

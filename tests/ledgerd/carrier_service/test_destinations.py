@@ -1,0 +1,52 @@
+"""Which chain receives a partner's calls, and what its agent knows of other partners."""
+
+import pickle
+
+import pytest
+
+from ledgerd.agent.routing.table import ChainReferences, Destination, RoutingTable
+from ledgerd.carrier_service.destinations import ChainFacts, destinations_of
+from ledgerd.cdr.partner_references import CallPartners
+from ledgerd.cdr.platforms.parsed_calls import SourceCall
+
+PRIVATE = ChainFacts("beta", False, {"beta"}, 1, {"beta"}, is_ready=True)
+CLUB = ChainFacts("club", True, {"beta", "gamma"}, 5, is_ready=True)
+CLOSED = PRIVATE._replace(is_closed=True, is_ready=False)
+
+
+@pytest.mark.parametrize(
+    ("chains", "expected"),
+    [
+        ([CLUB, PRIVATE], Destination("beta", True)),
+        ([CLUB], Destination("club", False)),
+        ([CLUB._replace(agreements={"beta"}), PRIVATE._replace(is_ready=False)], None),
+        ([CLUB, CLOSED], None),
+        ([CLUB._replace(agreements={"beta"}), CLOSED], Destination("club", True)),
+        ([PRIVATE._replace(name="beta-2", founded_ms=2, agreements=()), PRIVATE], Destination("beta-2", False)),
+        ([CLUB._replace(name="old", founded_ms=0, agreements={"beta"}), CLUB], Destination("old", True)),
+    ],
+    ids=["private", "shared", "private fails", "closed", "moved to shared", "successor", "two shared"],
+)
+def test_the_chain_of_a_partner(chains, expected):
+    assert destinations_of(chains, "alpha", "").get("beta") == expected
+
+
+def test_other_calls_never_go_to_a_private_chain():
+    chains = [PRIVATE, CLUB, ChainFacts("alpha", False, (), is_ready=True)]
+    found = {name: "alpha" in destinations_of(chains, "alpha", name) for name in ("", "beta", "club", "alpha", "none")}
+    assert found == {"": False, "beta": False, "club": True, "alpha": True, "none": False}
+
+
+def test_a_chain_knows_only_its_own_partners_but_the_right_direction():
+    tables = {"beta": {"address": "192.0.2.2"}, "gamma": {"trunk": "gamma"}, "delta": {"address": "192.0.2.4"}}
+    everyone = RoutingTable("alpha", tables).references
+    # Worker processes get it pickled.
+    club = pickle.loads(pickle.dumps(ChainReferences(everyone.partners[1:], (), everyone=everyone)))
+    raw = '{"call":[{"trunk":"gamma","dst_ip":"192.0.2.2"}],"reports":["..."]}'
+    assert everyone.find_partners("", raw) == CallPartners("gamma", "beta")
+    assert club.find_partners("", raw) == CallPartners("gamma")
+    assert club.is_from_partner("gamma", "", raw)
+    assert club.find_partners("192.0.2.2", '{"trunk":"gamma"}') == CallPartners("gamma")
+    assert not club.is_from_partner("gamma", "192.0.2.2", '{"trunk":"gamma"}')
+    assert club.find_partners("192.0.2.4", '{"trunk":"gamma"}') == CallPartners("delta", "gamma")
+    assert club.partners_of(SourceCall(call_id="sensitive", raw="", partner="beta>gamma")) == CallPartners("gamma")
