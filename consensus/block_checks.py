@@ -39,13 +39,15 @@ def check_sealed_header(sealed: SealedHeader, public_key: bytes, chain_id: bytes
     header = sealed.header
     # [REJECT] It is for this chain
     if header.chain_id != chain_id:
-        raise InvalidBlock("for another chain", where="chain_id", expected=chain_id, actual=header.chain_id)
+        raise InvalidBlock(
+            "the block is for a different chain", where="chain_id", expected=chain_id, actual=header.chain_id
+        )
     # [REJECT] Its producer signed it
     if not is_valid(public_key, block_id_of(header), sealed.signature):
-        raise InvalidBlock("the signature does not verify", where="signature", actual=sealed.signature)
+        raise InvalidBlock("invalid signature", where="signature", actual=sealed.signature)
     # [REJECT] The certificate is the one in the header
     if certificate_hash(sealed.certificate) != header.qc_hash:
-        raise InvalidBlock("not the certificate in the header", where="qc_hash", actual=header.qc_hash)
+        raise InvalidBlock("the certificate does not match the header", where="qc_hash", actual=header.qc_hash)
 
 
 def check_slot(parent: BlockNode, slot: int, producer_key_id: bytes) -> Schedule:
@@ -61,7 +63,7 @@ def check_slot(parent: BlockNode, slot: int, producer_key_id: bytes) -> Schedule
     # [REJECT] The producer owns this slot
     if owner.key_id != producer_key_id:
         raise WrongProducer(
-            "the slot is another producer's",
+            "the slot belongs to a different producer",
             where="producer_key_id",
             expected=f"{owner.key_id.hex()} ({owner.member_id}) in slot {slot}",
             actual=producer_key_id,
@@ -103,7 +105,7 @@ def check_carried_certificate(
     ):
         if actual != expected:
             raise InvalidBlock(
-                "not what the chain gives", where=f"certificate.{name}", expected=expected, actual=actual
+                "the value does not match the chain", where=f"certificate.{name}", expected=expected, actual=actual
             )
     try:
         check_certificate(certificate, votable.voting, parent.chain.chain_id, verified_signature, is_valid)

@@ -204,7 +204,7 @@ class Engine(KnownChain):
         if header.parent_id not in self.tree.nodes:
             if is_signed:
                 self._orphans.add(block)
-            raise UnknownParent("the parent is not known here", where="parent_id", actual=header.parent_id)
+            raise UnknownParent("unknown parent block", where="parent_id", actual=header.parent_id)
         node = self._validator.validate(block, is_signed=is_signed)
         if not self.rule_changes.can_build_on(node):
             return Verdict.IGNORE

@@ -152,7 +152,7 @@ class DoubleSigningEvidence:
             return
         # [REJECT] Its voter signed it
         if not self._is_valid(public_key, digest_of(self._chain_id, link_of(vote)), vote.signature):
-            raise InvalidVote("the signature does not verify", where="signature", actual=vote.signature)
+            raise InvalidVote("invalid signature", where="signature", actual=vote.signature)
         self.add_vote(vote, public_key)
 
     def add_block(self, node: BlockNode, tree: BlockTree) -> None:

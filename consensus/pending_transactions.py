@@ -114,9 +114,9 @@ class PendingTransactions:
             return tx
         raw = self._store.body(tx_id)
         if raw is None and self._index.height_of(tx_id) is not None:
-            raise UnusableTransaction("in the chain already", where="tx_id", actual=tx_id)
+            raise UnusableTransaction("the transaction is already in the chain", where="tx_id", actual=tx_id)
         if raw is None:
-            raise LedgerError("a block was handed over without all its transactions", where="body", actual=tx_id)
+            raise LedgerError("some of the block's transactions are missing", where="body", actual=tx_id)
         checked = self._checks.check_transaction(raw, state)
         if tx is None:
             self.add(checked)

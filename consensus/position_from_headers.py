@@ -39,7 +39,7 @@ def check_linked(headers: Sequence[SealedHeader], final: SealedHeader) -> None:
     for sealed in (*headers, final):
         # [REJECT] The certificate is the one that the header carries
         if certificate_hash(sealed.certificate) != sealed.header.qc_hash:
-            raise InvalidProof("another certificate than the header's", where="headers.certificate")
+            raise InvalidProof("the certificate does not match the header", where="headers.certificate")
 
 
 def are_headers_sufficient(headers: Sequence[SealedHeader]) -> bool:

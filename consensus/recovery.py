@@ -39,7 +39,7 @@ def restore_tree(genesis: Genesis, store: Store, check_version: Callable[[int, i
     block = read_block(store, point.block_id)
     if block is None or block.sealed.header.chain_id != chain_id:
         raise StoreDamaged(
-            "the final block is missing or of another chain",
+            "the final block is missing or belongs to a different chain",
             where=f"height {point.height}",
             expected=f"chain {chain_id.hex()}",
             actual="no block" if block is None else block.sealed.header.chain_id.hex(),

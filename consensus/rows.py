@@ -157,7 +157,7 @@ def read_joined_snapshot(store: Store) -> JoinedSnapshotRow | None:
 def below_snapshot_error(joined: JoinedSnapshotRow, height: int) -> ArchiveUnavailable:
     """Return the error for a request for a block below the snapshot by which this node joined."""
     return ArchiveUnavailable(
-        f"this node joined by a snapshot of block {joined.height} and has not seen block {height}",
+        f"this node joined from a snapshot at block {joined.height} and does not have block {height}",
         where=f"height {height}",
         hint=ASK_ELSEWHERE,
     )
@@ -316,6 +316,6 @@ def _decode(data: bytes, kind: type[T], what: str) -> T:
 
 def _damaged(what: str, error: EncodingError) -> StoreDamaged:
     return StoreDamaged(
-        f"the {what} on disk cannot be read: {error}",
+        f"cannot read the {what} from disk: {error}",
         hint="Restore the data directory from a backup, or move it away and let the node sync from its peers",
     )

@@ -277,14 +277,16 @@ class SigningPermissions:
         # [REJECT] The signature is ours
         digest = digest_of(self._chain.chain_id, link_of(vote))
         if not self._is_valid(self._keys[vote.key_id].public_key, digest, vote.signature):
-            raise InvalidVote("not signed with our key", where="seen.votes", actual=vote.signature)
+            raise InvalidVote("the signature is not from this node's key", where="seen.votes", actual=vote.signature)
 
     def _check_header(self, sealed: SealedHeader) -> None:
         header = sealed.header
         # [REJECT] It is of this chain, and the signature is ours
         is_ours = self._is_valid(self._keys[header.producer_key_id].public_key, block_id_of(header), sealed.signature)
         if header.chain_id != self._chain.chain_id or not is_ours:
-            raise InvalidBlock("not signed with our key", where="seen.headers", actual=sealed.signature)
+            raise InvalidBlock(
+                "the signature is not from this node's key", where="seen.headers", actual=sealed.signature
+            )
 
 
 def read_status(store: Store, key_id: bytes) -> SigningStatus:

@@ -99,7 +99,9 @@ class SnapshotReceiver:
         header = sealed.header
         # [REJECT] Proof, header and body are of one block
         if header != proof.header or len(body) != header.tx_count or body_root(body) != header.tx_root:
-            raise InvalidProof("not the block that is proven final", where="snapshot", expected=proof.header.height)
+            raise InvalidProof(
+                "the block does not match the finality proof", where="snapshot", expected=proof.header.height
+            )
         self.height = header.height
         self._genesis = genesis
         self._chain_id = chain_id_of(genesis)
@@ -136,7 +138,7 @@ class SnapshotReceiver:
         section = self._step[0]
         # [REJECT] There is a row, or there are no more
         if not part.rows and not part.is_last:
-            raise InvalidProof("no rows", where=f"snapshot.{section.name.lower()}")
+            raise InvalidProof("the snapshot part is empty", where=f"snapshot.{section.name.lower()}")
         for index, (key, value) in enumerate(part.rows, 1):
             self._receive_row(key, value, is_whole=not part.left or index < len(part.rows))
         if self._partial_row is not None:
@@ -159,7 +161,7 @@ class SnapshotReceiver:
             value = self._partial_row[1] + value
         # [REJECT] Rows ascend
         elif key < self._step[1] or (self._last_key and key <= self._last_key):
-            raise InvalidProof("rows that are not in order", where="snapshot.rows", actual=key)
+            raise InvalidProof("the rows are out of order", where="snapshot.rows", actual=key)
         # [REJECT] None is larger than any can be
         if len(value) > VALUE_BYTES_MAX:
             raise InvalidProof("a row is too large", where="snapshot.rows", expected=VALUE_BYTES_MAX)
@@ -218,24 +220,28 @@ class SnapshotReceiver:
             set_id = len(changes)
             # [REJECT] One change after the other
             if row[0] != set_id.to_bytes(8):
-                raise InvalidProof("not the next change", where="snapshot.set_changes", expected=set_id)
+                raise InvalidProof("unexpected voting set change", where="snapshot.set_changes", expected=set_id)
             proof = decode(row[1], VotingProof)
             trusted = changes[set_id - 1].voting_set
             following = check_voting_proof(proof, trusted, self._chain_id, is_valid=self._is_valid)
             # [REJECT] There is a change under way in its state
             if following is None or proof.voting.pending is None:
-                raise InvalidProof("no change of the voting set", where="snapshot.set_changes", expected=set_id)
+                raise InvalidProof(
+                    "the proof does not show a voting set change", where="snapshot.set_changes", expected=set_id
+                )
             changes[set_id] = VotingSetStart(proof.voting.pending.height, following)
             self._last_puts.append((voting_set_change_key(set_id), row[1]))
         voting = self._proof.voting
         # [REJECT] The changes lead to the present set
         if voting.set_id not in changes:
-            raise InvalidProof("changes are missing", where="snapshot.set_changes", expected=voting.set_id)
+            raise InvalidProof("voting set changes are missing", where="snapshot.set_changes", expected=voting.set_id)
         present = changes[voting.set_id].voting_set
         following = check_voting_proof(self._proof, present, self._chain_id, is_valid=self._is_valid)
         # [REJECT] And no further than to the following one
         if len(changes) != voting.set_id + (1 if following is None else 2):
-            raise InvalidProof("other changes than the state's", where="snapshot.set_changes", expected=voting.set_id)
+            raise InvalidProof(
+                "the voting set changes do not match the state", where="snapshot.set_changes", expected=voting.set_id
+            )
         # A later version may keep entries in the state that this program cannot read.
         self._check_version(self._final.header.version, self._final.header.height)
 
@@ -249,7 +255,7 @@ class SnapshotReceiver:
                 sealed = decode(row[1], SealedHeader)
                 # [REJECT] Each is where it belongs, and there are no more than requested
                 if row[0] != sealed.header.height.to_bytes(8) or len(found) == count:
-                    raise InvalidProof("not the requested headers", where="snapshot.headers", expected=count)
+                    raise InvalidProof("unexpected headers", where="snapshot.headers", expected=count)
                 found.append(sealed)
             check_linked(found, self._final)
             if are_headers_sufficient([*found, self._final]):
@@ -308,7 +314,7 @@ class SnapshotReceiver:
             # [REJECT] One root after the other, and no more than there are
             is_next = row[0] == roots.size.to_bytes(8) and roots.size < size
             if not is_next or len(row[1]) != merkle.HASH_BYTES:
-                raise InvalidProof("not the next root", where="snapshot.history", expected=roots.size)
+                raise InvalidProof("unexpected history root", where="snapshot.history", expected=roots.size)
             self._last_puts.append((history_root_key(roots.size), row[1]))
             first_root = first_root or row[1]
             roots = roots.append(row[1])
@@ -321,12 +327,14 @@ class SnapshotReceiver:
         while row := (yield Section.BEGINNING, b""):
             # [REJECT] One level after the other
             if row[0] != level.to_bytes(8) or len(row[1]) != merkle.HASH_BYTES or not first_root:
-                raise InvalidProof("not the next level", where="snapshot.beginning", expected=level)
+                raise InvalidProof("unexpected tree level", where="snapshot.beginning", expected=level)
             self._last_puts.append((history_subtree_key(level), row[1]))
             node, level = merkle.node_hash(node, row[1]), level + 1
         # [REJECT] They lead there
         if first_root and node != first_root:
-            raise InvalidProof("it does not lead to the first root", where="snapshot.beginning", expected=first_root)
+            raise InvalidProof(
+                "the path does not match the first history root", where="snapshot.beginning", expected=first_root
+            )
 
     def _receive_block_ids(self) -> Receiving:
         """Receive the ids of the latest blocks, which no Merkle root covers yet; verify all ids by the final header."""
@@ -338,12 +346,12 @@ class SnapshotReceiver:
             size = self._history.size
             # [REJECT] One id after the other, up to the final block's parent
             if row[0] != size.to_bytes(8) or size >= header.height or len(row[1]) != merkle.HASH_BYTES:
-                raise InvalidProof("not the next block", where="snapshot.blocks", expected=size)
+                raise InvalidProof("unexpected block id", where="snapshot.blocks", expected=size)
             self._last_puts.append((height_key(size), row[1]))
             self._history = self._history.append(merkle.leaf_hash(row[1]))
         # [REJECT] The history is that of the final block
         if self._history.size != header.height or self._history.root() != header.history_root:
-            raise InvalidProof("another history than the header's", where="snapshot.blocks", expected=header.height)
+            raise InvalidProof("the history does not match the header", where="snapshot.blocks", expected=header.height)
 
     def _receive_record_keys(self) -> Receiving:
         """Receive the record keys by which later duplicates are found, day by day."""

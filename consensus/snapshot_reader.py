@@ -96,7 +96,7 @@ def read_final_block(view: StoreView) -> FinalBlock | None:
         state = state_from_rows(view.scan(*space_range(KeySpace.STATE)), sealed.header.state_root)
         proof = prove_voting_sets(sealed.header, state, decode(certificate, Certificate))
     except EncodingError as error:
-        raise StoreDamaged(f"the final block cannot be read: {error}", where="final block") from None
+        raise StoreDamaged(f"cannot read the final block: {error}", where="final block") from None
     return FinalBlock(proof, sealed, body, state)
 
 
@@ -104,10 +104,10 @@ def why_no_snapshot(state: State) -> str:
     """Return why no snapshot of a chain with ``state`` can be made yet; an empty text if one can be made."""
     horizon = state.horizon
     if horizon is None:
-        return "the chain is at version 1 of the protocol, whose state does not name the records that counted"
+        return "snapshots require protocol version 2, and the chain is at version 1"
     if horizon.complete_day > horizon.oldest_day:
         days = horizon.complete_day - horizon.oldest_day
-        return f"the chain is at version 2 for too short a time: it can be joined so in {days} days"
+        return f"the chain upgraded to protocol version 2 too recently: snapshots will be available in {days} days"
     return ""
 
 

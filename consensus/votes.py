@@ -171,7 +171,7 @@ class VotePool:
             return False
         # [REJECT] The signature is the producer's
         if not self._is_valid(public_key, digest_of(self._chain_id, link), vote.signature):
-            raise InvalidVote("the signature does not verify", where="signature", actual=vote.signature)
+            raise InvalidVote("invalid signature", where="signature", actual=vote.signature)
         self._links.setdefault(link, {})[vote.key_id] = vote.signature
         links = self._by_key.setdefault(vote.key_id, [])
         links.append(link)
@@ -229,7 +229,7 @@ def check_certificate(
     # [REJECT] It has a part for each set that must sign
     if [part.set_id for part in certificate.parts] != [voting_set.set_id for voting_set in sets]:
         raise InvalidVote(
-            "signed by other sets",
+            "the certificate was signed by the wrong voting sets",
             where="parts",
             expected=[s.set_id for s in sets],
             actual=[p.set_id for p in certificate.parts],
@@ -239,13 +239,22 @@ def check_certificate(
         size = len(voting_set.producers)
         # [REJECT] The bitmap is of the set's size and has exactly a quorum of signers, one signature each
         if len(part.signers) != (size + 7) // 8 or (signers and signers[-1] >= size):
-            raise InvalidVote("the bitmap does not fit the set", where="parts.signers", expected=f"{size} producers")
+            raise InvalidVote(
+                "the bitmap does not match the size of the voting set",
+                where="parts.signers",
+                expected=f"{size} producers",
+            )
         if len(signers) != voting_set.quorum or len(part.signatures) != len(signers):
-            raise InvalidVote("not a quorum", where="parts.signers", expected=voting_set.quorum, actual=len(signers))
+            raise InvalidVote(
+                "the certificate does not have a quorum of signatures",
+                where="parts.signers",
+                expected=voting_set.quorum,
+                actual=len(signers),
+            )
         for index, signature in zip(signers, part.signatures, strict=True):
             producer = voting_set.producers[index]
             if verified_signature(link, producer.key_id) == signature:
                 continue
             # [REJECT] Every signature is valid
             if not is_valid(producer.public_key, digest, signature):
-                raise InvalidVote("the signature does not verify", where="parts.signatures", actual=signature)
+                raise InvalidVote("invalid signature", where="parts.signatures", actual=signature)

@@ -52,13 +52,15 @@ def check_voting_proof(
     header, voting, certificate = proof.header, proof.voting, proof.certificate
     # [REJECT] The block is of this chain, and its state has this entry
     if header.chain_id != chain_id:
-        raise InvalidProof("of another chain", where="header.chain_id", expected=chain_id, actual=header.chain_id)
+        raise InvalidProof(
+            "the proof is for a different chain", where="header.chain_id", expected=chain_id, actual=header.chain_id
+        )
     tree_proof = StateProof(tuple(proof.siblings))
     verify_state_proof(header.state_root, state_path("voting"), encode(voting), tree_proof)
     # [REJECT] The current set is the one trusted
     if voting.set_id != trusted.set_id or tuple(voting.producers) != trusted.producers:
         raise InvalidProof(
-            "the current set is another than the one trusted",
+            "the current voting set differs from the trusted one",
             where="voting",
             expected=trusted.set_id,
             actual=voting.set_id,

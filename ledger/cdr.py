@@ -194,10 +194,10 @@ EnergyMj = Annotated[int, Meta(ge=0, le=ENERGY_MJ_MAX)]
 SipCode = Annotated[int, Meta(ge=0, le=699)]
 Q850Cause = Annotated[int, Meta(ge=0, le=127)]
 GridZone = Annotated[
-    str, Meta(pattern=r"^[A-Z]{2}(-[A-Z0-9]{1,3})?\Z", max_length=6, description="a zone as GB or US-CA")
+    str, Meta(pattern=r"^[A-Z]{2}(-[A-Z0-9]{1,3})?\Z", max_length=6, description="a zone such as GB or US-CA")
 ]
 TableId = Annotated[
-    str, Meta(pattern=r"^[a-z0-9][a-z0-9.-]{0,31}\Z", max_length=32, description="the name of a table, as ember-2026")
+    str, Meta(pattern=r"^[a-z0-9][a-z0-9.-]{0,31}\Z", max_length=32, description="a table name such as ember-2026")
 ]
 
 
@@ -391,10 +391,10 @@ def check_quality_method(record: CallRecord, version: int, *, where: str) -> Non
     """Raise FieldError if the record has a method of quality that protocol ``version`` does not have yet."""
     if version < SIMPLIFIED_SINCE and record.quality and record.quality.method is QualityMethod.SIMPLIFIED:
         raise FieldError(
-            "this method is not in use",
+            "this quality method is not enabled on this chain",
             where=f"{where}.quality.method",
             actual="simplified",
-            hint=f"The chain has it from version {SIMPLIFIED_SINCE} of the protocol on; until then, name it measured",
+            hint=f'It requires protocol version {SIMPLIFIED_SINCE}; until then, use the method "measured"',
         )
 
 

@@ -68,7 +68,7 @@ def decode(data: bytes | memoryview, kind: type[T]) -> T:
     value: T = decode_noncanonical(data, kind)
     if encode(value) != data:
         raise NonCanonicalEncoding(
-            "this is not the canonical encoding of its value",
+            "non-canonical encoding",
             where=type_name(kind),
             expected="shortest integers and lengths, exactly the fields of the type",
         )
@@ -85,7 +85,7 @@ def decode_noncanonical(data: bytes | memoryview, kind: type[T]) -> T:
     except msgspec.ValidationError as error:
         raise field_error(error, kind) from None
     except (msgspec.DecodeError, RecursionError, UnicodeDecodeError, OverflowError) as error:
-        raise EncodingError(f"not valid MessagePack: {error}", where=type_name(kind)) from None
+        raise EncodingError(f"invalid MessagePack: {error}", where=type_name(kind)) from None
     return value
 
 
@@ -116,7 +116,7 @@ def _raise_first_error(items: Sequence[bytes], kind: type[Any], where: str) -> N
     """Raise the error of the first item that does not decode."""
     for index, item in enumerate(items):
         decode_item(item, kind, f"{where}[{index}]")
-    raise AssertionError("the batch failed, its items did not")
+    raise AssertionError("the batch failed to decode, but each of its items decodes")
 
 
 def decode_item(item: bytes, kind: type[T], where: str) -> T:
@@ -149,7 +149,7 @@ def field_error(error: msgspec.ValidationError, kind: Any) -> FieldError:
         where += name if name.startswith("[") or not where else f".{name}"
     form = _expected_form(here) if " matching regex " in what else ""
     if form:
-        return FieldError("not of the form that this field has", where=where or type_name(kind), expected=form)
+        return FieldError("invalid format", where=where or type_name(kind), expected=form)
     return FieldError(what.replace("`", ""), where=where or type_name(kind))
 
 

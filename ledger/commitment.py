@@ -61,7 +61,7 @@ class PrivatePart(Wire, frozen=True):
 
     def __post_init__(self) -> None:
         if [field.name for field in self.fields] != _ORDER:
-            raise ValueError("the private fields are not in their order: " + ", ".join(PRIVATE_FIELDS))
+            raise ValueError("the private fields are out of order: " + ", ".join(PRIVATE_FIELDS))
 
 
 def make_private_part(values: dict[str, str], salts: list[bytes]) -> PrivatePart:
@@ -71,9 +71,9 @@ def make_private_part(values: dict[str, str], salts: list[bytes]) -> PrivatePart
     """
     if not _KNOWN.issuperset(values):
         for name in values.keys() - _KNOWN:
-            raise FieldError("not a private field", where=name, expected=", ".join(PRIVATE_FIELDS))
+            raise FieldError("unknown private field", where=name, expected=", ".join(PRIVATE_FIELDS))
     if [len(salt) for salt in salts] != _SALT_SIZES:
-        raise FieldError("wrong salts", where="salts", expected=f"{len(PRIVATE_FIELDS)} of 32 bytes")
+        raise FieldError("invalid salts", where="salts", expected=f"{len(PRIVATE_FIELDS)} of 32 bytes")
     return PrivatePart(
         [
             PrivateField(name, salt, encode_private_text(name, values.get(name, "")))
@@ -90,9 +90,11 @@ def encode_private_text(name: str, text: str) -> bytes:
     try:
         data = text.encode("utf-8", "surrogateescape")
     except UnicodeEncodeError:
-        raise FieldError("not text", where=name, expected="Unicode without lone surrogates") from None
+        raise FieldError("invalid string", where=name, expected="Unicode without lone surrogates") from None
     if len(data) > PRIVATE_TEXT_MAX:
-        raise FieldError("too long", where=name, expected=f"at most {PRIVATE_TEXT_MAX} bytes", actual=len(data))
+        raise FieldError(
+            "value is too long", where=name, expected=f"at most {PRIVATE_TEXT_MAX} bytes", actual=len(data)
+        )
     return data
 
 
@@ -177,7 +179,7 @@ def prove_field(part: PrivatePart, name: str) -> list[bytes]:
     Raises FieldError for a name that is no private field.
     """
     if name not in PRIVATE_FIELDS:
-        raise FieldError("not a private field", where=name, expected=", ".join(PRIVATE_FIELDS))
+        raise FieldError("unknown private field", where=name, expected=", ".join(PRIVATE_FIELDS))
     leaves = [merkle.leaf_hash(field_leaf(field)) for field in part.fields]
     return merkle.inclusion_proof(leaves, PRIVATE_FIELDS.index(name))
 
@@ -185,6 +187,6 @@ def prove_field(part: PrivatePart, name: str) -> list[bytes]:
 def check_field(field: PrivateField, path: list[bytes], commitment: bytes) -> None:
     """Raise InvalidProof unless ``path`` proves that the record with this commitment has this private field."""
     if field.name not in PRIVATE_FIELDS:
-        raise InvalidProof("not a private field", where=field.name)
+        raise InvalidProof("unknown private field", where=field.name)
     index = PRIVATE_FIELDS.index(field.name)
     merkle.verify_inclusion(merkle.leaf_hash(field_leaf(field)), index, len(PRIVATE_FIELDS), path, commitment)

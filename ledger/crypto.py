@@ -81,7 +81,7 @@ def key_id_of(public_key: bytes) -> bytes:
 def _load_public_key(public_key: bytes) -> ec.EllipticCurvePublicKey:
     """Return the point of a compressed public key; cached, because decompressing a key is slow. Raises ValueError."""
     if len(public_key) != 33 or public_key[0] not in (2, 3):
-        raise ValueError("not a compressed point")
+        raise ValueError("invalid public key encoding")
     return ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), public_key)
 
 
@@ -91,7 +91,7 @@ def check_public_key(public_key: bytes, *, where: str = "public_key") -> None:
         _load_public_key(public_key)
     except ValueError:
         raise BadSignature(
-            "not a compressed point on P-256", where=where, expected="33 bytes beginning 02 or 03", actual=public_key
+            "invalid P-256 public key", where=where, expected="33 bytes beginning 02 or 03", actual=public_key
         ) from None
 
 
@@ -111,7 +111,7 @@ def verify(public_key: bytes, digest: bytes, signature: bytes, *, where: str) ->
     """Raise BadSignature, with ``where``, unless ``signature`` is by ``public_key`` over ``digest``."""
     if not is_valid_signature(public_key, digest, signature):
         raise BadSignature(
-            "the signature does not verify",
+            "invalid signature",
             where=where,
             expected=f"64 bytes r || s with low s, by key {key_id_of(public_key).hex()}",
             actual=signature,
@@ -153,10 +153,10 @@ class PrivateKey:
             key = None
         if not isinstance(key, ec.EllipticCurvePrivateKey) or not isinstance(key.curve, ec.SECP256R1):
             raise ConfigError(
-                "not a private key this program can use",
+                "unsupported private key",
                 where=where,
                 expected="an unencrypted PEM key on P-256",
-                hint="Make one with: ledgerctl keygen FILE",
+                hint="Create one with: ledgerctl keygen FILE",
             )
         return cls(key)
 

@@ -38,7 +38,7 @@ Endpoint = Annotated[
     ),
 ]
 Zone = Annotated[
-    str, Meta(pattern=r"^([A-Z]{2}(-[A-Z0-9]{1,3})?)?\Z", max_length=6, description="a zone as GB or US-CA")
+    str, Meta(pattern=r"^([A-Z]{2}(-[A-Z0-9]{1,3})?)?\Z", max_length=6, description="a zone such as GB or US-CA")
 ]
 
 
@@ -177,7 +177,12 @@ def genesis_to_json(genesis: Genesis) -> bytes:
 def genesis_from_json(data: bytes, *, where: str = "genesis.json") -> Genesis:
     """Read and check a genesis file. Raises ConfigError naming file and field."""
     if len(data) > GENESIS_BYTES_MAX:
-        raise ConfigError("too large", where=where, expected=f"at most {GENESIS_BYTES_MAX} bytes", actual=len(data))
+        raise ConfigError(
+            "the genesis file is too large",
+            where=where,
+            expected=f"at most {GENESIS_BYTES_MAX} bytes",
+            actual=len(data),
+        )
     try:
         document = parse_json(data)
         is_stated = isinstance(document, dict) and "chain_id" in document
@@ -192,7 +197,7 @@ def genesis_from_json(data: bytes, *, where: str = "genesis.json") -> Genesis:
         ) from None
     if is_stated and stated != chain_id_of(genesis).hex():
         raise ConfigError(
-            "the chain_id written in the file is not that of its contents",
+            "the chain_id in the file does not match its contents",
             where=f"{where}: chain_id",
             expected=chain_id_of(genesis).hex(),
             actual=stated,
@@ -205,7 +210,7 @@ def check_genesis(genesis: Genesis) -> None:
     """Raise ConfigError if the parts of a genesis contradict each other."""
     if genesis.version > VERSION_NEWEST:
         raise ConfigError(
-            "this program does not know the chain's version of the protocol",
+            "unsupported protocol version",
             where="version",
             expected=f"1 to {VERSION_NEWEST}",
             actual=genesis.version,
@@ -213,13 +218,13 @@ def check_genesis(genesis: Genesis) -> None:
         )
     ids = [member.member_id for member in genesis.members]
     if ids != sorted(set(ids)):
-        raise ConfigError("members must be ascending and unique", where="members")
+        raise ConfigError("members must be sorted and unique", where="members")
     seen: set[bytes] = set()
     for member in genesis.members:
         _check_member(member, seen)
     _check_delegations(genesis)
     if not any(member.candidate for member in genesis.members):
-        raise ConfigError("nobody stands for a seat", where="members", expected="at least one candidate")
+        raise ConfigError("the genesis has no producer candidates", where="members", expected="at least one candidate")
     try:
         check_rule_set_pin(genesis.rules, where="rules")
     except FieldError as error:
@@ -233,16 +238,14 @@ def check_rule_set_pin(pin: RuleSetPin, *, where: str) -> None:
     """
     modules = [rule.module for rule in pin.modules]
     if modules != sorted(set(modules)):
-        raise FieldError("rule modules must be ascending and unique", where=f"{where}.modules")
+        raise FieldError("rule modules must be sorted and unique", where=f"{where}.modules")
     for rule in pin.modules:
         names = [parameter.name for parameter in rule.parameters]
         if names != sorted(set(names)):
-            raise FieldError(
-                "parameters must be ascending and unique", where=f"{where}.modules.{rule.module}.parameters"
-            )
+            raise FieldError("parameters must be sorted and unique", where=f"{where}.modules.{rule.module}.parameters")
     tables = [table.table_id for table in pin.tables]
     if tables != sorted(set(tables)):
-        raise FieldError("tables must be ascending and unique", where=f"{where}.tables")
+        raise FieldError("tables must be sorted and unique", where=f"{where}.tables")
 
 
 def _check_member(member: GenesisMember, seen: set[bytes]) -> None:
@@ -253,7 +256,7 @@ def _check_member(member: GenesisMember, seen: set[bytes]) -> None:
         key_id = key_id_of(key.public_key)
         if key_id in seen:
             raise ConfigError(
-                "a key may be listed once and belong to one member only", where=f"{where}.keys[{index}]", actual=key_id
+                "each key must be listed once, under one member", where=f"{where}.keys[{index}]", actual=key_id
             )
         seen.add(key_id)
         roles[key_id] = key.roles
@@ -269,16 +272,18 @@ def _check_member(member: GenesisMember, seen: set[bytes]) -> None:
 def _check_delegations(genesis: Genesis) -> None:
     order = [(d.member_id, d.candidate_id) for d in genesis.delegations]
     if order != sorted(set(order)):
-        raise ConfigError("delegations must be ascending and unique", where="delegations")
+        raise ConfigError("delegations must be sorted and unique", where="delegations")
     left = {member.member_id: member.weight for member in genesis.members}
     candidates = {member.member_id for member in genesis.members if member.candidate}
     for delegation in genesis.delegations:
         if delegation.member_id not in left or delegation.candidate_id not in candidates:
             raise ConfigError(
-                "names a member or candidate that does not exist",
+                "unknown member or candidate",
                 where="delegations",
                 actual=f"{delegation.member_id} -> {delegation.candidate_id}",
             )
         left[delegation.member_id] -= delegation.weight
         if left[delegation.member_id] < 0:
-            raise ConfigError("delegates more than its weight", where=f"delegations.{delegation.member_id}")
+            raise ConfigError(
+                "the delegated weight exceeds the member's weight", where=f"delegations.{delegation.member_id}"
+            )

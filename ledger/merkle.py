@@ -108,7 +108,7 @@ def verify_inclusion(leaf: bytes, index: int, size: int, path: Sequence[bytes], 
     Raises InvalidProof, saying which of index, path length, hash length or root does not fit.
     """
     if not 0 <= index < size:
-        raise InvalidProof("there is no such leaf", where="index", expected=f"0 to {size - 1}", actual=index)
+        raise InvalidProof("leaf index out of range", where="index", expected=f"0 to {size - 1}", actual=index)
     _check_hashes([leaf, expected_root, *path])
     node, last, position = leaf, size - 1, index
     for sibling in path:
@@ -163,7 +163,9 @@ def verify_consistency(old_size: int, new_size: int, old_root: bytes, new_root: 
     Raises InvalidProof, saying which of sizes, path length, hash length or roots does not fit.
     """
     if not 0 <= old_size <= new_size:
-        raise InvalidProof("a tree cannot shrink", where="old_size", expected=f"0 to {new_size}", actual=old_size)
+        raise InvalidProof(
+            "the old tree is larger than the new tree", where="old_size", expected=f"0 to {new_size}", actual=old_size
+        )
     _check_hashes([old_root, new_root, *path])
     if old_size in {0, new_size}:
         if path:
@@ -249,4 +251,4 @@ def _check_hashes(hashes: Sequence[bytes]) -> None:
 def _check_root(actual: bytes, expected: bytes, where: str) -> None:
     """Raise InvalidProof unless the root computed from a proof is the expected one."""
     if actual != expected:
-        raise InvalidProof("the proof leads to another root", where=where, expected=expected, actual=actual)
+        raise InvalidProof("the proof does not match the root", where=where, expected=expected, actual=actual)

@@ -28,7 +28,7 @@ Prefix = Annotated[
     Meta(
         pattern=r"^([1-9][0-9]{0,9})?\Z",
         max_length=PREFIX_DIGITS_MAX,
-        description="the first digits of telephone numbers with their country code, at most 10; empty: all numbers",
+        description="a number prefix including the country code, at most 10 digits; empty for all numbers",
     ),
 ]
 Flag = Annotated[int, Meta(ge=0, le=1)]
@@ -82,7 +82,7 @@ class InterconnectionPoint(Wire, frozen=True):
         Meta(
             pattern=r"^sips?:[A-Za-z0-9.:\[\]_-]{1,200}(;transport=(udp|tcp|tls|sctp|ws|wss))?\Z",
             max_length=220,
-            description="a SIP address as sip:gw1.example.net or sips:192.0.2.1:5061;transport=tls",
+            description="a SIP address such as sip:gw1.example.net or sips:192.0.2.1:5061;transport=tls",
         ),
     ]
     grid_zone: Zone

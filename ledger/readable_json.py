@@ -35,9 +35,9 @@ def parse_json(data: bytes) -> Any:
             data.decode("utf-8-sig"), object_pairs_hook=_refuse_repeated_fields, parse_constant=_refuse_constant
         )
     except ValueError as error:
-        raise EncodingError(f"not valid JSON: {error}") from None
+        raise EncodingError(f"invalid JSON: {error}") from None
     except RecursionError:
-        raise EncodingError("not valid JSON: nested too deep") from None
+        raise EncodingError("invalid JSON: nested too deeply") from None
 
 
 def printable_name(name: str) -> str:
@@ -49,13 +49,13 @@ def _refuse_repeated_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     fields: dict[str, Any] = {}
     for name, value in pairs:
         if name in fields:
-            raise FieldError("given twice", where=printable_name(name))
+            raise FieldError("duplicate field", where=printable_name(name))
         fields[name] = value
     return fields
 
 
 def _refuse_constant(name: str) -> None:
-    raise ValueError(f"{name} is no number")
+    raise ValueError(f"{name} is not a valid number")
 
 
 def to_readable(value: Any) -> Any:
@@ -119,7 +119,7 @@ def _build(value: Any, kind: Any, path: str) -> Any:
         raise FieldError("wrong type", where=path, expected="a single value", actual=type(value).__name__)
     # JSON may spell half of a pair: no text, and nothing that could be encoded.
     if isinstance(value, str) and not value.isascii() and any("\ud800" <= char <= "\udfff" for char in value):
-        raise FieldError("not text", where=path, expected="Unicode without lone surrogates", actual=ascii(value))
+        raise FieldError("invalid string", where=path, expected="Unicode without lone surrogates", actual=ascii(value))
     if not isinstance(kind, type):
         return value
     if issubclass(kind, bytes):
@@ -165,7 +165,7 @@ def _build_bytes(value: Any, path: str) -> bytes:
     except (TypeError, ValueError):
         data = None
     if data is None or data.hex() != value:
-        raise FieldError("not bytes", where=path, expected="lower-case hex", actual=_describe_value(value))
+        raise FieldError("invalid hex string", where=path, expected="lower-case hex", actual=_describe_value(value))
     return data
 
 
@@ -175,4 +175,4 @@ def _build_enum(value: Any, kind: type[IntEnum], path: str) -> int:
             if member.name.lower() == value:
                 return int(member)
     names = ", ".join(member.name.lower() for member in kind)
-    raise FieldError("not a known name", where=path, expected=f"one of {names}", actual=_describe_value(value))
+    raise FieldError("unknown value", where=path, expected=f"one of {names}", actual=_describe_value(value))

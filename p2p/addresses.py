@@ -71,11 +71,11 @@ def check_url(url: str, *, allow_plaintext: bool) -> None:
     except ValueError:
         good = False
     if not good:
-        raise ConfigError("not a peer's address", where="peers", expected="ws://HOST:PORT or wss://", actual=url)
+        raise ConfigError("invalid peer address", where="peers", expected="ws://HOST:PORT or wss://", actual=url)
     if parts.scheme == "ws" and not allow_plaintext and not is_loopback(parts.hostname or ""):
         raise ConfigError(
-            "peering without TLS is for loopback only",
+            "peering without TLS is allowed only on loopback",
             where="peers",
             actual=url,
-            hint="Use wss://, or allow plaintext on a network that is yours alone",
+            hint="Use wss://, or set allow_plaintext on a private network",
         )

@@ -56,14 +56,16 @@ class BlockAssembler:
         header = block.sealed.header
         # [REJECT] The body is as long as the header says.
         if header.tx_count != len(block.body):
-            raise PeerError("a body of another length", where="block.body", expected=header.tx_count)
+            raise PeerError("the block body has the wrong length", where="block.body", expected=header.tx_count)
         has_transaction = self._inventory.has_transaction
         missing = {item.tx_id: None for item in block.body if not has_transaction(item.tx_id)}
         if missing:
             # Before memory is spent on waiting. The engine checks a complete block, these included.
             # [REJECT] The body is the one of the header.
             if body_root(block.body) != header.tx_root:
-                raise InvalidBlock("the body is not the header's", where="block.body", expected=header.tx_root)
+                raise InvalidBlock(
+                    "the block body does not match its header", where="block.body", expected=header.tx_root
+                )
             # [REJECT] Its producer signed the header. [IGNORE] That key is known here: otherwise sync brings the block.
             if not self._check_header(block.sealed):
                 return False

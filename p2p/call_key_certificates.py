@@ -60,7 +60,11 @@ class CallKeyCertificateStore:
             return False
         # [REJECT] It holds for a day and no longer.
         if not card.from_ms <= card.until_ms <= card.from_ms + limits.CARD_LIFE_MS_MAX:
-            raise PeerError("a card for too long", where="cards.until_ms", actual=card.until_ms - card.from_ms)
+            raise PeerError(
+                "the call key certificate's lifetime exceeds the limit",
+                where="cards.until_ms",
+                actual=card.until_ms - card.from_ms,
+            )
         # [IGNORE] It has expired, or comes from a clock that is ahead.
         if not wall_ms - limits.CARD_LIFE_MS_MAX < card.from_ms <= wall_ms + limits.CARD_AHEAD_MS_MAX:
             return False

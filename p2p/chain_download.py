@@ -124,17 +124,17 @@ class ChainDownload:
             header = sealed.header
             # [REJECT] They are consecutive, and not more than requested.
             if header.height != height + 1 or len(pending_blocks) == count:
-                raise PeerError("not the requested headers", where="headers.height", expected=height + 1)
+                raise PeerError("unexpected headers", where="headers.height", expected=height + 1)
             if header.parent_id != tail_id:
                 # [IGNORE] The peer switched to another branch between two answers.
                 if not pending_blocks:
-                    raise BranchSwitchError("the headers do not continue those before", where="headers.parent_id")
+                    raise BranchSwitchError("the headers do not continue the previous ones", where="headers.parent_id")
                 # [REJECT] Within one answer they link.
                 raise PeerError("the headers do not link", where="headers.parent_id", expected=tail_id)
             height, tail_id = header.height, block_id_of(header)
             # [REJECT] None was found invalid here.
             if is_refused(tail_id):
-                raise PeerError("a block that was refused before", where="headers", actual=tail_id)
+                raise PeerError("the block was rejected earlier", where="headers", actual=tail_id)
             if not self._chain.has_block(tail_id):
                 # [REJECT] Its producer signed it. A key admitted on the way is known when the block's turn comes.
                 self._chain.check_header(sealed)
@@ -173,7 +173,9 @@ class ChainDownload:
             header = pending.sealed.header
             # [REJECT] The body is the one of the header.
             if len(body.items) != header.tx_count or body_root(body.items) != header.tx_root:
-                raise PeerError("the body is not the header's", where="bodies.items", expected=header.tx_root)
+                raise PeerError(
+                    "the block body does not match its header", where="bodies.items", expected=header.tx_root
+                )
             pending.body = body.items
             self._bytes += _size(body.items)
             for item in body.items:

@@ -69,7 +69,7 @@ class Connection:
         self.outbox_bytes += len(frame)
         self.wake.set()
         if len(self.outbox) > limits.OUTBOX_MESSAGES_MAX or self.outbox_bytes > limits.OUTBOX_BYTES_MAX:
-            return f"{len(self.outbox)} messages, {self.outbox_bytes} bytes waited"
+            return f"{len(self.outbox)} messages, {self.outbox_bytes} bytes queued"
         return None
 
     def put_urgent(self, frame: bytes) -> bool:
@@ -211,10 +211,10 @@ async def receive_frame(ws: Channel) -> bytes:
     if message.type is WSMsgType.BINARY:
         return bytes(message.data)
     if message.type is WSMsgType.TEXT:
-        raise PeerError("a text frame", where="frame", expected="a binary frame")
+        raise PeerError("unexpected text frame", where="frame", expected="a binary frame")
     if message.type is WSMsgType.ERROR:
         # Too large, or no WebSocket frame at all; aiohttp has closed with the right code already.
-        raise PeerError(f"a broken frame: {ws.exception()}", where="frame")
+        raise PeerError(f"invalid frame: {ws.exception()}", where="frame")
     said = f"{ws.close_code} {message.extra or ''}".strip() if ws.close_code not in (None, 1000, 1006) else ""
     raise ConnectionLostError(
         "the connection was closed" + (f" by the peer: {said}" if said else ""), where="connection"

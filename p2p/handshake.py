@@ -136,17 +136,19 @@ class Handshake:
         if isinstance(message, Close):
             raise PeerError(f"the other side closed: {message.reason}", where="handshake")
         if self.peer is not None:
-            raise PeerError("the handshake is over", where="handshake")
+            raise PeerError("the handshake is already complete", where="handshake")
         if self._peer_hello is None:
             # [REJECT] The first message is a hello.
             if not isinstance(message, Hello):
-                raise _peer_error("out of order", "hello", expected="Hello", actual=type(message).__name__)
+                raise _peer_error(
+                    "unexpected handshake message", "hello", expected="Hello", actual=type(message).__name__
+                )
             self._check_hello(message)
             self._peer_hello = message
             return encode_message(Proof(self._key.sign(self._digest(self._side))))
         # [REJECT] The second message is a proof.
         if not isinstance(message, Proof):
-            raise _peer_error("out of order", "proof", expected="Proof", actual=type(message).__name__)
+            raise _peer_error("unexpected handshake message", "proof", expected="Proof", actual=type(message).__name__)
         self._check_proof(message, self._peer_hello)
         return None
 
@@ -160,7 +162,9 @@ class Handshake:
                 actual=len(frame),
             )
         if frame[:1] not in (b"\x01", b"\x02", b"\x03"):
-            raise _peer_error("out of order", "frame", expected="Hello, Proof or Close", actual=frame[:1])
+            raise _peer_error(
+                "unexpected handshake message", "frame", expected="Hello, Proof or Close", actual=frame[:1]
+            )
         try:
             return decode_message(frame)
         except EncodingError as error:
@@ -172,7 +176,7 @@ class Handshake:
         # [REJECT] Both are on one chain.
         if hello.chain_id != self._hello.chain_id:
             raise _peer_error(
-                "you are on another chain",
+                "the nodes are on different chains",
                 "hello.chain_id",
                 expected=self._hello.chain_id.hex(),
                 actual=hello.chain_id.hex(),
@@ -184,7 +188,7 @@ class Handshake:
             raise _peer_error("no common protocol version", "hello.versions", expected=expected, actual=hello.versions)
         # [REJECT] The node did not dial itself.
         if hello.public_key == self._key.public_key:
-            raise SelfDialError("this is the same node's key on both sides", where="handshake.hello.public_key")
+            raise SelfDialError("both sides use the same node key", where="handshake.hello.public_key")
         # [REJECT] The nonce is fresh.
         if not self._nonces.is_new(hello.nonce):
             raise _peer_error("the nonce was used before", "hello.nonce", actual=hello.nonce)
@@ -198,7 +202,7 @@ class Handshake:
                 "no member has this node key",
                 "hello.public_key",
                 actual=f"key id {key_id.hex()}",
-                hint="It must be active with the node role, or in office, where this node stands",
+                hint=("The key must have the node role and be active, or be in office, at this node's current height"),
             )
         self._member_id = entry.member_id
 
@@ -206,7 +210,7 @@ class Handshake:
         # [REJECT] The signature is valid for the key of the hello.
         if not is_valid_signature(hello.public_key, self._digest(self._side.other), proof.signature):
             raise _peer_error(
-                "the proof does not verify",
+                "invalid handshake proof",
                 "proof.signature",
                 expected="a signature over both hellos and the TLS fingerprints by the key of the hello",
             )

@@ -425,7 +425,7 @@ def decode_message(frame: bytes) -> Message:
     bound, NonCanonicalEncoding for another encoding; nothing else, whatever the bytes.
     """
     if not frame:
-        raise EncodingError("an empty frame", where="frame", expected="a type byte and a body")
+        raise EncodingError("empty frame", where="frame", expected="a type byte and a body")
     if len(frame) > limits.FRAME_BYTES_MAX:
         raise EncodingError(
             "the frame is too large",
@@ -435,7 +435,7 @@ def decode_message(frame: bytes) -> Message:
         )
     kind = _KINDS.get(frame[0])
     if kind is None:
-        raise FieldError("an unknown type of message", where="frame.type", actual=frame[0])
+        raise FieldError("unknown message type", where="frame.type", actual=frame[0])
     message: Message = decode(frame[1:], kind)
     return message
 

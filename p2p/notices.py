@@ -153,7 +153,11 @@ class NoticeStore:
         """
         # [REJECT] It holds for an hour at most.
         if not notice.from_ms <= notice.until_ms <= notice.from_ms + limits.NOTICE_LIFE_MS_MAX:
-            raise PeerError("a notice for too long", where="notices.until_ms", actual=notice.until_ms - notice.from_ms)
+            raise PeerError(
+                "the notice's lifetime exceeds the limit",
+                where="notices.until_ms",
+                actual=notice.until_ms - notice.from_ms,
+            )
         # [IGNORE] It has expired, or comes from a clock that is ahead.
         if notice.until_ms <= wall_ms or notice.from_ms > wall_ms + limits.CARD_AHEAD_MS_MAX:
             return None

@@ -106,7 +106,7 @@ class SnapshotClient:
         """Add a peer that has connected, with the negotiated protocol version."""
         peer = self._peers[peer_id] = _Peer(version)
         if version < SNAPSHOTS_SINCE:
-            peer.refusal, peer.retry_ms = "a peer's program is too old to send snapshots", None
+            peer.refusal, peer.retry_ms = "a peer's release is too old to send snapshots", None
         elif peer_id in self._invalid_peers:
             peer.refusal, peer.retry_ms = self._invalid_peers[peer_id], None
         self._request_snapshot(now_ms)
@@ -143,7 +143,7 @@ class SnapshotClient:
         elif isinstance(message, Snapshot) and not request.block_id:
             # [REJECT] It is not older than requested
             if message.sealed.header.height < request.from_height:
-                raise PeerError("an older snapshot than requested", where="snapshot", expected=request.from_height)
+                raise PeerError("the snapshot is older than requested", where="snapshot", expected=request.from_height)
             self.receiver, self._source = self._begin(message), request.peer
             request.block_id = block_id_of(message.sealed.header)
             self._request_part(request, self.receiver, now_ms)
@@ -184,7 +184,7 @@ class SnapshotClient:
         if self._request is not None and now_ms >= self._request.due_ms:
             peer = self._peers[self._request.peer]
             peer.failures += 1
-            peer.refusal, peer.retry_ms = "a peer does not answer", now_ms + limits.SNAPSHOT_AGAIN_MS
+            peer.refusal, peer.retry_ms = "a peer did not respond", now_ms + limits.SNAPSHOT_AGAIN_MS
             self._request = None
         self._request_snapshot(now_ms)
 

@@ -24,7 +24,7 @@ from p2p.peer_scores import PeerId
 SnapshotRequest: TypeAlias = GetSnapshot | GetPart
 
 GONE = NoSnapshot(SnapshotRefusal.GONE, "this snapshot has expired")
-BUSY = NoSnapshot(SnapshotRefusal.LATER, "this node serves as many snapshots as it can")
+BUSY = NoSnapshot(SnapshotRefusal.LATER, "this node is serving the maximum number of snapshots")
 BEHIND = NoSnapshot(SnapshotRefusal.LATER, "this node has not reached that height itself")
 GATHERING = NoSnapshot(SnapshotRefusal.LATER, "this node is still fetching the history of the chain")
 
@@ -133,7 +133,7 @@ class SnapshotServer:
             return SnapshotPart([Row(key, value) for key, value in part.rows], part.left, int(part.is_last))
         except StoreError as error:
             # The details are in this node's own log.
-            return NoSnapshot(SnapshotRefusal.GONE, f"this node cannot read it: {error.code}")
+            return NoSnapshot(SnapshotRefusal.GONE, f"this node cannot read the snapshot: {error.code}")
 
     def _open_latest(self, from_height: int, now_ms: int) -> Message:
         shared = [o for o in self._opened.values() if now_ms < o.opened_ms + limits.SNAPSHOT_SHARED_MS]

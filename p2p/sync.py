@@ -191,7 +191,9 @@ class Sync:
         if claimed is not None and claimed.final_height >= height:
             self._continue_download(now_ms)
             raise PeerError(
-                "no header below the final height claimed", where="headers", expected=f"a header at {height}"
+                "the peer has no header below its claimed final height",
+                where="headers",
+                expected=f"a header at {height}",
             )
 
     def _handle_other_branch(self, download: ChainDownload, peer: SyncPeer, now_ms: int) -> None:
@@ -207,7 +209,9 @@ class Sync:
             if peer.status is not None and peer.status.final_height >= download.anchor_height:
                 self._continue_download(now_ms)
                 raise PeerError(
-                    "a final block that is not ours", where="headers.parent_id", expected=f"at {download.anchor_height}"
+                    "the peer's final block conflicts with ours",
+                    where="headers.parent_id",
+                    expected=f"at {download.anchor_height}",
                 )
             return
         self._restart_after_branch_switch(peer, now_ms)
@@ -234,7 +238,7 @@ class Sync:
         try:
             # [REJECT] It has only requested bodies.
             if not {body.block_id for body in message.bodies} <= set(asked):
-                raise PeerError("a body that was not requested", where="bodies.block_id")  # noqa: TRY301
+                raise PeerError("unrequested block body", where="bodies.block_id")  # noqa: TRY301
             download.add_bodies(message.bodies)
         except PeerError:
             download.release_body_requests(sender, asked, lacks=True)

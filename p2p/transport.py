@@ -179,7 +179,7 @@ class Transport:
         """Close all connections, and wait until they are closed."""
         self._stopping = True
         for connection in list(self._connections.values()):
-            self._end_connection(connection, CloseReason("this node stops", CloseCode.SHUTDOWN))
+            self._end_connection(connection, CloseReason("this node is shutting down", CloseCode.SHUTDOWN))
         if self._running:
             await asyncio.wait(set(self._running), timeout=3 * limits.CLOSE_TIMEOUT_MS / 1000)
         # Remaining tasks wait to dial again, or for a slow handshake.
@@ -208,7 +208,7 @@ class Transport:
         self.traffic.count_sent(message, len(frame))
         waiting = connection.put(frame)
         if waiting is not None:
-            self._end_connection(connection, CloseReason(f"the peer does not keep up: {waiting}", CloseCode.SLOW))
+            self._end_connection(connection, CloseReason(f"the peer is too slow: {waiting}", CloseCode.SLOW))
         return waiting is None
 
     def send_urgent(self, peer: PeerId, message: Message) -> bool:
@@ -236,7 +236,9 @@ class Transport:
         self._key = self._current_key()
         for connection in list(self._connections.values()):
             if connection.own_key_id != self._key.key_id:
-                self._end_connection(connection, CloseReason("this node changes to its next key", CloseCode.SHUTDOWN))
+                self._end_connection(
+                    connection, CloseReason("this node is switching to its next key", CloseCode.SHUTDOWN)
+                )
         for key_id, connection in list(self._connections.items()):
             entry = self._node_key(key_id)
             if entry is not None:
@@ -272,11 +274,13 @@ class Transport:
     def _refusal(self, request: web.Request) -> web.Response | None:
         """Return the error response if a request is not allowed, else None."""
         if self._stopping:
-            return web.Response(status=503, text="this node stops")
+            return web.Response(status=503, text="this node is shutting down")
         if not request.secure and not self._config.allow_plaintext and not is_loopback(request.remote or ""):
-            return web.Response(status=403, text="peering without TLS is for loopback only (--allow-plaintext)")
+            return web.Response(
+                status=403, text="peering without TLS is allowed only on loopback (see --allow-plaintext)"
+            )
         if request.secure and self.certificate is None:
-            return web.Response(status=501, text="this node does not know the certificate it serves")
+            return web.Response(status=501, text="this node has no TLS certificate configured")
         return None
 
     # --- Dialling -------------------------------------------------------------------------------------------------
@@ -413,7 +417,7 @@ class Transport:
                     reader.release()
         except TimeoutError:
             raise PeerError(
-                "the handshake took too long", where="handshake", expected=f"{limits.HANDSHAKE_TIMEOUT_MS} ms"
+                "the handshake timed out", where="handshake", expected=f"{limits.HANDSHAKE_TIMEOUT_MS} ms"
             ) from None
         except ConnectionLostError as error:
             raise PeerError(error.what, where="handshake") from None
@@ -426,20 +430,22 @@ class Transport:
         peer = connection.peer
         until = self._bans.get(peer.key_id)
         if until is not None and asyncio.get_running_loop().time() < until:
-            return CloseReason("this key is banned here for a while", CloseCode.BANNED)
+            return CloseReason("this key is temporarily banned", CloseCode.BANNED)
         if self._stopping:
-            return CloseReason("this node stops", CloseCode.SHUTDOWN)
+            return CloseReason("this node is shutting down", CloseCode.SHUTDOWN)
         old = self._connections.get(peer.key_id)
         if old is not None:
             if self._is_better(old, connection):
-                return CloseReason("another connection between the two is kept", CloseCode.DUPLICATE)
+                return CloseReason("duplicate connection", CloseCode.DUPLICATE)
             # The same side dialled again because it lost the old connection, or the new connection is the one to keep.
-            self._end_connection(old, CloseReason("another connection between the two is kept", CloseCode.DUPLICATE))
+            self._end_connection(old, CloseReason("duplicate connection", CloseCode.DUPLICATE))
         elif len(self._connections) >= limits.PEERS_MAX:
             spare = connection.replaceable_connection(self._connections.values(), self._is_producer_or_candidate)
             if spare is None:
-                return CloseReason("no room for another peer", CloseCode.BUSY)
-            self._end_connection(spare, CloseReason("a candidate needs the room", CloseCode.BUSY))
+                return CloseReason("too many peers", CloseCode.BUSY)
+            self._end_connection(
+                spare, CloseReason("disconnected to make room for a producer candidate", CloseCode.BUSY)
+            )
         self._connections[peer.key_id] = connection
         self._on_peer_up(peer)
         if not connection.is_relayed:

@@ -64,7 +64,7 @@ def codec_delays(codec: str, packet_us: int) -> list[DelayPart]:
     only the packet time is returned: a lower bound.
     """
     if packet_us < 0:
-        raise FieldError("negative packet time", where="packet_us", expected="at least 0", actual=packet_us)
+        raise FieldError("packet time must not be negative", where="packet_us", expected="at least 0", actual=packet_us)
     parts = [DelayPart("packetisation", packet_us)]
     if codec in LOOK_AHEAD_US:
         frame_us, look_ahead_us = LOOK_AHEAD_US[codec]
@@ -86,4 +86,4 @@ def total_us(parts: Iterable[DelayPart]) -> int:
 def _check_range(name: str, value: int, most: int) -> None:
     """Raise FieldError unless 0 <= value <= most."""
     if not 0 <= value <= most:
-        raise FieldError("out of bounds", where=name, expected=f"0 to {most}", actual=value)
+        raise FieldError("value out of range", where=name, expected=f"0 to {most}", actual=value)

@@ -130,7 +130,7 @@ def r_milli_of(mos: int) -> int:
     """
     if not MOS_MICRO_MIN <= mos <= MOS_MICRO_MAX:
         expected = f"{MOS_MICRO_MIN} to {MOS_MICRO_MAX} millionths"
-        raise FieldError("no R has this MOS", where="mos", expected=expected, actual=mos)
+        raise FieldError("the MOS is outside the range of the E-model", where="mos", expected=expected, actual=mos)
     return bisect_left(range(R_MILLI_MAX), mos, lo=R_MILLI_OF_MOS_1, key=mos_micro)
 
 

@@ -119,7 +119,7 @@ def rate_call_quality(codec: Codec, method: QualityMethod, network: Network) -> 
     beyond 2 s, losses in bursts on a wider band, or a method without a public formula.
     """
     if codec.band not in BANDS:
-        raise FieldError("there is no voice to rate", where="codec", expected="a voice codec", actual=codec.name)
+        raise FieldError("this codec does not carry voice", where="codec", expected="a voice codec", actual=codec.name)
     if method in _MODEL_BANDS:
         return _rate_by_emodel(codec, method, network)
     if method == QualityMethod.RTPENGINE_10:
@@ -131,7 +131,7 @@ def rate_call_quality(codec: Codec, method: QualityMethod, network: Network) -> 
     if method == QualityMethod.SIMPLIFIED:
         return _rate_by_simplified(network)
     raise FieldError(
-        "only who measured knows this method's formula",
+        "this method has no published formula",
         where="method",
         expected=", ".join(map(method_name, METHODS)),
         actual=method_name(method),
@@ -145,20 +145,23 @@ def _rate_by_emodel(codec: Codec, method: QualityMethod, network: Network) -> Qu
         own = emodel_of_codec(codec)
         expected = method_name(own) if own else ""
         raise FieldError(
-            f"{codec.name} is of another band", where="method", expected=expected, actual=method_name(method)
+            f"{codec.name} belongs to a different audio band",
+            where="method",
+            expected=expected,
+            actual=method_name(method),
         )
     if ie_milli is None or bpl_milli is None or codec.grade not in {"A", "B"}:
         missing = "Bpl" if ie_milli is not None and codec.grade in {"A", "B"} else "Ie and Bpl"
         raise FieldError(
-            f"{codec.name} has no confirmed {missing}, so it is unratable",
+            f"{codec.name} cannot be rated because it has no confirmed {missing}",
             where="codec",
-            hint="Name a ratable codec, or bring Ie and Bpl along",
+            hint="Choose a codec that can be rated, or specify Ie and Bpl",
         )
     budget = delay_budget(codec, network)
     one_way_us = delay.total_us(budget)
     if one_way_us > emodel.ONE_WAY_US_MAX:
         raise FieldError(
-            "no conversation to rate at this delay",
+            "the delay is too long to be rated",
             where="rtt",
             expected=f"at most {emodel.ONE_WAY_US_MAX // 1000} ms one way, with jitter buffer and codec",
             actual=f"{one_way_us // 1000} ms",
@@ -169,7 +172,7 @@ def _rate_by_emodel(codec: Codec, method: QualityMethod, network: Network) -> Qu
         ie_eff_milli = emodel.ie_eff_milli(ie_milli, bpl_milli, network.loss_ppm, PPM, network.burst_milli)
     else:
         if network.loss_ppm and network.burst_milli > emodel.RANDOM_MILLI:
-            raise FieldError("losses in bursts are rated in narrowband only", where="burst_ratio", expected=1)
+            raise FieldError("burst loss can be rated only for narrowband calls", where="burst_ratio", expected=1)
         start_milli, delay_milli = scale.r0_milli, emodel_wide.idd_milli(scale, one_way_us)
         ie_eff_milli = emodel_wide.ie_eff_milli(scale, ie_milli, bpl_milli, network.loss_ppm, PPM)
     r_milli = start_milli - delay_milli - ie_eff_milli
@@ -195,7 +198,7 @@ def _rate_by_rtpengine_10(network: Network) -> QualityRating:
     loss_milli = 2_500 * percent
     mos_milli = rtpengine10_mos.mos_milli(network.rtt_us, network.jitter_us, percent * _PPM_PER_PERCENT)
     r_milli = max(0, 93_200 - delay_milli - loss_milli)
-    remarks = ["It knows no codec and takes the round trip for the delay.", _whole_percents(percent)]
+    remarks = ["This formula ignores the codec and uses the round-trip time as the delay.", _whole_percents(percent)]
     band = AudioBand.NARROWBAND
     method = QualityMethod.RTPENGINE_10
     return QualityRating(method, band, r_milli, mos_milli, 93_200, delay_milli, 0, loss_milli, [], remarks)
@@ -211,9 +214,9 @@ def _rate_by_rtpengine_13(codec: Codec, network: Network) -> QualityRating:
     codec_milli = rtpengine13_mos.OPUS_IE_MILLI if fullband else 0
     remarks = [_whole_percents(percent)]
     if fullband:
-        remarks.append("Its values for codecs of 48 kHz stand in no recommendation.")
+        remarks.append("Its values for 48 kHz codecs do not come from an ITU-T recommendation.")
     elif percent * _PPM_PER_PERCENT > rtpengine13_mos.FALLING_LOSS_PPM_MAX:
-        remarks.append("At this loss the formula turns around: more loss gives a better MOS. It is no rating.")
+        remarks.append("At this loss rate the formula gives a higher MOS for more loss, so the result is meaningless.")
     return QualityRating(
         QualityMethod.RTPENGINE_13,
         AudioBand.FULLBAND if fullband else AudioBand.NARROWBAND,
@@ -236,11 +239,11 @@ def _rate_by_freeswitch(network: Network) -> QualityRating:
     # Of so many packets sent the missing ones are its flaws, counted against those that came.
     rated = freeswitch_mos.rate(received, network.loss_ppm) if network.loss_ppm < PPM else None
     if rated is None:
-        raise FieldError("FreeSWITCH measures nothing where nothing arrives", where="loss", expected="below 100 %")
+        raise FieldError("FreeSWITCH reports no quality when no packets arrive", where="loss", expected="below 100 %")
     r_milli, mos_milli = rated
-    remarks = ["It knows neither delay nor codec, and counts every missing or late packet as a flaw."]
+    remarks = ["This formula ignores delay and codec, and counts every missing or late packet as a flaw."]
     if network.loss_ppm > received:
-        remarks.append("With more flaws than packets it starts counting anew: it is no rating.")
+        remarks.append("With more flaws than packets the counter restarts, so the result is meaningless.")
     method, band = QualityMethod.FREESWITCH, AudioBand.NARROWBAND
     return QualityRating(method, band, r_milli, mos_milli, 100_000, 0, 0, 100_000 - r_milli, [], remarks)
 
@@ -250,13 +253,13 @@ def _rate_by_simplified(network: Network) -> QualityRating:
     delay_milli = simplified_mos.delay_impairment_milli(network.rtt_us, network.jitter_us)
     r_milli = max(0, start_milli - delay_milli - loss_milli)
     mos_milli = simplified_mos.mos_milli(network.rtt_us, network.jitter_us, network.loss_ppm)
-    remarks = ["It knows no codec and takes the round trip for the delay."]
+    remarks = ["This formula ignores the codec and uses the round-trip time as the delay."]
     method, band = QualityMethod.SIMPLIFIED, AudioBand.NARROWBAND
     return QualityRating(method, band, r_milli, mos_milli, start_milli, delay_milli, 0, loss_milli, [], remarks)
 
 
 def _whole_percents(percent: int) -> str:
-    return f"rtpengine counts loss in whole percents: {percent} here."
+    return f"rtpengine counts loss in whole percent: {percent} here."
 
 
 def mos_scale_max_milli(rating: QualityRating) -> int:

@@ -21,7 +21,7 @@ from ledger.cdr import EnergyBoundary, EnergyMethod
 from ledger.crypto import hash_of
 from ledger.errors import ConfigError
 
-_INSTALL_AGAIN: Final = "Install the program again; a changed figure needs a new table id"
+_INSTALL_AGAIN: Final = "Reinstall ledgerd. A changed value requires a new table id"
 
 TABLE_ROWS_MAX: Final = 10_000
 """Most rows of a table; a longer file is damaged."""
@@ -107,19 +107,21 @@ def _read(name: str, columns: tuple[str, ...]) -> list[dict[str, str]]:
         reader = csv.DictReader(text.splitlines())
         rows = list(reader)
     except (OSError, UnicodeDecodeError, csv.Error) as error:
-        raise ConfigError("a table cannot be read", where=where, actual=error, hint=_INSTALL_AGAIN) from error
+        raise ConfigError("cannot read table", where=where, actual=error, hint=_INSTALL_AGAIN) from error
     found = tuple(reader.fieldnames or ())
     if found != columns:
-        raise ConfigError("a table has other columns", where=where, expected=columns, actual=found)
+        raise ConfigError("the table has unexpected columns", where=where, expected=columns, actual=found)
     if not 0 < len(rows) <= TABLE_ROWS_MAX or any(None in row or None in row.values() for row in rows):
-        raise ConfigError("a table has torn rows", where=where, expected=f"{len(columns)} values a row")
+        raise ConfigError("the table has incomplete rows", where=where, expected=f"{len(columns)} values per row")
     return rows
 
 
 def _integer(text: str, name: str) -> int:
     """Return ``text`` as a non-negative integer; raises ConfigError naming the table."""
     if not text.isascii() or not text.isdigit():
-        raise ConfigError("a table holds something else than a count", where=_path(name), actual=repr(text))
+        raise ConfigError(
+            "the table contains a value that is not a non-negative integer", where=_path(name), actual=repr(text)
+        )
     return int(text)
 
 
@@ -172,7 +174,7 @@ def _load_factors() -> dict[tuple[EnergyMethod, EnergyBoundary], NetworkFactor]:
         try:
             key = EnergyMethod[row["method"].upper()], EnergyBoundary[row["boundary"].upper()]
         except KeyError as error:
-            raise ConfigError("a table names what is not there", where=_path(name), actual=error) from None
+            raise ConfigError("the table refers to an unknown entry", where=_path(name), actual=error) from None
         factors[key] = NetworkFactor(*(_integer(row[column], name) for column in NetworkFactor._fields))
     return factors
 
@@ -194,7 +196,7 @@ def load_delay_impairments() -> tuple[int, ...]:
     name = "g107_idd.csv"
     rows = [(_integer(r["ta_ms"], name), _integer(r["idd_milli"], name)) for r in _read(name, _IDD_COLUMNS)]
     if [ms for ms, _ in rows] != list(range(2001)):
-        raise ConfigError("a table has other rows", where=_path(name), expected="0..2000 ms")
+        raise ConfigError("the table has unexpected rows", where=_path(name), expected="0..2000 ms")
     return tuple(idd for _, idd in rows)
 
 
@@ -260,11 +262,11 @@ PINNED_HASHES: Final[Mapping[str, str]] = MappingProxyType(
 def verify_tables() -> None:
     """Raise ConfigError naming the first loaded table that differs from the one in this release."""
     for table_id in sorted({*TABLES, *PINNED_HASHES}):
-        actual = TABLES[table_id].table_hash.hex() if table_id in TABLES else "no such table"
-        expected = PINNED_HASHES.get(table_id, "no such table")
+        actual = TABLES[table_id].table_hash.hex() if table_id in TABLES else "unknown table"
+        expected = PINNED_HASHES.get(table_id, "unknown table")
         if actual != expected:
             raise ConfigError(
-                "a table is not the one this release ships",
+                "the table differs from the one shipped with this release",
                 where=f"table {table_id}",
                 expected=expected,
                 actual=actual,

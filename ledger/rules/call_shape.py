@@ -24,25 +24,31 @@ def _times_violation(setup_ms: int, answer_ms: int, end_ms: int) -> Violation:
             "end_ms",
             end_ms,
             f">= setup_ms {setup_ms}",
-            f"The call ended {setup_ms - end_ms} ms before it was set up: look for a clock that was set back, or for "
-            "the times of another call",
+            (
+                f"The call ended {setup_ms - end_ms} ms before it was set up: check for a clock that was set "
+                "back, or for times from another call"
+            ),
         )
     if answer_ms < setup_ms:
         return Violation(
             f"{_NAME}/answer-before-setup",
             "answer_ms",
             answer_ms,
-            f">= setup_ms {setup_ms}, or 0 for a call never answered",
-            f"The call was answered {setup_ms - answer_ms} ms before it was set up: look for a clock that was set "
-            "back, or for the time of another leg; a call never answered has 0",
+            f">= setup_ms {setup_ms}, or 0 for an unanswered call",
+            (
+                f"The call was answered {setup_ms - answer_ms} ms before it was set up: check for a clock "
+                "that was set back, or for a time from another leg; use 0 for an unanswered call"
+            ),
         )
     return Violation(
         f"{_NAME}/answer-after-end",
         "answer_ms",
         answer_ms,
-        f"<= end_ms {end_ms}, or 0 for a call never answered",
-        f"The call was answered {answer_ms - end_ms} ms after it had ended: look for swapped times, or for a clock "
-        "that was set back; a call never answered has 0",
+        f"<= end_ms {end_ms}, or 0 for an unanswered call",
+        (
+            f"The call was answered {answer_ms - end_ms} ms after it ended: check for swapped times, or for a "
+            "clock that was set back; use 0 for an unanswered call"
+        ),
     )
 
 
@@ -52,7 +58,7 @@ def _codec_violation(codec: int) -> Violation:
         "codec",
         codec,
         "a row of table codecs-1, or 0 for unknown",
-        f"Codec {codec} is no row of the registry: look it up in table codecs-1, or send 0 where it is not known",
+        f"Codec {codec} is not in the registry: look it up in table codecs-1, or send 0 if it is unknown",
     )
 
 
@@ -64,9 +70,11 @@ def _packets_violation(record: CallRecord, most: int, packet_us: int) -> Violati
         "packets_sent",
         record.packets_sent,
         f"<= {most}",
-        f"{record.packets_sent} packets were sent, but the {duration_ms} ms from setup to end hold {most} at most, one "
-        f"each {format_ms(packet_us)}: look for packets counted twice, another packet time, or counters of another "
-        "call",
+        (
+            f"{record.packets_sent} packets were sent, but at one every {format_ms(packet_us)} the call's "
+            f"{duration_ms} ms allow at most {most}: check for packets counted twice, a different packet "
+            "time, or counters from another call"
+        ),
     )
 
 

@@ -94,9 +94,12 @@ def _missing_energy_violation(energy: Energy, talk_ms: int) -> Violation:
         f"{_NAME}/none",
         "energy.device_mj",
         0,
-        "> 0 mJ in all",
-        f"The call has {talk_ms} ms of talk on a device of class {name}, but 0 mJ in all: give the device's energy (at "
-        f"least {least_mw} mW for {name}), or class none where another carrier has the device",
+        "> 0 mJ in total",
+        (
+            f"The call lasted {talk_ms} ms on a device of class {name}, but used 0 mJ: report the device's "
+            f"energy (at least {least_mw} mW for {name}), or use class none if the device belongs to another "
+            "carrier"
+        ),
     )
 
 
@@ -109,9 +112,11 @@ def _device_violation(record: CallRecord, energy: Energy, talk_ms: int) -> Viola
         "energy.device_mj",
         energy.device_mj,
         f"{least_mj}..{most_mj} mJ",
-        f"The device used {energy.device_mj} mJ, but class {_device_name(energy)} uses {least_mj} to {most_mj} mJ in "
-        f"{talk_ms} ms of talk and {duration_ms} ms from setup to end: look at the device class, the power it was "
-        "reckoned with, and the times",
+        (
+            f"The device used {energy.device_mj} mJ, but class {_device_name(energy)} uses {least_mj} to "
+            f"{most_mj} mJ in {talk_ms} ms of talk time and {duration_ms} ms from setup to end: check the "
+            "device class, its power and the times"
+        ),
     )
 
 
@@ -126,8 +131,10 @@ def _boundary_violation(energy: Energy) -> Violation:
         "energy.boundary",
         actual,
         known,
-        f"Table network-1 has no factor for method {method} with boundary {actual}, only with {known}: look at which "
-        "factor the energy was reckoned with",
+        (
+            f"Table network-1 has no factor for method {method} with boundary {actual}, only with {known}: "
+            "check which factor was used"
+        ),
     )
 
 
@@ -138,9 +145,12 @@ def _network_violation(record: CallRecord, energy: Energy, talk_ms: int, expecte
         "energy.network_mj",
         energy.network_mj,
         expected_mj,
-        f"The network used {energy.network_mj} mJ, but method {EnergyMethod(energy.method).name.lower()} with "
-        f"boundary {EnergyBoundary(energy.boundary).name.lower()} gives {expected_mj} mJ for the record's own {octets} "
-        f"octets and {talk_ms} ms of talk: look for octets or times changed since, or for another method",
+        (
+            f"The network used {energy.network_mj} mJ, but method {EnergyMethod(energy.method).name.lower()} "
+            f"with boundary {EnergyBoundary(energy.boundary).name.lower()} gives {expected_mj} mJ for "
+            f"{octets} octets and {talk_ms} ms of talk time: check the method, and whether octets or times "
+            "were changed afterwards"
+        ),
     )
 
 
@@ -150,8 +160,10 @@ def _pue_violation(energy: Energy, pue_max: int) -> Violation:
         "energy.pue_milli",
         energy.pue_milli,
         f"{PUE_MILLI_MIN}..{pue_max}",
-        f"PUE is {format_milli(energy.pue_milli)}, but data centres have {format_milli(PUE_MILLI_MIN)} to "
-        f"{format_milli(pue_max)}: look whether it is 1000 times the building's power over that of its servers",
+        (
+            f"PUE is {format_milli(energy.pue_milli)}, but must be between {format_milli(PUE_MILLI_MIN)} and "
+            f"{format_milli(pue_max)}: it is the facility's power divided by that of its servers, times 1000"
+        ),
     )
 
 
@@ -162,9 +174,9 @@ def _table_violation(energy: Energy, tables: Iterable[str]) -> Violation:
         "energy.intensity_table",
         energy.intensity_table,
         known or "none is pinned",
-        f"This chain takes no carbon intensities from table {energy.intensity_table}, "
+        f"This chain does not accept carbon intensities from table {energy.intensity_table}, "
         + (f"only from {known}" if known else "since none is pinned")
-        + ": look at the agent's energy profile",
+        + ": check the agent's energy profile",
     )
 
 
@@ -178,16 +190,21 @@ def _intensity_violation(energy: Energy, zones_of: Mapping[str, Mapping[str, int
             "energy.grid_zone",
             energy.grid_zone,
             f"a zone of table {energy.intensity_table}",
-            f"Table {energy.intensity_table} has no grid zone {energy.grid_zone}: zones are ISO 3166 codes, as GB or "
-            "US-CA",
+            (
+                f"Table {energy.intensity_table} has no grid zone {energy.grid_zone}: use an ISO 3166 code "
+                "such as GB or US-CA"
+            ),
         )
     return Violation(
         f"{_NAME}/intensity",
         "energy.intensity_mg_per_kwh",
         energy.intensity_mg_per_kwh,
         expected,
-        f"The carbon intensity is {energy.intensity_mg_per_kwh} mg/kWh, but table {energy.intensity_table} has "
-        f"{expected} mg/kWh for {energy.grid_zone}: look at the zone, and at the year of the table",
+        (
+            f"The carbon intensity is {energy.intensity_mg_per_kwh} mg/kWh, but table "
+            f"{energy.intensity_table} has {expected} mg/kWh for {energy.grid_zone}: check the zone and the "
+            "year of the table"
+        ),
     )
 
 
@@ -197,9 +214,11 @@ def _co2_violation(energy: Energy, total_mj: int, expected_ug: int) -> Violation
         "energy.co2_ug",
         energy.co2_ug,
         expected_ug,
-        f"The CO2 is {energy.co2_ug} ug, but {total_mj} mJ (device, network, and server times PUE) at "
-        f"{energy.intensity_mg_per_kwh} mg/kWh are {expected_ug} ug: look for a part changed since, or for rounding "
-        "other than half up",
+        (
+            f"The CO2 is {energy.co2_ug} ug, but {total_mj} mJ (device, network, and server times PUE) at "
+            f"{energy.intensity_mg_per_kwh} mg/kWh give {expected_ug} ug: check whether a value was changed "
+            "afterwards, and that rounding is half up"
+        ),
     )
 
 

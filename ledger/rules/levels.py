@@ -44,7 +44,7 @@ def _unavailable_violation() -> Violation:
         "levels.rerl_db",
         UNAVAILABLE,
         "0..126, 128..255 or null",
-        "An echo return loss of 127 dB is how a report says that none was measured: send null in its place",
+        "An echo return loss of 127 dB means that it was not measured: send null instead",
     )
 
 
@@ -57,8 +57,10 @@ def _level_violation(levels: Levels, most: int) -> Violation:
         f"levels.{name}_dbm0",
         value,
         f"<= {most}",
-        f"The {name} level is {value} dBm0, but a line carries {most} dBm0 at most: look for a byte that was read "
-        "without its sign, or for a figure that is no level",
+        (
+            f"The {name} level is {value} dBm0, but a line carries at most {most} dBm0: check for a signed "
+            "byte that was read as unsigned, or for a value that is not a level"
+        ),
     )
 
 
@@ -72,8 +74,10 @@ def _check_bursts(levels: Levels, longest_ms: int) -> Violation | None:
                 f"levels.{name}_ms",
                 value,
                 f"<= {longest_ms}",
-                f"The mean {name} lasted {value} ms, but the whole call at most {longest_ms} ms: look for a report of "
-                "another call, or for another unit",
+                (
+                    f"The mean {name} lasted {value} ms, but the whole call lasted at most {longest_ms} ms: "
+                    "check the unit, and that the report belongs to this call"
+                ),
             )
     if burst_ms is not None and density is not None and (burst_ms == 0) != (density == 0):
         return Violation(
@@ -81,8 +85,10 @@ def _check_bursts(levels: Levels, longest_ms: int) -> Violation | None:
             "levels.burst_density",
             density,
             "> 0" if burst_ms else 0,
-            f"Bursts lasted {burst_ms} ms in the mean with a density of {density}/256: where there were bursts both "
-            "are above 0, where there were none both are 0; look for a figure that was not measured and sent as 0",
+            (
+                f"Bursts lasted {burst_ms} ms on average with a density of {density}/256, but both must be 0 "
+                "or both above 0: check for an unmeasured value that was sent as 0"
+            ),
         )
     if density and gap_density is not None and gap_density > density:
         return Violation(
@@ -90,8 +96,10 @@ def _check_bursts(levels: Levels, longest_ms: int) -> Violation | None:
             "levels.gap_density",
             gap_density,
             f"<= burst_density {density}",
-            f"In gaps {gap_density}/256 of the packets were lost, but in bursts only {density}/256, and a burst is "
-            "where more is lost: look whether the two were swapped",
+            (
+                f"The loss density is {gap_density}/256 in gaps but only {density}/256 in bursts: check "
+                "whether the two were swapped"
+            ),
         )
     return None
 
@@ -104,8 +112,10 @@ def _check_buffer(levels: Levels) -> Violation | None:
             "levels.jitter_buffer_ms",
             nominal_ms,
             f"<= jitter_buffer_max_ms {most_ms}",
-            f"The jitter buffer's usual delay is {nominal_ms} ms, above its greatest of {most_ms} ms: look whether "
-            "the two were swapped",
+            (
+                f"The jitter buffer's nominal delay of {nominal_ms} ms exceeds its maximum of {most_ms} ms: "
+                "check whether the two were swapped"
+            ),
         )
     return None
 

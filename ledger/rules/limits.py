@@ -65,8 +65,10 @@ def check_stream(stream: Stream, lasted_ms: int) -> Violation | None:
                 f"stream.{field}",
                 value,
                 f"<= {most}",
-                f"{field} is {value}, but no video has more than {most} pictures in {lasted_ms} ms: look for a counter "
-                "of several sessions",
+                (
+                    f"{field} is {value}, but a video has at most {most} frames in {lasted_ms} ms: check for "
+                    "a counter that covers several sessions"
+                ),
             )
     return _check_encoding(stream) or _check_stalled(stream)
 
@@ -91,7 +93,7 @@ def _check_encoding(stream: Stream) -> Violation | None:
                 f"stream.{field}",
                 value,
                 f"<= {most}",
-                f"{field} has a figure of {value}, but no codec and screen has more than {most}: look for another unit",
+                f"{field} is {value}, which exceeds the maximum of {most}: check the unit",
             )
     return None
 
@@ -108,8 +110,11 @@ def _check_stalled(stream: Stream) -> Violation | None:
         "stream.quality.mos_milli",
         quality.mos_milli,
         f"<= {most_milli}",
-        f"The MOS is {format_milli(quality.mos_milli)}, but {stalls.total_ms} ms of stalls in {stream.played_ms} ms of "
-        f"video leave at most {format_milli(most_milli)}: look for the stalls of another session",
+        (
+            f"The MOS is {format_milli(quality.mos_milli)}, but {stalls.total_ms} ms of stalls in "
+            f"{stream.played_ms} ms of video allow at most {format_milli(most_milli)}: check that the stalls "
+            "belong to this session"
+        ),
     )
 
 
@@ -178,8 +183,10 @@ def _packets_violation(field: str, packets: int, most: int, duration_ms: int) ->
         field,
         packets,
         f"<= {most}",
-        f"{packets} packets in one direction are more than the {most} that any sender with this codec makes in "
-        f"{duration_ms} ms: look for counters of another call, or of several streams",
+        (
+            f"{packets} packets in one direction exceed the {most} that this codec can send in {duration_ms} "
+            "ms: check for counters from another call, or from several streams"
+        ),
     )
 
 
@@ -189,8 +196,10 @@ def _octets_violation(field: str, octets: int, most: int) -> Violation:
         field,
         octets,
         f"<= {most}",
-        f"{octets} octets in one direction are more than the {most} that the codec makes in the call's time, or that "
-        "its packets hold: look for bits counted as octets, or for another codec",
+        (
+            f"{octets} octets in one direction exceed the {most} that the codec and packet count allow: check "
+            "the codec, and whether bits were counted as octets"
+        ),
     )
 
 
@@ -213,8 +222,10 @@ def _delay_violation(field: str, delay_us: int, most_us: int) -> Violation:
         f"quality.{field}",
         delay_us,
         f"<= {most_us}",
-        f"The delay is {format_ms(delay_us)}, but nothing later than {format_ms(most_us)} is heard in this call: look "
-        "for another unit, or for a clock that was set while the call lasted",
+        (
+            f"The delay of {format_ms(delay_us)} exceeds the maximum of {format_ms(most_us)} for this call: "
+            "check the unit, and whether a clock was adjusted during the call"
+        ),
     )
 
 
@@ -231,8 +242,10 @@ def _check_levels(levels: Levels, delay_ms_max: int) -> Violation | None:
                 f"levels.{field}",
                 value,
                 f"<= {most}",
-                f"{field} is {value}, but no telephone has more than {most}: look for another unit, or for a value "
-                "that stands for unknown and should be null",
+                (
+                    f"{field} is {value}, which exceeds the maximum of {most}: check the unit, and send null "
+                    "for an unknown value"
+                ),
             )
     return None
 
@@ -247,8 +260,11 @@ def _check_energy(record: CallRecord, energy: Energy, lasted_ms: int, server_mw_
                 "energy.network_mj",
                 energy.network_mj,
                 f"<= {most_mj}",
-                f"The network used {energy.network_mj} mJ, but a line with boundary {boundary} uses at most {most_mj} "
-                "mJ for a call of this length and size: look whether the power of many lines was counted",
+                (
+                    f"The network used {energy.network_mj} mJ, but a line with boundary {boundary} uses at "
+                    f"most {most_mj} mJ for a call of this length and size: check whether the power of "
+                    "several lines was counted"
+                ),
             )
     most_mj = server_mw_max * lasted_ms // 1000
     if energy.server_mj > most_mj:
@@ -257,8 +273,10 @@ def _check_energy(record: CallRecord, energy: Energy, lasted_ms: int, server_mw_
             "energy.server_mj",
             energy.server_mj,
             f"<= {most_mj}",
-            f"The servers used {energy.server_mj} mJ, but a whole server uses at most {most_mj} mJ in the call's time: "
-            "look whether its power was divided by the number of calls that it carries, and for another unit",
+            (
+                f"The servers used {energy.server_mj} mJ, but a whole server uses at most {most_mj} mJ during "
+                "this call: check the unit, and that the power was divided by the number of concurrent calls"
+            ),
         )
     return None
 

@@ -104,9 +104,11 @@ def _check_simplified(quality: Quality, loss_ppm: int, spare_milli: int) -> Viol
                 f"quality.{field}",
                 value,
                 f"MOS {expected_milli} +- {spare_milli}",
-                f"{field} is {value}, which is MOS {format_milli(mos_milli)}, but the simplified formula gives "
-                f"{format_milli(expected_milli)} for the latency, jitter and loss beside it: give all three, or name "
-                "the method measured",
+                (
+                    f"{field} is {value}, which is MOS {format_milli(mos_milli)}, but the simplified formula "
+                    f"gives {format_milli(expected_milli)} for the reported latency, jitter and loss: report "
+                    'all three, or use the method "measured"'
+                ),
             )
     return None
 
@@ -152,9 +154,11 @@ def _check_mean(quality: Quality, spare_milli: int) -> Violation | None:
         "quality.mean.mos_milli",
         mean.mos_milli,
         f"<= {most_milli}",
-        f"The mean MOS is {format_milli(mean.mos_milli)}, but {_describe_inputs(mean, mean.loss_ppm)} give at most "
-        f"{format_milli(most_milli)} by the formula of rtpengine: look for a mean of another call, or of the other "
-        "side",
+        (
+            f"The mean MOS is {format_milli(mean.mos_milli)}, but rtpengine's formula gives at most "
+            f"{format_milli(most_milli)} for {_describe_inputs(mean, mean.loss_ppm)}: check that the mean "
+            "belongs to this call and direction"
+        ),
     )
 
 
@@ -164,8 +168,11 @@ def _mos_violation(name: str, reading: Reading, loss_ppm: int, most_milli: int) 
         f"quality.{name}.mos_milli",
         reading.mos_milli,
         f"<= {most_milli}",
-        f"The {name} MOS is {format_milli(reading.mos_milli)}, but {_describe_inputs(reading, loss_ppm)} leave at most "
-        f"{format_milli(most_milli)}: look for figures of two streams, or of the other side",
+        (
+            f"The {name} MOS is {format_milli(reading.mos_milli)}, but {_describe_inputs(reading, loss_ppm)} "
+            f"allow at most {format_milli(most_milli)}: check that all values belong to the same stream and "
+            "direction"
+        ),
     )
 
 
@@ -175,8 +182,11 @@ def _r_violation(r_milli: int, mos_milli: int, most_milli: int) -> Violation:
         "quality.r_milli",
         r_milli,
         f"an R with a MOS of <= {most_milli}",
-        f"R is {format_milli(r_milli)}, which is MOS {format_milli(mos_milli)}, but loss and delay beside it leave at "
-        f"most {format_milli(most_milli)}: look for figures of two streams, or of the other side",
+        (
+            f"R is {format_milli(r_milli)}, which is MOS {format_milli(mos_milli)}, but the reported loss and "
+            f"delay allow at most {format_milli(most_milli)}: check that all values belong to the same stream "
+            "and direction"
+        ),
     )
 
 

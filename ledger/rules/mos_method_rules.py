@@ -142,7 +142,7 @@ def _compile_rtpengine(parameters: Mapping[str, int], recompute: _Formula, ceili
         mean, worst, best = quality.mean, quality.worst, quality.best
         top_milli = mean.mos_milli if best is None else best.mos_milli
         if top_milli > ceiling_milli:
-            return mos_violation(quality, top_milli, ceiling_milli, f"the formula {_name_of(quality)}")
+            return mos_violation(quality, top_milli, ceiling_milli, f"the {_name_of(quality)} formula")
         if worst is not None:
             mos_milli = recompute(worst.rtt_us, worst.jitter_us, worst.loss_ppm)
             if not -step_milli <= worst.mos_milli - mos_milli <= step_milli:
@@ -181,10 +181,10 @@ def _compile_freeswitch(parameters: Mapping[str, int]) -> MethodCheck:
         r_milli = quality.r_milli
         best = quality.mean if quality.best is None else quality.best
         if best.mos_milli > freeswitch_mos.MOS_MILLI_MAX:
-            return mos_violation(quality, best.mos_milli, freeswitch_mos.MOS_MILLI_MAX, "the formula freeswitch")
+            return mos_violation(quality, best.mos_milli, freeswitch_mos.MOS_MILLI_MAX, "the freeswitch formula")
         if r_milli is not None:
             if r_milli > emodel.R_MILLI_MAX:
-                return r_violation(quality, emodel.R_MILLI_MAX, "the scale of FreeSWITCH")
+                return r_violation(quality, emodel.R_MILLI_MAX, "FreeSWITCH's scale")
             if r_milli % WHOLE_R_MILLI:
                 return _r_step_violation(r_milli)
             if not _is_mos_of_r(quality, r_slack_milli):
@@ -212,9 +212,12 @@ def _check_received(record: CallRecord, quality: Quality) -> Violation | None:
                 "quality.packets_expected",
                 quality.packets_expected,
                 f"<= {most + quality.packets_lost}",
-                f"{quality.packets_expected} packets expected and {quality.packets_lost} lost mean that {arrived} "
-                f"arrived, but this leg had {record.packets_sent} sent and {record.packets_received} received: look "
-                "for counters of another call, or of several streams",
+                (
+                    f"{quality.packets_expected} packets expected and {quality.packets_lost} lost mean that "
+                    f"{arrived} arrived, but this leg had {record.packets_sent} sent and "
+                    f"{record.packets_received} received: check for counters from another call, or from "
+                    "several streams"
+                ),
             )
     return None
 
@@ -245,8 +248,10 @@ def mos_violation(quality: Quality, mos_milli: int, most: int, scale: str) -> Vi
         f"quality.{name}.mos_milli",
         mos_milli,
         f"<= {most}",
-        f"The {name} MOS is {format_milli(mos_milli)}, but {scale} ends at {format_milli(most)}: look at which method "
-        "and band the platform really used",
+        (
+            f"The {name} MOS is {format_milli(mos_milli)}, but the maximum for {scale} is "
+            f"{format_milli(most)}: check which method and band the platform used"
+        ),
     )
 
 
@@ -257,8 +262,10 @@ def r_violation(quality: Quality, most: int, scale: str) -> Violation:
         "quality.r_milli",
         quality.r_milli,
         f"0..{most}",
-        f"R is {format_milli(quality.r_milli or 0)}, but {scale} ends at {format_milli(most)}: look at which band the "
-        "codec has",
+        (
+            f"R is {format_milli(quality.r_milli or 0)}, but the maximum for {scale} is {format_milli(most)}: "
+            "check the codec's band"
+        ),
     )
 
 
@@ -271,8 +278,11 @@ def mean_loss_violation(quality: Quality, slack_ppm: int) -> Violation:
         "quality.mean.loss_ppm",
         quality.mean.loss_ppm,
         f"{actual_ppm} +- {slack_ppm}" if slack_ppm else actual_ppm,
-        f"The mean loss is {format_percent(quality.mean.loss_ppm)}, but {lost} packets lost of {expected} expected are "
-        f"{format_percent(actual_ppm)}: look for counters of another stream, or of a part of the call",
+        (
+            f"The mean loss is {format_percent(quality.mean.loss_ppm)}, but {lost} packets lost of {expected} "
+            f"expected are {format_percent(actual_ppm)}: check for counters from another stream, or from part "
+            "of the call"
+        ),
     )
 
 
@@ -282,8 +292,7 @@ def _r_step_violation(r_milli: int) -> Violation:
         "quality.r_milli",
         r_milli,
         f"a multiple of {WHOLE_R_MILLI}",
-        f"R is {format_milli(r_milli)}, but FreeSWITCH counts it in whole ones: look at which platform or method it "
-        "is from",
+        (f"R is {format_milli(r_milli)}, but FreeSWITCH reports only whole numbers: check the platform and method"),
     )
 
 
@@ -295,9 +304,11 @@ def _mos_of_r_violation(quality: Quality, slack_milli: int) -> Violation:
         "quality.mean.mos_milli",
         quality.mean.mos_milli,
         f"{mos_milli} +- {slack_milli}",
-        f"The mean MOS is {format_milli(quality.mean.mos_milli)}, but R {format_milli(r_milli)} beside it is MOS "
-        f"{format_milli(mos_milli)} (+- {format_milli(slack_milli)}): look for figures of two streams, or of two "
-        "methods",
+        (
+            f"The mean MOS is {format_milli(quality.mean.mos_milli)}, but the reported R of "
+            f"{format_milli(r_milli)} gives MOS {format_milli(mos_milli)} (+- {format_milli(slack_milli)}): "
+            "check that both belong to the same stream and method"
+        ),
     )
 
 
@@ -308,17 +319,18 @@ def _expected_violation(quality: Quality, received: int) -> Violation:
         "quality.packets_expected",
         quality.packets_expected,
         f"{received + lost}, or less with duplicates and nothing lost",
-        f"{quality.packets_expected} packets were expected, but {received} received and {lost} lost are "
-        f"{received + lost}: "
-        "look for counters of the other direction, or of another call",
+        (
+            f"{quality.packets_expected} packets were expected, but {received} received and {lost} lost are "
+            f"{received + lost}: check for counters from the other direction, or from another call"
+        ),
     )
 
 
 def _rating_violation(quality: Quality, rating: tuple[int, int], model: Emodel) -> Violation:
     inputs = (
         f"for this codec, {format_ms(quality.one_way_us or 0)} one way, and {quality.packets_lost} of "
-        f"{quality.packets_expected} packets lost in {quality.loss_events} runs: look for an input changed since, or "
-        "for another method"
+        f"{quality.packets_expected} packets lost in {quality.loss_events} runs: check the method, and "
+        "whether an input was changed afterwards"
     )
     if quality.r_milli != rating[0]:
         actual = "missing" if quality.r_milli is None else format_milli(quality.r_milli)
@@ -346,11 +358,12 @@ def _reading_violation(
         f"quality.{name}.mos_milli",
         reading.mos_milli,
         f"{expected_milli} +- {step_milli}",
-        f"The {name} reading's MOS is {format_milli(reading.mos_milli)}, but the formula {_name_of(quality)} gives "
-        f"{format_milli(expected_milli)} (+- {format_milli(step_milli)}) for its round trip of "
-        f"{format_ms(reading.rtt_us)}, "
-        f"jitter of {format_ms(reading.jitter_us)} and loss of {format_percent(reading.loss_ppm)}: look at which "
-        "version of rtpengine it is from",
+        (
+            f"The {name} reading's MOS is {format_milli(reading.mos_milli)}, but the {_name_of(quality)} "
+            f"formula gives {format_milli(expected_milli)} (+- {format_milli(step_milli)}) for its round trip "
+            f"of {format_ms(reading.rtt_us)}, jitter of {format_ms(reading.jitter_us)} and loss of "
+            f"{format_percent(reading.loss_ppm)}: check the version of rtpengine"
+        ),
     )
 
 
@@ -373,14 +386,12 @@ def _unratable_violation(record: CallRecord, quality: Quality, model: Emodel) ->
     elif quality.one_way_us is None or quality.one_way_us > emodel.ONE_WAY_US_MAX:
         field, value, bound = "quality.one_way_us", quality.one_way_us, f"0..{emodel.ONE_WAY_US_MAX}"
         delay = "unknown" if quality.one_way_us is None else format_ms(quality.one_way_us)
-        why = f"the one-way delay is {delay}, and 0 to {most_ms} can be rated"
+        why = f"the one-way delay is {delay}, and only 0 to {most_ms} can be rated"
     elif not quality.loss_events:
         field, value, bound = "quality.loss_events", 0, f"1..{quality.packets_lost}"
         why = f"{quality.packets_lost} packets were lost, but in 0 runs"
     else:
-        field, value, bound = "quality.loss_events", quality.loss_events, "as many runs as random losses have"
-        why = f"{quality.packets_lost} packets were lost in {quality.loss_events} runs, and it rates no bursts"
-    message = (
-        f"{model.name} cannot rate this call, since {why}: leave the quality out, or name the method that was used"
-    )
+        field, value, bound = "quality.loss_events", quality.loss_events, "as many runs as random loss causes"
+        why = f"{quality.packets_lost} packets were lost in {quality.loss_events} runs, and it cannot rate burst loss"
+    message = f"{model.name} cannot rate this call because {why}: omit the quality, or specify the method that was used"
     return Violation(f"{NAME}/unratable", field, value, bound, message)

@@ -287,9 +287,9 @@ def _tables_for_c() -> dict[str, list[int]]:
     """
     bounds = list(integer_fields_of(CallRecord))
     if tuple(name for name, _ in bounds) != _records.FIELDS:
-        raise ValueError("the native half has other fields")
+        raise ValueError("the C module has different fields")
     idd_milli = list(load_delay_impairments())
-    assert idd_milli == sorted(idd_milli), "no delay is better than a shorter one"
+    assert idd_milli == sorted(idd_milli), "the impairment must not decrease with delay"
     g107 = EMODELS[0]
     codecs = [
         (

@@ -53,7 +53,7 @@ FLAGS: Final[Mapping[str, str]] = MappingProxyType(
         "code-against-answer": "An answered call with a final response that is a failure, or the reverse.",
         "coarse-times": "All times of the call are whole seconds, or whole minutes.",
         "overlong-call": "From setup to end it took more than 4 hours.",
-        "early-media": "Nobody answered, and yet there was media.",
+        "early-media": "The call was not answered, but had media.",
         "one-way-media": "An answered call with packets in one direction only.",
         "talk-without-media": "A second of talk or more with a known codec, and not one packet.",
         "octets-not-frames": "Octets are known, and not packets times the frame of a codec with a constant rate.",
@@ -143,17 +143,21 @@ def _flags_of_times(record: CallRecord) -> Iterator[Flag]:
             "sip_code",
             sip_code,
             "200..299 for an answered call",
-            f"The call was answered, but its final response is {sip_code}, a failure: look whether the talk was real "
-            "before charging for it",
+            (
+                f"The call was answered, but its final response is the failure {sip_code}: confirm that the "
+                "call took place before charging for it"
+            ),
         )
     elif not answer_ms and 200 <= sip_code < 300:
         yield Flag(
             "code-against-answer",
             "sip_code",
             sip_code,
-            "300 or more for a call never answered",
-            f"The call has no answer time, but its final response is {sip_code}, an answer: look whether its answer "
-            "time was lost",
+            "300 or more for an unanswered call",
+            (
+                f"The call has no answer time, but its final response {sip_code} indicates success: check "
+                "whether the answer time was lost"
+            ),
         )
     if not (setup_ms % SECOND_MS or answer_ms % SECOND_MS or end_ms % SECOND_MS):
         is_minutes = not (setup_ms % MINUTE_MS or answer_ms % MINUTE_MS or end_ms % MINUTE_MS)
@@ -162,10 +166,11 @@ def _flags_of_times(record: CallRecord) -> Iterator[Flag]:
             "coarse-times",
             "end_ms",
             end_ms,
-            f"not all times a multiple of {step_ms} ms",
-            f"All times are whole {unit}s, so the {end_ms - setup_ms} ms from setup to end may be up to a {unit} "
-            "off: look at the "
-            "platform's clock format before comparing durations",
+            f"times that are not all multiples of {step_ms} ms",
+            (
+                f"All times are whole {unit}s, so the {end_ms - setup_ms} ms from setup to end may be off by "
+                f"up to a {unit}: check the platform's time format before comparing durations"
+            ),
         )
     duration_ms = end_ms - setup_ms
     if duration_ms > OVERLONG_MS:
@@ -174,8 +179,10 @@ def _flags_of_times(record: CallRecord) -> Iterator[Flag]:
             "end_ms",
             end_ms,
             f"<= {setup_ms + OVERLONG_MS}",
-            f"The call lasted {format_decimal(duration_ms, 3)} s, more than {OVERLONG_MS // SECOND_MS} s: look whether "
-            "its real end (BYE) was missed and a timer ended it",
+            (
+                f"The call lasted {format_decimal(duration_ms, 3)} s, more than {OVERLONG_MS // SECOND_MS} s: "
+                "check whether its real end (BYE) was missed and a timer ended it"
+            ),
         )
 
 
@@ -189,8 +196,10 @@ def _flags_of_media(record: CallRecord) -> Iterator[Flag]:
                 field,
                 sent or received,
                 0,
-                f"The call was never answered, but {sent} packets were sent and {received} received: look whether "
-                "more than ringback and announcements went through",
+                (
+                    f"The call was not answered, but {sent} packets were sent and {received} received: check "
+                    "whether the media was more than ringback and announcements"
+                ),
             )
     elif not sent and not received:
         talked_ms = talk_ms(record)
@@ -200,8 +209,10 @@ def _flags_of_media(record: CallRecord) -> Iterator[Flag]:
                 "packets_sent",
                 0,
                 "> 0",
-                f"The call has a codec and {talked_ms} ms of talk, but 0 packets in both directions: look for a "
-                "false answer, or for media that went past the platform",
+                (
+                    f"The call has a codec and {talked_ms} ms of talk time, but no packets in either "
+                    "direction: check for false answer supervision, or for media that bypassed the platform"
+                ),
             )
     elif not (sent and received):
         name = "received" if sent else "sent"
@@ -210,8 +221,10 @@ def _flags_of_media(record: CallRecord) -> Iterator[Flag]:
             f"packets_{name}",
             0,
             "> 0",
-            f"{sent} packets were sent and {received} received, so one side heard nothing: look for a NAT or "
-            "firewall, or for a call on hold",
+            (
+                f"{sent} packets were sent and {received} received, so one side heard nothing: check for a "
+                "NAT or firewall, or for a call on hold"
+            ),
         )
     codec = CODECS.get(record.codec)
     if codec is None or not (frame := codec.payload_octets):
@@ -228,8 +241,11 @@ def _flags_of_media(record: CallRecord) -> Iterator[Flag]:
                     f"octets_{name}",
                     octets,
                     packets * frame,
-                    f"{packets} packets {name} in {codec.name} are {packets * frame} octets ({frame} each), but "
-                    f"{octets} were counted: look for headers counted in, another packet time, or telephone events",
+                    (
+                        f"{packets} packets {name} in {codec.name} should be {packets * frame} octets "
+                        f"({frame} each), but {octets} were counted: check for counted headers, a different "
+                        "packet time, or telephone events"
+                    ),
                 )
 
 
@@ -241,9 +257,11 @@ def _flags_of_quality(record: CallRecord, quality: Quality) -> Iterator[Flag]:
             "short-for-a-mos",
             "quality.mean.mos_milli",
             quality.mean.mos_milli,
-            f"none below {RATABLE_MS} ms of talk",
-            f"MOS {format_milli(quality.mean.mos_milli)} rests on {talked_ms} ms of talk, less than {RATABLE_MS} ms: "
-            "look at longer calls before judging the line",
+            f"none below {RATABLE_MS} ms of talk time",
+            (
+                f"MOS {format_milli(quality.mean.mos_milli)} is based on {talked_ms} ms of talk time, less "
+                f"than {RATABLE_MS} ms: use longer calls to assess the line"
+            ),
         )
     elif 0 < expected < RATABLE_PACKETS:
         yield Flag(
@@ -251,8 +269,10 @@ def _flags_of_quality(record: CallRecord, quality: Quality) -> Iterator[Flag]:
             "quality.packets_expected",
             expected,
             f">= {RATABLE_PACKETS}",
-            f"MOS {format_milli(quality.mean.mos_milli)} rests on {expected} packets, fewer than {RATABLE_PACKETS}: "
-            "look at longer calls before judging the line",
+            (
+                f"MOS {format_milli(quality.mean.mos_milli)} is based on {expected} packets, fewer than "
+                f"{RATABLE_PACKETS}: use longer calls to assess the line"
+            ),
         )
     if quality.method in _AVERAGES_REPORTS and quality.samples < (usual := talked_ms // SAMPLE_MS):
         yield Flag(
@@ -260,9 +280,11 @@ def _flags_of_quality(record: CallRecord, quality: Quality) -> Iterator[Flag]:
             "quality.samples",
             quality.samples,
             f">= {usual}",
-            f"The mean rests on {quality.samples} report{'s' * (quality.samples != 1)} in {talked_ms} ms of talk, "
-            f"fewer than {usual}: look "
-            "whether the endpoints send RTCP all the time",
+            (
+                f"The mean is based on {quality.samples} report{'s' * (quality.samples != 1)} in {talked_ms} "
+                f"ms of talk time, fewer than {usual}: check whether the endpoints send RTCP throughout the "
+                "call"
+            ),
         )
     levels = record.levels
     buffer_ms = (levels.jitter_buffer_max_ms or levels.jitter_buffer_ms) if levels is not None else None
@@ -276,8 +298,10 @@ def _flags_of_quality(record: CallRecord, quality: Quality) -> Iterator[Flag]:
                 f"quality.{name}.jitter_us",
                 jitter_us,
                 f"<= {1000 * buffer_ms}",
-                f"Jitter was {format_ms(jitter_us)} ({name}), above the jitter buffer's {buffer_ms} ms, but 0 packets "
-                "were discarded: look whether both are of the same stream",
+                (
+                    f"Jitter was {format_ms(jitter_us)} ({name}), above the jitter buffer's {buffer_ms} ms, "
+                    "but 0 packets were discarded: check whether both belong to the same stream"
+                ),
             )
 
 
@@ -296,8 +320,11 @@ def _flags_of_distance(quality: Quality, distance_km: int) -> Iterator[Flag]:
                 f"quality.{name}.rtt_us",
                 reading.rtt_us,
                 f">= {2 * least_us}",
-                f"The {name} round trip is {format_ms(reading.rtt_us)}, but {distance_km} km and back take "
-                f"{format_ms(2 * least_us)} at least: look for a wrong site, or for media answered nearer by",
+                (
+                    f"The {name} round trip is {format_ms(reading.rtt_us)}, but {distance_km} km and back "
+                    f"take at least {format_ms(2 * least_us)}: check the sites, and whether the media ended "
+                    "somewhere closer"
+                ),
             )
             return
     one_way_us = quality.one_way_us
@@ -307,8 +334,10 @@ def _flags_of_distance(quality: Quality, distance_km: int) -> Iterator[Flag]:
             "quality.one_way_us",
             one_way_us,
             f">= {least_us}",
-            f"The one-way delay is {format_ms(one_way_us)}, but {distance_km} km take {format_ms(least_us)} at least: "
-            "look for a wrong site, or for media answered nearer by",
+            (
+                f"The one-way delay is {format_ms(one_way_us)}, but {distance_km} km take at least "
+                f"{format_ms(least_us)}: check the sites, and whether the media ended somewhere closer"
+            ),
         )
 
 
@@ -323,9 +352,11 @@ def _flags_of_method(quality: Quality) -> Iterator[Flag]:
                     f"quality.{name}.loss_ppm",
                     reading.loss_ppm,
                     f"<= {most_ppm}",
-                    f"The {name} loss is {format_percent(reading.loss_ppm)}, and above {format_percent(most_ppm)} this "
-                    "formula rates more loss better: look at the loss, not at the MOS of "
-                    f"{format_milli(reading.mos_milli)}",
+                    (
+                        f"The {name} loss is {format_percent(reading.loss_ppm)}, and above "
+                        f"{format_percent(most_ppm)} this formula gives a higher MOS for more loss: rely on "
+                        f"the loss, not on the MOS of {format_milli(reading.mos_milli)}"
+                    ),
                 )
                 break
     r_milli = quality.r_milli
@@ -338,9 +369,11 @@ def _flags_of_method(quality: Quality) -> Iterator[Flag]:
                 "quality.mean.mos_milli",
                 quality.mean.mos_milli,
                 f"{usual_milli} +- {R_SLACK_MILLI}",
-                f"The endpoint reports MOS {format_milli(quality.mean.mos_milli)}, but its R of "
-                f"{format_milli(r_milli)} is MOS {format_milli(usual_milli)} by G.107: look which of the two other "
-                "carriers compare",
+                (
+                    f"The endpoint reports MOS {format_milli(quality.mean.mos_milli)}, but its R of "
+                    f"{format_milli(r_milli)} is MOS {format_milli(usual_milli)} by G.107: check which of the "
+                    "two values other carriers compare"
+                ),
             )
 
 
@@ -357,8 +390,10 @@ def _flags_of_stream(record: StreamRecord) -> Iterator[Flag]:
             f"octets_{name}",
             octets,
             f"{usual // 2}..{3 * usual}",
-            f"{octets} octets were {name}, but what was shown for {seen_ms} ms has {usual}: look whether bitrates are "
-            "in kilobits, and whether all that was loaded was counted",
+            (
+                f"{octets} octets were {name}, but {seen_ms} ms at the reported bitrates need {usual}: check "
+                "that bitrates are in kbit/s, and that all downloaded data was counted"
+            ),
         )
 
 
@@ -370,5 +405,8 @@ def _flags_of_levels(levels: Levels) -> Iterator[Flag]:
             "levels.noise_dbm0",
             noise,
             f"<= signal_dbm0 {signal}",
-            f"The noise is {noise} dBm0, louder than the speech with {signal} dBm0: look whether the two were swapped",
+            (
+                f"The noise level of {noise} dBm0 exceeds the signal level of {signal} dBm0: check whether "
+                "the two were swapped"
+            ),
         )

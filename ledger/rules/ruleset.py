@@ -29,7 +29,7 @@ from ledger.rules.record_checks_in_c import accepts_record, compile_rules_for_c
 from ledger.rules.written_rule_compiler import compile_flagging_rules, compile_written_rule
 from ledger.state_entries import RuleEffect, WrittenRule
 
-_INSTALL_HINT: Final = "Install the release of ledgerd that this chain's rules ask for"
+_INSTALL_HINT: Final = "Install the ledgerd release that this chain's rules require"
 
 MODULES: Final[Mapping[tuple[str, int], RuleModule]] = MappingProxyType(
     {
@@ -72,7 +72,9 @@ def read_vectors(module: str, version: int) -> bytes:
         return files("ledger.rules").joinpath("vectors", name).read_bytes()
     except OSError as error:
         where = f"ledger/rules/vectors/{name}"
-        raise ConfigError("conformance vectors cannot be read", where=where, actual=error, hint=_INSTALL_HINT) from None
+        raise ConfigError(
+            "cannot read the conformance vectors", where=where, actual=error, hint=_INSTALL_HINT
+        ) from None
 
 
 def default_rule_set_pin(carbon_basis: str, version: int = 1) -> RuleSetPin:
@@ -183,7 +185,7 @@ def run_vectors(module: RuleModule) -> int:
             actual = None
         if actual != case.expected:
             raise ConfigError(
-                "a rule gives another verdict than its conformance vector",
+                "a rule's verdict differs from its conformance vector",
                 where=f"{where}: {case.name}",
                 expected=case.expected or "no violation",
                 actual=actual or "no violation",
@@ -217,10 +219,10 @@ def _check_pinned_tables(pins: list[TablePin], carbon_basis: str) -> frozenset[s
         where = f"rules.tables.{pin.table_id}"
         table = TABLES.get(pin.table_id)
         if table is None:
-            raise ConfigError("this release does not have the table", where=where, hint=_INSTALL_HINT)
+            raise ConfigError("this release does not include the table", where=where, hint=_INSTALL_HINT)
         if table.table_hash != pin.sha256:
             raise ConfigError(
-                "this release has another table of this id",
+                "this release has a different table with this id",
                 where=where,
                 expected=pin.sha256,
                 actual=table.table_hash,
@@ -228,7 +230,7 @@ def _check_pinned_tables(pins: list[TablePin], carbon_basis: str) -> frozenset[s
             )
         if table.basis not in {NO_BASIS, carbon_basis}:
             raise ConfigError(
-                "the table is of another carbon basis than the chain",
+                "the table's carbon basis differs from the chain's",
                 where=where,
                 expected=carbon_basis,
                 actual=table.basis,
@@ -245,7 +247,7 @@ def _find_module(pin: RulePin) -> RuleModule:
     if module is None:
         known = ", ".join(f"{name} version {version}" for name, version in sorted(MODULES))
         raise ConfigError(
-            "this release does not have the rule module",
+            "this release does not include the rule module",
             where=where,
             expected=known,
             actual=f"{pin.module} version {pin.version}",
@@ -254,7 +256,7 @@ def _find_module(pin: RulePin) -> RuleModule:
     actual = sha256(read_vectors(module.name, module.version)).digest()
     if actual != pin.vectors_sha256:
         raise ConfigError(
-            "this release has other conformance vectors",
+            "this release has different conformance vectors",
             where=where,
             expected=pin.vectors_sha256,
             actual=actual,
@@ -271,12 +273,12 @@ def _merge_parameters(module: RuleModule, pin: RulePin) -> dict[str, int]:
     where = f"rules.modules.{module.name}.parameters"
     names = [parameter.name for parameter in pin.parameters]
     if names != sorted(set(names)):
-        raise ConfigError("parameters must be ascending and unique", where=where)
+        raise ConfigError("parameters must be sorted and unique", where=where)
     parameters = dict(module.defaults)
     for parameter in pin.parameters:
         if parameter.name not in module.defaults:
             raise ConfigError(
-                "the rule module has no such parameter",
+                "unknown rule module parameter",
                 where=where,
                 expected=", ".join(module.defaults),
                 actual=parameter.name,

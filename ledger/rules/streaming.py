@@ -45,8 +45,10 @@ def _check_rtp(record: StreamRecord, _parameters: Mapping[str, int]) -> Violatio
                 name,
                 number,
                 0,
-                f"The session came over HTTP, but {name} is {number}, which is for RTP alone: give 0, or the delivery "
-                "real_time",
+                (
+                    f"The session was delivered over HTTP, but {name} is {number}, which applies only to RTP: "
+                    "send 0, or set the delivery to real_time"
+                ),
             )
     return None
 
@@ -60,8 +62,10 @@ def _check_played(record: StreamRecord, parameters: Mapping[str, int]) -> Violat
         "stream.played_ms",
         played_ms,
         f"<= {session_ms + parameters['time_slack_ms']}",
-        f"The video ran for {played_ms} ms, but the session only for {session_ms} ms: look whether it was counted by "
-        "the clock, and not in seconds of the video",
+        (
+            f"The video played for {played_ms} ms, but the session lasted only {session_ms} ms: report "
+            "elapsed time, not media time"
+        ),
     )
 
 
@@ -74,8 +78,10 @@ def _check_stalled(record: StreamRecord, parameters: Mapping[str, int]) -> Viola
         "stream.stalls.total_ms",
         stalls.total_ms,
         f"<= {max(0, session_ms + parameters['time_slack_ms'] - record.stream.played_ms)}",
-        f"The video stood still for {stalls.total_ms} ms and ran for {record.stream.played_ms} ms, but the session was "
-        f"{session_ms} ms long: look whether the wait before the first picture was counted in",
+        (
+            f"The video stalled for {stalls.total_ms} ms and played for {record.stream.played_ms} ms, but the "
+            f"session lasted {session_ms} ms: check whether the initial loading time was counted as a stall"
+        ),
     )
 
 
@@ -90,8 +96,10 @@ def _check_stalls(record: StreamRecord, parameters: Mapping[str, int]) -> Violat
             "stream.stalls.longest_ms",
             longest_ms,
             f"<= {total_ms}",
-            f"The longest stall took {longest_ms} ms, but all of them together {total_ms} ms: look whether the two "
-            "were swapped",
+            (
+                f"The longest stall of {longest_ms} ms exceeds the total of {total_ms} ms: check whether the "
+                "two were swapped"
+            ),
         )
     most_ms = count * ((total_ms if longest_ms is None else longest_ms) + parameters["time_slack_ms"])
     if total_ms <= most_ms:
@@ -101,8 +109,10 @@ def _check_stalls(record: StreamRecord, parameters: Mapping[str, int]) -> Violat
         "stream.stalls.total_ms",
         total_ms,
         f"<= {most_ms}",
-        f"The stalls took {total_ms} ms together, more than {count} stalls can that are no longer than the longest: "
-        "look whether all of them were counted",
+        (
+            f"The stalls total {total_ms} ms, more than {count} times the longest stall: check whether all "
+            "stalls were counted"
+        ),
     )
 
 
@@ -116,8 +126,10 @@ def _check_shown(record: StreamRecord, parameters: Mapping[str, int]) -> Violati
         "stream.played_ms",
         stream.played_ms,
         f">= {shown_ms - parameters['time_slack_ms']}",
-        f"The video ran for {stream.played_ms} ms, but its versions were seen for {shown_ms} ms together: look whether "
-        "some were counted that were loaded and never shown",
+        (
+            f"The video played for {stream.played_ms} ms, but its renditions total {shown_ms} ms: check "
+            "whether renditions that were loaded but never shown were counted"
+        ),
     )
 
 
@@ -130,8 +142,7 @@ def _check_switches(record: StreamRecord, _parameters: Mapping[str, int]) -> Vio
         "stream.switches",
         switches,
         f">= {versions - 1}",
-        f"{switches} changes of quality cannot show {versions} versions of a video: look whether all changes were "
-        "counted, or give null",
+        f"{switches} quality switches cannot show {versions} renditions: count all switches, or send null",
     )
 
 
@@ -144,8 +155,10 @@ def _check_frames(record: StreamRecord, _parameters: Mapping[str, int]) -> Viola
         "stream.frames_dropped",
         dropped,
         f"<= {frames}",
-        f"{dropped} frames were dropped of {frames} that there were: look whether the player counts those that it "
-        "showed, and add both up",
+        (
+            f"{dropped} of {frames} frames were dropped: if the player counts only displayed frames, add the "
+            "dropped frames to the total"
+        ),
     )
 
 
@@ -159,8 +172,10 @@ def _check_screen(record: StreamRecord, _parameters: Mapping[str, int]) -> Viola
         "stream.screen",
         "handheld",
         "large",
-        f"The screen is handheld but the device a {device}: look which of the two the player reported, since both "
-        "quality and energy depend on it",
+        (
+            f"The screen is handheld, but the device is a {device}: check what the player reported, because "
+            "both quality and energy depend on it"
+        ),
     )
 
 
@@ -180,8 +195,11 @@ def _check_scores(record: StreamRecord, parameters: Mapping[str, int]) -> Violat
         "stream.quality.mos_milli",
         quality.mos_milli,
         f"<= {most_milli}",
-        f"The MOS is {format_milli(quality.mos_milli)}, but with {format_milli(least_milli)} for coding or stalls "
-        f"ITU-T P.1203 gives at most {format_milli(most_milli)}: look whether all scores are of the same session",
+        (
+            f"The MOS is {format_milli(quality.mos_milli)}, but with a coding or stalling score of "
+            f"{format_milli(least_milli)} ITU-T P.1203 gives at most {format_milli(most_milli)}: check that "
+            "all scores belong to the same session"
+        ),
     )
 
 
@@ -199,8 +217,10 @@ def _check_mos(record: StreamRecord, _parameters: Mapping[str, int]) -> Violatio
             "stream.quality.method",
             "summary_1",
             "another method, or no quality",
-            "The MOS is by summary_1, which needs stalls that were watched for, and a ratable codec, bitrate and size "
-            "of every version shown: give no quality where one is missing",
+            (
+                "The summary_1 method requires stall data, and a supported codec, bitrate and size for every "
+                "rendition shown: omit the quality if any is missing"
+            ),
         )
     return _wrong_mos_violation(quality, figures)
 
@@ -215,8 +235,10 @@ def _wrong_mos_violation(quality: StreamQuality, figures: SessionMos) -> Violati
                 f"stream.quality.{name}",
                 found,
                 "null" if expected is None else expected,
-                f"{name} is {_mos(found)}, but summary_1 gives {_mos(expected)} for what the record says of the "
-                "session: look for times, versions or stalls changed since",
+                (
+                    f"{name} is {_mos(found)}, but summary_1 gives {_mos(expected)} for this session: check "
+                    "whether times, renditions or stalls were changed afterwards"
+                ),
             )
     return None
 

@@ -79,8 +79,10 @@ def _check_counters(quality: Quality, lost: int, expected: int) -> Violation | N
             "quality.packets_lost",
             lost,
             f"<= {expected}",
-            f"{lost} packets were lost, but only {expected} were expected: look for counters of two streams, or of a "
-            "call and of an interval of it",
+            (
+                f"{lost} packets were lost, but only {expected} were expected: check that both counters cover "
+                "the same stream and interval"
+            ),
         )
     if quality.packets_discarded > expected - lost:
         return Violation(
@@ -88,8 +90,11 @@ def _check_counters(quality: Quality, lost: int, expected: int) -> Violation | N
             "quality.packets_discarded",
             quality.packets_discarded,
             f"<= {expected - lost}",
-            f"The jitter buffer discarded {quality.packets_discarded} packets, but only {expected - lost} arrived "
-            f"({expected} expected, {lost} lost): look whether lost packets were counted as discarded",
+            (
+                f"The jitter buffer discarded {quality.packets_discarded} packets, but only {expected - lost} "
+                f"arrived ({expected} expected, {lost} lost): check whether lost packets were counted as "
+                "discarded"
+            ),
         )
     if events > lost or events > expected - lost + 1:
         return Violation(
@@ -97,8 +102,10 @@ def _check_counters(quality: Quality, lost: int, expected: int) -> Violation | N
             "quality.loss_events",
             events,
             f"<= {min(lost, expected - lost + 1)}",
-            f"{lost} packets lost and {expected - lost} arrived cannot make {events} runs of losses, since each run "
-            "holds a lost packet, and between two runs one arrived: look for counters of two streams",
+            (
+                f"{lost} lost and {expected - lost} received packets cannot form {events} loss runs: check "
+                "that the counters belong to the same stream"
+            ),
         )
     if expected and not lost and quality.mean.loss_ppm:
         return mean_loss_violation(quality, 0)
@@ -116,9 +123,11 @@ def _order_violation(quality: Quality) -> Violation:
         "quality.mean.mos_milli",
         mean_milli,
         f"worst {worst} <= mean <= best {best}",
-        f"The mean MOS is {format_milli(mean_milli)}, {which} reading's "
-        f"{format_milli(other.mos_milli if other else 0)}: look "
-        "for readings of another call, or of the other side",
+        (
+            f"The mean MOS is {format_milli(mean_milli)}, {which} reading's "
+            f"{format_milli(other.mos_milli if other else 0)}: check for readings from another call, or from "
+            "the other side"
+        ),
     )
 
 
@@ -128,9 +137,10 @@ def _samples_violation(quality: Quality, most: int, duration_ms: int) -> Violati
         "quality.samples",
         quality.samples,
         f"<= {most}",
-        f"{quality.samples} reports are more than the {most} that one a second from each observer gives in "
-        f"{duration_ms} ms: look for reports "
-        "of several streams or calls added up",
+        (
+            f"{quality.samples} reports exceed the maximum of {most} in {duration_ms} ms (one per second and "
+            "observer): check whether reports from several streams or calls were added up"
+        ),
     )
 
 
@@ -141,8 +151,10 @@ def _reading_time_violation(quality: Quality, last_ms: int) -> Violation:
             "quality.mean.at_ms",
             quality.mean.at_ms,
             0,
-            f"The mean is said to be of {quality.mean.at_ms} ms after setup, but a mean has no moment: send 0, or look "
-            "whether one reading was taken for the mean",
+            (
+                f"The mean has a time of {quality.mean.at_ms} ms after setup, but must have 0: check whether "
+                "a single reading was reported as the mean"
+            ),
         )
     name, reading = "worst", quality.worst
     if reading is None or reading.at_ms <= last_ms:
@@ -153,8 +165,10 @@ def _reading_time_violation(quality: Quality, last_ms: int) -> Violation:
         f"quality.{name}.at_ms",
         at_ms,
         f"<= {last_ms}",
-        f"The {name} reading was taken {at_ms} ms after setup, but {last_ms} ms after it the call was over: look for "
-        "seconds since 1970 in its place, or for a reading of another call",
+        (
+            f"The {name} reading was taken {at_ms} ms after setup, but the call was over after {last_ms} ms: "
+            "check for a Unix timestamp in this field, or for a reading from another call"
+        ),
     )
 
 

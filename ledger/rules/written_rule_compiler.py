@@ -119,7 +119,7 @@ class _Parser:
         while text[place:].strip(" "):
             found = _TOKEN.match(text, place)
             if found is None or found.lastgroup is None:
-                raise self._error("not understood", len(text) - len(text[place:].lstrip(" ")))
+                raise self._error("syntax error", len(text) - len(text[place:].lstrip(" ")))
             self._tokens.append((found.lastgroup, found[found.lastgroup], found.start(found.lastgroup)))
             place = found.end()
         self._next = 0
@@ -130,11 +130,11 @@ class _Parser:
         """Return the syntax tree of the whole rule."""
         node = self._parse_or()
         if self._next < len(self._tokens):
-            raise self._error("the rule goes on after its end")
+            raise self._error("unexpected input after the end of the rule")
         if not node.is_condition:
-            raise self._error("a rule says what is true or not, as a comparison does", 0)
+            raise self._error("a rule must be a condition, such as a comparison", 0)
         if not any(kind == "name" and name in FIELDS for kind, name, _ in self._tokens):
-            raise self._error("the rule names no field of a record", 0)
+            raise self._error("the rule must refer to at least one record field", 0)
         return node
 
     def _error(self, what: str, place: int | None = None) -> FieldError:
@@ -178,7 +178,7 @@ class _Parser:
 
     def _make_condition(self, sign: str, *parts: RuleNode) -> RuleNode:
         if not all(part.is_condition for part in parts):
-            raise self._error(f"{sign} stands between what is true or not")
+            raise self._error(f"the operands of {sign} must be conditions")
         return RuleNode(sign, parts)
 
     def _parse_comparison(self) -> RuleNode:
@@ -190,7 +190,9 @@ class _Parser:
         if left.sign == "field" and right.sign == "text" and sign in {"==", "!="}:
             return self._parse_enumeration_name(sign, left, str(right.value))
         if left.bound is None or right.bound is None:
-            raise self._error("only numbers are compared, and a field that has names with one of them by == or !=")
+            raise self._error(
+                ("invalid comparison: compare two numbers, or a field with one of its named values using == or !=")
+            )
         return RuleNode(sign, (left, right))
 
     def _parse_enumeration_name(self, sign: str, left: RuleNode, name: str) -> RuleNode:
@@ -200,7 +202,7 @@ class _Parser:
             return RuleNode(sign, (left, RuleNode("number", value=field.names[name], bound=field.names[name])))
         if field.is_text:
             return RuleNode(sign, (left, RuleNode("text", value=name)))
-        what = f"has no such name: {', '.join(field.names)}" if field.names else "is a number"
+        what = f"must be one of: {', '.join(field.names)}" if field.names else "must be compared with a number"
         raise self._error(f"{left.value} {what}", self._tokens[self._next - 1][2])
 
     def _parse_sum(self) -> RuleNode:
@@ -223,26 +225,26 @@ class _Parser:
     def _make_operation(self, sign: str, *parts: RuleNode) -> RuleNode:
         bounds = [part.bound for part in parts if part.bound is not None]
         if len(bounds) < len(parts):
-            raise self._error(f"{sign} is for numbers")
+            raise self._error(f"the operands of {sign} must be numbers")
         if sign in {"//", "%"} and (parts[1].sign != "number" or not parts[1].value):
-            raise self._error(f"behind {sign} stands a number above 0")
+            raise self._error(f"the right operand of {sign} must be a positive constant")
         bound = bounds[0] * bounds[1] if sign == "*" else sum(bounds) if sign in {"+", "-"} else max(bounds)
         if bound > VALUE_MAX:
-            raise self._error("this can become too large a number")
+            raise self._error("this expression can overflow")
         return RuleNode(sign, parts, bound=bound)
 
     def _parse_operand(self) -> RuleNode:
         if self._accept("("):
             self._nesting += 1
             if self._nesting > NESTING_MAX:
-                raise self._error(f"more than {NESTING_MAX} parentheses in one another")
+                raise self._error(f"parentheses are nested more than {NESTING_MAX} deep")
             node = self._parse_or()
             if not self._accept(")"):
-                raise self._error("a parenthesis is missing")
+                raise self._error("missing closing parenthesis")
             self._nesting -= 1
             return node
         if self._next == len(self._tokens):
-            raise self._error("the rule ends too early")
+            raise self._error("unexpected end of rule")
         kind, text, _ = self._tokens[self._next]
         # Python reads no number of thousands of digits.
         if kind == "number" and len(text) <= NUMBER_CHARACTERS_MAX and int(text) <= INT_MAX:
@@ -253,7 +255,7 @@ class _Parser:
             has_number = FIELDS[text].names is None and not FIELDS[text].is_text
             node = RuleNode("field", value=text, bound=INT_MAX if has_number else None)
         else:
-            raise self._error("no field of a record, and no number up to 2^63 - 1")
+            raise self._error("expected a record field or a number up to 2^63 - 1")
         self._next += 1
         return node
 
@@ -266,7 +268,7 @@ def check_written_rules(rules: Sequence[WrittenRule]) -> None:
     """Raise FieldError if the rules of a decision are invalid, repeated or not sorted."""
     names = [rule.name for rule in rules]
     if names != sorted(set(names)):
-        raise FieldError("written rules must be ascending and unique", where="decision.written.name")
+        raise FieldError("written rules must be sorted and unique", where="decision.written.name")
     for index, rule in enumerate(rules):
         try:
             parse_rule(rule.text)
@@ -278,13 +280,13 @@ def compile_written_rule(rule: WrittenRule) -> Check:
     """Return a function that checks records by a written rule, and refuses those that match it."""
     root = parse_rule(rule.text)
     find, first = _compile(root), field_names(root)[0]
-    message = f'the members\' rule "{rule.name}" refuses calls of which this is true: {rule.text}'
+    message = f'the members\' rule "{rule.name}" rejects calls that match: {rule.text}'
 
     def check(records: Iterable[CallRecord]) -> Violation | None:
         found = find(records)
         if found is None:
             return None
-        return Violation(f"written/{rule.name}", first, _value_in(found, first), "another call", message)
+        return Violation(f"written/{rule.name}", first, _value_in(found, first), "a call that does not match", message)
 
     return check
 

@@ -130,7 +130,9 @@ def check_agreement(payload: Agreement) -> None:
     check_public_key(accepted.public_key, where="accepted.public_key")
     # [REJECT] Those of the two differ: with one for both, links of either side would be the other's
     if accepted.public_key == accepted.offer.public_key:
-        raise InvalidTransaction("the key of who offered", where="accepted.public_key", expected="another key")
+        raise InvalidTransaction(
+            "the key belongs to the proposer", where="accepted.public_key", expected="a different key"
+        )
 
 
 def without_contents(letter: EncryptedMessage) -> EncryptedMessage:
@@ -170,7 +172,9 @@ def apply_message(state: State, letter: EncryptedMessage, context: TransactionCo
     ):
         # [IGNORE] It is sealed for the mailboxes of the two
         if mailboxes.get(name) != MailboxEntry(key):
-            raise UnusableTransaction("not the mailbox of this member", where, f"the one of {name}", key)
+            raise UnusableTransaction(
+                "the mailbox does not belong to this member", where, f"the mailbox of {name}", key
+            )
     return state
 
 
@@ -184,12 +188,14 @@ def apply_agreement(state: State, payload: Agreement, context: TransactionContex
     if accepted is None:
         # [IGNORE] There is something to end
         if present is None or present.last_day is not None:
-            raise UnusableTransaction("no agreement of these two is in force", "accepted", "", "")
+            raise UnusableTransaction("no agreement between these members is in force", "accepted", "", "")
         return state.changed({("agreement", *pair): replace(present, last_day=time_ms // DAY_MS)})
     offer, number = accepted.offer, present.number + 1 if present is not None else 1
     # [IGNORE] It is the next one: an offer is accepted once, and none that came before another
     if offer.number != number:
-        raise UnusableTransaction("not the next agreement of these two", "accepted.offer.number", number, offer.number)
+        raise UnusableTransaction(
+            "wrong agreement number for these members", "accepted.offer.number", number, offer.number
+        )
     # [IGNORE] The offer stands
     if offer.expires_ms <= time_ms:
         raise UnusableTransaction(
@@ -207,7 +213,9 @@ def apply_agreement(state: State, payload: Agreement, context: TransactionContex
         or not is_valid_signature(key.public_key, digest, accepted.consent.signature)
     ):
         expected = f"a signature by an active govern key of {other}"
-        raise UnusableTransaction("not offered by this member", "accepted.consent", expected, accepted.consent.key_id)
+        raise UnusableTransaction(
+            "the offer was not signed by this member", "accepted.consent", expected, accepted.consent.key_id
+        )
     keys = [offer.public_key, accepted.public_key]
     entry = AgreementEntry(
         number, offer.first_day, None, offer.terms, keys if other < member_id else keys[::-1], offer.disputes
@@ -219,7 +227,7 @@ def check_member(state: State, member_id: str) -> None:
     """Raise UnusableTransaction unless ``member_id``, the sender, is a member of the chain."""
     # [IGNORE] Its member is still one
     if member_id not in state.members:
-        raise UnusableTransaction("no member", "envelope.member_id", "", member_id)
+        raise UnusableTransaction("unknown member", "envelope.member_id", "", member_id)
 
 
 def check_members(state: State, member_id: str, other: str) -> None:
@@ -227,4 +235,4 @@ def check_members(state: State, member_id: str, other: str) -> None:
     check_member(state, member_id)
     # [IGNORE] The other one is a member, and another one
     if other not in state.members or other == member_id:
-        raise UnusableTransaction("not another member of this chain", "member_id", "", other)
+        raise UnusableTransaction("the partner must be another member of this chain", "member_id", "", other)

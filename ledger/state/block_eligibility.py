@@ -81,7 +81,7 @@ def check_for_block(tx: CheckedTransaction, state: State, block_time_ms: int) ->
     records_max, bytes_max = member_limits_in_block(state.parameters)
     if tx.record_count > records_max or tx.size > bytes_max:
         raise UnusableTransaction(
-            "larger than a member's share of a block",
+            "the transaction exceeds a member's share of a block",
             where="items",
             expected=f"<= {records_max} records and <= {bytes_max} bytes",
             actual=f"{tx.record_count} records in {tx.size} bytes",
@@ -94,7 +94,7 @@ def check_for_block(tx: CheckedTransaction, state: State, block_time_ms: int) ->
         )
     if envelope.created_ms > block_time_ms + slack_ms:
         raise UnusableTransaction(
-            "from the future",
+            "the transaction's creation time is in the future",
             where="envelope.created_ms",
             expected=f"<= {block_time_ms + slack_ms}",
             actual=envelope.created_ms,
@@ -120,7 +120,7 @@ def check_for_block(tx: CheckedTransaction, state: State, block_time_ms: int) ->
     # [IGNORE] The state covers every record of which one of its own may be a duplicate
     if tx.minutes[0].minute < first_minute:
         raise UnusableTransaction(
-            "the call was set up before the days of which the chain still knows the records",
+            "the call was set up before the chain's retention cutoff",
             where="setup_ms",
             expected=f">= {first_minute * MINUTE_MS}",
             actual=f"minute {tx.minutes[0].minute}",

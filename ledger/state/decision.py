@@ -73,7 +73,7 @@ def check_decision(decision: Decision) -> None:
     # [REJECT] It may take effect at some time
     if decision.last_epoch < decision.first_epoch:
         raise FieldError(
-            "ends before it begins",
+            "the end is before the start",
             where="decision.last_epoch",
             expected=f">= {decision.first_epoch}",
             actual=decision.last_epoch,
@@ -92,7 +92,7 @@ def check_signed_decision(amendment: SignedDecision) -> None:
     ids = [consent.key_id for consent in amendment.consents]
     # [REJECT] Consents are ascending, one for each key
     if ids != sorted(set(ids)):
-        raise FieldError("not ascending and unique", where="consents.key_id")
+        raise FieldError("values must be sorted and unique", where="consents.key_id")
 
 
 def check_applicable(state: State, decision: Decision) -> None:
@@ -100,18 +100,25 @@ def check_applicable(state: State, decision: Decision) -> None:
     protocol, parameters = state.protocol, decision.parameters
     # [IGNORE] It is the next one
     if decision.number != protocol.decisions + 1:
-        hint = "If others took effect since, propose again what is still wanted; else wait until this node is in step"
+        hint = (
+            "If other decisions have taken effect since, propose this one again. Otherwise wait until this "
+            "node has caught up"
+        )
         raise UnusableTransaction(
-            "not the next decision", "decision.number", protocol.decisions + 1, decision.number, hint
+            "wrong decision number", "decision.number", protocol.decisions + 1, decision.number, hint
         )
     # [IGNORE] There is no way back
     if decision.version < protocol.version:
-        raise UnusableTransaction("an earlier version", "decision.version", f">= {protocol.version}", decision.version)
+        raise UnusableTransaction(
+            "the protocol version cannot be lowered", "decision.version", f">= {protocol.version}", decision.version
+        )
     for name in FIXED_PARAMETERS if parameters is not None else ():
         # [IGNORE] The chain's clock stays as it is
         present, wanted = getattr(state.parameters, name), getattr(parameters, name)
         if wanted != present:
-            raise UnusableTransaction("cannot be changed", f"decision.parameters.{name}", present, wanted)
+            raise UnusableTransaction(
+                "this parameter cannot be changed", f"decision.parameters.{name}", present, wanted
+            )
 
 
 def has_two_thirds(state: State, signers: set[str]) -> bool:
@@ -138,9 +145,9 @@ def apply_signed_decision(state: State, amendment: SignedDecision, context: Tran
     # [IGNORE] Its time has come, and has not passed
     if not decision.first_epoch <= epoch <= decision.last_epoch:
         expected = f"epoch {decision.first_epoch} to {decision.last_epoch}"
-        hint = "Wait until then; if it is over, propose the same again"
+        hint = "Wait for that epoch or, if it has passed, propose the decision again"
         raise UnusableTransaction(
-            "not the time of this decision", "decision.first_epoch", expected, f"epoch {epoch}", hint
+            "the decision is not valid in this epoch", "decision.first_epoch", expected, f"epoch {epoch}", hint
         )
     decision_id = decision_id_of(context.chain_id, decision)
     keys = [state.key_with_role(consent.key_id, Role.GOVERN) for consent in amendment.consents]
@@ -148,13 +155,13 @@ def apply_signed_decision(state: State, amendment: SignedDecision, context: Tran
     if not has_two_thirds(state, {key.member_id for key in keys if key is not None}):
         expected, hint = (
             "govern keys of members with two thirds of the weight",
-            "Others consent: ledgerctl upgrade approve",
+            "Other members can approve it with: ledgerctl upgrade approve",
         )
-        raise UnusableTransaction("too few want it", "consents", expected, "", hint)
+        raise UnusableTransaction("not enough approvals", "consents", expected, "", hint)
     for index, consent in enumerate(amendment.consents):
         # [IGNORE] Each of them signed it
         if consenting_member(state, decision_id, consent) is None:
-            what = "not a signature of an active govern key"
+            what = "the signature is not from an active govern key"
             raise UnusableTransaction(what, f"consents[{index}]", "", consent.key_id)
     return apply_decision(state, decision, context.height)
 

@@ -120,7 +120,7 @@ def check_step(payload: DisputeStep) -> None:
     given = payload.opening, payload.dispute_id, payload.document, payload.signature
     # [REJECT] It has the fields of its step, and no others
     if tuple(each is not None for each in given) != _FIELDS.get(payload.step, (False, True, False, False)):
-        raise InvalidTransaction("not the fields of this step", where="step", actual=payload.step.name.lower())
+        raise InvalidTransaction("invalid fields for this dispute step", where="step", actual=payload.step.name.lower())
 
 
 def dispute_at(dispute: DisputeState, time_ms: int) -> DisputeState:
@@ -177,7 +177,9 @@ def apply_step(state: State, payload: DisputeStep, context: TransactionContext) 
         index = next((i for i, one in enumerate(present) if one.dispute_id == payload.dispute_id), None)
         # [IGNORE] There is such a dispute of the two, and it is not over
         if index is None or is_over(present[index]):
-            raise UnusableTransaction("no open dispute of these two", "dispute_id", "", payload.dispute_id)
+            raise UnusableTransaction(
+                "no such open dispute between these members", "dispute_id", "", payload.dispute_id
+            )
         present[index] = _dispute_after(present[index], member_index, payload, context)
     return state.changed({("dispute", *pair): DisputeEntry(present)})
 
@@ -188,7 +190,7 @@ def _new_dispute(
     agreement: AgreementEntry | None = state.entries_of("agreement").get(pair)
     # [IGNORE] The two have or had an agreement
     if agreement is None:
-        raise UnusableTransaction("these two never had an agreement", "member_id", "", payload.member_id)
+        raise UnusableTransaction("these members have never had an agreement", "member_id", "", payload.member_id)
     opening, document, rules = payload.opening, payload.document, agreement.disputes
     assert opening is not None
     assert document is not None
@@ -196,7 +198,10 @@ def _new_dispute(
     # [IGNORE] One of the two has named the statement
     if not any(opening.statement in (*one.digests, one.agreed) for one in stated.periods):
         raise UnusableTransaction(
-            "no statement of these two", "opening.statement", "one on the chain", opening.statement
+            "no such statement between these members",
+            "opening.statement",
+            "a statement on the chain",
+            opening.statement,
         )
     due_ms = context.time_ms + rules.answer_days * DAY_MS
     return DisputeState(
@@ -226,7 +231,7 @@ def _drop_oldest_ended(present: list[DisputeState], member_index: int) -> list[D
     # [IGNORE] The member has not too many open
     if not ended:
         expected = f"< {DISPUTES_PER_MEMBER_MAX}"
-        raise UnusableTransaction("too many disputes with this member are open", "opening", expected, len(mine))
+        raise UnusableTransaction("too many open disputes with this member", "opening", expected, len(mine))
     oldest = min(ended, key=lambda dispute: dispute.changed_ms)
     return [dispute for dispute in present if dispute is not oldest]
 
@@ -238,7 +243,7 @@ def _dispute_after(
     step, stage, document, time_ms = payload.step, dispute.stage, payload.document, context.time_ms
     # [IGNORE] It is for this member to do so, at this stage
     if step not in allowed_steps(dispute, member_index):
-        raise UnusableTransaction("not for this member to do, or not at this stage", "step", "", step.name.lower())
+        raise UnusableTransaction("this member cannot take this step at this stage", "step", "", step.name.lower())
     due_ms = time_ms + dispute.rules.answer_days * DAY_MS
     match step:
         case Step.REJECT:
@@ -273,4 +278,4 @@ def _check_award(dispute: DisputeState, payload: DisputeStep, chain_id: bytes) -
     assert signature is not None
     # [IGNORE] The arbiter has signed it
     if not is_valid_signature(arbiter, award_digest(chain_id, dispute.dispute_id, award), signature):
-        raise UnusableTransaction("not signed by the arbiter", "signature", "", arbiter)
+        raise UnusableTransaction("the arbiter's signature is missing or invalid", "signature", "", arbiter)

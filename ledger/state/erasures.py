@@ -33,11 +33,11 @@ Rule = Annotated[
     Meta(
         pattern=r"^(request|bill|[1-9][0-9]{0,4} (day|month)s?(, bill)?)\Z",
         max_length=18,
-        description='"request", "bill", or a time as "18 months" or "400 days, bill"',
+        description='"request", "bill", or a period such as "18 months" or "400 days, bill"',
     ),
 ]
 Month = Annotated[
-    str, Meta(pattern=r"^[0-9]{4}-(0[1-9]|1[0-2])\Z", max_length=7, description="year and month, as 2026-11")
+    str, Meta(pattern=r"^[0-9]{4}-(0[1-9]|1[0-2])\Z", max_length=7, description="year and month, e.g. 2026-11")
 ]
 
 
@@ -97,7 +97,7 @@ def check_erasures(payload: ErasureNotes) -> None:
         # [REJECT] The months are in order, and whole years by request
         if one.last_month < one.first_month:
             raise FieldError(
-                "ends before it begins",
+                "the end is before the start",
                 where=f"{where}.last_month",
                 expected=f">= {one.first_month}",
                 actual=one.last_month,
@@ -107,7 +107,7 @@ def check_erasures(payload: ErasureNotes) -> None:
         for name in ErasureNote.__struct_fields__:
             if getattr(one, name) != getattr(right, name):
                 raise FieldError(
-                    "not rounded, which could lead to a person",
+                    "the value must be rounded so that it cannot identify a person",
                     where=f"{where}.{name}",
                     expected=getattr(right, name),
                     actual=getattr(one, name),
@@ -124,7 +124,7 @@ def apply_erasures(state: State, payload: ErasureNotes, context: TransactionCont
         # [IGNORE] It has been erased
         if one.day_ms > time_ms:
             raise UnusableTransaction(
-                "not erased yet",
+                "the erasure date is in the future",
                 where=f"erased[{index}].day_ms",
                 expected=f"<= {time_ms}",
                 actual=one.day_ms,

@@ -54,7 +54,7 @@ def apply_non_record_payload(
     """
     # [IGNORE] Its member is still one
     if member_id not in state.members:
-        raise UnusableTransaction("no member", "envelope.member_id", actual=member_id)
+        raise UnusableTransaction("unknown member", "envelope.member_id", actual=member_id)
     match payload:
         case KeyChanges():
             return _change_keys(state, member_id, payload, time_ms)
@@ -89,7 +89,7 @@ def _change_keys(state: State, member_id: str, payload: KeyChanges, time_ms: int
             if new_id in state.keys or new_id in own or change.public_key in reserved:
                 hint = "An open proposal would admit a member with it" if change.public_key in reserved else ""
                 raise UnusableTransaction(
-                    "the chain knows this key already", f"{where}.public_key", actual=new_id, hint=hint
+                    "the key is already registered on this chain", f"{where}.public_key", actual=new_id, hint=hint
                 )
             own[new_id] = KeyEntry(member_id, change.public_key, roles, KeyStatus.ACTIVE)
         if candidate is not None and candidate.key_id == change.key_id:
@@ -105,7 +105,7 @@ def _active_key(own: Mapping[bytes, KeyEntry], key_id: bytes, where: str) -> Key
     entry = own.get(key_id)
     # [IGNORE] The key is an active one of the member
     if entry is None or entry.standing is not KeyStatus.ACTIVE:
-        raise UnusableTransaction("not an active key of this member", f"{where}.key_id", actual=key_id)
+        raise UnusableTransaction("the key is not an active key of this member", f"{where}.key_id", actual=key_id)
     return entry
 
 
@@ -114,13 +114,15 @@ def _check_own_keys(own: Mapping[bytes, KeyEntry]) -> None:
     # [IGNORE] The member can still govern itself
     if not any(key.roles & Role.GOVERN for key in active):
         raise UnusableTransaction(
-            "this would leave the member without a govern key", "changes", hint="Add another govern key with it"
+            "this would leave the member without a govern key",
+            "changes",
+            hint="Add another govern key in the same change",
         )
     # [IGNORE] It has not too many keys, now or with those it had: what was a key is remembered for ever
     if len(active) > KEYS_MAX:
         raise UnusableTransaction("too many active keys", "changes", expected=f"<= {KEYS_MAX}", actual=len(active))
     if len(own) > KEYS_EVER_MAX:
-        raise UnusableTransaction("too many keys, ended ones included", "changes", expected=f"<= {KEYS_EVER_MAX}")
+        raise UnusableTransaction("too many keys, including revoked ones", "changes", expected=f"<= {KEYS_EVER_MAX}")
 
 
 def _reserved_keys(state: State, time_ms: int) -> set[bytes]:
@@ -149,18 +151,18 @@ def _change_candidate(state: State, member_id: str, payload: CandidateChange) ->
     if candidate is None:
         # [IGNORE] Who withdraws stands
         if member_id not in state.candidates:
-            raise UnusableTransaction("the member does not stand", "candidate")
+            raise UnusableTransaction("the member is not a candidate", "candidate")
         return state.changed({("candidate", member_id): None})
     # [IGNORE] Who stands has not been struck
     if member_id in state.struck:
         raise UnusableTransaction(
-            "the member was struck", "candidate", hint="It has to be readmitted by proposal first"
+            "the member was ejected", "candidate", hint="The member must first be readmitted by a proposal"
         )
     key = state.key_with_role(candidate.key_id, Role.NODE)
     # [IGNORE] It stands with a node key of its own
     if key is None or key.member_id != member_id:
         raise UnusableTransaction(
-            "not a node key of this member",
+            "the key is not a node key of this member",
             "candidate.key_id",
             expected=f"an active node key of {member_id}",
             actual=candidate.key_id,
@@ -173,14 +175,16 @@ def _delegate(state: State, member_id: str, payload: Delegations) -> State:
     total = sum(part.weight for part in payload.parts)
     # [IGNORE] A member delegates no more than its weight
     if total > weight:
-        raise UnusableTransaction("more than the member's weight", "parts", expected=f"<= {weight}", actual=total)
+        raise UnusableTransaction(
+            "the amount exceeds the member's weight", "parts", expected=f"<= {weight}", actual=total
+        )
     for part in payload.parts:
         # [IGNORE] Those delegated to stand
         if part.candidate_id not in state.candidates or part.candidate_id in state.struck:
             raise UnusableTransaction(
-                "no candidate",
+                "unknown candidate",
                 "parts.candidate_id",
-                expected="a member that stands for a seat",
+                expected="a member that is a producer candidate",
                 actual=part.candidate_id,
             )
     changes: dict[StateKey, Any] = {("delegation", *pair): None for pair in state.delegations if pair[0] == member_id}
@@ -195,7 +199,7 @@ def _propose(state: State, member_id: str, proposal: Proposal, tx_id: bytes, tim
     # [IGNORE] It has not expired, and will within the bound
     if not time_ms < proposal.expires_ms <= time_ms + PROPOSAL_LIFETIME_MS_MAX:
         raise UnusableTransaction(
-            "expired, or open for too long",
+            "the proposal's expiry is in the past or too far in the future",
             "expires_ms",
             expected=f"{time_ms + 1} to {time_ms + PROPOSAL_LIFETIME_MS_MAX}",
             actual=proposal.expires_ms,
@@ -206,7 +210,7 @@ def _propose(state: State, member_id: str, proposal: Proposal, tx_id: bytes, tim
     # [IGNORE] The member has not too many open
     if own >= PROPOSALS_PER_MEMBER_MAX:
         raise UnusableTransaction(
-            "too many proposals of this member are open",
+            "this member has too many open proposals",
             "proposals",
             expected=f"< {PROPOSALS_PER_MEMBER_MAX}",
             actual=own,
@@ -220,11 +224,14 @@ def _approve(state: State, member_id: str, payload: Approval, time_ms: int, heig
     entry = state.proposals.get(payload.proposal_id)
     # [IGNORE] The proposal is open
     if entry is None or entry.proposal.expires_ms <= time_ms:
-        raise UnusableTransaction("no open proposal", "proposal_id", actual=payload.proposal_id)
+        raise UnusableTransaction("no such open proposal", "proposal_id", actual=payload.proposal_id)
     # [IGNORE] Nobody approves twice
     if member_id in entry.approvals:
         raise UnusableTransaction(
-            "approved already", "proposal_id", expected="one approval of each member", actual=payload.proposal_id
+            "the member has already approved this proposal",
+            "proposal_id",
+            expected="one approval per member",
+            actual=payload.proposal_id,
         )
     entry = replace(entry, approvals=sorted([*entry.approvals, member_id]))
     return _count_approvals(state, payload.proposal_id, entry, height)
@@ -255,7 +262,7 @@ def _carry_out(state: State, proposal: Proposal, height: int) -> State:
     # [IGNORE] The member concerned is one
     if member is None:
         raise UnusableTransaction(
-            "no member", "proposal.member_id", expected="a member of this chain", actual=member_id
+            "unknown member", "proposal.member_id", expected="a member of this chain", actual=member_id
         )
     match proposal.action:
         case ProposalAction.REWEIGH:
@@ -265,7 +272,7 @@ def _carry_out(state: State, proposal: Proposal, height: int) -> State:
         case ProposalAction.READMIT:
             # [IGNORE] Who is readmitted was struck
             if member_id not in state.struck:
-                raise UnusableTransaction("the member was not struck", "proposal.member_id", actual=member_id)
+                raise UnusableTransaction("the member has not been ejected", "proposal.member_id", actual=member_id)
             cleared = replace(member, cleared_height=height)
             return state.changed({("struck", member_id): None, ("member", member_id): cleared})
         case ProposalAction.ALLOWANCE:
@@ -277,7 +284,9 @@ def _admit(state: State, proposal: Proposal, height: int) -> State:
     member_id = proposal.member_id or ""
     # [IGNORE] Who is admitted is new, and there is room
     if member_id in state.members:
-        raise UnusableTransaction("a member already", "proposal.member_id", expected="a new name", actual=member_id)
+        raise UnusableTransaction(
+            "the member already exists", "proposal.member_id", expected="a new name", actual=member_id
+        )
     if len(state.members) >= MEMBERS_MAX:
         raise UnusableTransaction("too many members", "proposal.member_id", expected=f"< {MEMBERS_MAX}")
     changes: dict[StateKey, Any] = {("member", member_id): MemberEntry(proposal.weight, height)}
@@ -286,7 +295,7 @@ def _admit(state: State, proposal: Proposal, height: int) -> State:
         # [IGNORE] Its keys are new to the chain
         if key_id in state.keys:
             raise UnusableTransaction(
-                "the chain knows this key already", f"proposal.keys[{index}].public_key", actual=key_id
+                "the key is already registered on this chain", f"proposal.keys[{index}].public_key", actual=key_id
             )
         changes["key", key_id] = KeyEntry(member_id, key.public_key, key.roles, KeyStatus.ACTIVE)
     return state.changed(changes)
@@ -349,16 +358,18 @@ def find_accused_member(state: State, evidence: Evidence) -> str:
     member = state.members.get(key.member_id) if key else None
     # [IGNORE] The key accused is a member's
     if key is None or member is None:
-        raise UnusableTransaction("the key accused is no member's", "public_key", actual=evidence.public_key)
+        raise UnusableTransaction(
+            "the accused key does not belong to a member", "public_key", actual=evidence.public_key
+        )
     # [IGNORE] The key has not ended: one that was given up because somebody stole it harms its member no more
     if key.standing is KeyStatus.REVOKED:
-        raise UnusableTransaction("the key accused has ended", "public_key", actual=evidence.public_key)
+        raise UnusableTransaction("the accused key has been revoked", "public_key", actual=evidence.public_key)
     # [IGNORE] The member is not struck already, and the fault is not settled
     if key.member_id in state.struck:
-        raise UnusableTransaction("struck already", "public_key", actual=key.member_id)
+        raise UnusableTransaction("the member has already been ejected", "public_key", actual=key.member_id)
     if evidence.height <= member.cleared_height:
         raise UnusableTransaction(
-            "settled: the member was readmitted since",
+            "the member has been readmitted since this fault",
             "evidence",
             expected=f"a fault above height {member.cleared_height}",
             actual=evidence.height,

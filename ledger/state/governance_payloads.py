@@ -171,7 +171,7 @@ def read_payload(
     # [REJECT] There is exactly one item
     if len(items) != 1:
         raise InvalidTransaction(
-            "a transaction that governs has one item", where="items", expected=1, actual=len(items)
+            "a governance transaction must have exactly one item", where="items", expected=1, actual=len(items)
         )
     # [REJECT] It is canonical and within its bounds
     payload: Payload = decode(items[0], PAYLOADS[kind])
@@ -183,7 +183,7 @@ def read_payload(
             names = [part.candidate_id for part in payload.parts]
             # [REJECT] Delegations are ascending, one for each candidate
             if names != sorted(set(names)):
-                raise InvalidTransaction("not ascending and unique", where="parts.candidate_id")
+                raise InvalidTransaction("values must be sorted and unique", where="parts.candidate_id")
         case Proposal():
             _check_proposal(payload)
         case Evidence():
@@ -204,7 +204,7 @@ def _check_key_change(change: KeyChange, where: str) -> None:
     # [REJECT] A key change has the fields of its operation and no others
     if given != right:
         raise InvalidTransaction(
-            "not the fields of this operation",
+            "invalid fields for this operation",
             where=where,
             expected={
                 KeyOperation.ADD: "public_key and roles",
@@ -231,11 +231,14 @@ def _check_proposal(proposal: Proposal) -> None:
     }[action]
     # [REJECT] A proposal has the fields of its action and no others
     if given != right:
-        raise InvalidTransaction("not the fields of this action", where="proposal", expected=fields)
+        raise InvalidTransaction("invalid fields for this action", where="proposal", expected=fields)
     # [REJECT] An allowance leaves room to govern
     if action is ProposalAction.ALLOWANCE and proposal.weight < ALLOWANCE_MB_MIN:
         raise InvalidTransaction(
-            "too small an allowance", where="proposal.weight", expected=f">= {ALLOWANCE_MB_MIN}", actual=proposal.weight
+            "the allowance is too small",
+            where="proposal.weight",
+            expected=f">= {ALLOWANCE_MB_MIN}",
+            actual=proposal.weight,
         )
     ids = set()
     for index, key in enumerate(proposal.keys):
@@ -246,7 +249,7 @@ def _check_proposal(proposal: Proposal) -> None:
         raise InvalidTransaction("a key is listed twice", where="proposal.keys")
     # [REJECT] A new member can govern itself
     if proposal.keys and not any(key.roles & Role.GOVERN for key in proposal.keys):
-        raise InvalidTransaction("no key with the govern role", where="proposal.keys")
+        raise InvalidTransaction("a key with the govern role is required", where="proposal.keys")
 
 
 def _check_evidence(evidence: Evidence, chain_id: bytes, is_valid: IsValid, version: int) -> None:
@@ -254,7 +257,7 @@ def _check_evidence(evidence: Evidence, chain_id: bytes, is_valid: IsValid, vers
     for index, given in enumerate(evidence.headers):
         if given.header.version > version:
             raise FieldError(
-                "not a version of this chain",
+                "unsupported protocol version for this chain",
                 where=f"headers[{index}].header.version",
                 expected=f"at most {version}",
                 actual=given.header.version,
@@ -262,13 +265,15 @@ def _check_evidence(evidence: Evidence, chain_id: bytes, is_valid: IsValid, vers
     check_public_key(evidence.public_key, where="public_key")
     # [REJECT] There are two votes or two headers, in order
     if {len(evidence.votes), len(evidence.headers)} != {0, 2}:
-        raise InvalidTransaction("neither two votes nor two headers", where="evidence")
+        raise InvalidTransaction("evidence must be two votes or two headers", where="evidence")
     pair: Sequence[Vote | SignedHeader] = evidence.votes or evidence.headers
     if encode(pair[0]) >= encode(pair[1]):
-        raise FieldError("not ascending by encoding", where="votes" if evidence.votes else "headers")
+        raise FieldError(
+            "the messages must be sorted by their encoding", where="votes" if evidence.votes else "headers"
+        )
     # [REJECT] The two contradict each other
     if not (is_vote_fault(*evidence.votes) if evidence.votes else _is_double_block(*evidence.headers)):
-        raise InvalidTransaction("these two do not contradict each other", where="evidence")
+        raise InvalidTransaction("the two messages do not contradict each other", where="evidence")
     signed = [
         (v.key_id, vote_digest(chain_id, v.s_height, v.s_id, v.t_height, v.t_id), v.signature) for v in evidence.votes
     ]
@@ -276,7 +281,10 @@ def _check_evidence(evidence: Evidence, chain_id: bytes, is_valid: IsValid, vers
         # [REJECT] Both are signed by the key accused
         if by != key_id_of(evidence.public_key) or not is_valid(evidence.public_key, digest, signature):
             raise InvalidTransaction(
-                "not signed by the key accused", where="evidence", expected=key_id_of(evidence.public_key), actual=by
+                "the message was not signed by the accused key",
+                where="evidence",
+                expected=key_id_of(evidence.public_key),
+                actual=by,
             )
 
 
@@ -287,7 +295,9 @@ def _read_signed_header(signed: SignedHeader, chain_id: bytes) -> tuple[bytes, b
     """
     # [REJECT] It is about this chain
     if signed.header.chain_id != chain_id:
-        raise InvalidTransaction("about another chain", where="headers.header.chain_id", expected=chain_id)
+        raise InvalidTransaction(
+            "the evidence belongs to a different chain", where="headers.header.chain_id", expected=chain_id
+        )
     return signed.header.producer_key_id, block_id_of(signed.header), signed.signature
 
 

@@ -101,7 +101,7 @@ def check_prefixes(payload: Grant | AnnouncingChange) -> None:
     """Check that prefixes are sorted and none is repeated. Raises InvalidTransaction."""
     # [REJECT] Prefixes are ascending, each once
     if payload.prefixes != sorted(set(payload.prefixes)):
-        raise InvalidTransaction("not ascending and unique", where="prefixes")
+        raise InvalidTransaction("values must be sorted and unique", where="prefixes")
 
 
 def check_interconnection(payload: InterconnectionChange) -> None:
@@ -109,7 +109,7 @@ def check_interconnection(payload: InterconnectionChange) -> None:
     names = [point.name for point in payload.points]
     # [REJECT] Points are ascending by name, each once
     if names != sorted(set(names)):
-        raise InvalidTransaction("not ascending and unique", where="points.name")
+        raise InvalidTransaction("values must be sorted and unique", where="points.name")
 
 
 # -- on the state --------------------------------------------------------------------------------------------------
@@ -145,7 +145,7 @@ def apply_grant(state: State, payload: Grant, context: TransactionContext) -> St
     wanted = payload.member_id
     # [IGNORE] Who is to serve them is a member
     if wanted is not None and wanted not in state.members:
-        raise UnusableTransaction("no member", "member_id", "a member of this chain", wanted)
+        raise UnusableTransaction("unknown member", "member_id", "a member of this chain", wanted)
     ranges: Mapping[str, NumberRangeEntry] = state.entries_of("range")
     wishes = open_votes(state, time_ms)
     own = wishes.setdefault(member_id, {})
@@ -157,7 +157,10 @@ def apply_grant(state: State, payload: Grant, context: TransactionContext) -> St
             # [IGNORE] Something changes: it is otherwise, or the member wished it otherwise
             if not is_taken_back:
                 raise UnusableTransaction(
-                    "so already", "prefixes", f"one that {wanted or 'a member'} does not serve", prefix
+                    "the range is already assigned this way",
+                    "prefixes",
+                    f"a range that {wanted or 'a member'} does not serve",
+                    prefix,
                 )
         elif may_grant_alone(ranges, member_id, prefix, wanted):
             changes["range", prefix] = NumberRangeEntry(wanted, 0, member_id) if wanted else None
@@ -168,7 +171,7 @@ def apply_grant(state: State, payload: Grant, context: TransactionContext) -> St
     # [IGNORE] The member has not too many open wishes
     if len(own) > NUMBER_VOTES_MAX:
         raise UnusableTransaction(
-            "too many wishes of this member are open", "prefixes", f"<= {NUMBER_VOTES_MAX}", len(own)
+            "this member has too many open requests", "prefixes", f"<= {NUMBER_VOTES_MAX}", len(own)
         )
     _drop_fulfilled(wishes, [prefix for _, prefix in changes], wanted)
     state = state.changed({**changes, **_vote_changes(state, wishes)})
@@ -215,9 +218,7 @@ def _check_granted(state: State, member_id: str) -> None:
     granted = sum(entry.granted_by == member_id for entry in ranges.values())
     # [IGNORE] The member has not granted too many
     if granted > GRANTED_MAX:
-        raise UnusableTransaction(
-            "too many ranges are granted by this member", "prefixes", f"<= {GRANTED_MAX}", granted
-        )
+        raise UnusableTransaction("this member has granted too many ranges", "prefixes", f"<= {GRANTED_MAX}", granted)
 
 
 def apply_announcing(state: State, payload: AnnouncingChange, context: TransactionContext) -> State:
@@ -233,9 +234,16 @@ def apply_announcing(state: State, payload: AnnouncingChange, context: Transacti
         present = ranges.get(prefix)
         # [IGNORE] The member holds the range, and has not said so already
         if present is None or present.member_id != member_id:
-            raise UnusableTransaction("not a range of this member", "prefixes", f"one that {member_id} holds", prefix)
+            raise UnusableTransaction(
+                "the range does not belong to this member", "prefixes", f"a range that {member_id} holds", prefix
+            )
         if present.announces_all == payload.announces_all:
-            raise UnusableTransaction("said already", "announces_all", 1 - payload.announces_all, payload.announces_all)
+            raise UnusableTransaction(
+                "the range already has these settings",
+                "announces_all",
+                1 - payload.announces_all,
+                payload.announces_all,
+            )
         changes["range", prefix] = replace(present, announces_all=payload.announces_all)
     return state.changed(changes)
 
@@ -247,7 +255,9 @@ def apply_interconnection(state: State, payload: InterconnectionChange, context:
     entry = InterconnectionEntry(payload.points) if payload.points else None
     # [IGNORE] It is news
     if entry == state.entries_of("points").get(member_id):
-        raise UnusableTransaction("the member has said so already", "points", "other ones", len(payload.points))
+        raise UnusableTransaction(
+            "the member has already published these values", "points", "different values", len(payload.points)
+        )
     return state.changed({("points", member_id): entry})
 
 
@@ -261,15 +271,17 @@ def apply_warning(state: State, payload: WarningChange, context: TransactionCont
     if payload.until_ms is None:
         # [IGNORE] There is something to take back
         if present.pop(name, None) is None:
-            raise UnusableTransaction("no such warning of this member", "prefix", "", payload.prefix)
+            raise UnusableTransaction("this member has no such warning", "prefix", "", payload.prefix)
     else:
         # [IGNORE] It is not over, and will be within the bound
         if not time_ms < payload.until_ms <= time_ms + WARNING_MS_MAX:
             expected = f"{time_ms + 1} to {time_ms + WARNING_MS_MAX}"
-            raise UnusableTransaction("over, or too long", "until_ms", expected, payload.until_ms)
+            raise UnusableTransaction(
+                "the expiry is in the past or too far in the future", "until_ms", expected, payload.until_ms
+            )
         present[name] = WarnedPrefix(*name, payload.until_ms)
     # [IGNORE] The member has not too many
     if len(present) > WARNINGS_MAX:
-        raise UnusableTransaction("too many warnings of this member", "prefix", f"<= {WARNINGS_MAX}", len(present))
+        raise UnusableTransaction("this member has too many warnings", "prefix", f"<= {WARNINGS_MAX}", len(present))
     left = [present[key] for key in sorted(present)]
     return state.changed({("warning", member_id): WarningsEntry(left) if left else None})

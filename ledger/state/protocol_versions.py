@@ -131,12 +131,14 @@ def read_payload(
         first = read_first(kind, items, chain_id, is_valid, version=version)
         # [REJECT] The chain has the action that is proposed
         if isinstance(first, Proposal) and ADDED_ACTIONS.get(first.action, 1) > version:
-            raise InvalidTransaction("this action is not in use", where="proposal.action", actual=first.action.name)
+            raise InvalidTransaction(
+                "this action is not enabled on this chain", where="proposal.action", actual=first.action.name
+            )
         return first
     # [REJECT] There is exactly one item
     if len(items) != 1:
         raise InvalidTransaction(
-            "a transaction of this kind has one item", where="items", expected=1, actual=len(items)
+            "a transaction of this kind must have exactly one item", where="items", expected=1, actual=len(items)
         )
     # [REJECT] It is canonical and within its bounds
     payload = decode(items[0], added.payload)

@@ -119,7 +119,7 @@ class RecordIndex:
         for _, row in self._store.scan(record_keys_key(minute), record_keys_key(minute + 1)):
             if len(row) % KEY_BYTES:
                 raise StoreDamaged(
-                    "a row of record keys is cut",
+                    "a row of record keys is truncated",
                     where=f"minute {minute}",
                     expected=f"a multiple of {KEY_BYTES} bytes",
                     actual=len(row),

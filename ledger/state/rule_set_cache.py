@@ -101,11 +101,14 @@ class RuleSetCache:
         """
         if version > self._newest:
             raise ProgramTooOld(
-                "the chain has changed to a version of the protocol that this program does not know",
+                "the chain uses a protocol version that this release does not support",
                 where=f"height {height}",
                 expected=f"version {self._newest}" if self._newest == 1 else f"version 1 to {self._newest}",
                 actual=f"version {version}",
-                hint=f"Install a release of ledgerd that knows version {version}, and start it on the same data",
+                hint=(
+                    f"Install a ledgerd release that supports version {version}, and start it on the same "
+                    "data directory"
+                ),
             )
 
     def _compile(self, state: State) -> RuleSet:
@@ -119,10 +122,10 @@ class RuleSetCache:
                 # As the chain was founded: a wrong genesis file, or an old program from the start.
                 raise
             raise ProgramTooOld(
-                f"the chain has changed to rules that this program does not have: {error.what}",
+                f"the chain uses rules that this release does not support: {error.what}",
                 where=f"height {protocol.height}: {error.where}",
                 expected=error.expected,
                 actual=error.actual,
-                hint="Install the newest release of ledgerd, and start it on the same data",
+                hint="Install the latest ledgerd release, and start it on the same data directory",
             ) from None
         return rules

@@ -269,9 +269,9 @@ def state_from_rows(rows: Iterable[tuple[bytes, bytes]], root: bytes) -> State:
     try:
         state = EMPTY_STATE.changed(changes_from_rows(rows))
     except (EncodingError, KeyError, IndexError, TypeError) as error:
-        raise _damaged(f"an entry cannot be read: {error}") from None
+        raise _damaged(f"cannot read a state entry: {error}") from None
     if state.tree.root != root:
-        raise _damaged("its root is not the one in the final block", expected=root, actual=state.tree.root)
+        raise _damaged("the state root does not match the final block", expected=root, actual=state.tree.root)
     return state
 
 

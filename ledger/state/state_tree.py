@@ -170,7 +170,7 @@ def verify_state_proof(root: bytes, path: bytes, value: bytes | None, proof: Sta
         raise InvalidProof("a path has the wrong length", where="path", expected=PATH_BYTES, actual=len(path))
     depth = len(proof.siblings)
     if depth > DEPTH_MAX:
-        raise InvalidProof("the way is too long", where="siblings", expected=f"<= {DEPTH_MAX}", actual=depth)
+        raise InvalidProof("the proof is too long", where="siblings", expected=f"<= {DEPTH_MAX}", actual=depth)
     for sibling in proof.siblings:
         if len(sibling) != len(EMPTY_HASH):
             raise InvalidProof("a hash has the wrong length", where="siblings", expected=32, actual=len(sibling))
@@ -180,18 +180,18 @@ def verify_state_proof(root: bytes, path: bytes, value: bytes | None, proof: Sta
         node = inner_hash(sibling, node) if bits & 1 else inner_hash(node, sibling)
         bits >>= 1
     if node != root:
-        raise InvalidProof("the proof leads to another root", where="root", expected=root, actual=node)
+        raise InvalidProof("the proof does not match the root", where="root", expected=root, actual=node)
 
 
 def _hash_at_end(path: bytes, value: bytes | None, proof: StateProof) -> bytes:
     """Return the hash of the subtree at which a proof ends. Raises InvalidProof."""
     if value is not None:
         if proof.other_path or proof.other_value:
-            raise InvalidProof("a proof of presence names another entry", where="other_path")
+            raise InvalidProof("the inclusion proof is for a different entry", where="other_path")
         return leaf_hash(path, value)
     if not proof.other_path:
         if proof.other_value:
-            raise InvalidProof("a value without a path", where="other_value")
+            raise InvalidProof("the proof has a value but no path", where="other_value")
         return EMPTY_HASH
     if len(proof.other_path) != PATH_BYTES:
         raise InvalidProof(
@@ -201,9 +201,9 @@ def _hash_at_end(path: bytes, value: bytes | None, proof: StateProof) -> bytes:
             actual=len(proof.other_path),
         )
     if proof.other_path == path:
-        raise InvalidProof("a proof of absence shows the entry itself", where="other_path")
+        raise InvalidProof("the proof of absence contains the entry itself", where="other_path")
     if _common_bits(proof.other_path, path) < len(proof.siblings):
-        raise InvalidProof("the other entry does not lie on the way", where="other_path")
+        raise InvalidProof("the neighbouring entry is not on the proof's path", where="other_path")
     return leaf_hash(proof.other_path, proof.other_value)
 
 

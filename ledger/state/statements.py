@@ -41,7 +41,7 @@ def check_statement(payload: StatementDigest) -> None:
     first, last = payload.first_day, payload.last_day
     # [REJECT] It is about one day, or one month of the calendar
     if first != last and not is_month(first, last):
-        raise InvalidTransaction("neither a day nor a month", where="last_day", actual=f"{first} to {last}")
+        raise InvalidTransaction("the period must be a day or a month", where="last_day", actual=f"{first} to {last}")
 
 
 def is_month(first_day: int, last_day: int) -> bool:
@@ -57,12 +57,15 @@ def apply_statement(state: State, payload: StatementDigest, context: Transaction
     pair, today = pair_of(member_id, payload.member_id), context.time_ms // DAY_MS
     # [IGNORE] The two have or had an agreement
     if pair not in state.entries_of("agreement"):
-        raise UnusableTransaction("these two never had an agreement", "member_id", "", payload.member_id)
+        raise UnusableTransaction("these members have never had an agreement", "member_id", "", payload.member_id)
     days = payload.first_day, payload.last_day
     # [IGNORE] The period is over, and not long ago
     if payload.last_day >= today or not _is_kept(*days, today):
         raise UnusableTransaction(
-            "not over, or too long ago", "last_day", f"{today - DAYS_KEPT} to {today - 1}", payload.last_day
+            "the period has not ended, or is too old",
+            "last_day",
+            f"{today - DAYS_KEPT} to {today - 1}",
+            payload.last_day,
         )
     entry: StatementEntry = state.entries_of("statement").get(pair, StatementEntry([]))
     periods = {
@@ -72,7 +75,9 @@ def apply_statement(state: State, payload: StatementDigest, context: Transaction
     own = pair.index(member_id)
     # [IGNORE] It is news
     if before.digests[own] == payload.digest:
-        raise UnusableTransaction("the member has said so already", "digest", "another one", payload.digest)
+        raise UnusableTransaction(
+            "the member has already published this statement", "digest", "a different statement", payload.digest
+        )
     digests = [payload.digest if place == own else digest for place, digest in enumerate(before.digests)]
     agreed = payload.digest if digests[0] == digests[1] else before.agreed
     periods[days] = PeriodStatementDigests(*days, digests, agreed)

@@ -169,20 +169,20 @@ class BodyBuilder:
         """Add a transaction. Raises UnusableTransaction if it may not be in this block; nothing is changed then."""
         # [IGNORE] The block stays within the chain's limits, and the member within its daily allowance
         if not self.fits(tx):
-            raise NoRoomInBlock("over the bounds of a block, or of a member's share or daily allowance")
+            raise NoRoomInBlock("exceeds the block limit, the member's share of a block, or its daily allowance")
         # [IGNORE] A decision takes effect in a block of its own
         if self.body and ((self._has_payloads and self.has_decision) or tx.envelope.kind is Kind.AMEND):
-            raise UnusableTransaction("a decision is alone in its block", where="envelope.kind")
+            raise UnusableTransaction("a decision must be the only transaction in its block", where="envelope.kind")
         self._context.check(tx)
         # [IGNORE] The branch does not hold it yet
         if self.seen.has_transaction(tx.tx_id):
-            raise UnusableTransaction("in the chain already", where="tx_id", actual=tx.tx_id)
+            raise UnusableTransaction("the transaction is already in the chain", where="tx_id", actual=tx.tx_id)
         if tx.payload is not None:
             self._apply_payload(tx)
         void, counted, totals = judge_records(tx, self.seen, self._read_items)
         # [IGNORE] At least one record counts
         if void and not totals.records:
-            raise UnusableTransaction("all its records are void", where="tx_id", actual=tx.tx_id)
+            raise UnusableTransaction("all of its records are duplicates", where="tx_id", actual=tx.tx_id)
         for minute, keys in counted:
             self.seen.overlay.add(minute, keys)
         self.seen.overlay.tx_ids.add(tx.tx_id)
@@ -435,7 +435,7 @@ def apply_block(
         for index, (expected, actual) in enumerate(zip(builder.body, block.body, strict=refusal is None)):
             if expected != actual:
                 raise InvalidBlock(
-                    "other records are void",
+                    "the wrong records are marked as duplicates",
                     where=f"body[{index}].void_bitmap",
                     expected=expected.void_bitmap.hex() or "none",
                     actual=actual.void_bitmap.hex() or "none",
@@ -464,4 +464,6 @@ def check_header_fields(actual: Header, expected: Header) -> None:
 def _check_equal(name: str, actual: object, expected: object) -> None:
     # [REJECT] The header says what the contents give
     if actual != expected:
-        raise InvalidBlock("not what the contents give", where=name, expected=expected, actual=actual)
+        raise InvalidBlock(
+            "the header does not match the block's contents", where=name, expected=expected, actual=actual
+        )

@@ -154,7 +154,10 @@ def check_transaction(
     # [REJECT] The size is within the bound
     if len(raw) > TRANSACTION_BYTES_MAX:
         raise FieldError(
-            "too large", where="transaction", expected=f"<= {TRANSACTION_BYTES_MAX} bytes", actual=len(raw)
+            "the transaction is too large",
+            where="transaction",
+            expected=f"<= {TRANSACTION_BYTES_MAX} bytes",
+            actual=len(raw),
         )
     # [REJECT] The encoding is canonical and every field is in its bounds
     transaction = decode(raw, Transaction)
@@ -386,14 +389,14 @@ def _may_sign(key: KeyEntry, envelope: Envelope) -> bool:
 
 
 def _bad_signature(signature: bytes) -> BadSignature:
-    return BadSignature("the signature does not verify", where="signature", actual=signature)
+    return BadSignature("invalid signature", where="signature", actual=signature)
 
 
 def check_envelope(transaction: Transaction, *, chain_id: bytes, version: int) -> None:
     """Check whether the envelope of a transaction fits its items and the chain. Raises InvalidTransaction."""
     check_envelope_fields(transaction.envelope, len(transaction.items), chain_id=chain_id, version=version)
     if transaction.envelope.items_root != merkle.root_of(transaction.items):
-        raise InvalidTransaction("the items are not those signed", where="envelope.items_root")
+        raise InvalidTransaction("the items do not match the signed root", where="envelope.items_root")
 
 
 def check_envelope_fields(envelope: Envelope, count: int, *, chain_id: bytes, version: int) -> None:
@@ -404,27 +407,32 @@ def check_envelope_fields(envelope: Envelope, count: int, *, chain_id: bytes, ve
     # [REJECT] It is for this chain
     if envelope.chain_id != chain_id:
         raise InvalidTransaction(
-            "for another chain", where="envelope.chain_id", expected=chain_id, actual=envelope.chain_id
+            "the transaction is for a different chain",
+            where="envelope.chain_id",
+            expected=chain_id,
+            actual=envelope.chain_id,
         )
     # [REJECT] The kind is one this version handles
     if not is_in_use(envelope.kind, version):
         raise InvalidTransaction(
-            "this kind is not in use",
+            "this transaction kind is not enabled on this chain",
             where="envelope.kind",
             expected=", ".join(kind.name.lower() for kind in Kind if is_in_use(kind, version)),
-            hint="Members can decide on a later version of the protocol, which has it: see ledgerctl upgrade",
+            hint="It requires a later protocol version: see ledgerctl upgrade",
         )
     # [REJECT] The lifetime is within the bound
     if not 0 < envelope.expires_ms - envelope.created_ms <= LIFETIME_MS_MAX:
         raise InvalidTransaction(
-            "lifetime out of bounds",
+            "invalid transaction lifetime",
             where="envelope.expires_ms",
             expected=f"1 to {LIFETIME_MS_MAX} ms after created_ms",
             actual=envelope.expires_ms - envelope.created_ms,
         )
     # [REJECT] The items are those signed
     if envelope.item_count != count:
-        raise InvalidTransaction("wrong count", where="envelope.item_count", expected=count, actual=envelope.item_count)
+        raise InvalidTransaction(
+            "wrong number of items", where="envelope.item_count", expected=count, actual=envelope.item_count
+        )
 
 
 def check_records(items: Sequence[bytes], rules: Rules) -> list[CallRecord]:

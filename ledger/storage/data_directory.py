@@ -23,7 +23,7 @@ RESERVE_FILES: Final = 64
 """Writes are also refused if the disk can hold fewer than this many more files: LevelDB needs new ones to open and to
 compact."""
 
-STOP_HINT: Final = "Stop that process first; a running node is audited over its API or from an export"
+STOP_HINT: Final = "Stop that process first. To audit a running node, use its API or an export"
 _FORMAT_LINE: Final = "ledgerd store "
 
 
@@ -65,17 +65,19 @@ def read_format_version(path: Path) -> int:
             return version
     number = text.removeprefix(_FORMAT_LINE).removesuffix("\n")
     if text != f"{_FORMAT_LINE}{number}\n" or not number.isdecimal():
-        raise StoreDamaged("this is no format line", where=str(path / "FORMAT"), actual=text, hint=REPAIR)
+        raise StoreDamaged("invalid FORMAT file", where=str(path / "FORMAT"), actual=text, hint=REPAIR)
     newer = int(number) > FORMAT_VERSION
     raise StoreVersion(
-        "the store is of another format version",
+        "unsupported store format version",
         where=str(path),
         expected=FORMAT_VERSION,
         actual=number,
-        hint="Run the newer program that wrote it"
+        hint="Run the newer release that wrote it"
         if newer
-        else "Move everything but the folders vault and archive out of it: the node syncs again from its peers. "
-        "Or run the older program that wrote it",
+        else (
+            "Move everything except the vault and archive directories out of it, and the node will sync from "
+            "its peers. Alternatively, run the older release that wrote it"
+        ),
     )
 
 
@@ -94,9 +96,9 @@ def copy_for_audit(path: Path | str, to: Path | str) -> None:
     """
     source, target = Path(path), Path(to)
     if not (source / "db").is_dir():
-        raise StoreError("there is no store here", where=str(source))
+        raise StoreError("no store found", where=str(source))
     if target.exists():
-        raise StoreError("the copy needs a new directory, and this exists", where=str(target))
+        raise StoreError("the target directory already exists", where=str(target))
     lock_fd = -1
     try:
         if (source / "LOCK").is_file():
@@ -133,7 +135,7 @@ def check_free_space(path: Path, size: int) -> None:
     # File systems without a limit on files report 0 of 0.
     if size and disk.f_files and disk.f_favail < RESERVE_FILES:
         raise StoreFull(
-            "the disk can hold no more files",
+            "the file system has run out of inodes",
             where=str(path),
             expected=f"room for {RESERVE_FILES}",
             actual=disk.f_favail,

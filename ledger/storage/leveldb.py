@@ -109,7 +109,7 @@ class LevelStore(Store):
         self._copies = 0
         self._damages: dict[int, StoreDamaged] = {}
         if not create and not (self._path / "FORMAT").exists():
-            raise StoreError("there is no store here", where=str(self._path))
+            raise StoreError("no store found", where=str(self._path))
         try:
             self._path.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._lock_fd = lock(self._path)
@@ -138,7 +138,7 @@ class LevelStore(Store):
         if fresh:
             # A crash while the store was made leaves a database without rows; more was never acknowledged.
             if rows:
-                raise StoreDamaged("the file FORMAT is missing", where=str(self._path), hint=REPAIR)
+                raise StoreDamaged("the FORMAT file is missing", where=str(self._path), hint=REPAIR)
             sync_directory(self._path / "db")
             write_format(self._path)
         tail = rows.get(TAIL_KEY)
@@ -204,7 +204,7 @@ class LevelStore(Store):
                     "LevelDB cannot write",
                     where=str(self._path / "db"),
                     actual=failure.actual,
-                    hint="Start the program again: the store then has all of this write, or nothing of it",
+                    hint=("Restart the program. The write will have been applied either completely or not at all"),
                 )
             self._failure = failure
             raise failure from error
@@ -216,7 +216,7 @@ class LevelStore(Store):
         if self._closed:
             raise StoreError("the store is closed", where=str(self._path))
         if self._segments.is_read_only:
-            raise StoreError("the store is open for reading alone", where=str(self._path))
+            raise StoreError("the store is read-only", where=str(self._path))
         if self._failure is not None:
             raise self._failure
         check_free_space(self._path, size)

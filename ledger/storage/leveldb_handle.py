@@ -246,8 +246,8 @@ def error_of(error: plyvel.Error, where: Path) -> StoreError:
     if not isinstance(error, plyvel.CorruptionError):
         for codes, kind, hint in ((FULL, StoreFull, FREE_ROOM), (_NOT_DAMAGE, StoreError, "")):
             if any(os.strerror(code) in text for code in codes):
-                return kind("LevelDB cannot go on", where=str(where), actual=text, hint=hint)
-    return StoreDamaged("LevelDB finds damage", where=str(where), actual=text, hint=REPAIR)
+                return kind("LevelDB failed", where=str(where), actual=text, hint=hint)
+    return StoreDamaged("LevelDB detected corruption", where=str(where), actual=text, hint=REPAIR)
 
 
 def segment_sizes(rows: Mapping[bytes, bytes]) -> dict[int, int]:

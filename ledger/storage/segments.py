@@ -34,14 +34,14 @@ SEGMENT_BYTES: Final = 64 << 20
 """Size at which the next segment is begun; a larger batch still goes into one file."""
 
 REPAIR: Final = (
-    "Restore it from a backup, or move everything but the folders vault and archive out of the data directory: "
-    "the node syncs again from its peers"
+    "Restore it from a backup, or move everything except the vault and archive directories out of the "
+    "data directory, and the node will sync from its peers"
 )
 """How to repair a damaged store.
 
 Never advise to delete the whole directory: the vault beside the store has no copy, and old blocks may have none.
 """
-FROM_PEERS: Final = "A running node gets it from its peers. If none of them has it, restore a backup"
+FROM_PEERS: Final = "A running node fetches it from its peers. If none of them has it, restore a backup"
 
 POINTER: Final = struct.Struct(">III")
 """Position of a body: segment, offset of its frame, length of the body."""
@@ -106,7 +106,7 @@ class Segments:
             found = there.get(_name_of(segment))
             if found is None or found < size:
                 raise StoreDamaged(
-                    "a segment is missing" if found is None else "a segment ends too early",
+                    "a segment is missing" if found is None else "a segment is truncated",
                     where=str(self.path(segment)),
                     expected=f"{size} bytes",
                     actual="" if found is None else f"{found} bytes",
@@ -220,7 +220,7 @@ class Segments:
             _drop_from_page_cache(path, begin, len(frames))
             yield offset
         if offset < end:
-            raise StoreDamaged("a body is damaged", where=f"{path} at {offset}", hint=FROM_PEERS)
+            raise StoreDamaged("a stored transaction is damaged", where=f"{path} at {offset}", hint=FROM_PEERS)
 
     def body_pointers(self, segment: int, end: int) -> Iterator[tuple[bytes, bytes]]:
         """Yield the id and position of each transaction in a segment, up to the offset ``end``.
@@ -231,7 +231,7 @@ class Segments:
         while offset < end:
             magic, length, _, tx_id = _FRAME.unpack(_read_at(path, offset, _FRAME.size).ljust(_FRAME.size, b"\0"))
             if magic not in {_MAGIC, _PACKED}:
-                raise StoreDamaged("a body is damaged", where=f"{path} at {offset}", hint=FROM_PEERS)
+                raise StoreDamaged("a stored transaction is damaged", where=f"{path} at {offset}", hint=FROM_PEERS)
             yield tx_id, POINTER.pack(segment, offset, length)
             offset += _FRAME.size + length
 
@@ -399,7 +399,7 @@ def _read_at(path: Path, offset: int, size: int) -> bytes:
     except OSError as error:
         if error.errno == errno.EIO:
             # A sector that cannot be read any more.
-            raise StoreDamaged("the disk fails", where=f"{path} at {offset}", hint=FROM_PEERS) from error
+            raise StoreDamaged("disk I/O error", where=f"{path} at {offset}", hint=FROM_PEERS) from error
         raise store_error_of(error, path) from error
 
 

@@ -163,7 +163,7 @@ def test_a_pattern_is_told_in_words_also_behind_an_optional() -> None:
     raw[1] = "A Name"
     with pytest.raises(FieldError) as caught:
         decode(msgpack.packb(raw), Genesis)
-    assert caught.value.what == "not of the form that this field has"
+    assert caught.value.what == "invalid format"
     assert (caught.value.where, caught.value.expected) == ("name", "1 to 64 of a-z, 0-9, dot, _ and -")
     with pytest.raises(FieldError) as caught:
         decode(msgpack.packb([2, "Alba", 1, [], 0, 1]), Proposal)

@@ -302,7 +302,7 @@ def test_what_is_damaged_here_is_not_here_for_peers():
 
     def read(key):
         if key == bad[0]:
-            raise StoreDamaged("a body is damaged")
+            raise StoreDamaged("a stored transaction is damaged")
         return bench.store.get(key)
 
     inventory = bench.gossip._inventory

@@ -112,7 +112,7 @@ def test_the_highest_common_version_is_spoken(offered: list[int], spoken: int) -
 def test_self_dial():
     """Our own key at the other end."""
     a, b = pair(key=KEYS["carrier-a"])
-    assert refusal(a, b.start()).what == "this is the same node's key on both sides"
+    assert refusal(a, b.start()).what == "both sides use the same node key"
 
 
 def test_a_reflected_hello():
@@ -194,7 +194,7 @@ def test_after_the_end():
     """A finished handshake takes no more."""
     a, b = pair()
     run(a, b)
-    with pytest.raises(PeerError, match="the handshake is over"):
+    with pytest.raises(PeerError, match="the handshake is already complete"):
         a.receive(b.start())
 
 

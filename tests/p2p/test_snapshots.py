@@ -179,7 +179,7 @@ def test_an_older_snapshot_than_asked_for_is_refused(monkeypatch: pytest.MonkeyP
     net.connect()
     assert net.run()
     assert is_joined(net)
-    assert "an older snapshot than requested" in net.banned[BRAVO]
+    assert "the snapshot is older than requested" in net.banned[BRAVO]
 
 
 def test_a_state_without_end_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -234,7 +234,9 @@ def test_where_all_lie_it_says_so() -> None:
     net.lies[ALFA] = with_other("body")
     net.connect()
     assert not net.run(200)
-    assert "a peer sent an invalid snapshot: snapshot: not the block that is proven final" in (net.joining.problem)
+    assert "a peer sent an invalid snapshot: snapshot: the block does not match the finality proof" in (
+        net.joining.problem
+    )
     # It is banned, and not connected any more.
     net.joining.peer_down(ALFA, now_ms=net.now_ms)
     assert "invalid snapshot" in net.joining.problem
@@ -254,7 +256,7 @@ def test_who_cannot_give_one_says_why() -> None:
     old = Net({ALFA: cluster_of_version_1})
     old.connect(version=1)
     assert not old.run(20)
-    assert old.joining.problem == "a peer's program is too old to send snapshots"
+    assert old.joining.problem == "a peer's release is too old to send snapshots"
     assert old.sent[ALFA] == []
 
 

@@ -292,7 +292,7 @@ def test_a_final_block_that_is_not_ours():
     bench = Bench(Chain(ours, unfinal=0), A)
     bench.hear(theirs, A)
     assert bench.sends() == [(A, GetHeaders(4, limits.HEADERS_MAX))]
-    with pytest.raises(PeerError, match="a final block that is not ours"):
+    with pytest.raises(PeerError, match="the peer's final block conflicts with ours"):
         bench.receive(headers_of(theirs[3:]), A)
 
 

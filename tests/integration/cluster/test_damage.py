@@ -143,6 +143,6 @@ def test_without_renewal_a_damaged_table_is_told_and_a_start_that_needs_it_names
         damaged.wait_stopped()
         damaged.start()
         assert damaged.wait_stopped() == 1
-        assert f"{damaged.place.data / 'db'}: LevelDB finds damage" in damaged.log_tail()
+        assert f"{damaged.place.data / 'db'}: LevelDB detected corruption" in damaged.log_tail()
         assert "Traceback" not in damaged.log_tail()
         feed(feeder, nodes[0])

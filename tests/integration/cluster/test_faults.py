@@ -215,7 +215,8 @@ def test_a_node_of_another_chain_is_refused_with_the_reason_in_both_logs(net: Ne
                 node,
                 "peer connection failed",
                 lambda event: (
-                    "you are on another chain" in event["reason"] and all(name in event["reason"] for name in ids)
+                    "the nodes are on different chains" in event["reason"]
+                    and all(name in event["reason"] for name in ids)
                 ),
             )
         assert get(omega, "/v1/status")["peers"] == 0
@@ -453,7 +454,7 @@ def _lie_about_blocks(liar: OddPeer, lies: Lies, node: LocalNode, target: bytes)
             break
         liar.tell(target, lies.block(own_slot=False))
         time.sleep(0.2)
-    _await_rejection(node, "the slot is another producer's")
+    _await_rejection(node, "the slot belongs to a different producer")
     wait_until("the liar is banned", lambda: any("another producer's" in reason for reason in liar.ended), 20)
     wait_until("and not let in again", lambda: any("banned here" in reason for reason in liar.ended + liar.refused), 30)
 

@@ -425,7 +425,7 @@ async def test_a_restarted_peer_is_found(make):
     b = await make(HIGH, peers=[a.url])
     await until(lambda: b.connected)
     await a.close()
-    assert b.events[-1] == ("down", LOW.key_id, "the peer closed: this node stops")
+    assert b.events[-1] == ("down", LOW.key_id, "the peer closed: this node is shutting down")
     again = await make(LOW, port=a.port)
     await until(lambda: b.connected and again.connected)
 
@@ -467,10 +467,10 @@ async def test_a_candidate_finds_room_however_many_others_there_are(make, monkey
     a = await make(LOW, entries=entries, candidates={voter.key_id})
     async with raw_peer(a, small), raw_peer(a, greedy[0]) as first, raw_peer(a, greedy[1]):
         await make(greedy[2], peers=[a.url])
-        await until(lambda: any("no room for another peer" in reason for reason in a.refused))
+        await until(lambda: any("too many peers" in reason for reason in a.refused))
         async with raw_peer(a, voter):
             close = await last_words(first)
-            assert (close.code, close.reason) == (CloseCode.BUSY, "a candidate needs the room")
+            assert (close.code, close.reason) == (CloseCode.BUSY, "disconnected to make room for a producer candidate")
             assert a.connected == [small.key_id, greedy[1].key_id, voter.key_id]
 
 
@@ -612,13 +612,13 @@ async def test_tls_is_bound_to_the_keys(make, tmp_path, honest):
         await until(lambda: a.connected and b.connected)
     else:
         await until(lambda: b.refused)
-        assert "the proof does not verify" in b.refused[0]
+        assert "invalid handshake proof" in b.refused[0]
 
 
 @pytest.mark.parametrize("url", ["", "http://a:1", "ws://a", "ws://:1", "ws://a:1/path", "ws://a:99999", "ws://[::1"])
 def test_what_is_no_address(url):
     """A scheme, a host and a port."""
-    with pytest.raises(ConfigError, match="not a peer's address"):
+    with pytest.raises(ConfigError, match="invalid peer address"):
         check_url(url, allow_plaintext=True)
 
 
@@ -655,7 +655,7 @@ async def test_a_node_goes_over_to_its_next_key(make):
     # A handshake that was under way with the old key ends at the next look.
     await until(lambda: b.transport.close_connections_with_old_keys() or a.connected == [MIDDLE.key_id])
     await until(lambda: b.connected == [HIGH.key_id])
-    assert ("down", HIGH.key_id, "this node changes to its next key") in b.events
+    assert ("down", HIGH.key_id, "this node is switching to its next key") in b.events
 
 
 async def test_whoever_is_far_behind_takes_the_peers_that_its_operator_named(make):

@@ -218,11 +218,11 @@ def _as_text(change: Callable[[dict], None]) -> Callable[[dict], str]:
         (
             _as_text(lambda d: d["members"][0].update(weight=101)),
             (
-                "genesis.json: chain_id: the chain_id written in the file is not that of its contents",
+                "genesis.json: chain_id: the chain_id in the file does not match its contents",
                 "The file was edited after it was made",
             ),
         ),
-        (_as_text(lambda d: d["members"].reverse()), ("genesis.json: members: members must be ascending and unique",)),
+        (_as_text(lambda d: d["members"].reverse()), ("genesis.json: members: members must be sorted and unique",)),
     ],
     ids=["no JSON", "nested", "float", "unknown field", "missing field", "edited", "disordered"],
 )
@@ -270,7 +270,7 @@ def test_a_key_of_another_kind(start: Start, place: ClusterNode, tmp_path: Path)
         )
     )
     done = start(*alone(place, tmp_path), "--key", key)
-    assert_refused(done, f"{key}: not a private key this program can use", "P-256", "ledgerctl keygen")
+    assert_refused(done, f"{key}: unsupported private key", "P-256", "ledgerctl keygen")
 
 
 def test_the_worlds_development_key(start: Start, tmp_path: Path) -> None:
@@ -373,7 +373,7 @@ def test_a_bad_peer_address(start: Start, place: ClusterNode, tmp_path: Path, ur
 
 def test_plaintext_beyond_loopback(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     done = start(*alone(place, tmp_path), "--peers", "ws://192.0.2.1:9090")
-    assert_refused(done, "peers: peering without TLS is for loopback only", "ws://192.0.2.1:9090", "Use wss://")
+    assert_refused(done, "peers: peering without TLS is allowed only on loopback", "ws://192.0.2.1:9090", "Use wss://")
 
 
 # --- The data directory ---------------------------------------------------------------------------------------
@@ -476,7 +476,7 @@ def test_a_store_of_another_version(start: Start, used: Cluster, tmp_path: Path)
     done = start(*alone(place, tmp_path))
     assert_refused(
         done,
-        f"{data}: the store is of another format version",
+        f"{data}: unsupported store format version",
         f"expected {FORMAT_VERSION}, found {FORMAT_VERSION + 1}",
         "Run the newer program",
     )
@@ -485,7 +485,7 @@ def test_a_store_of_another_version(start: Start, used: Cluster, tmp_path: Path)
 def test_a_format_line_that_is_none(start: Start, used: Cluster, tmp_path: Path) -> None:
     place, data = copied(used, tmp_path)
     (data / "FORMAT").write_bytes(b"\xff\x00 hello")
-    assert_refused(start(*alone(place, tmp_path)), data / "FORMAT", "this is no format line", "Restore it")
+    assert_refused(start(*alone(place, tmp_path)), data / "FORMAT", "invalid FORMAT file", "Restore it")
 
 
 FOOTER = 48
@@ -508,7 +508,11 @@ def test_flipped_bytes_in_a_table(start: Start, used: Cluster, tmp_path: Path, d
         table.write_bytes(content)
     done = start(*alone(place, tmp_path))
     assert_refused(
-        done, data / "db", "LevelDB finds damage", cause, "or move everything but the folders vault and archive out"
+        done,
+        data / "db",
+        "LevelDB detected corruption",
+        cause,
+        "or move everything but the folders vault and archive out",
     )
 
 
@@ -518,7 +522,9 @@ def test_a_flipped_byte_in_the_log(start: Start, used: Cluster, tmp_path: Path) 
     content = bytearray(log.read_bytes())
     content[len(content) // 2] ^= 1
     log.write_bytes(content)
-    assert_refused(start(*alone(place, tmp_path)), data / "db", "LevelDB finds damage", "Restore it from a backup")
+    assert_refused(
+        start(*alone(place, tmp_path)), data / "db", "LevelDB detected corruption", "Restore it from a backup"
+    )
 
 
 def test_a_segment_cut_short(start: Start, used: Cluster, tmp_path: Path) -> None:
@@ -527,7 +533,7 @@ def test_a_segment_cut_short(start: Start, used: Cluster, tmp_path: Path) -> Non
     size = segment.stat().st_size
     os.truncate(segment, size - 1)
     done = start(*alone(place, tmp_path))
-    assert_refused(done, segment, "a segment ends too early", f"expected {size} bytes, found {size - 1} bytes")
+    assert_refused(done, segment, "a segment is truncated", f"expected {size} bytes, found {size - 1} bytes")
 
 
 def test_a_segment_gone(start: Start, used: Cluster, tmp_path: Path) -> None:

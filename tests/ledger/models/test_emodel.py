@@ -185,5 +185,5 @@ def test_every_mos_of_a_record_comes_back_from_its_r():
 
 @pytest.mark.parametrize("mos", [0, emodel.MOS_MICRO_MIN - 1, emodel.MOS_MICRO_MAX + 1])
 def test_no_r_outside_the_scale_of_mos(mos):
-    with pytest.raises(FieldError, match="no R has this MOS"):
+    with pytest.raises(FieldError, match="the MOS is outside the range of the E-model"):
         emodel.r_milli_of(mos)

@@ -97,12 +97,12 @@ def test_letters_leave_room_for_what_governs() -> None:
 def test_a_letter_that_its_addressee_could_not_open_is_in_no_block() -> None:
     block = new_block()
     block.add(signed("m1", Kind.MAILBOX, Mailbox(KEYS["m1"].public_key)))
-    with pytest.raises(UnusableTransaction, match="not the mailbox of this member") as caught:
+    with pytest.raises(UnusableTransaction, match="the mailbox does not belong to this member") as caught:
         block.add(letter("m0", "m1"))
     assert caught.value.where == "addressee_key"
 
 
 @pytest.mark.parametrize("kind", [Kind.MAILBOX, Kind.LETTER, Kind.AGREEMENT])
 def test_a_chain_of_version_1_has_none_of_this(kind: Kind) -> None:
-    with pytest.raises(InvalidTransaction, match="this kind is not in use"):
+    with pytest.raises(InvalidTransaction, match="this transaction kind is not enabled on this chain"):
         signed("m0", kind, Mailbox(None), version=1)

@@ -79,22 +79,22 @@ def test_what_does_not_fit(changes: dict[str, Any], where: str) -> None:
 
 def test_its_time_passes() -> None:
     late = STATE.changed({("epoch",): EpochEntry(6, bytes(32), [])})
-    with pytest.raises(UnusableTransaction, match="not the time of this decision"):
+    with pytest.raises(UnusableTransaction, match="the decision is not valid in this epoch"):
         apply(wanted_by(FIRST, NAMES), late)
 
 
 def test_there_is_no_way_back() -> None:
     third = STATE.changed({("protocol",): ProtocolEntry(3, 1, 5)})
-    with pytest.raises(UnusableTransaction, match="an earlier version"):
+    with pytest.raises(UnusableTransaction, match="the protocol version cannot be lowered"):
         apply(wanted_by(replace(FIRST, number=2), NAMES), third)
 
 
 def test_who_counts() -> None:
-    with pytest.raises(UnusableTransaction, match="too few want it"):
+    with pytest.raises(UnusableTransaction, match="not enough approvals"):
         apply(wanted_by(FIRST, ["alba"]))
     ended = STATE.keys[KEYS["alba"].key_id]
     without = STATE.changed({("key", KEYS["alba"].key_id): replace(ended, standing=KeyStatus.REVOKED)})
-    with pytest.raises(UnusableTransaction, match="too few want it"):
+    with pytest.raises(UnusableTransaction, match="not enough approvals"):
         apply(wanted_by(FIRST, ["alba", "bora"]), without)
     with pytest.raises(UnusableTransaction) as caught:
         apply(wanted_by(FIRST, NAMES), without)
@@ -118,19 +118,19 @@ def test_one_member_with_two_keys_is_one_member() -> None:
     decision_id = decision_id_of(CHAIN_ID, FIRST)
     keys = sorted([KEYS["alba"], second], key=lambda key: key.key_id)
     twice = SignedDecision(FIRST, [KeySignature(key.key_id, key.sign(decision_id)) for key in keys])
-    with pytest.raises(UnusableTransaction, match="too few want it"):
+    with pytest.raises(UnusableTransaction, match="not enough approvals"):
         apply(twice, state)
 
 
 def test_what_is_wrong_by_itself() -> None:
     good = wanted_by(FIRST, NAMES)
     check_signed_decision(good)
-    with pytest.raises(FieldError, match="ends before it begins"):
+    with pytest.raises(FieldError, match="the end is before the start"):
         check_signed_decision(wanted_by(replace(FIRST, first_epoch=6), NAMES))
-    with pytest.raises(FieldError, match="tables must be ascending and unique"):
+    with pytest.raises(FieldError, match="tables must be sorted and unique"):
         check_signed_decision(wanted_by(replace(FIRST, rules=RuleSetPin([], RULES.tables * 2)), NAMES))
     for consents in (good.consents[::-1], good.consents[:1] * 2):
-        with pytest.raises(FieldError, match="not ascending and unique"):
+        with pytest.raises(FieldError, match="values must be sorted and unique"):
             check_signed_decision(replace(good, consents=consents))
 
 

@@ -183,7 +183,7 @@ def test_the_candidacy_follows_two_rotations() -> None:
     assert state.candidates["bora"].key_id == NEWER.key_id
 
 
-KNOWN = ("changes[0].public_key", "the chain knows this key already")
+KNOWN = ("changes[0].public_key", "the key is already registered on this chain")
 NOT_OWN = ("changes[0].key_id", "not an active key of this member")
 
 
@@ -236,7 +236,7 @@ def test_how_many_keys_a_member_has() -> None:
 
 def test_how_many_keys_a_member_ever_has() -> None:
     full = STATE.changed(many_keys(KEYS_EVER_MAX - 1, KeyStatus.REVOKED))
-    assert refusal(full, "bora", KeyChanges([add()])) == ("changes", "too many keys, ended ones included")
+    assert refusal(full, "bora", KeyChanges([add()])) == ("changes", "too many keys, including revoked ones")
     assert apply(full, "alba", KeyChanges([add()]))
 
 
@@ -256,7 +256,7 @@ def test_delegations_wait_for_a_candidate_that_withdrew() -> None:
 
 def test_who_may_not_stand_or_withdraw() -> None:
     gone = apply(STATE, "cima", CandidateChange(None))
-    assert refusal(gone, "cima", CandidateChange(None)) == ("candidate", "the member does not stand")
+    assert refusal(gone, "cima", CandidateChange(None)) == ("candidate", "the member is not a candidate")
     here = CandidateChange(STATE.candidates["cima"])
     assert refusal(struck(STATE), "cima", here) == ("candidate", "the member was struck")
     wrong = ("candidate.key_id", "not a node key of this member")
@@ -315,7 +315,7 @@ def test_exactly_two_thirds_are_enough(weight: int, is_enough: bool) -> None:
 
 def test_when_a_proposal_is_open() -> None:
     proposal = propose(ProposalAction.SEATS, seats=3)
-    wrong = ("expires_ms", "expired, or open for too long")
+    wrong = ("expires_ms", "the proposal's expiry is in the past or too far in the future")
     for expires_ms in (NOW_MS, NOW_MS + PROPOSAL_LIFETIME_MS_MAX + 1):
         assert refusal(STATE, "alba", msgspec.structs.replace(proposal, expires_ms=expires_ms)) == wrong
     for expires_ms in (NOW_MS + 1, NOW_MS + PROPOSAL_LIFETIME_MS_MAX):
@@ -349,7 +349,7 @@ def test_a_member_is_admitted() -> None:
 
 def test_who_cannot_be_admitted() -> None:
     assert refusal(STATE, "alba", admit("bora")) == ("proposal.member_id", "a member already")
-    known = ("proposal.keys[1].public_key", "the chain knows this key already")
+    known = ("proposal.keys[1].public_key", "the key is already registered on this chain")
     assert refusal(STATE, "alba", admit("edda", NEW, SUBMIT_KEY)) == known
     full = STATE.changed({("member", f"m{i}"): MemberEntry(0) for i in range(MEMBERS_MAX - 4)})
     assert refusal(full, "alba", admit()) == ("proposal.member_id", "too many members")
@@ -403,7 +403,7 @@ def test_who_was_removed_has_no_say_and_comes_back_without_its_past() -> None:
     assert back.members["dora"] == MemberEntry(50, HEIGHT)
     assert back.key_with_role(DORA.key_id, Role.NODE) is None
     # Faults proven before it came back are settled, and its old key stays its own.
-    assert refusal(back, "alba", double_vote(DORA, HEIGHT))[1] == "settled: the member was readmitted since"
+    assert refusal(back, "alba", double_vote(DORA, HEIGHT))[1] == "the member has been readmitted since this fault"
     assert apply(back, "alba", double_vote(DORA, HEIGHT + 1)).struck == {"dora": EjectionEntry(HEIGHT, 0)}
 
 
@@ -455,14 +455,14 @@ def test_evidence_by_a_key_that_has_ended_strikes_nobody() -> None:
     """A thief of a key given up long ago could have its member struck for ever, however often it is readmitted."""
     key_id = key_id_of(CIMA.public_key)
     ended = STATE.changed({("key", key_id): msgspec.structs.replace(STATE.keys[key_id], standing=KeyStatus.REVOKED)})
-    assert refusal(ended, "alba", double_vote(CIMA)) == ("public_key", "the key accused has ended")
+    assert refusal(ended, "alba", double_vote(CIMA)) == ("public_key", "the accused key has been revoked")
     retiring = KeyStatus.RETIRING
     ending = STATE.changed({("key", key_id): msgspec.structs.replace(STATE.keys[key_id], standing=retiring)})
     assert apply(ending, "alba", double_vote(CIMA)).struck == {"cima": EjectionEntry(HEIGHT, 0)}
 
 
 def test_evidence_that_does_not_fit() -> None:
-    nobody = ("public_key", "the key accused is no member's")
+    nobody = ("public_key", "the accused key does not belong to a member")
     assert refusal(STATE, "alba", double_vote(NEW)) == nobody
     removed = carried(STATE, propose(ProposalAction.REMOVE, "dora"))
     assert refusal(removed, "alba", double_vote(DORA)) == nobody

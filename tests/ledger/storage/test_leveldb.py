@@ -104,7 +104,7 @@ def test_a_missing_directory_is_not_made_unless_asked(tmp_path: Path) -> None:
 
 def test_a_file_in_the_way_is_named(tmp_path: Path) -> None:
     (tmp_path / "data").write_text("not a directory")
-    with pytest.raises(StoreError, match="the disk refuses"):
+    with pytest.raises(StoreError, match="disk write failed"):
         LevelStore(tmp_path / "data")
 
 
@@ -310,7 +310,7 @@ def test_another_format_version_is_refused(path: Path, line: str, kind: type[Sto
 
 def test_a_store_without_its_format_line_is_not_taken_for_a_new_one(path: Path) -> None:
     (path / "FORMAT").unlink()
-    with pytest.raises(StoreDamaged, match="the file FORMAT is missing"):
+    with pytest.raises(StoreDamaged, match="the FORMAT file is missing"):
         LevelStore(path)
 
 

@@ -175,6 +175,6 @@ def test_a_crash_in_the_exchange_leaves_the_old_rows_or_the_new(
 def test_a_disk_that_refuses_is_named(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     renew(path)
     (path / REBUILD_DIRECTORY / "db").rename(path / "elsewhere")
-    with pytest.raises(StoreError, match="the disk refuses"):
+    with pytest.raises(StoreError, match="disk write failed"):
         replace_rows(path)
     assert bodies(path) == (b"old", {*range(COUNT)})

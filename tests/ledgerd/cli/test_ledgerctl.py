@@ -238,17 +238,17 @@ def test_genesis_new_takes_keys_for_each_role(ctl, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "what", "where"),
     [
-        (["--name", "X y"], "not of the form that this field has", "name"),
+        (["--name", "X y"], "invalid format", "name"),
         (["--slot-ms", "3"], "Expected int >= 100", "parameters.slot_ms"),
         (["--record-window-days", "9" * 30], "Expected int <=", "parameters.record_window_ms"),
         (["--member", "b:1"], "not a member", "--member"),
         (["--member", "b:x:02"], "not a member", "--member"),
         (["--member", "b:1:"], "a member needs a node key", "--member b"),
         (["--member", "b:1:/no/such/file"], "the public key cannot be read", "--member b"),
-        (["--member", "B:1:{a}"], "not of the form that this field has", "members[0].member_id"),
-        (["--member", "b:1:{a}"], "a key may be listed once and belong to one member only", "members.b.keys[0]"),
+        (["--member", "B:1:{a}"], "invalid format", "members[0].member_id"),
+        (["--member", "b:1:{a}"], "each key must be listed once, under one member", "members.b.keys[0]"),
         (["--endpoint", "a"], "not a pair", "--endpoint"),
-        (["--endpoint", "a=http://x"], "not of the form that this field has", "members[0].candidate.endpoint"),
+        (["--endpoint", "a=http://x"], "invalid format", "members[0].candidate.endpoint"),
         (["--zone", "b=GB"], "no such member", "--endpoint, --zone or --observer"),
         (["--observer", "a"], "nobody stands for a seat", "members"),
         (["--start", "soon"], "not a time", "--start"),
@@ -348,7 +348,7 @@ def test_two_networks_share_nothing(tmp_path: Path) -> None:
     ("options", "what"),
     [
         (["--members", "a,a"], "a member is named twice"),
-        (["--members", "A"], "not of the form that this field has"),
+        (["--members", "A"], "invalid format"),
         (["--members", ""], "Expected"),
         (["--base-port", "65535"], "no such port"),
         (["--slot-ms", "1"], "Expected int >= 100"),
@@ -512,7 +512,7 @@ def test_a_problem_document_becomes_an_error_with_its_facts() -> None:
     problem = {
         "type": "urn:ledgerd:problem:rule-violation",
         "title": "The record contradicts itself",
-        "detail": "record.end_ms: The call ends before it begins (expected >= 5, found 3). Mend it",
+        "detail": "record.end_ms: The call the end is before the start (expected >= 5, found 3). Mend it",
         "field": "record.end_ms",
         "expected": ">= 5",
         "actual": "3",
@@ -520,7 +520,7 @@ def test_a_problem_document_becomes_an_error_with_its_facts() -> None:
     }
     fault = response_fault(422, json.dumps(problem).encode(), "http://h")
     facts = (fault.what, fault.where, fault.expected, fault.actual, fault.hint, fault.status)
-    assert facts == ("The call ends before it begins", "record.end_ms", ">= 5", "3", "Mend it", 422)
+    assert facts == ("The call the end is before the start", "record.end_ms", ">= 5", "3", "Mend it", 422)
     assert problem_message({"title": "Not found"}) == "Not found"
 
 

@@ -166,7 +166,7 @@ async def keep(place: Place, *some: DecisionConsents) -> bool:
 @pytest.mark.parametrize(
     ("decision", "told"),
     [
-        (replace(FIRST, number=2), "not the next decision"),
+        (replace(FIRST, number=2), "wrong decision number"),
         (replace(FIRST, first_epoch=0, last_epoch=0), "the time of this decision is over"),
     ],
 )

@@ -172,7 +172,7 @@ async def test_damage_where_the_node_decides_stops_it_and_costs_no_peer(monkeypa
     node.driver.peer_up(peer)
 
     def damaged(vote: Vote, *, now_ms: int) -> None:
-        raise StoreDamaged("a row of record keys is cut", where="minute 1")
+        raise StoreDamaged("a row of record keys is truncated", where="minute 1")
 
     monkeypatch.setattr(node.engine, "receive_vote", damaged)
     node.driver.receive(peer, Votes([Vote(0, bytes(32), 1, bytes(32), peer, bytes(64))]))

@@ -72,14 +72,14 @@ async def test_everything_is_read_and_damage_is_told_once(told: list[tuple[str, 
     for _ in range(2):
         await scrubber.run_round()
     assert disk.read == 2 * [(part, number) for part in ("store", "vault") for number in range(10)]
-    from_peers = "a row is damaged. A running node gets it from its peers. If none of them has it, restore a backup"
+    from_peers = "a row is damaged. A running node fetches it from its peers. If none of them has it, restore a backup"
     assert told == [("store damaged", from_peers), ("scrub found damage", "a call is damaged")]
     assert scrubber.status().found == [from_peers, "a call is damaged"]
     assert scrubber.status().finished_ms == 1_000
 
 
 async def test_of_what_peers_replace_they_tell_who_replace_it(told: list[tuple[str, str]]) -> None:
-    damage = StoreDamaged("a body is damaged")
+    damage = StoreDamaged("a stored transaction is damaged")
     disk = Disk({("store", 3): damage})
     disk.damaged_files[0] = damage
     await disk.scrubber().run_round()

@@ -116,7 +116,7 @@ def test_other_errors_are_not_for_new_rows(tmp_path: Path) -> None:
     assert not is_index_damage(
         StoreDamaged("a segment is missing", where=str(tmp_path / "segments" / "1.seg")), tmp_path
     )
-    assert not is_index_damage(StoreError("the disk refuses", where=str(tmp_path / "db")), tmp_path)
+    assert not is_index_damage(StoreError("disk write failed", where=str(tmp_path / "db")), tmp_path)
 
 
 # --- when a node may leave -------------------------------------------------------------------------------------------

@@ -26,7 +26,7 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.cluster import make_cluster
 
 ROW = KeySpace.META.value + b"row"
-DAMAGE = StoreDamaged("LevelDB finds damage")
+DAMAGE = StoreDamaged("LevelDB detected corruption")
 
 
 class Doors:
@@ -104,7 +104,7 @@ async def test_where_nobody_has_the_chain_the_old_rows_are_tried_again(
 
 def test_it_is_for_damaged_rows_and_up_to_the_operator(tmp_path: Path) -> None:
     config = NodeConfig(data=tmp_path, peers=("ws://peer.example:9090",))
-    rows = StoreDamaged("LevelDB finds damage", where=str(tmp_path / "db"))
+    rows = StoreDamaged("LevelDB detected corruption", where=str(tmp_path / "db"))
     assert can_rebuild(config, rows)
     assert can_rebuild(replace(config, rebuild="keep"), rows)
     assert not can_rebuild(replace(config, rebuild="no"), rows)

@@ -20,10 +20,10 @@ NUMBER = "+442071838750"
             {"code": "field", "reason": "not a number", "field": "record.sip_code"},
         ),
         (
-            RuleViolation("ends before it begins", rule="call-shape/times", where="end_ms", actual=1),
+            RuleViolation("the end is before the start", rule="call-shape/times", where="end_ms", actual=1),
             {
                 "code": "rule-violation",
-                "reason": "ends before it begins",
+                "reason": "the end is before the start",
                 "field": "end_ms",
                 "rule": "call-shape/times",
             },

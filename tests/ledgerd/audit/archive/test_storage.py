@@ -145,10 +145,10 @@ def test_a_folder_whose_disk_fails_is_told_too(tmp_path: Path, monkeypatch: pyte
 
     place = open_storage(str(tmp_path))
     put(place, "a.archive", b"12345", tmp_path)
-    with pytest.raises(StoreError, match="the disk refuses"), place.open_file("a.archive"):
+    with pytest.raises(StoreError, match="disk write failed"), place.open_file("a.archive"):
         fail()
     monkeypatch.setattr(Path, "is_file", fail)
-    with pytest.raises(StoreError, match="the disk refuses"):
+    with pytest.raises(StoreError, match="disk write failed"):
         place.exists("a.archive")
 
 

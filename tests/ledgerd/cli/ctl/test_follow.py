@@ -119,7 +119,7 @@ def test_the_first_lie_ends_it(run: Run, sources: dict[str, PeerSource], tmp_pat
     status, lines, _ = run("http://a", "http://b", "--checkpoint", file)
     assert (status, file.exists()) == (1, False)
     assert lines[-1].startswith(
-        "NOT OK: http://b: height 33, field voting: the current set is another than the one trusted"
+        "NOT OK: http://b: height 33, field voting: the current voting set differs from the trusted one"
     )
     status, lines, _ = run("http://b", "--json")
     assert (status, json.loads(lines[-1])["event"], json.loads(lines[-1])["source"]) == (1, "not-ok", "http://b")

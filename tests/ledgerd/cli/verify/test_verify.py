@@ -147,7 +147,7 @@ def test_the_first_difference_is_named(run: Run, parts: Parts, export: Path, tmp
     report = tmp_path / "report.json"
     status, out, _ = run("chain", export, "--json", report)
     expected, actual = totals.talk_ms, totals.talk_ms + 1
-    line = f"NOT OK: height 9, field totals.talk_ms: not what the contents give: expected {expected}, found {actual}\n"
+    line = f"NOT OK: height 9, field totals.talk_ms: the header does not match the block's contents: expected {expected}, found {actual}\n"
     assert (status, out) == (1, line)
     document = json.loads(report.read_bytes())
     assert (document["ok"], document["height"], document["first_difference"]["field"]) == (False, 8, "totals.talk_ms")
