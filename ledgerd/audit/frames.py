@@ -74,16 +74,16 @@ class FrameReader:
         self._format_name = magic.decode().split()[-1]
         first_line = read_fully(file, len(magic))
         if not magic.startswith(first_line):
-            raise self.damage_error(f"this is no {self._format_name}", expected=magic.decode().strip())
+            raise self.damage_error(f"invalid {self._format_name}", expected=magic.decode().strip())
         self.offset = len(first_line)
         actual = int.from_bytes(self._read(VERSION_BYTES))
         if actual != version:
             raise StoreVersion(
-                f"the {self._format_name} is of another format version",
+                f"unsupported {self._format_name} format version",
                 where=name,
                 expected=version,
                 actual=actual,
-                hint="Use the release of ledger-verify that reads it",
+                hint="Use the ledger-verify release that wrote it, or a later one",
             )
 
     def next_frame(self) -> Frame:
@@ -95,14 +95,14 @@ class FrameReader:
             raise self.damage_error("a frame is too long", at=offset, expected=expected, actual=header.length)
         payload = self._read(header.length)
         if not header.matches(payload):
-            raise self.damage_error("a frame's checksum does not fit", at=offset)
+            raise self.damage_error("frame checksum mismatch", at=offset)
         return Frame(header.kind, payload, offset)
 
     def _read(self, size: int) -> bytes:
         data = read_fully(self._file, size)
         if len(data) < size:
-            what, expected = f"the {self._format_name} ends too early", f"{size} bytes"
-            hint = "Copy or fetch it again: it was cut"
+            what, expected = f"the {self._format_name} is truncated", f"{size} bytes"
+            hint = "Copy or download it again"
             raise self.damage_error(what, expected=expected, actual=f"{len(data)} bytes", hint=hint)
         self.offset += size
         return data
@@ -114,7 +114,7 @@ class FrameReader:
         *,
         expected: object = "",
         actual: object = "",
-        hint: str = "Copy or fetch it again, or use another copy",
+        hint: str = "Copy or download it again, or use a different copy",
     ) -> StoreDamaged:
         """Return the error for damage, by default at ``offset``."""
         where = f"{self.name} at {self.offset if at is None else at}"

@@ -119,7 +119,7 @@ FAULTS: list[tuple[str, Callable[[Document], Any], str, str]] = [
         "nobody stands",
         lambda d: [d.update(delegations=[]), *(m.update(candidate=None) for m in members(d))],
         "members",
-        "nobody stands for a seat",
+        "the genesis has no producer candidates",
     ),
     ("delegations unordered", lambda d: swap(d["delegations"]), "delegations", "must be ascending and unique"),
     (

@@ -139,7 +139,10 @@ class ChainAuditor:
         # [REJECT] It is stored under its own id
         if raw.stated_id is not None and raw.stated_id != chain.block_id:
             raise InvalidBlock(
-                "stored under another id", where="block_id", expected=chain.block_id, actual=raw.stated_id
+                "the block is stored under a different id",
+                where="block_id",
+                expected=chain.block_id,
+                actual=raw.stated_id,
             )
         expiries: dict[bytes, int] = {tx.tx_id: tx.envelope.expires_ms for tx in transactions}
         self.index.add_block_contents(header.height, counted.overlay, expiries, time_ms)
@@ -174,10 +177,10 @@ class ChainAuditor:
         # [REJECT] There is a certificate on a link from the last block to a child of it
         if proof.certificate is None or proof.child is None:
             raise InvalidBlock(
-                "nothing proves that the last block is final",
+                "the last block has no finality proof",
                 where="finality",
                 expected="a certificate on a link from it to its child, and that child's header",
-                actual=f"blocks up to height {self.last.finality.final.height} are final by certificates carried",
+                actual=(f"the chain's own certificates prove finality up to height {self.last.finality.final.height}"),
             )
         certificate = decode_part(proof.certificate, Certificate, "final_certificate")
         child = decode_part(proof.child, SealedHeader, "child")
@@ -223,7 +226,7 @@ class ChainAuditor:
         _check_equal("chain_id", self.chain.chain_id, header.chain_id)
         if header.height != self.chain.height + 1 and stated_id == block_id_of(header):
             raise InvalidBlock(
-                "the height index names a block of another height",
+                "the height index refers to a block at a different height",
                 where="height_row",
                 expected=f"the block of height {self.chain.height + 1}",
                 actual=f"{stated_id.hex()} of height {header.height}",
@@ -238,7 +241,7 @@ class ChainAuditor:
         # [REJECT] The producer signed it
         if not self._prechecked.is_valid(owner.public_key, block_id, sealed.signature):
             raise InvalidBlock(
-                "the producer's signature does not verify",
+                "invalid producer signature",
                 where="signature",
                 expected=f"a signature by {owner.member_id} over {block_id.hex()}",
                 actual=sealed.signature,
@@ -294,7 +297,7 @@ def _field_suffix(where: str) -> str:
 
 def _check_equal(name: str, expected: object, actual: object) -> None:
     if actual != expected:
-        raise InvalidBlock("not what the chain gives", where=name, expected=expected, actual=actual)
+        raise InvalidBlock("the value does not match the chain", where=name, expected=expected, actual=actual)
 
 
 def decode_part(data: bytes, kind: type[T], name: str) -> T:

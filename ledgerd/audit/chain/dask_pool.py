@@ -53,14 +53,14 @@ class DaskPool(Pool):
         try:
             import distributed
         except ImportError:
-            raise ConfigError("this needs Dask", where="--dask", hint=INSTALL_HINT) from None
+            raise ConfigError("Dask is required", where="--dask", hint=INSTALL_HINT) from None
         self._address = address
         connect: Any = distributed.Client
         try:
             self._client: Any = connect(address, timeout=CONNECT_S, set_as_default=False)
         except (OSError, ValueError) as error:
             why = str(error).split("\n", 1)[0]
-            raise WorkInterrupted("no Dask scheduler answers", where=address, actual=why) from None
+            raise WorkInterrupted("cannot connect to the Dask scheduler", where=address, actual=why) from None
         self._finished: SimpleQueue[_FinishedBatch] = SimpleQueue()
         self._futures: dict[int, Any] = {}
         """The futures of unfinished batches, which Dask would drop without a reference."""
@@ -85,7 +85,7 @@ class DaskPool(Pool):
         for worker, worker_release in self._client.run(_program_release).items():
             if worker_release != release:
                 raise ConfigError(
-                    "a Dask worker has another release of this program",
+                    "a Dask worker runs a different ledgerd release",
                     where=worker,
                     expected=release,
                     actual=worker_release or "none",
@@ -145,13 +145,15 @@ class DaskPool(Pool):
     def _check_connected(self) -> None:
         if self._client.status != "running":
             raise WorkInterrupted(
-                "the Dask scheduler is gone", where=self._address, hint="--resume goes on from a file"
+                "lost the connection to the Dask scheduler",
+                where=self._address,
+                hint="Use --resume to continue from a saved state",
             )
 
     def _lost_error(self, future: Any) -> WorkInterrupted:
         """Return the error for a task that the cluster did not complete."""
         if future.status != "error":
-            return WorkInterrupted("the Dask cluster gave a task up", where=self._address, actual=future.status)
+            return WorkInterrupted("the Dask cluster abandoned a task", where=self._address, actual=future.status)
         error = future.exception()
         return WorkInterrupted("a Dask worker failed", where=self._address, actual=f"{type(error).__name__}: {error}")
 

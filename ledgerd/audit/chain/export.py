@@ -125,7 +125,7 @@ class ExportReader(FrameReader):
         try:
             self.head = decode(self._read_payload(FrameType.HEAD), FinalBlockRange)
         except EncodingError as error:
-            raise self.damage_error(f"the HEAD frame cannot be read: {error}") from None
+            raise self.damage_error(f"cannot read the HEAD frame: {error}") from None
         self._next: tuple[FrameType, bytes] = self._read_frame()
 
     def blocks(self) -> Iterator[RawBlock]:
@@ -138,7 +138,7 @@ class ExportReader(FrameReader):
             while self._is_next(FrameType.TRANSACTION):
                 transactions.append(self._next_payload())
                 if len(transactions) > BODY_ITEMS_MAX:
-                    raise self.damage_error("more transactions than a block may hold")
+                    raise self.damage_error("too many transactions in a block")
             yield RawBlock(height, None, sealed, body, transactions)
             height += 1
         child = self._next_payload() if self._is_next(FrameType.CHILD) else None
@@ -146,7 +146,7 @@ class ExportReader(FrameReader):
         if self._next[0] is not FrameType.END:
             raise self.damage_error("frames out of order", expected="END", actual=self._next[0].name)
         if self._file.read(1):
-            raise self.damage_error("bytes after the END frame")
+            raise self.damage_error("unexpected data after the END frame")
         self.finality = RawFinality(child, certificate)
 
     def _is_next(self, kind: FrameType) -> bool:
@@ -174,4 +174,4 @@ class ExportReader(FrameReader):
         try:
             return FrameType(frame.kind), frame.payload
         except ValueError:
-            raise self.damage_error("a frame of an unknown type", at=frame.offset, actual=frame.kind) from None
+            raise self.damage_error("unknown frame type", at=frame.offset, actual=frame.kind) from None

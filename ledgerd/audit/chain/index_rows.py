@@ -79,7 +79,7 @@ class IndexRowChecker:
                 return Difference(
                     height,
                     f"location_row[{tx_id.hex()}]",
-                    "the index of transactions differs from the blocks",
+                    "the transaction index does not match the blocks",
                     str(height),
                     "no row" if actual is None else str(int.from_bytes(actual)),
                 )
@@ -91,9 +91,9 @@ class IndexRowChecker:
                 return Difference(
                     height,
                     f"record_row[minute {minute}]",
-                    "the record index differs from the blocks",
+                    "the record index does not match the blocks",
                     f"{len(overlay.minutes[minute])} keys",
-                    "no row" if actual is None else f"{len(actual)} bytes that are not they",
+                    "no row" if actual is None else f"{len(actual)} different bytes",
                 )
         self.checked += 1 + len(tx_ids) + len(overlay.minutes)
         return None
@@ -117,10 +117,10 @@ class IndexRowChecker:
         _, stop = space_range(KeySpace.HEIGHT)
         for key, block_id in self._store.scan(height_key(self._heights + 1), stop):
             height = int.from_bytes(key[1:])
-            yield Difference(height, "height_row", "a row above the final block", "no row", block_id.hex())
+            yield Difference(height, "height_row", "unexpected row above the final block", "no row", block_id.hex())
         for key, block_id in self._store.scan(*space_range(KeySpace.HEIGHT)):
             if len(key) != len(height_key(0)) or key == height_key(0):
-                yield Difference(0, "height_row", "a row that no block gives", "no row", block_id.hex())
+                yield Difference(0, "height_row", "unexpected row", "no row", block_id.hex())
 
     def _find_extra_locations(self) -> Iterator[Difference]:
         if self._row_counts.get(KeySpace.LOCATION.value, 0) == self._transactions:
@@ -129,7 +129,9 @@ class IndexRowChecker:
             height = int.from_bytes(row[:8])
             if key[1:] not in {item.tx_id for item in self._body_at(height)}:
                 field = f"location_row[{key[1:].hex()}]"
-                yield Difference(height, field, "a row for a transaction that is not there", "no row", str(height))
+                yield Difference(
+                    height, field, "unexpected row for a transaction that is not in the chain", "no row", str(height)
+                )
 
     def _body_at(self, height: int) -> list[BodyItem]:
         """Return a block's transaction list; empty if there is no such block."""
@@ -148,7 +150,7 @@ class IndexRowChecker:
         for key, _ in self._store.scan(*space_range(KeySpace.RECORD)):
             minute, height = int.from_bytes(key[1:5]), int.from_bytes(key[5:])
             if len(key) != 13 or minute not in minutes_at(height):
-                what = "a row of record keys that no block gives"
+                what = "unexpected row of record keys"
                 yield Difference(height, f"record_row[minute {minute}]", what, "no row", key.hex())
 
     def _setup_minutes_at(self, height: int) -> set[int]:
@@ -177,7 +179,11 @@ class IndexRowChecker:
                 actual = sorted(actual, key=lambda row: row.t_height)
             if expected != actual:
                 return Difference(
-                    point.height, f"final_point.{name}", "not what the blocks give", _text(expected), _text(actual)
+                    point.height,
+                    f"final_point.{name}",
+                    "the row does not match the blocks",
+                    _text(expected),
+                    _text(actual),
                 )
         self.checked += 1
         return None
@@ -193,7 +199,7 @@ class IndexRowChecker:
                 expected, actual = (
                     "no row" if row is None else row.hex() for row in (computed.get(key), stored.get(key))
                 )
-                what = "the state kept is not what the blocks give"
+                what = "the stored state does not match the blocks"
                 return Difference(point.height, f"state_row[{key[1:].hex()}]", what, expected, actual)
         self.checked += len(computed)
         return None
@@ -207,7 +213,7 @@ class IndexRowChecker:
         # The proof of a pending change is stored already.
         expected = state.voting.set_id + (state.voting.pending is not None)
         if len(proofs) != expected:
-            what = "not one proof for each change of the voting set"
+            what = "each voting set change must have exactly one proof"
             return Difference(point.height, "set_change_row", what, str(expected), str(len(proofs)))
         for number, proof in enumerate(proofs, 1):
             field, height = f"set_change_row[{number}]", proof.header.height
@@ -218,7 +224,11 @@ class IndexRowChecker:
             is_stored = joined is None or height > joined.height
             if is_stored and self._store.get(height_key(height)) != block_id_of(proof.header):
                 return Difference(
-                    height, f"{field}.header", "it is of another chain", "", block_id_of(proof.header).hex()
+                    height,
+                    f"{field}.header",
+                    "the data belongs to a different chain",
+                    "",
+                    block_id_of(proof.header).hex(),
                 )
             self.checked += 1
         return None

@@ -124,7 +124,7 @@ def _read_block_with_ids(store: Store, height: int) -> _BlockWithIds | None:
     body = store.get(KeySpace.BODY_LIST.value + block_id)
     if sealed is None or body is None:
         raise StoreDamaged(
-            "the block that the height index names is missing",
+            "the height index refers to a missing block",
             where="header" if sealed is None else "body",
             expected=block_id,
         )

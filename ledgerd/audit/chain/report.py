@@ -134,8 +134,8 @@ class AuditReport:
         start = f"behind block {self.joined_height}, by whose snapshot the node joined: " if self.joined_height else ""
         lost = ""
         if self.lost_transactions:
-            count = _count_with_noun(self.lost_transactions, "transaction more", "transactions more")
-            lost = f"; the folder segments has {count}, which the database does not know: a file of it may be lost"
+            count = _count_with_noun(self.lost_transactions, "more transaction", "more transactions")
+            lost = f"; the segments directory has {count} than the database lists, so a database file may be missing"
         return f"OK: {start}" + ", ".join(filter(None, parts)) + lost
 
 

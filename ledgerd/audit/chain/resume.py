@@ -163,7 +163,7 @@ class ResumeFile:
         try:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise ConfigError("another audit has it open", where=str(self._path)) from None
+            raise ConfigError("the resume file is in use by another audit", where=str(self._path)) from None
 
     def _check_or_write_header(self) -> None:
         """Write the first bytes of a new file, or check that an existing file has this format and is for this chain."""
@@ -176,12 +176,14 @@ class ResumeFile:
             self._file.write(expected)
             return
         if not actual.startswith(MAGIC):
-            raise ConfigError("not the state of an audit", where=str(self._path), expected="a file that --resume made")
+            raise ConfigError("invalid resume file", where=str(self._path), expected="a file created by --resume")
         if actual[len(MAGIC) :][:2] != VERSION.to_bytes(2):
-            raise ConfigError("of another release", where=str(self._path), hint="Delete it and audit from the start")
+            raise ConfigError(
+                "it was written by a different release", where=str(self._path), hint="Delete it and restart the audit"
+            )
         if actual != expected:
             raise ConfigError(
-                "the state of an audit of another chain",
+                "the resume file belongs to a different chain",
                 where=str(self._path),
                 expected=chain_id,
                 actual=actual[len(MAGIC) + 2 :],
@@ -206,4 +208,4 @@ class ResumeFile:
 
 
 def _unusable_error(path: Path, reason: str) -> StoreError:
-    return StoreError(f"the state cannot be used: {reason}", where=str(path), hint="Delete it and audit from the start")
+    return StoreError(f"cannot use the resume file: {reason}", where=str(path), hint="Delete it and restart the audit")

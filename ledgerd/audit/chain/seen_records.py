@@ -196,9 +196,9 @@ class SpillFile:
             if header.kind == kind and header.matches(payload):
                 return payload
         raise StoreError(
-            "bytes on disk are not those that were written",
+            "the file is corrupt",
             where=f"{self._name} at {offset}",
-            hint="Delete the file and audit from the start",
+            hint="Delete the file and restart the audit",
         )
 
     def scan(self) -> Iterator[tuple[int, SpillFrameType, int]]:

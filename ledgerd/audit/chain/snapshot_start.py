@@ -69,7 +69,9 @@ def _voting_sets_until_snapshot(
         changes[set_id] = VotingSetStart(proof.voting.pending.height, next_set)
     # [REJECT] They lead to the set that made it final
     if current not in changes:
-        raise InvalidProof("changes are missing", where="set_change_row", expected=current, actual=len(changes) - 1)
+        raise InvalidProof(
+            "voting set changes are missing", where="set_change_row", expected=current, actual=len(changes) - 1
+        )
     pending = check_final_block(base.proof, changes[current].voting_set, chain_id, where=_NAMED)
     if pending is not None and base.proof.voting.pending is not None:
         changes[current + 1] = VotingSetStart(base.proof.voting.pending.height, pending)
@@ -101,7 +103,7 @@ def _history_before(store: Store, base: AuditStartRow, chain_id: bytes) -> merkl
     # [REJECT] It is that of the header
     if history.root() != base.proof.header.history_root:
         expected = base.proof.header.history_root
-        raise InvalidProof("another history than the header's", where="history_row", expected=expected)
+        raise InvalidProof("the history does not match the header", where="history_row", expected=expected)
     return history
 
 
@@ -119,7 +121,9 @@ def _add_records(store: Store, state: State, height: int, auditor: ChainAuditor,
         name = (minute // DAY_MINUTES).to_bytes(4)
         # [REJECT] The state names its day
         if name not in days:
-            raise InvalidProof("records of a day that the state does not name", where=f"record_row[minute {minute}]")
+            raise InvalidProof(
+                "the record keys belong to a day that is not listed in the state", where=f"record_row[minute {minute}]"
+            )
         positions.setdefault(name, array("Q")).append(row_sort_number(minute, row_height))
         overlay = Overlay()
         overlay.add(minute, frozenset(split_keys(value)))

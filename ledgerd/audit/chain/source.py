@@ -126,7 +126,7 @@ class DirectorySource(ChainSource):
             raise StoreLocked(
                 error.what,
                 where=error.where,
-                hint="Stop the node, or audit it as it runs: ledger-verify chain http://HOST:PORT (its --api address)",
+                hint="Stop the node, or audit it through its API: ledger-verify chain http://HOST:PORT",
             ) from None
         except BaseException:
             self.close()
@@ -215,14 +215,16 @@ def find_store(path: Path) -> Path:
     try:
         stores = [folder for folder in (path, *sorted(path.iterdir())) if (folder / "db").is_dir()]
     except OSError as error:
-        raise StoreError("the directory cannot be read", where=str(path), actual=error.strerror or "") from None
+        raise StoreError("cannot read the directory", where=str(path), actual=error.strerror or "") from None
     if not stores:
         raise StoreError(
-            "there is no store here", where=str(path), hint="Name the data directory of a node, the one with db/ in it"
+            "no store found", where=str(path), hint="Specify a node's data directory (the one that contains db/)"
         )
     if stores[0] != path and len(stores) > 1:
         names = ", ".join(folder.name for folder in stores)
-        raise StoreError("several stores are here", where=str(path), actual=names, hint="Name one of them")
+        raise StoreError(
+            "the directory contains several stores", where=str(path), actual=names, hint="Specify one of them"
+        )
     return stores[0]
 
 
@@ -271,7 +273,7 @@ class NodeSource(ExportSource):
         except ValueError:
             is_address = False
         if not is_address:
-            raise StoreError("not an address", where=url, expected="http://HOST:PORT or https://HOST:PORT")
+            raise StoreError("invalid URL", where=url, expected="http://HOST:PORT or https://HOST:PORT")
         self._url = url
         self._http = BlockingHttp("", timeout_s=TIMEOUT_S)
         self._connection = ExitStack()
@@ -294,7 +296,7 @@ class NodeSource(ExportSource):
                     height, lost = height + 1, 0
             except (OSError, http.client.HTTPException, StoreDamaged) as error:
                 lost += 1
-                is_cut = not isinstance(error, StoreDamaged) or error.what == "the export ends too early"
+                is_cut = not isinstance(error, StoreDamaged) or error.what == "the export is truncated"
                 if lost > RECONNECTS_MAX or not is_cut:
                     raise error if isinstance(error, LedgerError) else _unreachable(self._url, error) from None
                 self._reconnect(height)
@@ -305,7 +307,7 @@ class NodeSource(ExportSource):
         genesis = self._reader.genesis
         self._reader = self._request_export(height)
         if self._reader.genesis != genesis:
-            raise StoreError("the node changed its genesis on the way", where=self._url)
+            raise StoreError("the node's genesis changed during the audit", where=self._url)
         self.head = self._reader.head
 
     def _request_export(self, height: int) -> ExportReader:
@@ -320,11 +322,11 @@ class NodeSource(ExportSource):
                 raise _unreachable(self._url, error) from None
             hint = ""
             if error.code == ArchiveUnavailable.code:
-                hint = "Or stop this node and audit its data directory, as far as it goes"
+                hint = "Alternatively, stop the node and audit its data directory"
             elif error.status == http.HTTPStatus.NOT_FOUND:
-                hint = "Is this the address that its log names as api? Peers have another"
+                hint = "Use the node's API address, not its peer address"
             text = f"{error.status} {error.problem.get('detail', error.what)}"
-            raise StoreError("the node does not give its chain", where=self._url, actual=text, hint=hint) from None
+            raise StoreError("the node did not return its chain", where=self._url, actual=text, hint=hint) from None
 
     def close(self) -> None:
         """Close the connection."""
@@ -345,7 +347,7 @@ def yield_unless_slow(
         if waited_s > SLOW_S:
             if size < SLOW_BYTES:
                 raise StoreError(
-                    "the node sends its chain too slowly", where=url, actual=f"{size} bytes in {SLOW_S:.0f} s"
+                    "the node is sending its chain too slowly", where=url, actual=f"{size} bytes in {SLOW_S:.0f} s"
                 )
             waited_s, size = 0.0, 0
         yield piece
@@ -354,7 +356,7 @@ def yield_unless_slow(
 
 def _unreachable(url: str, error: Exception) -> StoreError:
     reason = error.what if isinstance(error, NodeError) else str(error) or type(error).__name__
-    return StoreError("the node cannot be reached", where=url, actual=reason)
+    return StoreError("cannot connect to the node", where=url, actual=reason)
 
 
 def file_from_pieces(pieces: Iterator[bytes]) -> BinaryIO:

@@ -140,7 +140,7 @@ class _AuditRun:
             if difference is not None:
                 return difference
             if source.head.first_height != 1:
-                what = "it does not begin with the first block"
+                what = "the chain does not start at the first block"
                 return Difference(1, "head", what, "1", str(source.head.first_height))
             difference = self._continue_saved(rows) or self._start_after_snapshot(rows)
             difference = difference or self._check_blocks(ahead, rows) or self._check_end()
@@ -191,7 +191,9 @@ class _AuditRun:
         ends_at = self.source.head.final_height
         if ends_at < saved.point.height:
             expected = f"block {saved.point.height}:{saved.point.block_id.hex()}, which was verified before"
-            return Difference(ends_at + 1, "block", "the chain was cut", expected, f"nothing above height {ends_at}")
+            return Difference(
+                ends_at + 1, "block", "the chain is truncated", expected, f"nothing above height {ends_at}"
+            )
         self.resume.continue_after(self.auditor)
         if rows is not None and saved.rows is not None:
             rows.continue_after(saved.rows)
@@ -224,7 +226,7 @@ class _AuditRun:
         earlier = min((known.height for known in self.known), default=chain.height)
         if 0 < earlier < chain.height:
             raise ConfigError(
-                "the node joined by a later snapshot, and cannot show this block",
+                "the node joined from a later snapshot and does not have this block",
                 where="--since",
                 expected=f"a block from {chain.height} on",
                 actual=earlier,
@@ -233,7 +235,13 @@ class _AuditRun:
         for known in self.known:
             if known.height == chain.height and known.history_root not in {None, header.history_root}:
                 expected, actual = (known.history_root or b"").hex(), header.history_root.hex()
-                return Difference(chain.height, "history_root", "another history is known up to here", expected, actual)
+                return Difference(
+                    chain.height,
+                    "history_root",
+                    "the history up to this block differs from the known one",
+                    expected,
+                    actual,
+                )
         return _compare_known(self.known, chain)
 
     def _save(self, rows: IndexRowChecker | None) -> None:
@@ -258,16 +266,18 @@ class _AuditRun:
         """
         report, head, height = self.report, self.source.head, self.report.height
         if height != head.final_height:
-            what = "the source says that its chain ends elsewhere"
+            what = "the chain does not end at the height that the source reports"
             field = "block" if self.source.store is None else "height_row"
             return Difference(height + 1, field, what, f"blocks up to height {head.final_height}", f"up to {height}")
         if head.final_id != report.head_id:
-            what = "the source says that another block is its last"
+            what = "the last block differs from the one that the source reports"
             return Difference(height, "head.final_id", what, report.head_id.hex(), head.final_id.hex())
         for known in sorted(self.known, key=lambda known_: known_.height):
             if known.height > height:
                 expected = f"block {known.height}:{known.block_id.hex() if known.block_id else '?'}, which is known"
-                return Difference(height + 1, "block", "the chain was cut", expected, f"nothing above height {height}")
+                return Difference(
+                    height + 1, "block", "the chain is truncated", expected, f"nothing above height {height}"
+                )
         base = read_audit_start(self.source.store) if self.source.store is not None and not report.blocks else None
         try:
             if base is not None and height == report.joined_height:
@@ -293,17 +303,17 @@ def _check_can_continue(saved: SavedAudit, source: ChainSource, known: Sequence[
     """
     if (saved.rows is not None) != source.has_rows:
         raise ConfigError(
-            "the state is of an audit of another kind of source",
+            "the resume file belongs to a different source type",
             where="--resume",
             expected="a data directory" if saved.rows is not None else "an export or a node",
-            hint="The rows of a directory's indexes are compared all or not at all",
+            hint=("A data directory's indexes can be verified only by an audit that read the directory from the start"),
         )
     height = saved.point.height
     for block in known:
         is_last = block.height == height and block.history_root is None
         if block.height <= height and not is_last and _known_row(block) not in saved.found:
             raise ConfigError(
-                f"the saved audit is past height {block.height} and did not look for this block",
+                f"the saved audit is past height {block.height} and did not check this block",
                 where="--resume",
                 hint="Audit without --resume, or give only blocks above the saved height",
             )
@@ -316,13 +326,13 @@ def _compare_known(known: Sequence[KnownBlock], chain: ChainState) -> Difference
     """
     for block in known:
         if block.height == chain.height and block.block_id not in {None, chain.block_id}:
-            what, field = "another block is known at this height", "block_id"
+            what, field = "the block differs from the known block at this height", "block_id"
             if not chain.height:
-                what, field = "not the known chain", "chain_id"
+                what, field = "the chain id differs from the known one", "chain_id"
             return Difference(chain.height, field, what, (block.block_id or b"").hex(), chain.block_id.hex())
         # The history of a block contains the blocks below it.
         if block.height == chain.history.size and block.history_root not in {None, root := chain.history.root()}:
-            what = "another history is known up to here"
+            what = "the history up to this block differs from the known one"
             return Difference(block.height, "history_root", what, (block.history_root or b"").hex(), root.hex())
     return None
 

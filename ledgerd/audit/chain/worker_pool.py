@@ -93,9 +93,7 @@ class WorkerProcesses(Pool):
                     start_new_session=True,
                 )
             except OSError as error:
-                raise WorkInterrupted(
-                    "a worker process cannot be started", where="--jobs", actual=error.strerror
-                ) from None
+                raise WorkInterrupted("cannot start a worker process", where="--jobs", actual=error.strerror) from None
             worker = _Worker(process, _open_connection(process.stdin), _open_connection(process.stdout))
             self._workers.append(worker)
             self._selector.register(worker.answers, selectors.EVENT_READ, worker)
@@ -157,9 +155,9 @@ def _lost_error(worker: _Worker) -> WorkInterrupted:
     status = worker.process.returncode
     how = f"by {signal.Signals(-status).name}" if status is not None and status < 0 else f"with status {status}"
     return WorkInterrupted(
-        f"a worker process ended {how} before its work was done",
+        f"a worker process exited {how} before it finished",
         where="--jobs",
-        hint="Where memory is short, audit with --jobs 1",
+        hint="If memory is low, use --jobs 1",
     )
 
 

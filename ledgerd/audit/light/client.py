@@ -89,7 +89,9 @@ class LightClient:
         self.final: VotingProof | None = None
         if checkpoint is not None:
             if checkpoint.chain_id != self.chain_id:
-                raise InvalidProof("of another chain", where="checkpoint.chain_id", actual=checkpoint.chain_id)
+                raise InvalidProof(
+                    "the proof is for a different chain", where="checkpoint.chain_id", actual=checkpoint.chain_id
+                )
             voting = checkpoint.final.voting
             self.trusted = VotingSet(voting.set_id, tuple(voting.producers))
             with _add_height_to_errors(checkpoint.final.header):
@@ -140,7 +142,9 @@ class LightClient:
         # [REJECT] It is not below the last final block
         if proof.header.height < self.point.height:
             expected = f">= {self.point.height}"
-            raise _header_error(proof.header, "height", "below the last final block", expected, proof.header.height)
+            raise _header_error(
+                proof.header, "height", "the height is below the last final block", expected, proof.header.height
+            )
         self._accept_final_block(proof, path)
 
     def is_final(self, proof: VotingProof) -> bool:
@@ -172,7 +176,7 @@ class LightClient:
             _check_equal(header, "height", point.height + 1, header.height)
             _check_equal(header, "parent_id", point.block_id, header.parent_id)
             if header.slot <= slot:
-                raise _header_error(header, "slot", "not after the parent's", f"> {slot}", header.slot)
+                raise _header_error(header, "slot", "the slot is not after the parent's", f"> {slot}", header.slot)
             point, slot = point_of(header), header.slot
         # [REJECT] The last of them is in the history of the final block
         if path is not None:
@@ -184,7 +188,7 @@ class LightClient:
         point, height = self.point, proof.header.height
         if last is not None and height == point.height:
             if point_of(proof.header) != point:
-                raise HistoryMismatch(last, proof, "two blocks are final at one height")
+                raise HistoryMismatch(last, proof, "two different blocks are final at the same height")
             return
         try:
             if last is not None and height < point.height:
@@ -232,7 +236,7 @@ def check_history(earlier: Checkpoint, later: Header, path: Sequence[bytes] | No
         leaf = merkle.leaf_hash(earlier.block_id)
         merkle.verify_inclusion(leaf, earlier.height, later.height, path, later.history_root)
     except InvalidProof as error:
-        what = f"block {earlier.height} is not shown to be in its history: {error.what}"
+        what = f"its history does not include block {earlier.height}: {error.what}"
         raise _header_error(later, "history_root", what, error.expected, error.actual) from None
 
 
@@ -263,7 +267,7 @@ def _add_height_to_errors(header: Header) -> Iterator[None]:
 
 def _check_equal(header: Header, field: str, expected: Any, actual: Any) -> None:
     if expected != actual:
-        raise _header_error(header, field, "does not follow from the rest", expected, actual)
+        raise _header_error(header, field, "the value is inconsistent with the other headers", expected, actual)
 
 
 def _header_error(header: Header, field: str, what: str, expected: object, actual: object) -> InvalidProof:

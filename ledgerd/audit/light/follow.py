@@ -98,7 +98,7 @@ class ConflictingHistories(InvalidProof):
     def __init__(self, conflict: Conflict) -> None:
         self.conflict = conflict
         super().__init__(
-            "two blocks are final at one height",
+            "two different blocks are final at the same height",
             where=f"height {conflict.lower.header.height}",
             expected=point_of(conflict.lower.header).block_id,
             actual=point_of(conflict.other).block_id,
@@ -170,7 +170,7 @@ class Follower(SourceHistory):
         try:
             if point.height == end.height:
                 if point != end:
-                    raise HistoryMismatch(lower, final, "two blocks are final at one height")
+                    raise HistoryMismatch(lower, final, "two different blocks are final at the same height")
             else:
                 check_history(point, final.header, higher.path(point.height, end.height))
         except InvalidProof as error:
@@ -187,7 +187,7 @@ class Follower(SourceHistory):
         changes = self.source.set_changes(old.set_id)[: set_id - old.set_id]
         if not changes:
             raise InvalidProof(
-                "the voting set is said to have changed, without proof",
+                "the node reports a voting set change without a proof",
                 where=f"set {old.set_id + 1}",
                 expected=f"a final block whose state has the change, certified by set {old.set_id} and the new one",
             )
@@ -223,7 +223,7 @@ class Follower(SourceHistory):
         page = self.source.headers(first, count)
         if not 0 < len(page) <= count:
             raise InvalidProof(
-                "not the requested headers", where=f"height {first}", expected=f"1 to {count}", actual=len(page)
+                "unexpected headers", where=f"height {first}", expected=f"1 to {count}", actual=len(page)
             )
         self.client.check_page(before, page, self.path(first + len(page) - 1, end))
         return page
@@ -245,7 +245,7 @@ class Follower(SourceHistory):
             if self.client.is_final(proof):
                 raise ConflictingHistories(self._conflict(proof, known.header, final, None))
             raise InvalidProof(
-                "it says that another block is final than the one it proved before",
+                "the node reports a different final block from the one it proved earlier",
                 where=f"height {proof.header.height}, field block_id",
                 expected=point_of(known.header).block_id,
                 actual=point_of(proof.header).block_id,

@@ -83,7 +83,7 @@ def find_fork(lower: SourceHistory, higher: SourceHistory) -> Fork:
             differs = middle
     sides = _fork_side(lower, differs), _fork_side(higher, differs)
     if sides[0].header == sides[1].header:
-        raise InvalidProof("the histories are said to differ and do not", where=f"height {differs}")
+        raise InvalidProof("the histories were reported to differ, but are the same", where=f"height {differs}")
     return _find_culprits(lower, higher, differs, sides)
 
 
@@ -105,7 +105,7 @@ def _fork_side(history: SourceHistory, height: int) -> ForkSide:
         return ForkSide(final.header, None, final.header)
     header = history.block_in_history(height, final.header)
     if header is None:
-        raise InvalidProof("it does not give this header of its own history", where=f"height {height}")
+        raise InvalidProof("the node did not return this header from its own history", where=f"height {height}")
     return ForkSide(header, history.path(height, final.header.height), final.header)
 
 

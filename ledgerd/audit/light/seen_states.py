@@ -76,7 +76,9 @@ def parse_seen_state(text: str, *, where: str) -> SeenState:
     except ValueError:
         raw = b""
     if not height.isascii() or not height.isdecimal() or len(height) > HEIGHT_DIGITS_MAX or len(raw) != 32:
-        raise ConfigError("not a block", where=where, expected="HEIGHT:ID, the id as 64 hex digits", actual=text)
+        raise ConfigError(
+            "invalid block reference", where=where, expected="HEIGHT:ID, the id as 64 hex digits", actual=text
+        )
     return SeenState(f"block {height}", int(height), raw)
 
 
@@ -90,7 +92,7 @@ def read_seen_state(data: bytes, genesis: Genesis, *, where: str) -> SeenState:
         return _read_json(data, genesis, where) if is_json else _read_note(data, genesis, where)
     except LedgerError as error:
         raise ConfigError(
-            f"not something seen of this chain: {error.sentence()}",
+            f"invalid reference to this chain: {error.sentence()}",
             where=where,
             expected="HEIGHT:ID, or a file: a checkpoint, the --json report of an audit, a receipt, or a note",
         ) from None
@@ -115,10 +117,12 @@ def _read_report(document: dict[str, Any], genesis: Genesis, where: str) -> Seen
     chain_id = chain_id_of(genesis).hex()
     # [REJECT] The report is of this chain
     if document.get("chain_id") != chain_id:
-        raise InvalidProof("of another chain", where="chain_id", expected=chain_id, actual=document.get("chain_id"))
+        raise InvalidProof(
+            "the proof is for a different chain", where="chain_id", expected=chain_id, actual=document.get("chain_id")
+        )
     # [REJECT] Everything held: the last block of a chain that was refused may be one that was never final
     if document.get("ok") is not True:
-        raise InvalidProof("the report of a chain that did not hold", where="ok", expected="true")
+        raise InvalidProof("the report is from a failed audit", where="ok", expected="true")
     state = parse_seen_state(f"{document.get('height')}:{document['head_id']}", where="head_id")
     return SeenState(where, state.height, state.block_id)
 
@@ -129,9 +133,11 @@ def _read_note(data: bytes, genesis: Genesis, where: str) -> SeenState:
     chain_id = chain_id_of(genesis)
     # [REJECT] The note is of this chain
     if head.origin != log_name_of(chain_id):
-        raise InvalidProof("of another log", where="origin", expected=log_name_of(chain_id), actual=head.origin)
+        raise InvalidProof(
+            "the note belongs to a different log", where="origin", expected=log_name_of(chain_id), actual=head.origin
+        )
     if not 0 < head.size < 10**HEIGHT_DIGITS_MAX:
-        raise EncodingError("not the height of a block", where="note, line 2", actual=head.size)
+        raise EncodingError("invalid block height", where="note, line 2", actual=head.size)
     proof = finality_proof_in(note, chain_id)
     return SeenState(where, head.size, None if proof is None else point_of(proof.header).block_id, head.root)
 
@@ -154,7 +160,10 @@ def check_chain_extends(genesis: Genesis, source: LightSource, seen: Sequence[Se
     if follower.is_behind or client.point.height < highest:
         actual = "nothing up to it" if follower.is_behind else f"height {client.point.height}"
         raise NodeBehind(
-            "it has not come as far as what was seen", where=source.name, expected=f"height {highest}", actual=actual
+            "the node has not reached the height seen earlier",
+            where=source.name,
+            expected=f"height {highest}",
+            actual=actual,
         )
     for state in seen:
         _check_extends(follower, state)
@@ -186,7 +195,7 @@ def _check_extends(follower: Follower, state: SeenState) -> None:
             merkle.verify_consistency(state.height, point.height, state.history_root, final.header.history_root, path)
         except InvalidProof as error:
             raise InvalidProof(
-                f"it is not shown to extend the history up to block {state.height}: {error.what}",
+                f"the history does not extend the one seen at block {state.height}: {error.what}",
                 where=f"height {point.height}, field history_root",
                 expected=state.history_root,
                 actual=error.actual,
@@ -204,7 +213,7 @@ def check_same_block(note: SeenState, seen: Sequence[SeenState]) -> None:
         # [REJECT] So is its history
         if state.history_root != note.history_root:
             raise InvalidProof(
-                "another history than the one seen earlier",
+                "the history differs from the one seen earlier",
                 where=f"height {state.height}, field history_root",
                 expected=state.history_root,
                 actual=note.history_root,
@@ -213,7 +222,7 @@ def check_same_block(note: SeenState, seen: Sequence[SeenState]) -> None:
 
 def _other_block_error(state: SeenState, actual: bytes) -> InvalidProof:
     return InvalidProof(
-        "another block is final than the one seen earlier",
+        "the final block differs from the one seen earlier",
         where=f"height {state.height}, field block_id",
         expected=state.block_id,
         actual=actual,
@@ -249,7 +258,9 @@ def check_note(
     chain_id = chain_id_of(genesis)
     # [REJECT] It is of this chain
     if head.origin != log_name_of(chain_id):
-        raise InvalidProof("of another log", where="origin", expected=log_name_of(chain_id), actual=head.origin)
+        raise InvalidProof(
+            "the note belongs to a different log", where="origin", expected=log_name_of(chain_id), actual=head.origin
+        )
     signed = note.verify(keys)
     # [REJECT] Every key asked for signed it
     for key in keys:
@@ -257,11 +268,11 @@ def check_note(
             raise BadSignature("a signature is missing", where="note", expected=f"by {key.to_text()}")
     proof = finality_proof_in(note, chain_id)
     if proof is None:
-        return CheckedNote(head, signed, None, "it carries no certificate")
+        return CheckedNote(head, signed, None, "the header has no certificate")
     trusted = {signature.trusted.set_id: signature.trusted for signature in _trusted_clients(genesis, checkpoints)}
     number = proof.voting.set_id
     if number not in trusted:
-        return CheckedNote(head, signed, None, f"its certificate is of voting set {number}, which is not known here")
+        return CheckedNote(head, signed, None, f"its certificate is from unknown voting set {number}")
     # [REJECT] A quorum made its block final
     check_final_block(proof, trusted[number], chain_id, where="final")
     return CheckedNote(head, signed, number, "")

@@ -48,7 +48,7 @@ class FinalBlock:
         try:
             return None if value is None else decode(value, kind)
         except EncodingError as error:
-            raise StoreDamaged(f"an entry cannot be read: {error}", where="state") from None
+            raise StoreDamaged(f"cannot read a state entry: {error}", where="state") from None
 
     def siblings(self, *key: str | bytes) -> list[bytes]:
         """Return the sibling hashes that prove an entry of the state tree, from the root downwards."""
@@ -110,7 +110,7 @@ class ProofReader:
                 changes.append(decode(row, VotingProof))
             except EncodingError as error:
                 raise StoreDamaged(
-                    f"the proof of a set change cannot be read: {error}", where=f"set {set_id}"
+                    f"cannot read the proof of a voting set change: {error}", where=f"set {set_id}"
                 ) from None
         return changes
 
@@ -126,13 +126,13 @@ class ProofReader:
         try:
             certificate = None if raw is None else decode(raw, Certificate)
         except EncodingError as error:
-            return f"the final certificate cannot be read: {error}", None
+            return f"cannot read the final certificate: {error}", None
         if certificate is None or certificate.s_id != block_id:
-            return "nothing proves the last block final", None
+            return "the last block has no finality proof", None
         header = block.sealed.header
         self._replace_entries(dict(self._store.scan(*space_range(KeySpace.STATE))))
         if self._tree.root != header.state_root:
-            return "the state is not the one in the final block", None
+            return "the state does not match the final block", None
         return "", FinalBlock(block_id, header, self._tree, certificate)
 
     def _replace_entries(self, rows: dict[bytes, bytes]) -> None:
@@ -163,7 +163,7 @@ def read_headers(engine: Engine, store: Store, first: int, count: int) -> list[S
         try:
             sealed = None if row is None else decode(row, SealedHeader)
         except EncodingError as error:
-            raise StoreDamaged(f"a header cannot be read: {error}", where=f"height {height}") from None
+            raise StoreDamaged(f"cannot read a header: {error}", where=f"height {height}") from None
         # A block that is not final may not be on disk yet.
         if sealed is None:
             break

@@ -36,5 +36,9 @@ def check_set_change(proof: VotingProof, trusted: VotingSet, chain_id: bytes, *,
     pending = check_final_block(proof, trusted, chain_id, where=where)
     # [REJECT] There is a change under way in its state
     if pending is None:
-        raise InvalidProof("no change of the voting set", where=f"{where}.voting.pending", expected="the set to come")
+        raise InvalidProof(
+            "the proof does not show a voting set change",
+            where=f"{where}.voting.pending",
+            expected="the next voting set",
+        )
     return pending

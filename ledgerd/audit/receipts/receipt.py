@@ -90,7 +90,7 @@ class ReceiptFacts:
         setup = datetime.fromtimestamp(record.setup_ms // 1000, UTC).strftime("%Y-%m-%d %H:%M:%S")
         # Some chains have records of calls that end before their answer.
         talk_ms = max(0, record.end_ms - record.answer_ms) if record.answer_ms else 0
-        talk = f"{talk_ms // 1000}.{talk_ms % 1000:03} s of talk" if record.answer_ms else "not answered"
+        talk = f"duration {talk_ms // 1000}.{talk_ms % 1000:03} s" if record.answer_ms else "not answered"
         return (
             f"the call: {record.leg.name.lower()} leg, set up {setup}.{record.setup_ms % 1000:03} UTC, {talk}, "
             f"SIP {record.sip_code}"
@@ -179,7 +179,7 @@ def receipt_fields(
 def _check_has_record(transaction: Transaction, tx_id: bytes, index: int) -> None:
     kind = transaction.envelope.kind
     if kind is not Kind.RECORDS:
-        raise StoreError("a transaction that governs has no records", where=tx_id.hex(), actual=kind.name)
+        raise StoreError("a governance transaction has no records", where=tx_id.hex(), actual=kind.name)
     if not 0 <= index < len(transaction.items):
         raise StoreError(
             "the transaction has no such record",
@@ -203,14 +203,14 @@ def _find_transaction(store: Store, tx_id: bytes) -> tuple[Block, int]:
     """Return the final block with a transaction, and the transaction's position in it."""
     row = store.get(KeySpace.LOCATION.value + tx_id)
     if row is None:
-        raise StoreError(
-            "the transaction is not final here", where=tx_id.hex(), hint="Ask again when it is; finality takes seconds"
-        )
+        raise StoreError("the transaction is not final on this node", where=tx_id.hex(), hint="Retry in a few seconds")
     block = _read_block_at(store, int.from_bytes(row))
     for position, item in enumerate(block.body):
         if item.tx_id == tx_id:
             return block, position
-    raise StoreDamaged("the index of transactions names a block without it", where=tx_id.hex())
+    raise StoreDamaged(
+        "the transaction index refers to a block that does not contain the transaction", where=tx_id.hex()
+    )
 
 
 def _read_block_at(store: Store, height: int) -> Block:

@@ -30,7 +30,7 @@ def parse_private_fields(text: str) -> tuple[str, ...]:
     for name in names:
         if name not in PRIVATE_FIELDS:
             expected = f"all, or some of {', '.join(PRIVATE_FIELDS)}"
-            raise FieldError("not a private field", where="reveal", expected=expected, actual=name)
+            raise FieldError("unknown private field", where="reveal", expected=expected, actual=name)
     return tuple(name for name in PRIVATE_FIELDS if name in names)
 
 

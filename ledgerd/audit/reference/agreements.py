@@ -38,9 +38,9 @@ def check_keys(kind: int, payload: Any) -> None:
         keys |= {"accepted.public_key": accepted.public_key} if accepted else {}
     for where, key in keys.items():
         if key is not None and load_key(key) is None:
-            raise Refused(where, "no point on P-256")
+            raise Refused(where, "invalid P-256 public key")
     if kind == AGREEMENT and keys and keys["accepted.public_key"] == keys["accepted.offer.public_key"]:
-        raise Refused("accepted.public_key", "the key of who offered")
+        raise Refused("accepted.public_key", "the key belongs to the proposer")
 
 
 def messages_fit_in_block(senders: list[str]) -> bool:
@@ -55,19 +55,19 @@ def apply_agreement(state: State, envelope: Any, payload: Any, time_ms: int) -> 
     """
     own = envelope.member_id
     if not state.get("member", own):
-        raise Refused("envelope.member_id", "the sender is no member")
+        raise Refused("envelope.member_id", "the sender is not a member")
     if envelope.kind == MAILBOX:
         if payload.public_key is None and not state.get("mailbox", own):
-            raise Refused("public_key", "no mailbox to give up")
+            raise Refused("public_key", "the member has no mailbox to remove")
         state.put(("mailbox", own), MAILBOX_ENTRY(payload.public_key) if payload.public_key else None)
         return
     other = payload.member_id
     if other == own or not state.get("member", other):
-        raise Refused("member_id", "not another member")
+        raise Refused("member_id", "the partner must be another member")
     if envelope.kind == LETTER:
         for name, where in ((own, "sender_key"), (other, "addressee_key")):
             if state.get("mailbox", name) != (getattr(payload, where),):
-                raise Refused(where, "not the mailbox of the member")
+                raise Refused(where, "the mailbox does not belong to the member")
     elif payload.accepted is None:
         _end_agreement(state, ("agreement", *sorted((own, other))), time_ms)
     else:
@@ -77,7 +77,7 @@ def apply_agreement(state: State, envelope: Any, payload: Any, time_ms: int) -> 
 def _end_agreement(state: State, key: tuple[str, ...], time_ms: int) -> None:
     entry = state.get(*key)
     if entry is None or entry.last_day is not None:
-        raise Refused("accepted", "nothing to end")
+        raise Refused("accepted", "there is no agreement to end")
     state.put(key, entry._replace(last_day=time_ms // DAY_MS))
 
 
@@ -91,7 +91,7 @@ def _accept_offer(state: State, own: str, other: str, accepted: Any, chain_id: b
     digest = tagged_hash("agreement", [chain_id, other, own, state.get("member", own).cleared_height, offer])
     is_active = state.is_active(consent.key_id, other, GOVERN)
     if not is_active or not is_signature_valid(state.get("key", consent.key_id).public_key, digest, consent.signature):
-        raise Refused("accepted.consent", "not by an active key with which the other member governs")
+        raise Refused("accepted.consent", "the offer was not signed by an active govern key of the other member")
     keys = {own: public_key, other: offer.public_key}
     entry = AGREEMENT_ENTRY(
         offer.number, offer.first_day, None, offer.terms, [keys[name] for name in pair], offer.disputes
@@ -116,19 +116,19 @@ def check_settlement_fields(kind: int, payload: Any) -> None:
     if kind == DISPUTE:
         fields = {name for name in payload._fields[2:] if getattr(payload, name) is not None}
         if fields != FIELDS.get(payload.step, {"dispute_id"}):
-            raise Refused("step", "not the fields of this step")
+            raise Refused("step", "invalid fields for this dispute step")
         return
     first = datetime.fromtimestamp(payload.first_day * 86_400, UTC)
     days = monthrange(first.year, first.month)[1] if first.day == 1 else 1
     if payload.last_day - payload.first_day + 1 not in {1, days}:
-        raise Refused("last_day", "neither a day nor a month")
+        raise Refused("last_day", "the period must be a day or a month")
 
 
 def _sorted_pair(state: State, own: str, other: str) -> list[str]:
     if not state.get("member", own):
-        raise Refused("envelope.member_id", "the sender is no member")
+        raise Refused("envelope.member_id", "the sender is not a member")
     if other == own or not state.get("member", other):
-        raise Refused("member_id", "not another member")
+        raise Refused("member_id", "the partner must be another member")
     return sorted((own, other))
 
 
@@ -145,13 +145,13 @@ def apply_statement(state: State, own: str, payload: Any, time_ms: int) -> None:
         return bool(today - period.last_day <= (62 if period.first_day == period.last_day else 400))
 
     if payload.last_day >= today or not is_kept(payload):
-        raise Refused("last_day", "not over, or too long ago")
+        raise Refused("last_day", "the period has not ended, or is too old")
     entry = state.get("statement", *pair)
     periods = [period for period in (entry.periods if entry else []) if is_kept(period)]
     stated = [period for period in periods if period[:2] == (payload.first_day, payload.last_day)]
     digests, agreed = (list(stated[0].digests), stated[0].agreed) if stated else ([None, None], None)
     if digests[pair.index(own)] == payload.digest:
-        raise Refused("digest", "said already")
+        raise Refused("digest", "the range already has these settings")
     digests[pair.index(own)] = payload.digest
     if digests[0] == digests[1]:
         agreed = payload.digest
@@ -190,7 +190,7 @@ def _open_dispute(state: State, pair: list[str], own: int, payload: Any, tx_id: 
         raise Refused("member_id", "no agreement")
     digests = [digest for period in (stated.periods if stated else []) for digest in (*period.digests, period.agreed)]
     if payload.opening.statement not in digests:
-        raise Refused("opening.statement", "not on the chain")
+        raise Refused("opening.statement", "the statement is not on the chain")
     reason, statement = payload.opening
     due_ms = time_ms + agreement.disputes.answer_days * DAY_MS
     return DISPUTE_STATE(
@@ -204,7 +204,7 @@ def _drop_oldest(disputes: list[Any], own: int) -> list[Any]:
         return disputes
     closed = sorted((d for d in mine if d.stage >= ACCEPTED), key=lambda d: int(d.changed_ms))
     if not closed:
-        raise Refused("opening", "too many are open")
+        raise Refused("opening", "too many open disputes")
     return [dispute for dispute in disputes if dispute.dispute_id != closed[0].dispute_id]
 
 
@@ -217,7 +217,7 @@ def _continue_dispute(dispute: Any, own: int, payload: Any, chain_id: bytes, tim
     else:
         is_allowed = stage == (REJECTED if step == REFER else REFERRED) and rules.arbiter is not None
     if not is_allowed:
-        raise Refused("step", "not for this member, or not at this stage")
+        raise Refused("step", "this member cannot take this step at this stage")
     dispute = dispute._replace(changed_ms=time_ms)
     due_ms = time_ms + rules.answer_days * DAY_MS
     if step == REJECT:
@@ -228,6 +228,6 @@ def _continue_dispute(dispute: Any, own: int, payload: Any, chain_id: bytes, tim
     if step == DECIDE:
         digest = tagged_hash("award", [chain_id, dispute.dispute_id, payload.document])
         if not is_signature_valid(rules.arbiter, digest, payload.signature):
-            raise Refused("signature", "not by the arbiter")
+            raise Refused("signature", "the arbiter's signature is missing or invalid")
         return dispute._replace(stage=DECIDED, document=payload.document)
     return dispute._replace(stage={ACCEPT: ACCEPTED, WITHDRAW: WITHDRAWN, REFER: REFERRED}[step], due_ms=None)

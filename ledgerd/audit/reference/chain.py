@@ -83,9 +83,9 @@ class ExportReader:
         self.file, self.name, self.offset = file, name, 0
         preamble = self.read(len(MAGIC))
         if preamble[:-2] != MAGIC[:-2]:
-            raise self.damage_error("this is no export", 0)
+            raise self.damage_error("invalid export", 0)
         if preamble != MAGIC:
-            raise Unusable(f"{name}: an export of another format version")
+            raise Unusable(f"{name}: unsupported export format version")
         self.kind, self.payload = self.read_frame()
         self.genesis = self.payload if self.kind == GENESIS else self.raise_order_error()
         self.kind, self.payload = self.read_frame()
@@ -111,7 +111,7 @@ class ExportReader:
             pieces.append(piece)
             missing -= len(piece)
         if missing:
-            raise self.damage_error("the export ends too early")
+            raise self.damage_error("the export is truncated")
         self.offset += size
         return b"".join(pieces)
 
@@ -123,9 +123,9 @@ class ExportReader:
             raise self.damage_error("a frame is too long", begin)
         payload = self.read(length)
         if zlib.crc32(front[:5] + payload) != checksum:
-            raise self.damage_error("a frame's checksum does not fit", begin)
+            raise self.damage_error("frame checksum mismatch", begin)
         if not GENESIS <= kind <= END:
-            raise self.damage_error("a frame of an unknown type", begin)
+            raise self.damage_error("unknown frame type", begin)
         return kind, payload
 
     def take_payload(self, kind: int) -> bytes | None:
@@ -145,7 +145,7 @@ class ExportReader:
             while (raw := self.take_payload(TRANSACTION)) is not None:
                 transactions.append(raw)
                 if len(transactions) > TRANSACTIONS_MAX:
-                    raise self.damage_error("more transactions than a block may hold")
+                    raise self.damage_error("too many transactions in a block")
             yield sealed, body, transactions
 
     def read_end(self) -> tuple[bytes | None, bytes | None]:
@@ -157,7 +157,7 @@ class ExportReader:
         if self.kind != END:
             raise self.damage_error("frames out of order")
         if self.file.read(1):
-            raise self.damage_error("bytes after the END frame")
+            raise self.damage_error("unexpected data after the END frame")
         return child, certificate
 
 
@@ -232,7 +232,10 @@ class Chain:
         version, terms = self.state.protocol.version, rule_terms_of(self.state)
         if version > VERSION_NEWEST:
             raise Unusable(
-                f"the chain is at version {version} from height {self.height} on: 1 to {VERSION_NEWEST} are known"
+                (
+                    f"the chain uses protocol version {version} from height {self.height}; supported versions "
+                    f"are 1 to {VERSION_NEWEST}"
+                )
             )
         if terms != self.terms:
             self.check_record, self.terms = compile_record_check(*terms), terms
@@ -251,7 +254,7 @@ class Chain:
         Also return the result of the election if the block begins an epoch, else None.
         """
         if header.slot <= self.slot:
-            raise Refused("slot", f"not above the parent's, {self.slot}")
+            raise Refused("slot", f"must be above the parent's slot {self.slot}")
         schedule, election = schedule_for(
             self.state, self.schedule, header.slot, self.slot, self.final, self.awaits_votes
         )
@@ -264,7 +267,7 @@ class Chain:
             return self.justified, self.final
         with within("certificate"):
             if certificate.t_height not in self.links:
-                raise Refused("t_height", "the target is no ancestor above the last one certified")
+                raise Refused("t_height", "the target is not an ancestor above the last certified block")
             source, target, sets = self.links[certificate.t_height]
             expect("t_id", certificate.t_id, target.block_id)
             expect("s_height", certificate.s_height, source.height)
@@ -298,7 +301,7 @@ class Chain:
         """Check that the producer of the block's slot signed the header."""
         owner = schedule.owner(sealed.header.slot)
         if not is_signature_valid(owner.public_key, tagged_hash("header", sealed.header), sealed.signature):
-            raise Refused("signature", f"not by {owner.member_id} over the block id")
+            raise Refused("signature", f"the block id was not signed by {owner.member_id}")
 
     def check_end(self, head: Any, raw_child: bytes | None, raw_certificate: bytes | None) -> None:
         """Check that the export ends where it says, and that its last block is final."""
@@ -308,7 +311,7 @@ class Chain:
         if not self.height:
             return
         if raw_child is None or raw_certificate is None:
-            raise Refused("finality", "nothing proves that the last block is final")
+            raise Refused("finality", "the last block has no finality proof")
         certificate = decode(raw_certificate, CERTIFICATE, "final_certificate")
         child = decode(raw_child, SEALED_HEADER, "child")
         with within("child"):
@@ -365,10 +368,10 @@ def rule_terms_of(state: State) -> tuple[Any, str, list[Any]]:
 def begin_chain(export: ExportReader, genesis: Any, rules: CheckRecord | None) -> Chain:
     """Return the chain at height 0. Raises Refused, Unusable."""
     if export.genesis != encode(genesis):
-        raise Refused("genesis", "the genesis carried is not the one given", 0)
+        raise Refused("genesis", "the export's genesis differs from the given one", 0)
     chain = Chain(genesis, rules or make_record_check(genesis))
     if export.head.first_height != 1:
-        raise Refused("head", "it does not begin with the first block", 1)
+        raise Refused("head", "the chain does not start at the first block", 1)
     return chain
 
 

@@ -93,7 +93,7 @@ class Allowances:
         allowance = MEGABYTE * (entry.megabytes if entry else USUAL_MEGABYTES)
         limit = allowance if is_records else allowance // (20 if is_submitted else 10)
         if used[0 if is_records else 1] > limit:
-            raise Refused("", "over the member's daily allowance")
+            raise Refused("", "exceeds the member's daily allowance")
 
     def write_to(self, state: State) -> None:
         """Write the counts to the state after the block."""

@@ -23,7 +23,7 @@ def check_amendment(amendment: Any) -> None:
     """Check a decision, as far as this is possible without the chain's state. Raises Refused."""
     decision = amendment.decision
     if decision.last_epoch < decision.first_epoch:
-        raise Refused("decision.last_epoch", "below first_epoch")
+        raise Refused("decision.last_epoch", "must not be below first_epoch")
     if decision.rules is not None:
         place = "decision.rules"
         _check_ascending([pin.module for pin in decision.rules.modules], f"{place}.modules")
@@ -39,7 +39,7 @@ def check_amendment(amendment: Any) -> None:
 
 def _check_ascending(names: list[Any], place: str) -> None:
     if names != sorted(set(names)):
-        raise Refused(place, "not strictly ascending")
+        raise Refused(place, "must be strictly ascending")
 
 
 def apply_amendment(state: State, amendment: Any, chain_id: bytes, height: int) -> None:
@@ -47,22 +47,22 @@ def apply_amendment(state: State, amendment: Any, chain_id: bytes, height: int) 
     decision, protocol, parameters = amendment.decision, state.protocol, state.parameters
     expect("decision.number", decision.number, protocol.decisions + 1)
     if decision.version < protocol.version:
-        raise Refused("decision.version", "an earlier one")
+        raise Refused("decision.version", "the protocol version cannot be lowered")
     if decision.parameters is not None:
         expect("decision.parameters.slot_ms", decision.parameters.slot_ms, parameters.slot_ms)
         expect("decision.parameters.epoch_slots", decision.parameters.epoch_slots, parameters.epoch_slots)
     if not decision.first_epoch <= state.entries["epoch",].epoch <= decision.last_epoch:
-        raise Refused("decision.first_epoch", "not in this epoch")
+        raise Refused("decision.first_epoch", "the decision is not valid in this epoch")
     digest = tagged_hash("decision", [chain_id, decision])
     owners = {key.member_id: key for key in _approving_keys(state, amendment)}
     weights = {key[1]: entry.weight for key, entry in state.scan("member")}
     if 3 * sum(weights[name] for name in owners) < 2 * sum(weights.values()):
-        raise Refused("consents", "of members with less than two thirds of the weight")
+        raise Refused("consents", "the approving members have less than two thirds of the weight")
     for index, consent in enumerate(amendment.consents):
         key = state.get("key", consent.key_id)
         is_active = key is not None and state.is_active(consent.key_id, key.member_id, GOVERN)
         if not is_active or not is_signature_valid(key.public_key, digest, consent.signature):
-            raise Refused(f"consents[{index}]", "not by an active key with which a member governs")
+            raise Refused(f"consents[{index}]", "the signature is not from an active govern key")
     state.put(("protocol",), PROTOCOL_ENTRY(decision.version, decision.number, height))
     if decision.parameters is not None:
         state.put(("parameters",), decision.parameters)
@@ -152,7 +152,7 @@ class RuleParser:
         self.fields: list[str] = []
         rule = self.parse_or()
         if self.position < len(self.tokens) or rule.kind != TRUTH or not self.fields:
-            raise Refused("text", "no rule")
+            raise Refused("text", "invalid rule")
         self._rule = rule
 
     def is_true(self, record: Any) -> bool:
@@ -175,7 +175,7 @@ class RuleParser:
     def check_type(self, part: Expression, kind: str) -> Expression:
         """Return the expression ``part`` if it is of type ``kind``. Raises Refused for another type."""
         if part.kind != kind:
-            raise Refused("text", f"a {kind} is wanted")
+            raise Refused("text", f"expected a {kind}")
         return part
 
     def parse_or(self) -> Expression:
@@ -213,7 +213,7 @@ class RuleParser:
             text = self.check_type(right, TEXT).literal
             if isinstance(left.field, Choice):
                 if text not in left.field.names:
-                    raise Refused("text", "no such name")
+                    raise Refused("text", "unknown name")
                 text = left.field.low + left.field.names.index(text)
             return Expression(TRUTH, lambda record: compare(left.value(record), text))
         self.check_type(left, NUMERIC)
@@ -229,7 +229,7 @@ class RuleParser:
             right = self.check_type(part(), NUMERIC)
             self.check_type(left, NUMERIC)
             if sign in {"//", "%"} and not right.literal:
-                raise Refused("text", "divided by what is no number above 0")
+                raise Refused("text", "the divisor must be a positive constant")
             largest = left.largest * right.largest if sign == "*" else left.largest + right.largest
             largest = max(left.largest, right.largest) if sign in {"//", "%"} else largest
             if largest > VALUE_MAX:
@@ -261,7 +261,7 @@ class RuleParser:
             return Expression(NUMERIC, lambda _record: int(word), int(word), int(word))
         kind = field_type(word) if word else None
         if kind is None:
-            raise Refused("text", "no field")
+            raise Refused("text", "the rule must refer to a record field")
         if word not in self.fields:
             self.fields.append(word)
         is_number = isinstance(kind, Number) and not isinstance(kind, Choice)
@@ -272,7 +272,7 @@ def check_written_rules(rules: list[Any], place: str) -> None:
     """Check the syntax and limits of written rules. Raises Refused."""
     names = [rule.name for rule in rules]
     if names != sorted(set(names)):
-        raise Refused(f"{place}.name", "not strictly ascending")
+        raise Refused(f"{place}.name", "must be strictly ascending")
     for index, rule in enumerate(rules):
         try:
             RuleParser(rule.text)
@@ -287,6 +287,6 @@ def make_written_rules_check(rules: list[Any]) -> Callable[[Any], None]:
     def check(record: Any) -> None:
         for rule in parsed:
             if rule.is_true(record):
-                raise Refused(rule.fields[0], "refused by a rule that members wrote")
+                raise Refused(rule.fields[0], "rejected by a member-written rule")
 
     return check

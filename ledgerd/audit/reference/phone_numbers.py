@@ -19,11 +19,11 @@ MONTH_MS = 2_592_000_000
 def check_prefix_order(kind: int, payload: Any) -> None:
     """Check that the number prefixes in a payload are sorted and unique. Raises Refused."""
     if kind in {GRANT, ANNOUNCING} and payload.prefixes != sorted(set(payload.prefixes)):
-        raise Refused("prefixes", "not strictly ascending")
+        raise Refused("prefixes", "must be strictly ascending")
     if kind == POINTS:
         names = [point.name for point in payload.points]
         if names != sorted(set(names)):
-            raise Refused("points.name", "not strictly ascending")
+            raise Refused("points.name", "must be strictly ascending")
 
 
 def apply_numbers(state: State, envelope: Any, payload: Any, time_ms: int) -> None:
@@ -33,7 +33,7 @@ def apply_numbers(state: State, envelope: Any, payload: Any, time_ms: int) -> No
     """
     own, kind = envelope.member_id, envelope.kind
     if not state.get("member", own):
-        raise Refused("envelope.member_id", "the sender is no member")
+        raise Refused("envelope.member_id", "the sender is not a member")
     if kind == GRANT:
         _grant_ranges(state, own, payload, time_ms)
     elif kind == ANNOUNCING:
@@ -41,7 +41,7 @@ def apply_numbers(state: State, envelope: Any, payload: Any, time_ms: int) -> No
     elif kind == POINTS:
         previous = state.get("points", own)
         if payload.points == (previous.points if previous else []):
-            raise Refused("points", "said already")
+            raise Refused("points", "the range already has these settings")
         state.put(("points", own), POINTS_ENTRY(payload.points) if payload.points else None)
     else:
         _change_warning(state, own, payload, time_ms)
@@ -50,7 +50,7 @@ def apply_numbers(state: State, envelope: Any, payload: Any, time_ms: int) -> No
 def _grant_ranges(state: State, own: str, payload: Any, time_ms: int) -> None:
     new_holder = payload.member_id
     if new_holder is not None and not state.get("member", new_holder):
-        raise Refused("member_id", "no member")
+        raise Refused("member_id", "unknown member")
     # Valid votes to assign a range, by voting member and prefix: the member that shall get it, and the vote's end.
     wishes = {
         (key[1], wish.prefix): (wish.member_id, wish.until_ms)
@@ -65,7 +65,7 @@ def _grant_ranges(state: State, own: str, payload: Any, time_ms: int) -> None:
         holder = entry.member_id if entry else None
         if holder == new_holder:
             if not has_wished:
-                raise Refused("prefixes", "so already")
+                raise Refused("prefixes", "the range is already assigned this way")
         elif _holder_of_shorter_prefix(state, prefix) == own or (new_holder is None and holder == own):
             ranges[prefix] = RANGE_ENTRY(new_holder, 0, own) if new_holder else None
         else:
@@ -75,7 +75,7 @@ def _grant_ranges(state: State, own: str, payload: Any, time_ms: int) -> None:
             if 3 * sum(weights[name] for name in names) >= 2 * sum(weights.values()):
                 ranges[prefix] = RANGE_ENTRY(new_holder, 0, None) if new_holder else None
     if sum(name == own for name, _ in wishes) > 100:
-        raise Refused("prefixes", "too many wishes")
+        raise Refused("prefixes", "too many open requests")
     _check_range_count(state, own, ranges)
     for prefix, entry in ranges.items():
         state.put(("range", prefix), entry)
@@ -105,9 +105,9 @@ def _set_announcing(state: State, own: str, payload: Any) -> None:
     entries = {prefix: state.get("range", prefix) for prefix in payload.prefixes}
     for entry in entries.values():
         if not entry or entry.member_id != own:
-            raise Refused("prefixes", "not a range of the sender")
+            raise Refused("prefixes", "the range does not belong to the sender")
         if entry.announces_all == payload.announces_all:
-            raise Refused("announces_all", "said already")
+            raise Refused("announces_all", "the range already has these settings")
     for prefix, entry in entries.items():
         state.put(("range", prefix), entry._replace(announces_all=payload.announces_all))
 
@@ -118,10 +118,10 @@ def _change_warning(state: State, own: str, payload: Any, time_ms: int) -> None:
     name = payload.prefix, payload.reason
     if payload.until_ms is None:
         if name not in warnings:
-            raise Refused("prefix", "nothing to take back")
+            raise Refused("prefix", "there is nothing to withdraw")
         del warnings[name]
     elif not 0 < payload.until_ms - time_ms <= MONTH_MS:
-        raise Refused("until_ms", "over, or too long")
+        raise Refused("until_ms", "the expiry is in the past or too far in the future")
     else:
         warnings[name] = WARNED(*payload)
     if len(warnings) > 64:

@@ -94,7 +94,7 @@ def verify_receipt_facts(data: bytes, genesis_json: bytes) -> ProvenFacts:
         where = f"set_changes[{number}]"
         next_set = check_final_proof(where, unpack(where, packed, FINAL_PROOF), trusted, chain_id)
         if next_set is None:
-            raise Refused(f"{where}.pending", "no change of the voting set")
+            raise Refused(f"{where}.pending", "the proof does not show a voting set change")
         trusted = next_set
     check_final_proof("final", final, trusted, chain_id)
     shown = [] if revealed is None else check_revealed(revealed, receipt.record.party_commitment)
@@ -108,12 +108,12 @@ def read_receipt(data: bytes) -> tuple[Any, Any, list[Any]]:
     try:
         document = parse_json(data)
     except ValueError as error:
-        raise Refused("receipt", f"not valid JSON: {error}") from None
+        raise Refused("receipt", f"invalid JSON: {error}") from None
     revealed = None
     if isinstance(document, dict) and "revealed" in document:
         revealed = document.pop("revealed")
         if revealed is None:
-            raise Refused("revealed", "not an array")
+            raise Refused("revealed", "must be an array")
     other_keys: list[Any] = []
     if isinstance(document, dict) and "other_keys" in document:
         with within("other_keys"):
@@ -132,7 +132,7 @@ def check_block(receipt: Any, header: Any, chain_id: bytes) -> None:
     item = encode(BODY_ITEM(receipt.tx_id, bitmap))
     check_path("tx_path", item, (receipt.tx_index, header.tx_count), receipt.tx_path, header.tx_root)
     if len(bitmap) not in {0, (receipt.envelope.item_count + 7) // 8}:
-        raise Refused("void_bitmap", "not of the transaction's length")
+        raise Refused("void_bitmap", "the length does not match the transaction")
     expect("void", receipt.void, int.from_bytes(bitmap, "little") >> receipt.index & 1)
     expect("header.chain_id", header.chain_id, chain_id)
     expect("height", receipt.height, header.height)
@@ -142,16 +142,16 @@ def check_key(receipt: Any, state_root: bytes) -> None:
     """Check that the submitter's key is in the chain's state, has the role to submit, and signed the transaction."""
     key, member_id = receipt.key, receipt.envelope.member_id
     if not key.roles & SUBMIT:
-        raise Refused("key.roles", "the key may not submit")
+        raise Refused("key.roles", "the key does not have the submit role")
     check_key_in_state("key.path", key.path, KEY_ENTRY(member_id, key.public_key, key.roles, key.standing), state_root)
     if not is_signature_valid(key.public_key, receipt.tx_id, receipt.signature):
-        raise Refused("signature", "does not verify")
+        raise Refused("signature", "invalid signature")
 
 
 def check_key_in_state(place: str, path: str, entry: Any, state_root: bytes) -> None:
     """Check that a key is in the state with the root ``state_root``; ``path``: the hashes that prove it."""
     if root_by_siblings(("key", key_id_of(entry.public_key)), entry, unpack_path(place, path)) != state_root:
-        raise Refused(place, "does not lead to the state root of the final block")
+        raise Refused(place, "the proof does not match the final block's state root")
 
 
 def check_final_proof(place: str, proof: Any, trusted: VotingSet, chain_id: bytes) -> VotingSet | None:
@@ -175,14 +175,14 @@ def check_final_proof(place: str, proof: Any, trusted: VotingSet, chain_id: byte
 def check_revealed(revealed: Any, commitment: bytes) -> list[Any]:
     """Return the revealed private fields, after checking them with the record's commitment."""
     if not isinstance(revealed, list) or not revealed:
-        raise Refused("revealed", "not an array of one field or more")
+        raise Refused("revealed", "must be a non-empty array")
     shown: list[Any] = []
     for number, document in enumerate(revealed):
         with within(f"revealed[{number}]"):
             shown.append(check_revealed_field(document, commitment))
             positions = [PRIVATE_FIELDS.index(field.name) for field in shown]
             if positions != sorted(set(positions)):
-                raise Refused("name", "not in the order of the private part, each once")
+                raise Refused("name", "the fields must be unique and in the order of the private part")
     return shown
 
 
@@ -190,28 +190,28 @@ def check_revealed_field(document: Any, commitment: bytes) -> Any:
     """Check one revealed private field and return it."""
     kind = "value_hex" if isinstance(document, dict) and "value_hex" in document else "value"
     if not isinstance(document, dict):
-        raise Refused("", "not an object")
+        raise Refused("", "must be an object")
     for name in sorted(document.keys() ^ {"name", "salt", "path", kind}):
         raise Refused(ascii(name)[1:-1][:100] or "''", "unknown field" if name in document else "missing field")
     fields = {name: document[name] for name in ("name", "salt")}
     try:
         fields["value"] = document[kind].encode().hex() if kind == "value" else document[kind]
     except (AttributeError, UnicodeEncodeError):
-        raise Refused("value", "not text") from None
+        raise Refused("value", "invalid string") from None
     try:
         field = decode(encode(PRIVATE_FIELD.from_json(fields)), PRIVATE_FIELD)
     except Refused as error:
         raise Refused(kind, error.what) if error.where == "value" else error from None
     if kind == "value_hex" and field.value.decode("utf-8", "replace").encode() == field.value:
-        raise Refused("value_hex", "is text, which is shown as value")
+        raise Refused("value_hex", "text must be given in the value field")
     if not isinstance(document["path"], str):
-        raise Refused("path", "not base64")
+        raise Refused("path", "invalid base64")
     index = PRIVATE_FIELDS.index(field.name)
     path = unpack_path("path", document["path"])
     if len(path) > 3:
-        raise Refused("path", "longer than from one of seven leaves")
+        raise Refused("path", "the proof is too long for a tree of seven leaves")
     if root_by_path(tagged_hash("private", field), index, len(PRIVATE_FIELDS), path) != commitment:
-        raise Refused("", "does not lead to the record's party_commitment")
+        raise Refused("", "the proof does not match the record's party_commitment")
     return field
 
 
@@ -225,7 +225,7 @@ def unpack_bytes(place: str, text: str) -> bytes:
     except ValueError:
         data = b""
     if b64encode(data).decode() != text:
-        raise Refused(place, "not base64 with its padding")
+        raise Refused(place, "invalid base64 or padding")
     return data
 
 
@@ -238,7 +238,7 @@ def unpack_path(place: str, text: str) -> list[bytes]:
     """Return the hashes of a Merkle proof, which a receipt has as one base64 text. Raises Refused."""
     data = unpack_bytes(place, text)
     if len(data) % 32:
-        raise Refused(place, "not hashes one after another")
+        raise Refused(place, "the length must be a multiple of 32 bytes")
     return [data[start : start + 32] for start in range(0, len(data), 32)]
 
 
@@ -249,8 +249,8 @@ def check_path(place: str, data: bytes, leaf: tuple[int, int], text: str, root: 
     """
     path = unpack_path(place, text)
     if leaf[0] >= leaf[1]:
-        raise Refused(f"{place}.index", "beyond the last leaf")
+        raise Refused(f"{place}.index", "leaf index out of range")
     found_root = root_by_path(data, *leaf, path)
     if found_root is None:
-        raise Refused(place, "not of the length that leads to the root")
+        raise Refused(place, "the proof has the wrong length")
     expect(f"{place}.root", found_root, root)

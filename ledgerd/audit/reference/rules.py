@@ -247,18 +247,18 @@ def load_tables(pin: Any, carbon_basis: str, *, data: Path = DATA) -> PinnedTabl
     for table_id, table_hash in pin.tables:
         basis, columns, rows = _read_table(table_id, data)
         if basis not in {NONE, carbon_basis}:
-            raise Unusable(f"table {table_id} is of basis {basis}, the chain of {carbon_basis}")
+            raise Unusable(f"table {table_id} has basis {basis}, but the chain has {carbon_basis}")
         if tagged_hash("table", [table_id, basis, list(columns), [list(row) for row in rows]]) != table_hash:
-            raise Unusable(f"another table {table_id} is pinned")
+            raise Unusable(f"the chain pins a different table {table_id}")
         pinned[table_id] = rows
     for name, version, vectors_sha256, changed in pin.modules:
         module = MODULES.get((name, version))
         if module is None or not {key for key, _value in changed} <= set(module.defaults):
-            raise Unusable(f"rules {name} version {version}, or a parameter of theirs, are not known")
+            raise Unusable(f"unknown rule module {name} version {version}, or unknown parameter")
         if not set(module.tables) <= set(pinned):
-            raise Unusable(f"a table that rules {name} read is not pinned")
+            raise Unusable(f"rule module {name} reads a table that is not pinned")
         if sha256(_read_vectors(name, version, data)).digest() != vectors_sha256:
-            raise Unusable(f"other conformance vectors of rules {name} are pinned")
+            raise Unusable(f"the chain pins different conformance vectors for rule module {name}")
     return _make_tables(pinned)
 
 
@@ -298,7 +298,7 @@ def _read_table(table_id: str, data: Path) -> tuple[str, tuple[str, ...], list[A
         columns, (basis, name) = ("zone", "mg_per_kwh"), CARBON[table_id]
         rows = [(row["zone"], int(row["mg_per_kwh"])) for row in _read_csv(folder / name) if row["table"] == table_id]
     else:
-        raise Unusable(f"table {table_id} is not known")
+        raise Unusable(f"unknown table {table_id}")
     return basis, columns, sorted(rows, key=lambda row: row[:2])
 
 

@@ -166,17 +166,17 @@ def parse_json(data: bytes) -> Any:
         fields: dict[str, Any] = {}
         for name, value in pairs:
             if name in fields:
-                raise Refused(ascii(name)[1:-1][:100] or "''", "given twice")
+                raise Refused(ascii(name)[1:-1][:100] or "''", "duplicate field")
             fields[name] = value
         return fields
 
     def refuse(name: str) -> NoReturn:
-        raise ValueError(f"{name} is no number")
+        raise ValueError(f"{name} is not a valid number")
 
     try:
         return json.loads(data.decode("utf-8-sig"), object_pairs_hook=unique, parse_constant=refuse)
     except RecursionError:
-        raise ValueError("nested too deep") from None
+        raise ValueError("nested too deeply") from None
 
 
 def read_genesis(data: bytes) -> Any:
@@ -184,7 +184,7 @@ def read_genesis(data: bytes) -> Any:
     try:
         document = parse_json(data) if len(data) <= GENESIS_BYTES_MAX else None
         if not isinstance(document, dict):
-            raise Unusable("genesis: not a JSON object, or too large")
+            raise Unusable("genesis: must be a JSON object within the size limit")
         is_stated = "chain_id" in document
         stated = document.pop("chain_id", None)
         genesis = decode(encode(GENESIS.from_json(document)), GENESIS)
@@ -192,18 +192,18 @@ def read_genesis(data: bytes) -> Any:
     except (ValueError, Refused) as error:
         raise Unusable(f"genesis: {error}") from None
     if is_stated and stated != tagged_hash("genesis", genesis).hex():
-        raise Unusable("genesis: chain_id: not that of its contents")
+        raise Unusable("genesis: chain_id: does not match the contents")
     return genesis
 
 
 def _check_ascending(names: list[Any], place: str) -> None:
     if names != sorted(set(names)):
-        raise Refused(place, "not strictly ascending")
+        raise Refused(place, "must be strictly ascending")
 
 
 def _check_genesis(genesis: Any) -> None:
     if genesis.version > VERSION_NEWEST:
-        raise Refused("version", f"not known here: 1 to {VERSION_NEWEST} are")
+        raise Refused("version", f"unsupported version: expected 1 to {VERSION_NEWEST}")
     members = {member.member_id: member for member in genesis.members}
     _check_ascending([member.member_id for member in genesis.members], "members")
     key_ids: set[bytes] = set()
@@ -212,12 +212,12 @@ def _check_genesis(genesis: Any) -> None:
         if len(roles) != len(member.keys) or key_ids & roles.keys():
             raise Refused("members", "a key occurs twice")
         if any(load_key(key.public_key) is None for key in member.keys):
-            raise Refused("members", "a key that is no point on P-256")
+            raise Refused("members", "invalid P-256 public key")
         if member.candidate and not roles.get(member.candidate.key_id, 0) & NODE:
-            raise Refused("members", "a candidate without a node key of its own")
+            raise Refused("members", "a candidate must have its own node key")
         key_ids |= roles.keys()
     if not any(member.candidate for member in genesis.members):
-        raise Refused("members", "nobody stands for a seat")
+        raise Refused("members", "the genesis has no producer candidates")
     _check_ascending(
         [(delegation.member_id, delegation.candidate_id) for delegation in genesis.delegations], "delegations"
     )
@@ -228,10 +228,10 @@ def _check_genesis(genesis: Any) -> None:
             or delegation.candidate_id not in members
             or not members[delegation.candidate_id].candidate
         ):
-            raise Refused("delegations", "by or to nobody")
+            raise Refused("delegations", "unknown member or candidate")
         free_weights[delegation.member_id] -= delegation.weight
         if free_weights[delegation.member_id] < 0:
-            raise Refused("delegations", "more than the member's weight")
+            raise Refused("delegations", "the amount exceeds the member's weight")
     _check_ascending([pin.module for pin in genesis.rules.modules], "rules.modules")
     _check_ascending([pin.table_id for pin in genesis.rules.tables], "rules.tables")
     for pin in genesis.rules.modules:
@@ -267,7 +267,7 @@ def apply_governance(state: State, envelope: Any, tx_id: bytes, payload: Any, he
     """
     member_id = envelope.member_id
     if not state.get("member", member_id):
-        raise Refused("envelope.member_id", "the sender is no member")
+        raise Refused("envelope.member_id", "the sender is not a member")
     if envelope.kind == 2:
         _change_keys(state, member_id, payload.changes, time_ms)
     elif envelope.kind == 3:
@@ -295,13 +295,13 @@ def _change_keys(state: State, member_id: str, changes: list[Any], time_ms: int)
         if change.key_id is not None:
             ended = state.get("key", change.key_id)
             if ended is None or ended.member_id != member_id or ended.standing != ACTIVE:
-                raise Refused(f"{place}.key_id", "not an active key of the member")
+                raise Refused(f"{place}.key_id", "the key is not an active key of the member")
             roles = ended.roles
             _retire_key(state, change.key_id)
         if change.public_key is not None:
             new_id = key_id_of(change.public_key)
             if state.get("key", new_id) or change.public_key in promised:
-                raise Refused(f"{place}.public_key", "the chain knows this key, or will by an open proposal")
+                raise Refused(f"{place}.public_key", "the key is already registered, or is part of an open proposal")
             state.put(("key", new_id), KEY_ENTRY(member_id, change.public_key, roles, ACTIVE))
         candidate = state.get("candidate", member_id)
         if candidate and candidate.key_id == change.key_id:
@@ -309,7 +309,7 @@ def _change_keys(state: State, member_id: str, changes: list[Any], time_ms: int)
     keys = [key for _, key in state.scan("key") if key.member_id == member_id]
     active = [key for key in keys if key.standing == ACTIVE]
     if not any(key.roles & GOVERN for key in active):
-        raise Refused("changes", "no key left to govern with")
+        raise Refused("changes", "this would leave the member without a govern key")
     if len(active) > 64 or len(keys) > 4_096:
         raise Refused("changes", "too many keys")
 
@@ -317,19 +317,19 @@ def _change_keys(state: State, member_id: str, changes: list[Any], time_ms: int)
 def _set_candidate(state: State, member_id: str, candidate: Any) -> None:
     if candidate is None:
         if not state.get("candidate", member_id):
-            raise Refused("candidate", "who does not stand cannot withdraw")
+            raise Refused("candidate", "the member is not a candidate")
     elif state.get("struck", member_id):
-        raise Refused("candidate", "the member was struck")
+        raise Refused("candidate", "the member was ejected")
     elif not state.is_active(candidate.key_id, member_id, NODE):
-        raise Refused("candidate.key_id", "not an active node key of the member")
+        raise Refused("candidate.key_id", "the key is not an active node key of the member")
     state.put(("candidate", member_id), candidate)
 
 
 def _delegate(state: State, member_id: str, parts: list[Any]) -> None:
     if sum(part.weight for part in parts) > state.entries["member", member_id].weight:
-        raise Refused("parts", "more than the member's weight")
+        raise Refused("parts", "the amount exceeds the member's weight")
     if any(not state.get("candidate", p.candidate_id) or state.get("struck", p.candidate_id) for p in parts):
-        raise Refused("parts.candidate_id", "not a candidate")
+        raise Refused("parts.candidate_id", "unknown candidate")
     for key, _ in state.scan("delegation"):
         if key[1] == member_id:
             state.put(key, None)
@@ -344,7 +344,7 @@ def _propose(state: State, member_id: str, proposal: Any, tx_id: bytes, height: 
         if entry.proposal.expires_ms <= time_ms:
             state.put(key, None)
     if sum(entry.proposer == member_id for _, entry in state.scan("proposal")) >= 8:
-        raise Refused("proposals", "too many proposals of this member are open")
+        raise Refused("proposals", "this member has too many open proposals")
     _check_proposal(state, proposal)
     _count_approvals(state, tx_id, PROPOSAL_ENTRY(member_id, proposal, [member_id]), height)
 
@@ -352,9 +352,9 @@ def _propose(state: State, member_id: str, proposal: Any, tx_id: bytes, height: 
 def _approve(state: State, member_id: str, proposal_id: bytes, height: int, time_ms: int) -> None:
     entry = state.get("proposal", proposal_id)
     if entry is None or entry.proposal.expires_ms <= time_ms:
-        raise Refused("proposal_id", "no open proposal")
+        raise Refused("proposal_id", "no such open proposal")
     if member_id in entry.approvals:
-        raise Refused("proposal_id", "approved already")
+        raise Refused("proposal_id", "the member has already approved this proposal")
     _count_approvals(state, proposal_id, entry._replace(approvals=sorted([*entry.approvals, member_id])), height)
 
 
@@ -377,16 +377,16 @@ def _check_proposal(state: State, proposal: Any) -> None:
         return
     if action == 1:
         if is_member or members >= 1_000:
-            raise Refused("proposal.member_id", "a member already, or too many")
+            raise Refused("proposal.member_id", "the member already exists, or there are too many members")
         for index, key in enumerate(proposal.keys):
             if state.get("key", key_id_of(key.public_key)):
-                raise Refused(f"proposal.keys[{index}].public_key", "the chain knows this key")
+                raise Refused(f"proposal.keys[{index}].public_key", "the key is already registered")
     elif not is_member:
-        raise Refused("proposal.member_id", "no member")
+        raise Refused("proposal.member_id", "unknown member")
     elif action == 3 and members == 1:
-        raise Refused("proposal.member_id", "the last member")
+        raise Refused("proposal.member_id", "the last member cannot be removed")
     elif action == 4 and not state.get("struck", name):
-        raise Refused("proposal.member_id", "the member was not struck")
+        raise Refused("proposal.member_id", "the member has not been ejected")
 
 
 def _apply_proposal(state: State, proposal: Any, height: int) -> None:
@@ -445,7 +445,7 @@ def _eject(state: State, evidence: Any, height: int) -> None:
     key = state.get("key", key_id_of(evidence.public_key))
     member = state.get("member", key.member_id) if key else None
     if member is None or key.standing == REVOKED or state.get("struck", key.member_id):
-        raise Refused("public_key", "no key of a member that can be struck")
+        raise Refused("public_key", "the key does not belong to a member that can be ejected")
     heights = [vote.t_height for vote in evidence.votes] + [signed.header.height for signed in evidence.headers]
     if max(heights) <= member.cleared_height:
         raise Refused("evidence", "settled")

@@ -82,21 +82,21 @@ def check_transaction(data: bytes, state: State, chain_id: bytes, check_record: 
         raise Refused("transaction", "too large")
     envelope, signature, items = decode(data, TRANSACTION)
     if envelope.chain_id != chain_id:
-        raise Refused("envelope.chain_id", "for another chain")
+        raise Refused("envelope.chain_id", "it belongs to a different chain")
     if not is_kind_allowed(envelope.kind, state.protocol.version):
-        raise Refused("envelope.kind", "not one that the chain has")
+        raise Refused("envelope.kind", "this transaction kind is not enabled on this chain")
     if not 1 <= envelope.expires_ms - envelope.created_ms <= LIFETIME_MS_MAX:
-        raise Refused("envelope.expires_ms", "a lifetime out of bounds")
+        raise Refused("envelope.expires_ms", "invalid transaction lifetime")
     if envelope.item_count != len(items):
-        raise Refused("envelope.item_count", "not the number of items")
+        raise Refused("envelope.item_count", "wrong number of items")
     if envelope.items_root != merkle_root(items):
-        raise Refused("envelope.items_root", "not the root of the items")
+        raise Refused("envelope.items_root", "the root does not match the items")
     key = state.get("key", envelope.key_id)
     if key is None or key.member_id != envelope.member_id or not key.roles & signing_role_of(envelope.kind):
-        raise Refused("envelope.key_id", "no key of the member with the role for this kind")
+        raise Refused("envelope.key_id", "the member has no such key with the required role")
     tx_id = tagged_hash("tx", envelope)
     if not is_signature_valid(key.public_key, tx_id, signature):
-        raise Refused("signature", "does not verify")
+        raise Refused("signature", "invalid signature")
     if envelope.kind != 1:
         payload = read_payload(envelope.kind, items, chain_id, state.protocol.version)
         return CheckedTransaction(tx_id, envelope, len(data), [], payload)
@@ -111,7 +111,7 @@ def read_records(member_id: str, items: list[bytes], check_record: CheckRecord, 
     """Return the entries of a transaction's records, after checking sizes, encoding and rules. Raises Refused."""
     for index, item in enumerate(items):
         if len(item) > 1_024:
-            raise Refused(f"items[{index}]", "a record that is too large")
+            raise Refused(f"items[{index}]", "the record is too large")
     kind = CALL_RECORD.up_to(version)
     records = [decode(item, kind, f"items[{index}]") for index, item in enumerate(items)]
     for index, record in enumerate(records):
@@ -198,7 +198,7 @@ class BlockTotals:
 def read_payload(kind: int, items: list[bytes], chain_id: bytes, version: int = 1) -> Any:
     """Decode and check the payload of a transaction without records, such as a proposal. Raises Refused."""
     if len(items) != 1:
-        raise Refused("items", "more than one")
+        raise Refused("items", "must have exactly one item")
     try:
         payload = decode(items[0], PAYLOADS[kind])
     except Refused as error:
@@ -207,13 +207,13 @@ def read_payload(kind: int, items: list[bytes], chain_id: bytes, version: int = 
         for index, change in enumerate(payload.changes):
             is_given = change.public_key is not None, change.roles > 0, change.key_id is not None
             if is_given != ((True, True, False), (True, False, True), (False, False, True))[change.operation - 1]:
-                raise Refused(f"changes[{index}]", "not the fields of this operation")
+                raise Refused(f"changes[{index}]", "invalid fields for this operation")
             if change.public_key is not None and load_key(change.public_key) is None:
-                raise Refused(f"changes[{index}].public_key", "no point on P-256")
+                raise Refused(f"changes[{index}].public_key", "invalid P-256 public key")
     elif kind == 4:
         names = [part.candidate_id for part in payload.parts]
         if names != sorted(set(names)):
-            raise Refused("parts.candidate_id", "not strictly ascending")
+            raise Refused("parts.candidate_id", "must be strictly ascending")
     elif kind == 5:
         _check_proposal(payload, version)
     elif kind == 7:
@@ -236,31 +236,31 @@ def _check_proposal(proposal: Any, version: int) -> None:
     expected = {1: (True, True, True, False), 2: (True, True, False, False), 5: (False, False, False, True)}
     expected[6] = is_given[0], True, False, False
     if is_given != expected.get(proposal.action, (True, False, False, False)):
-        raise Refused("proposal", "not the fields of this action")
+        raise Refused("proposal", "invalid fields for this action")
     if proposal.action == 6 and proposal.weight < 10:
-        raise Refused("proposal.weight", "too small an allowance")
+        raise Refused("proposal.weight", "the allowance is too small")
     for index, key in enumerate(proposal.keys):
         if load_key(key.public_key) is None:
-            raise Refused(f"proposal.keys[{index}].public_key", "no point on P-256")
+            raise Refused(f"proposal.keys[{index}].public_key", "invalid P-256 public key")
     if len({key.public_key for key in proposal.keys}) != len(proposal.keys):
         raise Refused("proposal.keys", "a key occurs twice")
     if proposal.keys and not any(key.roles & GOVERN for key in proposal.keys):
-        raise Refused("proposal.keys", "none with the role to govern")
+        raise Refused("proposal.keys", "a key with the govern role is required")
     if proposal.action == 6 and version < 3:
-        raise Refused("proposal.action", "not one that the chain has")
+        raise Refused("proposal.action", "this transaction kind is not enabled on this chain")
 
 
 def _check_evidence(evidence: Any, chain_id: bytes, version: int) -> None:
     for index, signed in enumerate(evidence.headers):
         if signed.header.version > version:
-            raise Refused(f"headers[{index}].header.version", "not a version of this chain")
+            raise Refused(f"headers[{index}].header.version", "unsupported protocol version for this chain")
     if load_key(evidence.public_key) is None:
-        raise Refused("public_key", "no point on P-256")
+        raise Refused("public_key", "invalid P-256 public key")
     if {len(evidence.votes), len(evidence.headers)} != {0, 2}:
-        raise Refused("evidence", "neither two votes nor two headers")
+        raise Refused("evidence", "evidence must be two votes or two headers")
     first, second = evidence.votes or evidence.headers
     if encode(first) >= encode(second):
-        raise Refused("votes" if evidence.votes else "headers", "not ascending by encoding")
+        raise Refused("votes" if evidence.votes else "headers", "the messages must be sorted by their encoding")
     if evidence.votes:
         low, high = sorted((first, second), key=lambda vote: int(vote.t_height))
         is_fault = low[:4] != high[:4] and (low.t_height == high.t_height or high.s_height < low.s_height)
@@ -271,10 +271,10 @@ def _check_evidence(evidence: Any, chain_id: bytes, version: int) -> None:
     if not is_fault:
         raise Refused("evidence", "the two do not contradict each other")
     if any(header.header.chain_id != chain_id for header in evidence.headers):
-        raise Refused("headers.header.chain_id", "about another chain")
+        raise Refused("headers.header.chain_id", "the evidence belongs to a different chain")
     for key_id, digest, signature in signed:
         if key_id != key_id_of(evidence.public_key) or not is_signature_valid(evidence.public_key, digest, signature):
-            raise Refused("evidence", "not signed by the key accused")
+            raise Refused("evidence", "the message was not signed by the accused key")
 
 
 def apply_transaction(state: State, tx: CheckedTransaction, height: int, time_ms: int) -> None:
@@ -325,16 +325,16 @@ class BlockApplier:
         self._check_limits(tx)
         has_decided = self.state.protocol.decisions != self.before.protocol.decisions
         if has_decided or (tx.envelope.kind == AMEND and self.count > 1):
-            raise Refused("envelope.kind", "a decision is not alone in its block")
+            raise Refused("envelope.kind", "a decision must be the only transaction in its block")
         self._check_at_block_time(tx)
         if tx.tx_id in self.index.tx_ids:
-            raise Refused("tx_id", "in the chain already")
+            raise Refused("tx_id", "the transaction is already in the chain")
         self.index.tx_ids.add(tx.tx_id)
         if tx.payload is not None:
             apply_transaction(self.state, tx, self.height, self.time_ms)
         flags = [self.index.add(entry) for entry in tx.entries]
         if flags and all(flags):
-            raise Refused("tx_id", "all its records are void")
+            raise Refused("tx_id", "all of its records are duplicates")
         counting = [entry for entry, is_void in zip(tx.entries, flags, strict=True) if not is_void]
         self.sums.add(counting)
         self.sums.void += len(flags) - len(counting)
@@ -343,7 +343,7 @@ class BlockApplier:
         if tx.payload is not None:
             self.spent.append((tx.tx_id, tx.envelope.expires_ms))
         if make_bitmap(flags) != void_bitmap:
-            raise Refused("void_bitmap", "other records are void")
+            raise Refused("void_bitmap", "the wrong records are marked as duplicates")
 
     def write_counts(self) -> None:
         """Write the block's counted records and each member's used allowance to the state."""
@@ -371,7 +371,7 @@ class BlockApplier:
             is_over = is_over or sums[1] > limits.block_records_max * limits.member_share_milli // 1000
             is_over = is_over or sums[2] > limits.block_bytes_max * limits.member_share_milli // 1000
         if is_over:
-            raise Refused("", "over the bounds of a block or of a member's share")
+            raise Refused("", "exceeds the block limit or the member's share of a block")
         is_submitted = signing_role_of(tx.envelope.kind) == SUBMIT
         self.allowances.add(tx.envelope.member_id, tx.size, is_records=not is_payload, is_submitted=is_submitted)
 
@@ -379,20 +379,20 @@ class BlockApplier:
         envelope, limits, time_ms = tx.envelope, self.before.parameters, self.time_ms
         latest = time_ms + 2 * limits.slot_ms
         if not self.before.is_active(envelope.key_id, envelope.member_id, signing_role_of(envelope.kind)):
-            raise Refused("envelope.key_id", "not an active key of the member with the role for this kind")
+            raise Refused("envelope.key_id", "the key is not an active key of the member with the required role")
         if tx.size > limits.block_bytes_max * limits.member_share_milli // 1000:
-            raise Refused("items", "larger than a member's share of a block")
+            raise Refused("items", "the transaction exceeds a member's share of a block")
         if envelope.expires_ms <= time_ms:
             raise Refused("envelope.expires_ms", "expired")
         if envelope.created_ms > latest:
-            raise Refused("envelope.created_ms", "from the future")
+            raise Refused("envelope.created_ms", "the transaction's creation time is in the future")
         ends = [entry.end_ms for entry in tx.entries]
         if ends and min(ends) < time_ms - limits.record_window_ms:
-            raise Refused("end_ms", "a record that is too old")
+            raise Refused("end_ms", "a record is too old")
         if ends and max(ends) > latest:
-            raise Refused("end_ms", "a record from the future")
+            raise Refused("end_ms", "a record ends in the future")
         if any(entry.setup_ms // MINUTE_MS < earliest_setup_minute(self.before) for entry in tx.entries):
-            raise Refused("setup_ms", "a call set up before the days that the state still knows")
+            raise Refused("setup_ms", "a call was set up before the retention cutoff")
 
 
 ERASURE = 9
@@ -408,22 +408,22 @@ def check_erasures(payload: Any) -> None:
     for index, erased in enumerate(payload.erased):
         place = f"erased[{index}]"
         if erased.last_month < erased.first_month:
-            raise Refused(f"{place}.last_month", "before the first one")
+            raise Refused(f"{place}.last_month", "the end is before the start")
         by_request = erased.rule == "request"
         if by_request and not erased.first_month.endswith("-01"):
-            raise Refused(f"{place}.first_month", "not the first one of a year")
+            raise Refused(f"{place}.first_month", "must be the first month of a year")
         if by_request and not erased.last_month.endswith("-12"):
-            raise Refused(f"{place}.last_month", "not the last one of a year")
+            raise Refused(f"{place}.last_month", "must be the last month of a year")
         digits = str(erased.records)
         digits_kept = 1 if by_request else 2
         if len(digits) < 3 or digits[digits_kept:].strip("0") or (by_request and digits[0] != "1"):
-            raise Refused(f"{place}.records", "not rounded")
+            raise Refused(f"{place}.records", "must be rounded")
         if erased.day_ms % DAY_MS:
-            raise Refused(f"{place}.day_ms", "not the begin of a day")
+            raise Refused(f"{place}.day_ms", "must be the start of a day")
 
 
 def check_erasure_times(payload: Any, time_ms: int) -> None:
     """Check that a member's report on erased private fields names no day after its block's time. Raises Refused."""
     for index, erased in enumerate(payload.erased):
         if erased.day_ms > time_ms:
-            raise Refused(f"erased[{index}].day_ms", "after the block's time")
+            raise Refused(f"erased[{index}].day_ms", "must not be after the block's time")

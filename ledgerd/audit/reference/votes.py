@@ -45,18 +45,18 @@ def check_certificate(certificate: Any, sets: list[VotingSet], chain_id: bytes) 
     if certificate.t_height <= certificate.s_height:
         raise Refused("t_height", "the target is not above the source")
     if [part.set_id for part in certificate.parts] != [set_id for set_id, _ in sets]:
-        raise Refused("parts", "not signed by the sets that must sign")
+        raise Refused("parts", "signed by the wrong voting sets")
     digest = vote_hash(chain_id, certificate)
     for part, (_, producers) in zip(certificate.parts, sets, strict=True):
         bits = int.from_bytes(part.signers, "little")
         if len(part.signers) != (len(producers) + 7) // 8 or bits >> len(producers):
-            raise Refused("parts.signers", "not a bitmap of this set")
+            raise Refused("parts.signers", "the bitmap does not match the voting set")
         signers = [producer for rank, producer in enumerate(producers) if bits >> rank & 1]
         if len(signers) != quorum_of(producers) or len(part.signatures) != len(signers):
-            raise Refused("parts.signers", "not exactly a quorum, each with a signature")
+            raise Refused("parts.signers", "must have exactly a quorum of signers, each with a signature")
         for producer, signature in zip(signers, part.signatures, strict=True):
             if not is_signature_valid(producer.public_key, digest, signature):
-                raise Refused("parts.signatures", f"not a signature by {producer.member_id}")
+                raise Refused("parts.signatures", f"invalid signature for {producer.member_id}")
 
 
 def check_voting_proof(proof: Any, trusted: VotingSet, chain_id: bytes) -> VotingSet | None:
@@ -66,11 +66,11 @@ def check_voting_proof(proof: Any, trusted: VotingSet, chain_id: bytes) -> Votin
     """
     header, voting, certificate = proof.header, proof.voting, proof.certificate
     if header.chain_id != chain_id:
-        raise Refused("header.chain_id", "of another chain")
+        raise Refused("header.chain_id", "the proof is for a different chain")
     if root_by_siblings(("voting",), voting, proof.siblings) != header.state_root:
-        raise Refused("siblings", "do not lead from the entry to the state root")
+        raise Refused("siblings", "the proof does not match the state root")
     if (voting.set_id, voting.producers) != trusted:
-        raise Refused("voting", "the current set is not the one trusted")
+        raise Refused("voting", "the current voting set differs from the trusted one")
     link = certificate.s_height, certificate.s_id, certificate.t_height
     if link != (header.height, tagged_hash("header", header), header.height + 1):
         raise Refused("certificate", "does not make this block final")

@@ -49,7 +49,7 @@ def expect(where: str, actual: object, expected: object) -> None:
     """Raise Refused unless the actual value is the expected one."""
     if actual != expected:
         texts = [(value.hex() if isinstance(value, bytes) else str(value))[:200] for value in (expected, actual)]
-        raise Refused(where, f"not what the chain gives: expected {texts[0]}, found {texts[1]}")
+        raise Refused(where, f"does not match the chain: expected {texts[0]}, found {texts[1]}")
 
 
 @contextlib.contextmanager
@@ -89,7 +89,7 @@ class Reader:
         """Return the next ``size`` bytes. Raises Malformed if there are fewer."""
         piece = self.data[self.at : self.at + size]
         if len(piece) < size:
-            raise Malformed("the bytes end too early")
+            raise Malformed("unexpected end of data")
         self.at += size
         return piece
 
@@ -117,7 +117,7 @@ class Reader:
         if code == 0xC0:
             return type(None), None
         if code == 0xC1:
-            raise Malformed("a code that MessagePack does not have")
+            raise Malformed("invalid MessagePack type code")
         if code in OTHERS:
             self.take(OTHERS[code])
         elif code in {0xC7, 0xC8, 0xC9}:
@@ -130,7 +130,7 @@ class Reader:
         """Return the error for a value of the wrong type. Raises Malformed if a string is shorter than it says."""
         if kind in {bytes, str}:
             self.take(length)
-        return Refused("", f"not {expected}")
+        return Refused("", f"must be {expected}")
 
 
 class Malformed(Exception):
@@ -173,7 +173,7 @@ class Number(FieldType):
         if kind is not int:
             raise reader.type_error(kind, value, "an integer")
         if not self.low <= value <= self.high:
-            raise Refused("", f"not from {self.low} to {self.high}")
+            raise Refused("", f"must be between {self.low} and {self.high}")
         return value
 
     def validate_decoded(self, value: Any) -> Any:
@@ -185,7 +185,7 @@ class Number(FieldType):
     def from_json(self, value: Any) -> Any:
         """Return an integer from JSON, without checking the bounds. Raises Refused."""
         if type(value) is not int or not -(2**63) <= value < 2**64:
-            raise Refused("", "not an integer")
+            raise Refused("", "must be an integer")
         return value
 
 
@@ -199,7 +199,7 @@ class Choice(Number):
     def from_json(self, value: Any) -> Any:
         """Return the integer for a name from JSON. Raises Refused for an unknown name."""
         if not isinstance(value, str) or value not in self.names:
-            raise Refused("", "not a known name")
+            raise Refused("", "unknown value")
         return self.low + self.names.index(value)
 
 
@@ -215,7 +215,7 @@ class Bytes(FieldType):
         if kind is not bytes:
             raise reader.type_error(kind, length, "a byte string")
         if not self.low <= length <= self.high:
-            raise Refused("", f"not {self.low} to {self.high} bytes")
+            raise Refused("", f"must be {self.low} to {self.high} bytes long")
         return reader.take(length)
 
     def validate_decoded(self, value: Any) -> Any:
@@ -227,7 +227,7 @@ class Bytes(FieldType):
     def from_json(self, value: Any) -> Any:
         """Return the bytes that JSON has as hex digits, without checking the length. Raises Refused."""
         if not isinstance(value, str) or not re.fullmatch(r"([0-9a-f]{2})*", value):
-            raise Refused("", "not bytes in lower-case hex")
+            raise Refused("", "must be lower-case hex")
         return bytes.fromhex(value)
 
 
@@ -245,9 +245,9 @@ class Text(FieldType):
         try:
             text = reader.take(length).decode()
         except UnicodeDecodeError:
-            raise Malformed("a string that is no text") from None
+            raise Malformed("invalid UTF-8") from None
         if not self.pattern.fullmatch(text):
-            raise Refused("", f"not of the form {self.pattern.pattern}")
+            raise Refused("", f"must match {self.pattern.pattern}")
         return text
 
     def validate_decoded(self, value: Any) -> Any:
@@ -259,7 +259,7 @@ class Text(FieldType):
     def from_json(self, value: Any) -> Any:
         """Return a string from JSON, without checking that it matches the pattern. Raises Refused."""
         if not isinstance(value, str) or any("\ud800" <= char <= "\udfff" for char in value):
-            raise Refused("", "not a string")
+            raise Refused("", "must be a string")
         return value
 
 
@@ -297,7 +297,7 @@ class Array(FieldType):
         if kind is not list:
             raise reader.type_error(kind, length, "an array")
         if not self.low <= length <= self.high:
-            raise Refused("", f"not {self.low} to {self.high} values")
+            raise Refused("", f"must have {self.low} to {self.high} values")
         values: list[Any] = []
         for index in range(length):
             with within(f"[{index}]"):
@@ -314,7 +314,7 @@ class Array(FieldType):
     def from_json(self, value: Any) -> Any:
         """Convert an array from JSON, without checking its length. Raises Refused."""
         if not isinstance(value, list):
-            raise Refused("", "not an array")
+            raise Refused("", "must be an array")
         values: list[Any] = []
         for index, item in enumerate(value):
             with within(f"[{index}]"):
@@ -384,19 +384,19 @@ def fit(value):
         if kind is not list:
             raise reader.type_error(kind, length, "an array")
         if length < len(self.fields):
-            raise Refused("", f"fewer fields than a {self.name} has")
+            raise Refused("", f"too few fields for a {self.name}")
         values: list[Any] = []
         for name, type_ in self.fields.items():
             with within(name):
                 values.append(type_.read(reader))
         if length > len(self.fields):
-            raise Refused("", f"more fields than a {self.name} has")
+            raise Refused("", f"too many fields for a {self.name}")
         return self.row(*values)
 
     def from_json(self, value: Any) -> Any:
         """Convert a JSON object with exactly these fields to a named tuple. Raises Refused."""
         if not isinstance(value, dict):
-            raise Refused("", "not an object")
+            raise Refused("", "must be an object")
         for name in value:
             if name not in self.fields:
                 raise Refused(ascii(name)[1:-1][:100] or "''", "unknown field")
@@ -460,11 +460,11 @@ def decode(data: bytes, kind: FieldType, place: str = "") -> Any:
     try:
         value = kind.read(reader)
     except Malformed as error:
-        raise Refused(place, f"not valid MessagePack: {error}") from None
+        raise Refused(place, f"invalid MessagePack: {error}") from None
     except Refused as error:
         raise error.within(place) from None
     if reader.at != len(data):
-        raise Refused(place, "bytes behind the end")
+        raise Refused(place, "unexpected trailing bytes")
     if encode(value) != data:
-        raise Refused(place, "not the canonical encoding of its value")
+        raise Refused(place, "non-canonical encoding")
     return value

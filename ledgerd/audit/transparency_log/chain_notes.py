@@ -66,11 +66,11 @@ def finality_proof_in(note: Note, chain_id: bytes) -> VotingProof | None:
         try:
             proof = decode(signature.body, VotingProof)
         except LedgerError as error:
-            raise EncodingError(f"the proof in it cannot be read: {error}", where="note") from None
+            raise EncodingError(f"cannot read the note's proof: {error}", where="note") from None
         # [REJECT] The proof is of the block that the note names
         if tree_head_of(proof) != parse_tree_head(note.text):
             actual = f"height {proof.header.height}, root {proof.header.history_root.hex()}"
-            raise EncodingError("the proof in it is of another tree head", where="note", actual=actual)
+            raise EncodingError("the note's proof is for a different tree head", where="note", actual=actual)
         return proof
     return None
 

@@ -80,7 +80,7 @@ def parse_note_key(text: str, *, where: str = "", kinds: Collection[int] = (ED25
         is_good = False
     if not is_good or key.key_id.hex() != key_id:
         raise ConfigError(
-            "not the verifier key of a log or a witness" if len(kinds) > 1 else "not the verifier key of a witness",
+            "invalid log or witness verifier key" if len(kinds) > 1 else "invalid witness verifier key",
             where=where,
             expected=f"NAME+8 hex digits+base64, Ed25519 of type {' or '.join(map(str, kinds))}",
             actual=text[:NAME_CHARACTERS_MAX],
@@ -109,10 +109,10 @@ class LogKey:
             key = None
         if not isinstance(key, Ed25519PrivateKey):
             raise ConfigError(
-                "not a log key",
+                "invalid log key",
                 where=where,
                 expected="an unencrypted PEM key on Ed25519",
-                hint="Make one with: ledgerctl keygen --log FILE",
+                hint="Create one with: ledgerctl keygen --log FILE",
             )
         return cls(key)
 
@@ -203,12 +203,12 @@ def parse_note(data: bytes) -> Note:
     try:
         text = data.decode("utf-8")
     except UnicodeDecodeError:
-        raise EncodingError("not UTF-8", where="note") from None
+        raise EncodingError("invalid UTF-8", where="note") from None
     if any(character < " " and character != "\n" for character in text):
-        raise EncodingError("a control character", where="note")
+        raise EncodingError("unexpected control character", where="note")
     head, separator, signature_lines = text.rpartition("\n\n")
     if not separator or not signature_lines.endswith("\n"):
-        raise EncodingError("not a signed note", where="note", expected="text, an empty line, lines of signatures")
+        raise EncodingError("invalid signed note", where="note", expected="text, an empty line, then signature lines")
     lines = signature_lines.removesuffix("\n").split("\n")
     if len(lines) > SIGNATURES_MAX:
         raise EncodingError("too many signatures", where="note", expected=f"at most {SIGNATURES_MAX}")
@@ -219,7 +219,7 @@ def parse_signature(line: str) -> NoteSignature:
     """Parse a signature line without its newline. Raises EncodingError."""
     name, space, text = line.removeprefix(_DASH).partition(" ")
     if not line.startswith(_DASH) or not space or not _is_name(name):
-        raise EncodingError("not a line of a signature", where="note", expected="a dash, NAME and base64")
+        raise EncodingError("invalid signature line", where="note", expected="a dash, NAME and base64")
     raw = _decode_base64(text, "note")
     if len(raw) <= 4:
         raise EncodingError("a signature is too short", where="note", actual=f"{len(raw)} bytes")
@@ -238,9 +238,7 @@ def _verify_signature(key: NoteKey, line: NoteSignature, text: str) -> VerifiedS
         or (time_s or 0) > SIZE_MAX
         or not _is_valid_ed25519(key.public_key, signature, message)
     ):
-        raise BadSignature(
-            "the signature does not verify", where=f"note, key {key.name}", expected=f"by {key.to_text()}"
-        )
+        raise BadSignature("invalid signature", where=f"note, key {key.name}", expected=f"by {key.to_text()}")
     return VerifiedSignature(key, line, time_s)
 
 
@@ -277,14 +275,14 @@ def parse_tree_head(text: str) -> TreeHead:
     """Parse the text of a note; extension lines are ignored. Raises EncodingError."""
     lines = text.removesuffix("\n").split("\n")
     if len(lines) < 3 or not all(lines):
-        raise EncodingError("not a checkpoint", where="note", expected="lines of origin, size and root")
+        raise EncodingError("invalid checkpoint", where="note", expected="lines of origin, size and root")
     origin, digits, root_text = lines[:3]
     is_number = digits.isascii() and digits.isdigit() and len(digits) < 20 and str(int(digits)) == digits
     if not is_number or int(digits) > SIZE_MAX:
-        raise EncodingError("not a size", where="note, line 2", expected=f"0 to {SIZE_MAX}", actual=digits)
+        raise EncodingError("invalid tree size", where="note, line 2", expected=f"0 to {SIZE_MAX}", actual=digits)
     root = _decode_base64(root_text, "note, line 3")
     if len(root) != HASH_BYTES:
-        raise EncodingError("not a root", where="note, line 3", expected=f"{HASH_BYTES} bytes", actual=len(root))
+        raise EncodingError("invalid root hash", where="note, line 3", expected=f"{HASH_BYTES} bytes", actual=len(root))
     return TreeHead(origin, int(digits), root)
 
 
@@ -303,5 +301,5 @@ def _decode_base64(text: str, where: str) -> bytes:
     except (binascii.Error, ValueError):
         data = b""
     if not data or base64.b64encode(data).decode() != text:
-        raise EncodingError("not base64", where=where)
+        raise EncodingError("invalid base64", where=where)
     return data

@@ -73,7 +73,9 @@ def parse_tile(path: str) -> Tile:
         if level is not None and width:
             tile = Tile(level, int(index_text.replace("x", "").replace("/", "")), width, is_entries)
     if tile is None or tile.path != path:
-        raise EncodingError("not a tile", where="tile", expected="LEVEL/INDEX or LEVEL/INDEX.p/WIDTH", actual=path)
+        raise EncodingError(
+            "invalid tile path", where="tile", expected="LEVEL/INDEX or LEVEL/INDEX.p/WIDTH", actual=path
+        )
     return tile
 
 

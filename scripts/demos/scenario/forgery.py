@@ -421,7 +421,7 @@ def _changes_swapped(chain: Chain) -> None:
 
 
 def _struck_stays(chain: Chain) -> None:
-    """Let the state of the change that puts somebody out have him in the set to come."""
+    """Let the state of the change that puts somebody out have him in the next voting set."""
     index, proof = next(
         (index, proof)
         for index, proof in enumerate(chain.changes)

@@ -115,7 +115,11 @@ def twins(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Twins]:
 
 def test_two_histories_are_found_and_blamed(twins: Twins) -> None:
     status, lines, report = twins.verify("compare", *(node.url for node in twins.nodes))
-    assert (status, lines[0].startswith("NOT OK: "), "two blocks are final at one height" in lines[0]) == (
+    assert (
+        status,
+        lines[0].startswith("NOT OK: "),
+        "two different blocks are final at the same height" in lines[0],
+    ) == (
         1,
         True,
         True,

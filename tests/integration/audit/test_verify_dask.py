@@ -69,7 +69,7 @@ def test_without_a_scheduler_or_workers_a_sentence_says_so(parts: Parts, genesis
         assert "the Dask cluster has no workers" in done.stderr
     done = subprocess.run(line, capture_output=True, text=True, timeout=WAIT_S, check=False)
     assert done.returncode == 2
-    assert "no Dask scheduler answers" in done.stderr
+    assert "cannot connect to the Dask scheduler" in done.stderr
     assert "Traceback" not in done.stderr
 
 

@@ -130,7 +130,7 @@ def test_a_worker_that_is_killed(stalled: Stalled) -> None:
     status, out, err = stalled.end()
     assert (status, out) == (2, "")
     assert "a worker process ended by SIGKILL before its work was done" in err
-    assert "Where memory is short, audit with --jobs 1" in err
+    assert "If memory is low, use --jobs 1" in err
 
 
 def test_an_audit_that_is_interrupted(stalled: Stalled) -> None:

@@ -151,7 +151,7 @@ def admit(cluster: Cluster, nodes: list[LocalNode], epsilon: LocalNode) -> None:
     assert done["effect"][0].startswith(f"Carried out at height {done['height']}")
     # Gamma said so; alpha may have that block a moment later.
     wait_until(
-        "alpha has no open proposal",
+        "alpha has no such open proposal",
         lambda: ctl("proposals", "--url", alpha.place.url)["proposals"] == [],
         CHANGE_SECONDS,
     )

@@ -256,7 +256,7 @@ def test_a_statement_is_of_a_day_or_of_a_month_of_the_calendar() -> None:
         check_statement(StatementDigest(PAIR[1], first, last, CLAIM))
         check_statement(StatementDigest(PAIR[1], last, last, CLAIM))
         for days in ((first, last - 1), (first, last + 1), (first + 1, last), (first - 1, last), (last, first)):
-            with pytest.raises(InvalidTransaction, match="neither a day nor a month"):
+            with pytest.raises(InvalidTransaction, match="the period must be a day or a month"):
                 check_statement(StatementDigest(PAIR[1], *days, CLAIM))
 
 
@@ -274,12 +274,12 @@ def test_what_can_be_stated_on_a_day() -> None:
         with pytest.raises(UnusableTransaction, match="has said so already"):
             state_days(stated, *days)
     for days in ((today, today), (today - 63, today - 63), [day - 31 for day in month]):
-        with pytest.raises(UnusableTransaction, match="not over, or too long ago"):
+        with pytest.raises(UnusableTransaction, match="the period has not ended, or is too old"):
             state_days(agreed(), *days)
     alone = agreed().changed({("agreement", *PAIR): None})
     with pytest.raises(UnusableTransaction, match="never had an agreement"):
         state_days(alone, today - 1, today - 1)
-    with pytest.raises(UnusableTransaction, match="not another member"):
+    with pytest.raises(UnusableTransaction, match="the partner must be another member"):
         state_days(agreed(), today - 1, today - 1, PAIR[0])
 
 

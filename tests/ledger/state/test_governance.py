@@ -258,7 +258,7 @@ def test_who_may_not_stand_or_withdraw() -> None:
     gone = apply(STATE, "cima", CandidateChange(None))
     assert refusal(gone, "cima", CandidateChange(None)) == ("candidate", "the member is not a candidate")
     here = CandidateChange(STATE.candidates["cima"])
-    assert refusal(struck(STATE), "cima", here) == ("candidate", "the member was struck")
+    assert refusal(struck(STATE), "cima", here) == ("candidate", "the member was ejected")
     wrong = ("candidate.key_id", "not a node key of this member")
     for key in (SUBMIT_KEY, BORA, NEW):
         assert refusal(STATE, "alba", CandidateChange(Candidate(key.key_id, "", ""))) == wrong
@@ -280,7 +280,7 @@ def test_delegations_take_the_place_of_those_before() -> None:
 
 def test_what_may_not_be_delegated() -> None:
     too_much = Delegations([DelegationPart("bora", 60), DelegationPart("dora", 41)])
-    assert refusal(STATE, "alba", too_much) == ("parts", "more than the member's weight")
+    assert refusal(STATE, "alba", too_much) == ("parts", "the amount exceeds the member's weight")
     nobody = ("parts.candidate_id", "no candidate")
     assert refusal(STATE, "alba", Delegations([DelegationPart("edda", 1)])) == nobody
     gone = apply(STATE, "cima", CandidateChange(None))
@@ -321,10 +321,13 @@ def test_when_a_proposal_is_open() -> None:
     for expires_ms in (NOW_MS + 1, NOW_MS + PROPOSAL_LIFETIME_MS_MAX):
         assert apply(STATE, "alba", msgspec.structs.replace(proposal, expires_ms=expires_ms)).proposals
     state = apply(STATE, "alba", proposal, tx=1)
-    closed = ("proposal_id", "no open proposal")
+    closed = ("proposal_id", "no such open proposal")
     assert refusal(state, "bora", Approval((1).to_bytes(32)), now=NOW_MS + DAY_MS) == closed
     assert refusal(state, "bora", Approval(bytes(32))) == closed
-    assert refusal(state, "alba", Approval((1).to_bytes(32))) == ("proposal_id", "approved already")
+    assert refusal(state, "alba", Approval((1).to_bytes(32))) == (
+        "proposal_id",
+        "the member has already approved this proposal",
+    )
 
 
 def test_open_proposals_of_one_member_are_few_and_nobody_elses_business() -> None:
@@ -332,7 +335,7 @@ def test_open_proposals_of_one_member_are_few_and_nobody_elses_business() -> Non
     for tx in range(PROPOSALS_PER_MEMBER_MAX):
         state = apply(state, "alba", propose(ProposalAction.SEATS, seats=3), tx=tx)
     again = propose(ProposalAction.SEATS, seats=3)
-    assert refusal(state, "alba", again, tx=99) == ("proposals", "too many proposals of this member are open")
+    assert refusal(state, "alba", again, tx=99) == ("proposals", "this member has too many open proposals")
     assert apply(state, "bora", again, tx=99)
     later = NOW_MS + DAY_MS
     fresh = propose(ProposalAction.SEATS, seats=3, expires_ms=later + 1)
@@ -430,7 +433,7 @@ def test_a_struck_member_is_readmitted_and_stands_by_itself() -> None:
 
 def test_who_was_not_struck_is_not_readmitted() -> None:
     proposal = propose(ProposalAction.READMIT, "cima")
-    assert refusal(STATE, "alba", proposal) == ("proposal.member_id", "the member was not struck")
+    assert refusal(STATE, "alba", proposal) == ("proposal.member_id", "the member has not been ejected")
 
 
 def test_a_struck_member_still_has_its_say() -> None:

@@ -179,7 +179,7 @@ def test_a_member_that_leaves_takes_everything_of_its_own_along() -> None:
 def test_nobody_fills_the_state(monkeypatch: pytest.MonkeyPatch) -> None:
     prefixes = [str(number) for number in range(100, 100 + NUMBER_VOTES_MAX)]
     state = apply_grant(FOUNDED, Grant(prefixes, "alba"), at("alba", NOW_MS))
-    with pytest.raises(UnusableTransaction, match="too many wishes"):
+    with pytest.raises(UnusableTransaction, match="too many open requests"):
         granted(state, "alba", "99", "alba")
     monkeypatch.setattr(numbering, "GRANTED_MAX", 3)
     state = apply_grant(registered(), Grant(["1", "2", "3"], "alba"), at("dora", NOW_MS))

@@ -97,7 +97,7 @@ def test_bodies_roll_over_into_further_segments(tmp_path: Path, small_segments: 
 
 
 def test_a_missing_directory_is_not_made_unless_asked(tmp_path: Path) -> None:
-    with pytest.raises(StoreError, match="there is no store here"):
+    with pytest.raises(StoreError, match="no store found"):
         LevelStore(tmp_path / "typo", create=False)
     assert list(tmp_path.iterdir()) == []
 

@@ -184,7 +184,11 @@ class World:
         if envelope.expires_ms <= now_ms:
             raise UnusableTransaction("expired", where="envelope.expires_ms", expected=f"> {now_ms}")
         if envelope.created_ms > now_ms + 2_000:
-            raise UnusableTransaction("from the future", where="envelope.created_ms", expected=f"<= {now_ms + 2_000}")
+            raise UnusableTransaction(
+                "the transaction's creation time is in the future",
+                where="envelope.created_ms",
+                expected=f"<= {now_ms + 2_000}",
+            )
         if self.allowance is not None and tx.tx_id not in self.raws and self.allowance < tx.size:
             raise AllowanceExceeded("used up", until_ms=now_ms + 3_600_000)
         oldest_ms = now_ms - GENESIS.parameters.record_window_ms

@@ -250,7 +250,7 @@ def test_genesis_new_takes_keys_for_each_role(ctl, tmp_path: Path) -> None:
         (["--endpoint", "a"], "not a pair", "--endpoint"),
         (["--endpoint", "a=http://x"], "invalid format", "members[0].candidate.endpoint"),
         (["--zone", "b=GB"], "no such member", "--endpoint, --zone or --observer"),
-        (["--observer", "a"], "nobody stands for a seat", "members"),
+        (["--observer", "a"], "the genesis has no producer candidates", "members"),
         (["--start", "soon"], "not a time", "--start"),
     ],
 )

@@ -277,7 +277,10 @@ def test_a_node_of_another_chain_than_the_file_is_not_what_was_meant() -> None:
 
 def test_two_histories_are_told_above_all() -> None:
     found = told(
-        Answers(four(), conflicts=[HistoryConflict(("http://a", "http://b"), "two blocks are final at one height")])
+        Answers(
+            four(),
+            conflicts=[HistoryConflict(("http://a", "http://b"), "two different blocks are final at the same height")],
+        )
     )
     assert [(each.level, each.check, each.about) for each in found] == [(Level.BAD, "chain", "http://a and http://b")]
 

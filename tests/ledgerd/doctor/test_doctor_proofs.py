@@ -82,7 +82,7 @@ def test_nodes_of_two_histories_do(cluster: Cluster, forked: Cluster, genesis: G
         assert not _follow_with_proofs(each).false_answer
     (conflict,) = _compare_histories(followers)
     assert conflict.urls == ("http://c", "http://a")
-    assert "two blocks are final at one height" in conflict.what
+    assert "two different blocks are final at the same height" in conflict.what
 
 
 def test_a_node_that_is_silent_when_compared_is_told_of(cluster: Cluster, young: Cluster, genesis: Genesis) -> None:

@@ -231,7 +231,7 @@ def test_a_directory_rolled_back_is_found_by_a_known_head(
     assert (report.height, report.first_difference.height, report.first_difference.what) == (
         14,
         15,
-        "the chain was cut",
+        "the chain is truncated",
     )
 
 
@@ -308,7 +308,7 @@ def test_a_lost_log_is_no_empty_chain(tmp_path: Path, genesis: Genesis, rules: R
     with closing(DirectorySource(tmp_path / "data")) as source:
         report = verify_chain(source, genesis, rules=rules)
     assert (report.blocks, report.lost_transactions) == (0, 3)
-    assert "the folder segments has 3 transactions more" in report.sentence()
+    assert "the folder segments has 3 more transactions" in report.sentence()
 
 
 @pytest.mark.parametrize("name", ["CURRENT", "MANIFEST"])
@@ -346,7 +346,7 @@ def test_a_running_nodes_directory_is_refused(copy: Path) -> None:
 def test_a_directory_without_a_store(tmp_path: Path) -> None:
     with pytest.raises(StoreError) as caught:
         DirectorySource(tmp_path)
-    assert (caught.value.what, isinstance(caught.value, StoreDamaged)) == ("there is no store here", False)
+    assert (caught.value.what, isinstance(caught.value, StoreDamaged)) == ("no store found", False)
 
 
 def test_the_store_is_found_one_folder_down(copy: Path) -> None:

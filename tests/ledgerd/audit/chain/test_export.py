@@ -95,13 +95,13 @@ def test_a_missing_transaction_ends_the_export_without_its_end(
         for piece in export_chain(store, genesis):
             pieces.append(piece)  # noqa: PERF402 - what came before the error counts
     store.close()
-    assert refused(b"".join(pieces)).what == "the export ends too early"
+    assert refused(b"".join(pieces)).what == "the export is truncated"
 
 
 def test_cut_anywhere_it_is_refused(original: Parts) -> None:
     data = original.to_export()
     for length in [0, 5, len(MAGIC), len(MAGIC) + 3, 100, *range(1_000, len(data), 997), len(data) - 9, len(data) - 1]:
-        assert refused(data[:length]).what == "the export ends too early"
+        assert refused(data[:length]).what == "the export is truncated"
 
 
 def test_any_flipped_byte_is_found(original: Parts, genesis: Genesis) -> None:
@@ -117,7 +117,7 @@ def test_any_flipped_byte_is_found(original: Parts, genesis: Genesis) -> None:
 
 
 def test_bytes_after_the_end(original: Parts) -> None:
-    assert refused(original.to_export() + b"\x00").what == "bytes after the END frame"
+    assert refused(original.to_export() + b"\x00").what == "unexpected data after the END frame"
 
 
 def test_another_version() -> None:
@@ -126,7 +126,7 @@ def test_another_version() -> None:
 
 
 def test_no_export() -> None:
-    assert refused(b"PK\x03\x04" + bytes(100)).what == "this is no export"
+    assert refused(b"PK\x03\x04" + bytes(100)).what == "invalid export"
 
 
 def beginning(genesis: Genesis) -> bytes:
@@ -141,7 +141,7 @@ def beginning(genesis: Genesis) -> bytes:
         ([(FrameType.SEALED, b""), (FrameType.SEALED, b"")], "frames out of order"),
         ([(FrameType.CERTIFICATE, b""), (FrameType.CHILD, b"")], "frames out of order"),
         ([(FrameType.GENESIS, b"")], "frames out of order"),
-        ([(99, b"")], "a frame of an unknown type"),
+        ([(99, b"")], "unknown frame type"),
     ],
 )
 def test_frames_out_of_order(frames: list[tuple[FrameType, bytes]], what: str, genesis: Genesis) -> None:

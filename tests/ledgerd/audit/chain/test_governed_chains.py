@@ -174,5 +174,5 @@ def test_a_record_whose_key_was_revoked_since() -> None:
 
 
 def test_what_governs_has_no_records(cluster: Cluster) -> None:
-    with pytest.raises(StoreError, match="a transaction that governs has no records"):
+    with pytest.raises(StoreError, match="a governance transaction has no records"):
         make_receipt(cluster.peers[0].store, cluster.genesis, tx_ids(cluster, 19, Kind.KEY)[0], 0)

@@ -132,7 +132,7 @@ def test_a_chain_that_grew_is_gone_on_with(parts: Parts, tmp_path: Path) -> None
     )
     # And one that shrank is found out.
     found = audit(parts.to_source(), parts.genesis, file).first_difference
-    assert (found.height, found.what) == (12, "the chain was cut")
+    assert (found.height, found.what) == (12, "the chain is truncated")
     assert parts.blocks[10].stated_id.hex() not in (found.expected, found.actual)
     assert longer.blocks[13].stated_id.hex() in found.expected
 
@@ -181,17 +181,17 @@ def test_a_file_that_is_none(parts: Parts, tmp_path: Path, data_dir: Path) -> No
     file = tmp_path / "audit.state"
     genesis = parts.genesis
     file.write_bytes(b"something else altogether, longer than what a state begins with, and no state")
-    with pytest.raises(ConfigError, match="not the state of an audit"):
+    with pytest.raises(ConfigError, match="invalid resume file"):
         ResumeFile(file, genesis)
     file.write_bytes(MAGIC + b"\0\7" + bytes(32))
-    with pytest.raises(ConfigError, match="of another release"):
+    with pytest.raises(ConfigError, match="it was written by a different release"):
         ResumeFile(file, genesis)
     file.write_bytes(MAGIC + b"\0\1" + bytes(32))
     with pytest.raises(ConfigError, match="of another chain"):
         ResumeFile(file, genesis)
     file.write_bytes(MAGIC[:5])  # a crash as it was made
     stop_after(parts.to_source(), genesis, file, 2)
-    with ResumeFile(file, genesis), pytest.raises(ConfigError, match="another audit has it open"):
+    with ResumeFile(file, genesis), pytest.raises(ConfigError, match="the resume file is in use by another audit"):
         ResumeFile(file, genesis)
     with closing(DirectorySource(data_dir)) as source, pytest.raises(ConfigError, match="another kind of source"):
         audit(source, genesis, file)
@@ -226,7 +226,7 @@ def test_damage_is_no_verdict(parts: Parts, tmp_path: Path, monkeypatch: pytest.
     for offset in keys:
         data[offset + 30] ^= 1
     file.write_bytes(data)
-    with pytest.raises(StoreError, match="Delete the file and audit from the start") as caught:
+    with pytest.raises(StoreError, match="Delete the file and restart the audit") as caught:
         audit(parts.to_source(), genesis, file)
     assert type(caught.value) is StoreError
 

@@ -176,9 +176,9 @@ def test_a_node_that_writes_meanwhile_is_looked_at_again(cluster: Cluster, monke
 @pytest.mark.parametrize(
     ("spoil", "what"),
     [
-        ((FINAL_CERTIFICATE, None), "nothing proves the last block final"),
+        ((FINAL_CERTIFICATE, None), "the last block has no finality proof"),
         ((FINAL_CERTIFICATE, b"\x00"), "the final certificate cannot be read"),
-        (("state", None), "the state is not the one in the final block"),
+        (("state", None), "the state does not match the final block"),
         (("header", None), "the final block is missing"),
     ],
 )

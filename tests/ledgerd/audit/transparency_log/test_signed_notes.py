@@ -210,13 +210,13 @@ def test_a_log_key_is_kept_as_pem(log_key: LogKey) -> None:
 @pytest.mark.parametrize(
     ("old", "new", "what"),
     [
-        ("\n\n", "\n", "not a signed note"),
-        ("IneyaQM=\n", "IneyaQM=", "not a signed note"),
-        ("message", "mes\tsage", "a control character"),
-        ("— ", "- ", "not a line of a signature"),
-        ("— example.com/foo ", "— example.com/foo", "not a line of a signature"),
-        ("— example.com/foo", "— example.com/+foo", "not a line of a signature"),
-        ("— example.com/foo", "—  ", "not a line of a signature"),
+        ("\n\n", "\n", "invalid signed note"),
+        ("IneyaQM=\n", "IneyaQM=", "invalid signed note"),
+        ("message", "mes\tsage", "unexpected control character"),
+        ("— ", "- ", "invalid signature line"),
+        ("— example.com/foo ", "— example.com/foo", "invalid signature line"),
+        ("— example.com/foo", "— example.com/+foo", "invalid signature line"),
+        ("— example.com/foo", "—  ", "invalid signature line"),
         ("IneyaQM=", "IneyaQM", "not base64"),
         ("IneyaQM=", "IneyaQN=", "not base64"),
     ],
@@ -280,7 +280,7 @@ def test_extension_lines_are_passed_over() -> None:
     ],
 )
 def test_what_is_no_verifier_key(text: str) -> None:
-    with pytest.raises(ConfigError, match="not the verifier key of a witness"):
+    with pytest.raises(ConfigError, match="invalid witness verifier key"):
         parse_note_key(EXAMPLE_KEY, kinds=[COSIGNATURE])
     with pytest.raises(ConfigError, match="witnesses: not the verifier key"):
         parse_note_key(text, where="witnesses")

@@ -137,7 +137,7 @@ def test_two_histories_are_told_with_their_proof(
     at = next(index for index, line in enumerate(lines) if line.startswith("NOT OK"))
     assert status == 1
     assert lines[at].startswith(
-        "NOT OK: http://b and http://a: height 15: two blocks are final at one height (expected "
+        "NOT OK: http://b and http://a: height 15: two different blocks are final at the same height (expected "
     )
     assert lines[at + 1].startswith("Proven to have voted for both: ")
     assert "The chain bears 1 faulty, and these are " in lines[at + 1]

@@ -191,7 +191,10 @@ def test_known_heads(run: Run, export: Path, original: Parts, tmp_path: Path, ok
     )
     assert run("chain", export, "--since", report)[1] == ok
     status, out, _ = run("chain", export, "--since", f"20:{'ab' * 32}")
-    assert (status, out.startswith("NOT OK: height 15, field block: the chain was cut: expected block 20:abab")) == (
+    assert (
+        status,
+        out.startswith("NOT OK: height 15, field block: the chain is truncated: expected block 20:abab"),
+    ) == (
         1,
         True,
     )
@@ -204,7 +207,7 @@ def test_what_did_not_hold_was_not_seen(run: Run, parts: Parts, export: Path, tm
     forged.write_bytes(parts.to_export())
     assert run("chain", forged, "--json", report)[0] == 1
     status, out, err = run("chain", export, "--since", report)
-    assert (status, out, "the report of a chain that did not hold" in err) == (2, "", True)
+    assert (status, out, "the report is from a failed audit" in err) == (2, "", True)
 
 
 def test_what_an_audit_keeps_is_what_the_next_one_needs(
@@ -225,7 +228,7 @@ def test_what_an_audit_keeps_is_what_the_next_one_needs(
     plain = note.read_text().replace("\n14\n", "\n13\n").splitlines(keepends=True)
     note.write_text("".join(plain[:5]))
     status, out, _ = run("chain", export, "--since", note)
-    wanted = f"NOT OK: height 13, field history_root: another history is known up to here: expected {head.root.hex()}"
+    wanted = f"NOT OK: height 13, field history_root: the history up to this block differs from the known one: expected {head.root.hex()}"
     assert (status, out.startswith(wanted)) == (1, True)
     note.write_text("".join(plain[:5]).replace("\n13\n", "\n15\n"))
     status, out, _ = run("chain", export, "--since", note)
@@ -250,7 +253,7 @@ def test_the_genesis_file_beside_the_target_is_found(
     [
         (["chain", "missing"], "cannot be read: No such file"),
         (["chain", "127.0.0.1:8080"], "The address of a node begins with http://"),
-        (["chain", "EMPTY"], "there is no store here"),
+        (["chain", "EMPTY"], "no store found"),
         (["chain", "ARCHIVED"], "these are archive files. Name one"),
         (["chain", "TEXT"], "nothing that can be audited"),
         (["chain", "RECEIPT"], "Use ledger-verify receipt"),
@@ -268,7 +271,7 @@ def test_the_genesis_file_beside_the_target_is_found(
         (["chain", "EXPORT", "--dask", "tcp://127.0.0.1:1", "--jobs", "2"], "--jobs: a cluster has as many workers"),
         (["chain", "EXPORT", "--json", "missing/report.json"], "cannot be written"),
         (["chain", "VERSION"], "another format version"),
-        (["chain", "http://127.0.0.1:1"], "the node cannot be reached"),
+        (["chain", "http://127.0.0.1:1"], "cannot connect to the node"),
         (["chain", "http://"], "not an address"),
         (["chain", "http://[bad"], "not an address"),
         (["chain", "EXPORT", "--nonsense"], "No such option"),
@@ -389,7 +392,7 @@ def test_an_audit_is_gone_on_with(run: Run, export: Path, genesis_file: Path, tm
     assert f"goes on after height 14, as {state} says; what is below is not looked at again" in err
     state.write_bytes(b"no state")
     status, _, err = run("chain", export, "--genesis", genesis_file, "--resume", state)
-    assert (status, err.splitlines()[-1].startswith(f"ledger-verify: {state}: not the state of an audit")) == (2, True)
+    assert (status, err.splitlines()[-1].startswith(f"ledger-verify: {state}: invalid resume file")) == (2, True)
 
 
 def test_the_report_of_a_receipt_that_shows_private_fields_is_its_owners_alone(run: Run, tmp_path: Path) -> None:

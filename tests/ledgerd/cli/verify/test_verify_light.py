@@ -182,14 +182,14 @@ def test_another_history_than_the_one_seen(
     what = {
         "checkpoint": "height 44, field history_root: block 41 is not shown to be in its history",
         "plain note": "it is not shown to extend the history up to block 44",
-    }.get(seen, "another block is final than the one seen earlier")
+    }.get(seen, "the final block differs from the one seen earlier")
     assert what in out
 
 
 def test_another_genesis_than_the_one_seen(run: Run) -> None:
     """No node is asked for a header of it: there is none, and its refusal would be no verdict."""
     status, out, _ = run("consistency", A, "--since", f"0:{'11' * 32}")
-    assert (status, "height 0, field block_id: another block is final than the one seen earlier" in out) == (1, True)
+    assert (status, "height 0, field block_id: the final block differs from the one seen earlier" in out) == (1, True)
 
 
 def test_a_checkpoint_before_the_fork_is_extended_by_both(
@@ -199,7 +199,7 @@ def test_a_checkpoint_before_the_fork_is_extended_by_both(
     sources[B] = PeerSource(forked.peers[0], genesis, name=B)
     assert run("consistency", B, "--since", block_at(sources[A], 20))[0] == 0
     status, out, _ = run("consistency", B, "--since", block_at(sources[A], 21))
-    assert (status, "another block is final than the one seen earlier" in out) == (1, True)
+    assert (status, "the final block differs from the one seen earlier" in out) == (1, True)
 
 
 def test_two_histories_of_one_voting_set_are_blamed(run: Run, sources: dict[str, PeerSource], genesis: Genesis) -> None:
@@ -223,7 +223,7 @@ def test_a_node_that_is_behind_is_no_verdict(
     sources[A] = PeerSource(young.peers[0], genesis, name=A)
     for seen in ("far", block_at(sources[B], 59)):
         status, out, err = run("consistency", A, "--since", seen, "--save-checkpoint", "other")
-        assert (status, out, "it has not come as far as what was seen" in err) == (2, "", True)
+        assert (status, out, "the node has not reached the height seen earlier" in err) == (2, "", True)
     assert not Path("other").exists()
 
 
@@ -331,7 +331,11 @@ def test_a_node_that_will_not_show_where_it_parted(
     sources[B] = PeerSource(forked.peers[0], genesis, name=B)
     sources[B].forge = lambda question, answer: [] if question == "headers" else answer
     status, out, _ = run("compare", A, B)
-    assert (status, "two blocks are final at one height" in out, "part at height" in out) == (1, True, False)
+    assert (status, "two different blocks are final at the same height" in out, "part at height" in out) == (
+        1,
+        True,
+        False,
+    )
 
 
 # -- the guide ---------------------------------------------------------------------------------------------------------

@@ -64,7 +64,10 @@ def test_a_difference(run: Run, parts: Parts, genesis_file: Path, tmp_path: Path
     path, report = tmp_path / "changed.export", tmp_path / "report.json"
     path.write_bytes(parts.to_export())
     status, out, _ = run("reference", path, "--genesis", genesis_file, "--json", report)
-    assert (status, out) == (1, f"NOT OK: height {H}, field tx_count: not what the chain gives: expected 2, found 7\n")
+    assert (status, out) == (
+        1,
+        f"NOT OK: height {H}, field tx_count: the value does not match the chain: expected 2, found 7\n",
+    )
     found = json.loads(report.read_bytes())
     assert (found["ok"], found["implementation"], found["height"], found["where"]) == (
         False,
