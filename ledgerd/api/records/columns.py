@@ -26,7 +26,7 @@ from ledger.streaming_session import DeliveryMethod, LiveOrOnDemand, StreamMetho
 from ledger.transaction import Kind
 from ledgerd.node.monitoring.lean_records import LeanEnergy, LeanQuality, LeanStream, decode_record, decode_transaction
 
-TABLE_FORMAT: Final = 4
+TABLE_FORMAT: Final = 5
 """Version of the table's format. Increase it when columns or conversions change, so that older tables are rebuilt."""
 BLOCK_BITS: Final = 20
 """A record's position is its height << BLOCK_BITS, plus its index in the block, which has at most 1,000,000 records."""

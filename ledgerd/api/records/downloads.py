@@ -8,19 +8,16 @@ Source: docs/records.md, "Take records out".
 
 from __future__ import annotations
 
-import asyncio
-import secrets
 from typing import BinaryIO, Final
 
 from aiohttp import hdrs, web
 
 from ledger.errors import LedgerError
 from ledgerd.api.records.columns import EXPORTED_COLUMNS
-from ledgerd.api.records.duckdb_import import escape_path_for_sql
 from ledgerd.api.records.filters import Filters
-from ledgerd.api.records.parquet_export import find_part
-from ledgerd.api.records.record_endpoints import TABLE, TABLE_LOCK, catch_up, filters_of
-from ledgerd.api.records.record_table import RecordTable
+from ledgerd.api.records.parquet_export import find_part, write_part
+from ledgerd.api.records.record_endpoints import QUERIES, TABLE, filters_of
+from ledgerd.api.records.table.connections import Session
 from ledgerd.api.streamed_responses import EXPORT_TIMEOUT_S, write_with_timeout
 from ledgerd.runtime.logs import get_log
 
@@ -57,10 +54,9 @@ async def get_jsonl(request: web.Request) -> web.StreamResponse:
 
 
 async def _send_download(request: web.Request, kind: str, head: bytes = b"") -> web.StreamResponse:
-    filters, table = filters_of(request), request.app[TABLE]
-    async with request.app[TABLE_LOCK]:
-        await catch_up(table)
-    last = table.height
+    filters = filters_of(request)
+    await request.app[QUERIES].catch_up()
+    last = request.app[TABLE].progress.height
     response = web.StreamResponse(
         headers={
             hdrs.CONTENT_TYPE: _FORMATS[kind][2],
@@ -89,33 +85,19 @@ async def _send_download(request: web.Request, kind: str, head: bytes = b"") -> 
 async def _make_next_part(
     request: web.Request, filters: Filters, kind: str, after: int, last: int
 ) -> tuple[BinaryIO, int]:
-    async with request.app[TABLE_LOCK]:
-        return await asyncio.to_thread(make_part, request.app[TABLE], filters, kind, after, last)
+    return await request.app[QUERIES].run(lambda session: make_part(session, filters, kind, after, last))
 
 
-def make_part(table: RecordTable, filters: Filters, kind: str, after: int, last: int) -> tuple[BinaryIO, int]:
+def make_part(session: Session, filters: Filters, kind: str, after: int, last: int) -> tuple[BinaryIO, int]:
     """Write the next records above height ``after``, up to height ``last``, to a temporary file.
 
     Returns the file, and the height up to which it has all records that match the filters.
 
     Raises StoreError.
     """
-    columns, form, _ = _FORMATS[kind]
-    listed = ", ".join(f'{value} AS "{name}"' for name, value in columns.items())
-    with table.cursor() as cursor:
-        assert table.scratch is not None
-        part = find_part(cursor, after, last, PART_RECORDS)
-        where, parameters = filters.where(part.condition(after))
-        path = table.scratch / f"{secrets.token_hex(8)}.{kind}"
-        try:
-            cursor.execute(
-                f"COPY (SELECT {listed} FROM record LEFT JOIN codec USING (codec) WHERE {where}) "
-                f"TO '{escape_path_for_sql(path)}' ({form})",
-                parameters,
-            )
-            return path.open("rb"), part.height
-        finally:
-            path.unlink(missing_ok=True)
+    columns, options, _ = _FORMATS[kind]
+    height = find_part(session, after, last, PART_RECORDS).height
+    return write_part(session, filters, after=after, last=height, columns=columns, options=options).open("rb"), height
 
 
 async def _send_part(request: web.Request, response: web.StreamResponse, part: BinaryIO) -> None:

@@ -10,9 +10,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from aiohttp import web
 
@@ -20,25 +20,19 @@ from ledger.errors import FieldError
 from ledger.models.rounding import divide_half_up
 from ledger.models.tables import CODECS
 from ledgerd.api.context import CONTEXT
-from ledgerd.api.records.columns import BLOCK_BITS, TALK_MS
-from ledgerd.api.records.filters import Condition, Filters
-from ledgerd.api.records.record_endpoints import TABLE, TABLE_LOCK, catch_up, filters_of
-from ledgerd.api.records.record_table import RecordTable
+from ledgerd.api.records.filters import Filters
+from ledgerd.api.records.record_endpoints import QUERIES, TABLE, filters_of, sync_heights
+from ledgerd.api.records.table.connections import Session
+from ledgerd.api.records.table.sums import AGGREGATES, BIN_MILLI, BINS, MOS_MILLI_MIN, sums_sql
+from ledgerd.runtime.disk_usage import DAY_MS
 from ledgerd.http.json_responses import json_response
 from ledgerd.runtime.spelling import suggest_name
-
-if TYPE_CHECKING:
-    from duckdb import DuckDBPyConnection
 
 GROUPS_MAX: Final = 1_000
 """Maximum number of groups in a response: the latest ones if grouped by time, otherwise the largest."""
 RESPONSES_CACHED_MAX: Final = 50
 POOR_MOS_MILLI: Final = 3_600
 """A MOS below 3.6 is poor: many users are dissatisfied (ITU-T G.107, Annex B)."""
-MOS_MILLI_MIN: Final = 1_000
-BIN_MILLI: Final = 100
-BINS: Final = 40
-"""Number of bins in a histogram from MOS 1.0 to 5.0. The last bin includes 5.0."""
 
 
 class Grouping(NamedTuple):
@@ -56,7 +50,7 @@ class Grouping(NamedTuple):
 
 
 def _by_time(width_ms: int) -> Grouping:
-    return Grouping((f"setup_ms // {width_ms} * {width_ms}",), lambda start_ms: {"start_ms": start_ms}, width_ms)
+    return Grouping((f"start_ms // {width_ms} * {width_ms}",), lambda start_ms: {"start_ms": start_ms}, width_ms)
 
 
 GROUPINGS: Final = {
@@ -67,31 +61,23 @@ GROUPINGS: Final = {
     "zone": Grouping(("grid_zone",), lambda zone: {"grid_zone": zone}),
     "minute": _by_time(60_000),
     "hour": _by_time(3_600_000),
-    "day": _by_time(86_400_000),
+    "day": _by_time(DAY_MS),
 }
 """The groupings that a request can name. ``route`` groups by carrier and leg, such as calls that end at a carrier."""
 
-_SUMS: Final = {
-    "records": "count(*)",
-    "answered": "count(*) FILTER (answer_ms > 0)",
-    "talk_ms": f"sum({TALK_MS})",
-    "billed_s": f"sum(({TALK_MS} + 999) // 1000)",
-    "octets": "sum(octets_sent + octets_received)",
-    "device_mj": "coalesce(sum(device_mj), 0)",
-    "network_mj": "coalesce(sum(network_mj), 0)",
-    "server_mj": "coalesce(sum(server_mj), 0)",
-    "co2_ug": "coalesce(sum(co2_ug), 0)",
-}
+_SUMS: Final = (
+    *("records", "answered", "talk_ms", "billed_s", "octets"),
+    *("device_mj", "network_mj", "server_mj", "co2_ug"),
+)
 _SCALE: Final = ("mos_method", "mos_kind", "mos_band")
-_MOS: Final = {
-    "sum_milli": "sum(mos_milli)",
-    "minimum_milli": "min(mos_milli)",
-    "poor": f"count(*) FILTER (mos_milli < {POOR_MOS_MILLI})",
-    "loss_ppm": "sum(loss_ppm)",
-    "jitter_us": "sum(jitter_us)",
-    "rtt_us": "sum(rtt_us)",
-}
 _MEANS: Final = ("loss_ppm", "jitter_us", "rtt_us")
+_MOS: Final = {
+    "sum_milli": AGGREGATES["sum_milli"],
+    "minimum_milli": AGGREGATES["minimum_milli"],
+    "poor": f"sum(CASE WHEN mos_bin < {(POOR_MOS_MILLI - MOS_MILLI_MIN) // BIN_MILLI} THEN records ELSE 0 END)",
+    **{name: AGGREGATES[name] for name in _MEANS},
+}
+_FIGURES_SQL: Final = ", ".join([*(f"coalesce({AGGREGATES[name]}, 0)" for name in _SUMS), *_SCALE, *_MOS.values()])
 
 
 @dataclass(slots=True)
@@ -126,19 +112,29 @@ class Figures:
 
 
 class FiguresCache:
-    """Caches the responses of ``get_figures`` that were requested last."""
+    """Caches the responses of ``get_figures`` that were requested last. Equal requests share one computation."""
 
     def __init__(self) -> None:
-        self._responses: OrderedDict[Hashable, dict[str, Any]] = OrderedDict()
+        self._responses: OrderedDict[Hashable, asyncio.Future[dict[str, Any]]] = OrderedDict()
 
-    async def get_or_compute(self, key: Hashable, compute: Callable[[], dict[str, Any]]) -> dict[str, Any]:
-        """Return the cached response for ``key``, or compute it in a thread."""
+    async def get_or_compute(self, key: Hashable, compute: Callable[[], Awaitable[dict[str, Any]]]) -> dict[str, Any]:
+        """Return the cached response for ``key``, or compute it. Failures are not cached."""
+
+        def forget_failure(done: asyncio.Future[dict[str, Any]]) -> None:
+            if done.cancelled() or done.exception() is not None:
+                self._responses.pop(key, None)
+
         if key not in self._responses:
-            self._responses[key] = await asyncio.to_thread(compute)
+            self._responses[key] = asyncio.ensure_future(compute())
+            self._responses[key].add_done_callback(forget_failure)
         self._responses.move_to_end(key)
         while len(self._responses) > RESPONSES_CACHED_MAX:
             self._responses.popitem(last=False)
-        return self._responses[key]
+        return await asyncio.shield(self._responses[key])
+
+    def clear(self) -> None:
+        """Forget all responses."""
+        self._responses.clear()
 
 
 FIGURES_CACHE: web.AppKey[FiguresCache] = web.AppKey("figures", FiguresCache)
@@ -147,21 +143,18 @@ FIGURES_CACHE: web.AppKey[FiguresCache] = web.AppKey("figures", FiguresCache)
 async def get_figures(request: web.Request) -> web.Response:
     """Return the figures of the records that match the filters; ``?by=`` names groupings."""
     filters, by = filters_of(request), _parse_groupings(request.query.get("by"))
-    table = request.app[TABLE]
-    async with request.app[TABLE_LOCK]:
-        await catch_up(table)
-        unverified_height = table.unverified_height
-        key = filters.conditions, by, table.height, unverified_height
-        answer = await request.app[FIGURES_CACHE].get_or_compute(key, lambda: compute_figures(table, filters, by))
-    engine = request.app[CONTEXT].node.engine
-    basis = engine.head.chain.state.parameters.carbon_basis
-    context = {
-        "from_height": table.unseen_height + 1,
-        "final_height": engine.final.height,
-        "unverified_height": unverified_height,
-        "carbon_basis": basis,
-    }
-    return json_response({**context, **answer})
+    table, queries, cache = request.app[TABLE], request.app[QUERIES], request.app[FIGURES_CACHE]
+    await queries.catch_up()
+    figures = await cache.get_or_compute(
+        (filters.conditions, by, table.progress.from_height, table.progress.height),
+        lambda: queries.run(lambda session: compute_figures(session, filters, by)),
+    )
+    heights = sync_heights(request)
+    if heights["unverified_height"]:
+        # They may come from an edited file, and must not outlast its repair.
+        cache.clear()
+    basis = request.app[CONTEXT].node.engine.head.chain.state.parameters.carbon_basis
+    return json_response({**heights, "carbon_basis": basis, **figures})
 
 
 def _parse_groupings(text: str | None) -> tuple[str, ...]:
@@ -169,78 +162,44 @@ def _parse_groupings(text: str | None) -> tuple[str, ...]:
     for name in names:
         if name not in GROUPINGS:
             raise FieldError(
-                "nothing to group by", where="by", expected=suggest_name(name, GROUPINGS), actual=name[:100]
+                "unknown grouping", where="by", expected=suggest_name(name, GROUPINGS), actual=name[:100]
             )
     return names
 
 
-def compute_figures(table: RecordTable, filters: Filters, by: Sequence[str]) -> dict[str, Any]:
+def compute_figures(session: Session, filters: Filters, by: Sequence[str]) -> dict[str, Any]:
     """Return the figures of all matching records, and of each group. Raises StoreError."""
-    to_height = table.height
-    if not to_height:
-        none = {name: {"rows": [], "from_ms": 0} for name in by}
-        return {"to_height": 0, "total": {**Figures().view(), "from_ms": None, "until_ms": None}, "groups": none}
-    # The table may grow between one query and the next.
-    filters = Filters((*filters.conditions, Condition("position < ?", ((to_height + 1) << BLOCK_BITS,))))
-    with table.cursor() as cursor:
-        where, parameters = filters.where()
-        ((first_ms, last_ms),) = cursor.execute(
-            f"SELECT min(setup_ms), max(setup_ms) FROM record WHERE {where}", parameters
-        ).fetchall()
-        total: Figures | None = None
-        groups: dict[str, Any] = {}
-        for name in by:
-            groups[name], sum_of_groups = _group_figures(cursor, filters, GROUPINGS[name], last_ms)
-            if groups[name]["from_ms"] <= (first_ms or 0):
-                # Every record is in a group, so the sum of the groups is the total.
-                total = sum_of_groups
-        if total is None:
-            total = Figures()
-            for row in _read_sums(cursor, (), where, parameters):
-                total.add(row)
-        view = total.view()
-        _add_bins(cursor, view["mos"], where, parameters)
-    return {"to_height": to_height, "total": {**view, "from_ms": first_ms, "until_ms": last_ms}, "groups": groups}
+    total, times, bins = Figures(), list[int](), dict[tuple[Any, ...], list[int]]()
+    keys = "mos_bin", AGGREGATES["first_ms"], AGGREGATES["last_ms"]
+    for mos_bin, first_ms, last_ms, *row in _read_sums(session, filters, keys, DAY_MS):
+        total.add(row)
+        times += first_ms, last_ms
+        if mos_bin is not None:
+            bins.setdefault(tuple(row[len(_SUMS) :][:3]), [0] * BINS)[mos_bin] += int(row[0])
+    view = total.view() | {"from_ms": min(times, default=None), "until_ms": max(times, default=None)}
+    for scale in view["mos"]:
+        scale["bins"] = bins[scale["method"], scale["kind"], scale["band"]]
+    groups = {name: _group_figures(session, filters, GROUPINGS[name], view["until_ms"]) for name in by}
+    progress = session.snapshot.progress
+    return {"from_height": progress.from_height, "to_height": progress.height, "total": view, "groups": groups}
 
 
-def _group_figures(
-    cursor: DuckDBPyConnection, filters: Filters, by: Grouping, last_ms: int | None
-) -> tuple[dict[str, Any], Figures]:
-    """Return the figures of each group, sorted by time or size, and the figures of all groups together."""
-    conditions, first_ms = [], 0
-    if by.width_ms and last_ms is not None:
-        first_ms = max(0, (last_ms // by.width_ms - GROUPS_MAX + 1) * by.width_ms)
-        conditions.append(Condition("setup_ms >= ?", (first_ms,)))
-    where, parameters = filters.where(*conditions)
+def _group_figures(session: Session, filters: Filters, by: Grouping, last_ms: int | None) -> dict[str, Any]:
+    """Return the figures of each group, sorted by time or size."""
+    if last_ms is None:
+        return {"rows": [], "from_ms": 0}
+    first_ms = max(0, (last_ms // by.width_ms - GROUPS_MAX + 1) * by.width_ms) if by.width_ms else 0
     groups: dict[tuple[Any, ...], tuple[dict[str, Any], Figures]] = {}
-    total, size = Figures(), len(by.columns)
-    for row in _read_sums(cursor, by.columns, where, parameters):
+    size = len(by.columns)
+    for row in _read_sums(session, filters.since(first_ms), by.columns, by.width_ms or DAY_MS):
         key = by.key(*row[:size])
         groups.setdefault(tuple(key.values()), (key, Figures()))[1].add(row[size:])
-        total.add(row[size:])
     rows = [{**key, **figures.view()} for key, figures in groups.values()]
     rows.sort(key=lambda row: row["start_ms"] if by.width_ms else (-row["records"], str(next(iter(row.values())))))
-    return {"rows": rows[:GROUPS_MAX], "from_ms": first_ms}, total
+    return {"rows": rows[:GROUPS_MAX], "from_ms": first_ms}
 
 
-def _add_bins(
-    cursor: DuckDBPyConnection, scales: list[dict[str, Any]], where: str, parameters: tuple[Any, ...]
-) -> None:
-    """Add a histogram of the MOS values, in steps of 0.1, to each scale."""
-    rows = cursor.execute(
-        f"SELECT {', '.join(_SCALE)}, (mos_milli - {MOS_MILLI_MIN}) // {BIN_MILLI}, count(*) FROM record "
-        f"WHERE {where} AND mos_milli IS NOT NULL GROUP BY ALL",
-        parameters,
-    ).fetchall()
-    bins = {(scale["method"], scale["kind"], scale["band"]): [0] * BINS for scale in scales}
-    for method, kind, band, bin_index, count in rows:
-        bins[method, kind, band][min(max(bin_index, 0), BINS - 1)] += count
-    for scale, counts in zip(scales, bins.values(), strict=True):
-        scale["bins"] = counts
-
-
-def _read_sums(
-    cursor: DuckDBPyConnection, keys: Sequence[str], where: str, parameters: tuple[Any, ...]
-) -> list[tuple[Any, ...]]:
-    columns = ", ".join([*keys, *_SUMS.values(), *_SCALE, *_MOS.values()])
-    return cursor.execute(f"SELECT {columns} FROM record WHERE {where} GROUP BY ALL", parameters).fetchall()
+def _read_sums(session: Session, filters: Filters, keys: Sequence[str], width_ms: int) -> Iterator[tuple[Any, ...]]:
+    """Yield rows with the keys and the values for ``Figures.add``. A group may have several rows."""
+    for sql, parameters in sums_sql(session, filters, width_ms):
+        yield from session.rows(f"SELECT {', '.join(keys)}, {_FIGURES_SQL} FROM ({sql}) GROUP BY ALL", parameters)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from decimal import Decimal, InvalidOperation
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
@@ -25,6 +25,7 @@ from ledgerd.runtime.spelling import TEXT_MAX, suggest_name
 
 MJ_PER_WH: Final = 3_600_000
 TIME_MS_MAX: Final = 4_102_444_800_000
+FOREVER_MS: Final = 1 << 62
 _ZONE: Final = re.compile(r"[A-Z]{2}(-[A-Z0-9]{1,3})?")
 _SIP: Final = re.compile(r"([1-6])(\d\d|xx)")
 _UNENCODED_PLUS: Final = re.compile(r"(T\d\d:\d\d[\d:.,]*) (\d\d:?\d\d)")
@@ -40,9 +41,22 @@ class Condition(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Filters:
-    """The conditions that every record of a result meets."""
+    """The conditions that every record of a result meets.
+
+    Attributes:
+        from_ms, until_ms: a period outside which no record meets them.
+        dimensions: the conditions other than the period, if the hourly sums have their columns; else None.
+    """
 
     conditions: tuple[Condition, ...]
+    from_ms: int = 0
+    until_ms: int = FOREVER_MS
+    dimensions: tuple[Condition, ...] | None = None
+
+    def since(self, from_ms: int) -> Filters:
+        """Return the filters for only the calls set up at ``from_ms`` or later."""
+        conditions = (*self.conditions, Condition("setup_ms >= ?", (from_ms,)))
+        return replace(self, conditions=conditions, from_ms=max(self.from_ms, from_ms))
 
     def where(self, *more: Condition) -> Condition:
         """Return all conditions and ``more``, combined with AND."""
@@ -59,14 +73,19 @@ def read_filters(query: Mapping[str, str], members: Collection[str]) -> Filters:
     members: the names of all members, to detect a misspelled carrier.
     """
     parameters = {"counts": "yes", **query}
-    conditions = [_carrier_filter(parameters["carrier"], members)] if "carrier" in parameters else []
-    conditions += [
-        make_condition(name, parameters[name]) for name, make_condition in FILTERS.items() if name in parameters
-    ]
+    conditions = {"carrier": _carrier_filter(parameters["carrier"], members)} if "carrier" in parameters else {}
+    conditions |= {name: convert(name, parameters[name]) for name, convert in FILTERS.items() if name in parameters}
     for name in ("mos", "talk", "energy"):
         _check_span(query, f"{name}_above", f"{name}_below", _parse_decimal)
     _check_span(query, "from", "until", read_time_ms)
-    return Filters(tuple(conditions))
+    dimensions = tuple(condition for name, condition in conditions.items() if name not in {"from", "until"})
+    return Filters(
+        tuple(conditions.values()),
+        from_ms=read_time_ms("from", query["from"]) if "from" in query else 0,
+        until_ms=read_time_ms("until", query["until"]) if "until" in query else FOREVER_MS,
+        # Sums cannot be filtered by the amounts of single calls.
+        dimensions=dimensions if _UNITS.keys().isdisjoint(conditions) else None,
+    )
 
 
 def read_time_ms(name: str, text: str) -> int:
@@ -81,7 +100,7 @@ def read_time_ms(name: str, text: str) -> int:
             time_ms = parse_time_ms(_UNENCODED_PLUS.sub(r"\1+\2", text))
         except (ValueError, OverflowError):
             expected = "2026-11-21, 2026-11-21T18:30Z or milliseconds since 1970"
-            raise FieldError("not a time", where=name, expected=expected, actual=text[:TEXT_MAX]) from None
+            raise FieldError("invalid time", where=name, expected=expected, actual=text[:TEXT_MAX]) from None
     return min(max(time_ms, 0), TIME_MS_MAX)
 
 
@@ -91,18 +110,18 @@ def _parse_decimal(name: str, text: str) -> Decimal:
     except InvalidOperation:
         value = None
     if value is None:
-        raise FieldError("not a number", where=name, expected=_UNITS[name], actual=text[:TEXT_MAX])
+        raise FieldError("invalid number", where=name, expected=_UNITS[name], actual=text[:TEXT_MAX])
     return value
 
 
 def _check_span(query: Mapping[str, str], low: str, high: str, parse: Callable[[str, str], Any]) -> None:
     if low in query and high in query and parse(low, query[low]) >= parse(high, query[high]):
-        raise FieldError(f"nothing is between {low} and {high}", where=high, expected=f"more than {query[low]}")
+        raise FieldError(f"must be greater than {low}", where=high, expected=f"more than {query[low][:TEXT_MAX]}")
 
 
 def _carrier_filter(text: str, members: Collection[str]) -> Condition:
     if text not in members:
-        raise FieldError("no such carrier on this chain", where="carrier", expected=suggest_name(text, sorted(members)))
+        raise FieldError("unknown carrier", where="carrier", expected=suggest_name(text, sorted(members)))
     return Condition("member_id = ?", (text,))
 
 
@@ -115,7 +134,7 @@ def _name_filter(kind: type[IntEnum]) -> Callable[[str, str], Condition]:
 
     def make_condition(name: str, text: str) -> Condition:
         if text.lower() not in names:
-            raise FieldError(f"no such {name}", where=name, expected=suggest_name(text, names), actual=text[:TEXT_MAX])
+            raise FieldError(f"unknown {name}", where=name, expected=suggest_name(text, names), actual=text[:TEXT_MAX])
         return Condition(f"{name} = ?", (text.lower(),))
 
     return make_condition
@@ -124,7 +143,7 @@ def _name_filter(kind: type[IntEnum]) -> Callable[[str, str], Condition]:
 def _sip_filter(name: str, text: str) -> Condition:
     match = _SIP.fullmatch(text.lower())
     if match is None:
-        raise FieldError("not a SIP response", where=name, expected="486, or 4xx for a class", actual=text[:TEXT_MAX])
+        raise FieldError("invalid SIP response code", where=name, expected="486, or 4xx for a class", actual=text[:TEXT_MAX])
     if match[2] == "xx":
         least = int(match[1]) * 100
         return Condition("sip_code BETWEEN ? AND ?", (least, least + 99))
@@ -134,7 +153,7 @@ def _sip_filter(name: str, text: str) -> Condition:
 def _zone_filter(name: str, text: str) -> Condition:
     if not _ZONE.fullmatch(text.upper()):
         raise FieldError(
-            "not a grid zone", where=name, expected="a country or part of one: GB, US-CA", actual=text[:TEXT_MAX]
+            "invalid grid zone", where=name, expected="a country or region, e.g. GB or US-CA", actual=text[:TEXT_MAX]
         )
     return Condition("grid_zone = ?", (text.upper(),))
 
@@ -144,7 +163,7 @@ def _codec_filter(name: str, text: str) -> Condition:
     rows = tuple(row for row, codec in CODECS.items() if codec.name.lower() == text.lower())
     if not rows:
         names = list(dict.fromkeys(codec.name.lower() for codec in CODECS.values()))
-        raise FieldError("no such codec", where=name, expected=suggest_name(text, names), actual=text[:TEXT_MAX])
+        raise FieldError("unknown codec", where=name, expected=suggest_name(text, names), actual=text[:TEXT_MAX])
     return Condition(f"codec IN ({', '.join('?' * len(rows))})", rows)
 
 
@@ -152,9 +171,9 @@ def _mos_method_filter(name: str, text: str) -> Condition:
     calls, streams = ([method.name.lower() for method in kind] for kind in (QualityMethod, StreamMethod))
     lowered, names = text.lower(), [*dict.fromkeys([*calls, *streams]), "none"]
     if lowered not in names:
-        raise FieldError("no such method", where=name, expected=suggest_name(text, names), actual=text[:TEXT_MAX])
+        raise FieldError("unknown method", where=name, expected=suggest_name(text, names), actual=text[:TEXT_MAX])
     if lowered == "none":
-        return Condition(f"{MOS_MILLI} IS NULL", ())
+        return Condition("mos_method IS NULL AND stream_mos_method IS NULL", ())
     columns = [column for column, of in (("mos_method", calls), ("stream_mos_method", streams)) if lowered in of]
     return Condition(" OR ".join(f"{column} = ?" for column in columns), (lowered,) * len(columns))
 
@@ -171,7 +190,7 @@ def _amount_filter(column: str, sign: str, factor: int) -> Callable[[str, str], 
 def _counts_filter(name: str, text: str) -> Condition:
     choices = {"yes": "counts", "no": "NOT counts", "any": "true"}
     if text not in choices:
-        raise FieldError("not a choice", where=name, expected="yes, no or any", actual=text[:TEXT_MAX])
+        raise FieldError("invalid value", where=name, expected="yes, no or any", actual=text[:TEXT_MAX])
     return Condition(choices[text], ())
 
 
@@ -197,6 +216,6 @@ FILTERS: Final[dict[str, Callable[[str, str], Condition]]] = {
 ``carrier`` is missing, because it also needs the names of the chain's members."""
 _UNITS: Final = {
     f"{name}_{side}": unit
-    for name, unit in (("mos", "a MOS, as 3.5"), ("talk", "seconds, as 60"), ("energy", "watt-hours, as 0.25"))
+    for name, unit in (("mos", "a MOS, e.g. 3.5"), ("talk", "seconds, e.g. 60"), ("energy", "watt-hours, e.g. 0.25"))
     for side in ("above", "below")
 }

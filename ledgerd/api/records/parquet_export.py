@@ -7,22 +7,19 @@ Source: docs/records.md, "Take records out".
 
 from __future__ import annotations
 
-import secrets
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Iterator, Mapping
+from itertools import takewhile
+from pathlib import Path
+from typing import Any, Final, NamedTuple
 
 from ledger.errors import FieldError
 from ledgerd.api.records.columns import BLOCK_BITS, EXPORTED_COLUMNS
-from ledgerd.api.records.duckdb_import import escape_path_for_sql
 from ledgerd.api.records.filters import Condition, Filters
-from ledgerd.api.records.record_table import RecordTable
-
-if TYPE_CHECKING:
-    from duckdb import DuckDBPyConnection
+from ledgerd.api.records.table.connections import Session
+from ledgerd.api.records.table.snapshot import RecordFile
 
 PART_RECORDS: Final = 200_000
 """Maximum number of records in a part before filtering, unless a single block has more. They make some 10 MB."""
-
-_COLUMNS_SQL: Final = ", ".join(f'{value} AS "{name}"' for name, value in EXPORTED_COLUMNS.items())
 
 
 class Part(NamedTuple):
@@ -31,7 +28,7 @@ class Part(NamedTuple):
     Attributes:
         height: height of its last block.
         to_height: height of the export's last block.
-        records, all_records: number of records on the chain up to ``height``, and up to ``to_height``.
+        records, all_records: number of records in the table up to ``height``, and up to ``to_height``.
     """
 
     height: int
@@ -39,61 +36,82 @@ class Part(NamedTuple):
     records: int
     all_records: int
 
-    def condition(self, after: int) -> Condition:
-        """Return the condition for the records of this part, which are above height ``after``."""
-        return Condition("position >= ? AND position < ?", ((after + 1) << BLOCK_BITS, (self.height + 1) << BLOCK_BITS))
 
 
-def find_part(cursor: DuckDBPyConnection, after: int, last: int, records_max: int) -> Part:
+def find_part(session: Session, after: int, last: int, records_max: int) -> Part:
     """Return the next part of an export, with whole blocks above height ``after``.
 
-    It has at most ``records_max`` records, unless its only block has more.
+    It has at most ``records_max`` records, unless its only block has more. Raises FieldError if retention has dropped
+    blocks since the export began.
 
     last: height at which the export ends.
     """
-    ((before, total),) = cursor.execute(
-        """SELECT coalesce(max(records) FILTER (height <= ?), 0), coalesce(max(records), 0)
-            FROM block WHERE height <= ?""",
-        [after, last],
-    ).fetchall()
-    ((height, records),) = cursor.execute(
-        """SELECT max(height), max(records) FROM block WHERE height > ? AND height <= ?
-            AND records <= greatest(? + ?, (SELECT min(records) FROM block WHERE height > ?))""",
-        [after, last, before, records_max, after],
-    ).fetchall()
-    if height is None or records == total:
-        height, records = last, total
-    return Part(height, last, records, total)
+    dropped_height = session.snapshot.progress.dropped_height
+    if 0 < after < dropped_height:
+        what = f"the records up to block {dropped_height} are past the retention period"
+        raise FieldError(what, where="after", hint="Start the export again")
+    height, rows = last, 0
+    for block_height, count in _block_sizes(session, after, last):
+        if rows and rows + count > records_max:
+            break
+        height, rows = block_height, rows + count
+    else:
+        height = last
+    total = _records_up_to(session, last)
+    return Part(height, last, total if height == last else _records_up_to(session, height), total)
 
 
-def make_parquet_part(table: RecordTable, filters: Filters, *, after: int, to_height: int | None) -> bytes:
+def _block_sizes(session: Session, after: int, last: int) -> Iterator[tuple[Any, ...]]:
+    """Yield the height and the number of records of each block in a range that has records."""
+    for file in _files_between(session, after, last):
+        yield from session.rows(
+            f"SELECT position >> {BLOCK_BITS}, count(*) FROM {session.source([file])} "
+            f"WHERE {_heights_sql(after, last)} GROUP BY 1 ORDER BY 1"
+        )
+
+
+def _records_up_to(session: Session, height: int) -> int:
+    rows = sum(file.rows for file in session.snapshot.records if file.last_height <= height)
+    for file in _files_between(session, height, height):
+        rows += session.rows(f"SELECT count(*) FROM {session.source([file])} WHERE {_heights_sql(0, height)}")[0][0]
+    return rows
+
+
+def _files_between(session: Session, after: int, last: int) -> Iterator[RecordFile]:
+    return takewhile(lambda file: file.first_height <= last, session.snapshot.above(after))
+
+
+def _heights_sql(after: int, last: int) -> str:
+    return f"position >= {(after + 1) << BLOCK_BITS} AND position < {(last + 1) << BLOCK_BITS}"
+
+
+def write_part(
+    session: Session, filters: Filters, *, after: int, last: int, columns: Mapping[str, str], options: str
+) -> Path:
+    """Write the matching records of a range of blocks to a temporary file, in the order in which they became final."""
+    files = _files_between(session, after, last)
+    source = session.source([f for f in files if f.first_ms < filters.until_ms and f.last_ms >= filters.from_ms])
+    where, parameters = filters.where(Condition(_heights_sql(after, last), ()))
+    listed = ", ".join(f'{value} AS "{name}"' for name, value in columns.items())
+    select = f"SELECT {listed} FROM {source} LEFT JOIN codec USING (codec) WHERE {where} ORDER BY position"
+    return session.copy(select, options, parameters)
+
+
+def make_parquet_part(session: Session, filters: Filters, *, after: int, to_height: int | None) -> bytes:
     """Return the next part after height ``after`` as a Parquet file; it has no records if nothing is left.
 
     to_height: where the export ends; None: at the end of the table.
     The file's metadata has the attributes of ``Part`` and ``chain_id``. Raises FieldError for a height that the
     table does not have, StoreError.
     """
-    last = table.height if to_height is None else to_height
-    if last > table.height:
-        what = "this node has not come so far"
-        raise FieldError(what, where="to_height", expected=f"at most {table.height}", actual=last)
-    with table.cursor() as cursor:
-        assert table.scratch is not None
-        part = find_part(cursor, after, last, PART_RECORDS)
-        facts = {**part._asdict(), "chain_id": table.chain_id.hex()}
-        where, parameters = filters.where(part.condition(after))
-        path = table.scratch / f"{secrets.token_hex(8)}.parquet"
-        try:
-            cursor.execute(
-                f"""COPY (SELECT {_COLUMNS_SQL} FROM record LEFT JOIN codec USING (codec) WHERE {where})
-                    TO '{escape_path_for_sql(path)}'
-                    (FORMAT parquet, ROW_GROUP_SIZE 40960, KV_METADATA {{{_metadata(facts)}}})""",
-                parameters,
-            )
-            return path.read_bytes()
-        finally:
-            path.unlink(missing_ok=True)
-
-
-def _metadata(facts: dict[str, int | str]) -> str:
-    return ", ".join(f"{name}: '{value}'" for name, value in facts.items())
+    progress = session.snapshot.progress
+    last = progress.height if to_height is None else to_height
+    if last > progress.height:
+        what = "this node has not reached this height"
+        raise FieldError(what, where="to_height", expected=f"at most {progress.height}", actual=last)
+    part = find_part(session, after, last, PART_RECORDS)
+    facts = {**part._asdict(), "chain_id": progress.chain_id.hex()}
+    metadata = ", ".join(f"{name}: '{value}'" for name, value in facts.items())
+    options = f"FORMAT parquet, ROW_GROUP_SIZE 40960, KV_METADATA {{{metadata}}}"
+    path = write_part(session, filters, after=after, last=part.height, columns=EXPORTED_COLUMNS, options=options)
+    return path.read_bytes()

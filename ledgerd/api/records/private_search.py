@@ -25,9 +25,10 @@ from ledgerd.api import views
 from ledgerd.api.backend import Backend
 from ledgerd.api.chain_endpoints import record_document
 from ledgerd.api.context import CONTEXT
-from ledgerd.api.records.filters import TIME_MS_MAX, read_time_ms
-from ledgerd.api.records.record_endpoints import TABLE, catch_up
-from ledgerd.api.records.record_table import RecordTable
+from ledgerd.api.records.filters import FOREVER_MS, TIME_MS_MAX, Condition, read_time_ms
+from ledgerd.api.records.record_endpoints import QUERIES, TABLE
+from ledgerd.api.records.search_pages import ORDERS, first_keys, read_rows
+from ledgerd.api.records.table.record_table import RecordTable
 from ledgerd.cdr.numbers import normalize_party
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import NotConfigured
@@ -48,7 +49,6 @@ CALL_SPAN_MS: Final = 600_000
 
 Once a record is found, calls that were set up longer than this before it are not searched."""
 KEYS_AT_ONCE: Final = 500
-FOREVER_MS: Final = 1 << 62
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,10 +67,10 @@ async def post_find(request: web.Request) -> web.Response:
     context.tokens.require(request, "private")
     body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
     if context.writer is None:
-        raise NotConfigured("this node has no vault", where="member_secret", hint="Ask the one that took the calls in")
+        raise NotConfigured("this node has no vault", where="member_secret", hint="Search at the node or agent that received the calls")
     region = context.parts.profile.region if context.parts.profile is not None else ""
     criteria = parse_search(parse_json(body), region)
-    await catch_up(request.app[TABLE])
+    await request.app[QUERIES].catch_up()
     search = _SearchRun(context.node, context.writer.vault, request.app[TABLE], region)
     positions = await asyncio.to_thread(lambda: list(islice(search.find(criteria), FOUND_MAX + 1)))
     records = [await record_document(context, *position, is_private=True) for position in positions[:FOUND_MAX]]
@@ -85,19 +85,19 @@ def parse_search(document: object, region: str) -> RecordSearch:
     region: the country of national numbers.
     """
     if not isinstance(document, dict):
-        raise EncodingError("not what this takes", expected='an object, as {"number": "+44 20 7183 8750"}')
+        raise EncodingError("the body must be a JSON object", expected='e.g. {"number": "+44 20 7183 8750"}')
     check_names(list(document), BODY_FIELDS)
     for name, value in document.items():
         if not isinstance(value, str) or not value.strip():
-            raise FieldError("not a text", where=name, expected="some characters")
+            raise FieldError("must be a non-empty string", where=name)
     number, call_id = document.get("number", ""), document.get("call_id", "").strip()
     if not (number or call_id):
-        raise FieldError("whose calls?", where="number", expected="a number, a URI, or call_id")
+        raise FieldError("a number or a call_id is required", where="number")
     from_ms = read_time_ms("from", document["from"]) if "from" in document else 0
     until_ms = read_time_ms("until", document["until"]) if "until" in document else FOREVER_MS
     if from_ms >= until_ms:
         raise FieldError(
-            "nothing is between from and until",
+            "must be greater than from",
             where="until",
             expected=f"more than {document.get('from', '1970-01-01')}",
         )
@@ -144,8 +144,8 @@ class _SearchRun:
             if search.call_id:
                 looked_at += 1
                 if looked_at > CALLS_MAX and not is_by_time:
-                    hint = "Say more exactly when it was, with from and until"
-                    raise FieldError("too many calls to look through", where="call_id", hint=hint)
+                    hint = "Narrow the period with from and until"
+                    raise FieldError("too many calls to search", where="call_id", hint=hint)
                 if looked_at > CALLS_MAX:
                     # A search until this time repeats the calls of the last millisecond, and still gets further.
                     self.looked_back_to_ms = min(record.setup_ms + 1, search.until_ms - 1)
@@ -175,10 +175,12 @@ class _SearchRun:
 
     def _positions_by_time(self, search: RecordSearch) -> Iterator[tuple[bytes, int]]:
         """Yield the positions of the member's final records in the requested range of times, the latest call first."""
-        rows = self._table.read(
-            f"""SELECT tx_id, "index" FROM record WHERE member_id = ? AND setup_ms >= ? AND setup_ms < ?
-                ORDER BY setup_ms DESC, position DESC LIMIT {CALLS_MAX + 1}""",
-            [self._node.member_id, search.from_ms, search.until_ms],
+        where = Condition(
+            "member_id = ? AND setup_ms >= ? AND setup_ms < ?", (self._node.member_id, search.from_ms, search.until_ms)
         )
+        with self._table.query() as session:
+            files = session.snapshot.between(search.from_ms, search.until_ms)
+            keys = first_keys(session, files, where, order=ORDERS["newest"], count=CALLS_MAX + 1)
+            rows = read_rows(session, keys, 'tx_id, "index"', order=ORDERS["newest"])
         for tx_id, index in rows:
             yield bytes.fromhex(tx_id), index

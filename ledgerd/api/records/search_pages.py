@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import base64
 import binascii
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from hashlib import sha256
 from typing import Any, Final
 
@@ -19,12 +20,14 @@ import msgspec
 from ledger.errors import FieldError
 from ledgerd.api.records.columns import BLOCK_BITS, LISTED_COLUMNS, MOS_MILLI
 from ledgerd.api.records.filters import Condition, Filters
-from ledgerd.api.records.record_table import RecordTable
+from ledgerd.api.records.table.connections import Session
+from ledgerd.api.records.table.snapshot import RecordFile
 
 RECORDS_MAX: Final = 1_000
 """Maximum number of records in a page."""
 RECORDS_DEFAULT: Final = 100
 TOKEN_CHARACTERS_MAX: Final = 200
+FILES_AT_ONCE: Final = 64
 
 _LISTED_SQL: Final = ", ".join(LISTED_COLUMNS.values())
 _NAMES: Final = ["height" if name == "position" else name for name in LISTED_COLUMNS]
@@ -41,6 +44,11 @@ class Order:
     column: str
     is_falling: bool = False
     conditions: tuple[Condition, ...] = ()
+
+    @property
+    def is_by_time(self) -> bool:
+        """Return whether records are sorted by their setup time."""
+        return self.column == "setup_ms"
 
 
 ORDERS: Final = {
@@ -76,32 +84,75 @@ class Page:
     to_height: int
 
 
-def read_page(table: RecordTable, filters: Filters, *, order: Order, limit: int, page: str = "") -> Page:
+def read_page(session: Session, filters: Filters, *, order: Order, limit: int, page: str = "") -> Page:
     """Return the page whose token is ``page``, or the first one.
 
     Raises FieldError for the token of another search, StoreError.
     """
-    filters = Filters((*filters.conditions, *order.conditions))
-    query = sha256(repr((table.chain_id, filters.conditions, order.is_falling)).encode()).digest()[:8]
-    after = _read_token(page, query, table.height) if page else None
-    to_height = after.to_height if after is not None else table.height
+    progress = session.snapshot.progress
+    filters = replace(filters, conditions=(*filters.conditions, *order.conditions))
+    query = sha256(repr((progress.chain_id, filters.conditions, order.is_falling)).encode()).digest()[:8]
+    after = _read_token(page, query, progress.height) if page else None
+    to_height = after.to_height if after is not None else progress.height
     conditions = [Condition("position < ?", ((to_height + 1) << BLOCK_BITS,))]
-    sign, direction, column = "<" if order.is_falling else ">", "DESC" if order.is_falling else "ASC", order.column
     if after is not None:
-        # The first comparison follows from the others, but lets DuckDB skip whole parts of the table.
+        # The first comparison follows from the others, but lets DuckDB skip whole row groups.
+        sign, column = "<" if order.is_falling else ">", order.column
         at = after.value, after.value, after.position
         conditions.append(Condition(f"{column} {sign}= ? AND ({column} {sign} ? OR position {sign} ?)", at))
-    where, parameters = filters.where(*conditions)
-    rows = table.read(
-        f"SELECT {_LISTED_SQL}, {column}, record.position FROM record WHERE {where} "
-        f"ORDER BY {column} {direction}, record.position {direction} LIMIT {limit + 1}",
-        parameters,
-    )
-    listed = rows[:limit]
-    token = ""
-    if len(rows) > limit:
-        token = _write_token(PageToken(query, to_height, *listed[-1][-2:]))
-    return Page([dict(zip(_NAMES, row, strict=False)) for row in listed], token, to_height)
+        if order.is_by_time:
+            later, earlier = max(filters.from_ms, after.value), min(filters.until_ms, after.value + 1)
+            filters = replace(filters, until_ms=earlier) if order.is_falling else replace(filters, from_ms=later)
+    files = session.snapshot.between(filters.from_ms, filters.until_ms)
+    keys = first_keys(session, files, filters.where(*conditions), order=order, count=limit + 1)
+    token = _write_token(PageToken(query, to_height, *keys[limit - 1])) if len(keys) > limit else ""
+    rows = read_rows(session, keys[:limit], _LISTED_SQL, order=order)
+    return Page([dict(zip(_NAMES, row, strict=True)) for row in rows], token, to_height)
+
+
+def first_keys(
+    session: Session, files: Sequence[RecordFile], where: Condition, *, order: Order, count: int
+) -> list[tuple[int, int]]:
+    """Return the sort value and the position of the first ``count`` matching records.
+
+    In an order by time, the most promising files are read first, and the others only if they could change the result.
+    """
+    column, direction, sign = order.column, *(("DESC", ">=") if order.is_falling else ("ASC", "<="))
+    pending = sorted(files, key=lambda file: -file.last_ms if order.is_falling else file.first_ms)
+    keys, size = list[tuple[int, int]](), 1
+    while pending:
+        batch, pending, size = pending[:size], pending[size:], min(4 * size, FILES_AT_ONCE)
+        bound = f"{column} {sign} {keys[-1][0]}" if len(keys) == count else "true"
+        keys += session.rows(
+            f"SELECT {column}, position FROM {session.source(batch)} WHERE {where.sql} AND {bound} "
+            f"ORDER BY 1 {direction}, 2 {direction} LIMIT {count}",
+            where.parameters,
+        )
+        keys = sorted(keys, reverse=order.is_falling)[:count]
+        if len(keys) == count and order.is_by_time:
+            last_ms = keys[-1][0]
+            pending = [f for f in pending if (f.last_ms >= last_ms if order.is_falling else f.first_ms <= last_ms)]
+    return keys
+
+
+def read_rows(session: Session, keys: Sequence[tuple[int, int]], columns: str, *, order: Order) -> list[Sequence[Any]]:
+    """Return columns of the records that ``first_keys`` found, in the same order."""
+    by_file: dict[RecordFile, list[tuple[int, int]]] = {}
+    for key in keys:
+        by_file.setdefault(session.snapshot.file_with(key[1] >> BLOCK_BITS), []).append(key)
+    rows = {}
+    for file, wanted in by_file.items():
+        values, positions = zip(*wanted, strict=True)
+        # The ranges let DuckDB skip whole row groups.
+        for position, *row in session.rows(
+            f"SELECT position, {columns} FROM {session.source([file])} "
+            f"WHERE position BETWEEN {min(positions)} AND {max(positions)} "
+            f"AND {order.column} BETWEEN {min(values)} AND {max(values)} "
+            f"AND position IN (SELECT unnest(string_split(?, ' '))::UBIGINT)",
+            [" ".join(map(str, positions))],
+        ):
+            rows[position] = row
+    return [rows[position] for _, position in keys]
 
 
 def _write_token(token: PageToken) -> str:
@@ -117,12 +168,12 @@ def _read_token(text: str, query: bytes, height: int) -> PageToken:
         except (binascii.Error, ValueError, msgspec.MsgspecError):
             token = None
     if token is None or min(token.to_height, token.value, token.position) < 0:
-        raise FieldError("not a page", where="page", expected="next_page of the answer before, unchanged")
+        raise FieldError("invalid page token", where="page", expected="next_page from the previous response")
     if token.query != query:
         raise FieldError(
-            "this page is of another query", where="page", hint="Keep filters and order, or ask for the first page"
+            "the token belongs to a different query", where="page", hint="Use the same filters and order, or start again"
         )
     if token.to_height > height:
-        what = "this node has not come as far as the one that gave this page"
-        raise FieldError(what, where="page", expected=f"height {token.to_height}", actual=height, hint="Ask that one")
+        what = "this node is behind the node that issued the token"
+        raise FieldError(what, where="page", expected=f"height {token.to_height}", actual=height, hint="Retry later")
     return token
