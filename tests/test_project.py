@@ -158,13 +158,18 @@ def test_every_package_is_listed_and_typed() -> None:
 
 def test_every_package_has_a_folder_of_tests() -> None:
     packages = {named(path.parent) for path in package_modules() if "released_imports" not in path.parts}
-    without = {package for package in packages if not (ROOT / "tests" / package).is_dir()}
+    folders = {
+        package: (f"tests/{package}", f"tests/integration/{package.removeprefix('ledgerd/')}") for package in packages
+    }
+    without = {package for package in packages if not any((ROOT / folder).is_dir() for folder in folders[package])}
     assert without == {"ledgerd/simulator"}, "whose tests are in tests/simulation"
 
 
 def test_the_locks_agree_and_name_no_index() -> None:
     runtime, dev = ((ROOT / name).read_text() for name in ("requirements.lock", "requirements-dev.lock"))
-    assert set(runtime.splitlines()) - set(dev.splitlines()) == set()
+    # A development tool may need on every platform what the programs need on one only.
+    pins = [{line.partition(" ; ")[0].removesuffix(" \\") for line in lock.splitlines()} for lock in (runtime, dev)]
+    assert pins[0] - pins[1] == set()
     for lock in (runtime, dev):
         assert "://" not in lock
         assert re.findall(r"^-.*", lock, flags=re.MULTILINE) == []

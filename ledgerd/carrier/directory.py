@@ -36,6 +36,8 @@ from ledger.errors import ConfigError
 from ledger.genesis import Endpoint, Genesis, genesis_from_json, genesis_to_json
 from ledger.storage.durable_files import replace_file, sync_directory
 from ledgerd.carrier.location import HOME_VARIABLE, SETTINGS_FILE, home_path, is_initialised
+from ledgerd.config.option_values import convert_table
+from ledgerd.config.options import parse_address, read_toml
 from ledgerd.runtime.keyfile import (
     make_private_directory,
     new_secret,
@@ -46,9 +48,7 @@ from ledgerd.runtime.keyfile import (
     write_key,
     write_private,
 )
-from ledgerd.setup.config import parse_address, read_toml
 from ledgerd.setup.founding import parse_public_key
-from ledgerd.setup.option_values import convert_table
 
 S = TypeVar("S", bound=msgspec.Struct)
 _WILDCARDS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - nothing is bound here

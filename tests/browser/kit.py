@@ -12,17 +12,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from harness.synthetic_records import Traffic, generate_records
+from harness.warm_start import run_program, start_speaking
 from playwright.async_api import Page, Route
-from synthetic_records import Traffic, generate_records
 
 from ledger.codec import encode
 from ledger.crypto import PrivateKey
 from ledger.genesis import Genesis, chain_id_of, genesis_from_json
 from ledger.transaction import make_transaction, tx_id_of
-from ledgerd.api.explorer_page import CONTENT_SECURITY_POLICY
+from ledgerd.api.explorer.page import CONTENT_SECURITY_POLICY
 from ledgerd.remote import Client
 from ledgerd.runtime.keyfile import read_key
-from tests.integration.warm_start import run_program, start_speaking
 
 ROOT = Path(__file__).parent.parent.parent
 MEMBER = "dev"

@@ -19,12 +19,12 @@ from aiohttp import web
 from ledger.errors import FieldError
 from ledger.models.rounding import divide_half_up
 from ledger.models.tables import CODECS
+from ledger.time_units import DAY_MS
 from ledgerd.api.context import CONTEXT
 from ledgerd.api.records.filters import Filters
 from ledgerd.api.records.record_endpoints import QUERIES, TABLE, filters_of, sync_heights
 from ledgerd.api.records.table.connections import Session
 from ledgerd.api.records.table.sums import AGGREGATES, BIN_MILLI, BINS, MOS_MILLI_MIN, sums_sql
-from ledgerd.runtime.disk_usage import DAY_MS
 from ledgerd.http.json_responses import json_response
 from ledgerd.runtime.spelling import suggest_name
 
@@ -161,9 +161,7 @@ def _parse_groupings(text: str | None) -> tuple[str, ...]:
     names = () if text is None else tuple(dict.fromkeys(text.split(",")))
     for name in names:
         if name not in GROUPINGS:
-            raise FieldError(
-                "unknown grouping", where="by", expected=suggest_name(name, GROUPINGS), actual=name[:100]
-            )
+            raise FieldError("unknown grouping", where="by", expected=suggest_name(name, GROUPINGS), actual=name[:100])
     return names
 
 

@@ -25,15 +25,16 @@ from ledger.cdr import (
 from ledger.codec import encode
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
-from ledger.partner_references import DAY_MS, NO_CALL, ReferenceSecret, ReferenceTokens, first_secret, read_references
+from ledger.partner_references import NO_CALL, ReferenceSecret, ReferenceTokens, first_secret, read_references
 from ledger.rules.ruleset import RuleSet
+from ledger.time_units import DAY_MS
 from ledgerd.agent.building.build_results import BuiltRecord, PostponedDocument
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import ChainRules, RecordBuilder
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.partner_references import PartnerReferences, announcement_id, parse_partners
-from ledgerd.cdr.platforms.asterisk import COLUMNS, make_asterisk
+from ledgerd.cdr.platforms.asterisk.adapter import COLUMNS, make_asterisk
 from ledgerd.cdr.platforms.base import DocumentKind
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.registry import Adapters
@@ -41,8 +42,8 @@ from ledgerd.cdr.sensitive_calls import SensitiveCallDetector
 from tests.ledger.ledger_samples import CHAIN_ID
 from tests.ledgerd.agent.agent_kit import GENESIS, NOW_MS, SECRET, cdr
 from tests.ledgerd.cdr.documents import split_documents
+from tests.ledgerd.cdr.platforms.mapping.test_adapter import SMALL
 from tests.ledgerd.cdr.platforms.test_encoded_call import CALL
-from tests.ledgerd.cdr.platforms.test_mapping_adapter import SMALL
 
 FIXTURES = Path(__file__).parents[1] / "fixtures"
 KEYS = {name: PrivateKey.from_seed(name.encode()) for name in ("alba", "bora")}

@@ -22,10 +22,10 @@ from ledger.block import Block
 from ledger.errors import StoreDamaged, StoreError
 from ledger.genesis import Genesis
 from ledger.storage.store import Store
+from ledger.time_units import DAY_MS, HOUR_MS
 from ledgerd.api.records.duckdb_import import encode_rows, read_rows_sql
 from ledgerd.api.records.table.connections import Session, read_files_sql
-from ledgerd.api.records.table.snapshot import HOUR_MS, RecordFile
-from ledgerd.runtime.disk_usage import DAY_MS
+from ledgerd.api.records.table.snapshot import RecordFile
 
 PARTITION_RECORDS: Final = 2_000_000
 """Size at which a partition is closed before its day is over: about 100 MB."""
@@ -172,7 +172,9 @@ def _segment_name(first_height: int) -> str:
 
 def _write_partition(session: Session, source: str) -> Path:
     """Write a partition with its late records at the end. Among the others, they would spoil all statistics."""
-    ((median_ms, last_ms),) = session.rows(f"SELECT approx_quantile(setup_ms::BIGINT, 0.5), max(setup_ms) FROM {source}")
+    ((median_ms, last_ms),) = session.rows(
+        f"SELECT approx_quantile(setup_ms::BIGINT, 0.5), max(setup_ms) FROM {source}"
+    )
     # Punctual calls are spread evenly around the median.
     late_ms = max(0, 2 * median_ms - last_ms - HOUR_MS)
     select = f"FROM {source} WHERE setup_ms >= {late_ms} UNION ALL FROM {source} WHERE setup_ms < {late_ms}"

@@ -12,12 +12,12 @@ import secrets
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from ledger.time_units import DAY_MS, HOUR_MS
 from ledgerd.api.records.columns import BLOCK_BITS
 from ledgerd.api.records.filters import Condition, Filters
 from ledgerd.api.records.table.connections import Session, read_files_sql
 from ledgerd.api.records.table.partitions import PARTITION_OPTIONS, PARTITION_RECORDS
-from ledgerd.api.records.table.snapshot import HOUR_MS, RecordFile, SumsFile
-from ledgerd.runtime.disk_usage import DAY_MS
+from ledgerd.api.records.table.snapshot import RecordFile, SumsFile
 
 UNSUMMED_RECORDS_MAX: Final = 200_000
 FILES_AT_ONCE: Final = 64
@@ -121,7 +121,9 @@ def _split(from_ms: int, until_ms: int, widths: Sequence[int]) -> Iterator[tuple
 
 
 def _overlapping(files: Sequence[SumsFile], width_ms: int, from_ms: int, until_ms: int) -> list[SumsFile]:
-    return [file for file in files if file.width_ms == width_ms and file.first_ms < until_ms and file.last_ms >= from_ms]
+    return [
+        file for file in files if file.width_ms == width_ms and file.first_ms < until_ms and file.last_ms >= from_ms
+    ]
 
 
 def add_sums(session: Session) -> bool:

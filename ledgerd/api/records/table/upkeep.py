@@ -17,6 +17,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledger.errors import LedgerError
+from ledger.time_units import DAY_MS
 from ledgerd.api.records.table.catalogue import Catalogue
 from ledgerd.api.records.table.connections import Session
 from ledgerd.api.records.table.partitions import close_partition, merge_small_segments, rebuild_file
@@ -25,7 +26,6 @@ from ledgerd.api.records.table.snapshot import RecordFile, Snapshot
 from ledgerd.api.records.table.sums import add_sums, compact_sums, sums_without
 from ledgerd.audit.archive.storage import ArchiveStorage
 from ledgerd.runtime import clock
-from ledgerd.runtime.disk_usage import DAY_MS
 from ledgerd.runtime.logs import get_log
 
 RETRY_DELAY_S: Final = 60.0
@@ -117,7 +117,9 @@ class Upkeep:
 
     def _repair_records(self, session: Session) -> bool:
         damaged = session.catalogue.damaged
-        file = next((file for file in session.snapshot.records[::-1] if file.name in damaged), None) if damaged else None
+        file = (
+            next((file for file in session.snapshot.records[::-1] if file.name in damaged), None) if damaged else None
+        )
         if file is None:
             return False
         if session.catalogue.verify(file):
