@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from aiohttp import web
@@ -12,6 +12,7 @@ from ledgerd.api.backend import Backend
 from ledgerd.api.metrics import Metrics
 from ledgerd.api.phone_proxy import PhoneProxy
 from ledgerd.api.record_intake import RecordIntake, VaultWriter
+from ledgerd.audit.archive.storage import ArchiveStorage
 from ledgerd.audit.proofs.final_block import ProofReader
 from ledgerd.audit.transparency_log.signed_notes import LogKey, NoteKey
 from ledgerd.cdr.builder import CarrierProfile
@@ -34,7 +35,10 @@ class ApiParts:
         now_ms: returns the present time in milliseconds since 1970.
         log_key: signs checkpoints of final blocks; None: none are published.
         witnesses: keys of the witnesses whose cosignatures are accepted.
-        records: directory for the table of final records; None: the table is in memory.
+        records: directory for the table of final records; None: a temporary one.
+        records_secret: authenticates the table's catalogue.
+        records_retention_ms: age at which the table's partitions are dropped; None: never.
+        records_archive: where closed partitions are copied to.
         settlement: sends requests to the settlement service; None if there is no such service.
         phone: the SIP proxy for telephones in browsers; None if there is none.
     """
@@ -47,6 +51,9 @@ class ApiParts:
     log_key: LogKey | None = None
     witnesses: Sequence[NoteKey] = ()
     records: Path | None = None
+    records_secret: bytes = field(default=b"", repr=False)
+    records_retention_ms: int | None = None
+    records_archive: ArchiveStorage | None = None
     settlement: RequestPage | None = None
     phone: PhoneProxy | None = None
 

@@ -36,8 +36,10 @@ from ledger.state.state import State
 from ledger.state.validation import CheckedTransaction, KeyOf, check_transaction
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import WriteBatch
-from ledgerd.api.records.record_table import RecordTable
+from ledgerd.api.records.table.record_table import RecordTable
+from ledgerd.api.records.table.upkeep import Upkeep
 from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.keyfile import read_secret
 from ledgerd.setup.cluster import Cluster, ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 
@@ -137,9 +139,10 @@ def _make_chain(directory: Path) -> None:
     try:
         records = _seal(genesis, store, key, bodies)
         store_bytes = sum(path.stat().st_size for path in node.data.rglob("*"))
-        table = RecordTable(store, genesis, node.data / "records")
+        table = RecordTable(store, genesis, node.data / "records", secret=read_secret(node.home / "secret"))
+        upkeep = Upkeep(table)
         try:
-            while table.step():
+            while table.step() or upkeep.step():
                 pass
         finally:
             table.close()

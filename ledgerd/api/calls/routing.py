@@ -20,7 +20,7 @@ from ledgerd.api.calls.call_endpoints import read_json_body
 from ledgerd.api.context import CONTEXT, Context
 from ledgerd.api.query_parameters import number_in
 from ledgerd.api.records.record_endpoints import TABLE
-from ledgerd.api.records.record_table import RecordTable
+from ledgerd.api.records.table.record_table import RecordTable
 from ledgerd.calls.interconnection_ranking import HALF, GridZoneQuality, RankedPoint, rank_points
 from ledgerd.calls.numbers import restore_plus
 from ledgerd.calls.registrations import Registration
@@ -101,7 +101,8 @@ class RouteQualityCache:
 
     async def _refresh(self) -> None:
         try:
-            rows = await asyncio.to_thread(self._table.read, _QUALITY, [time.time_ns() // 1_000_000 - HOUR_MS])
+            from_ms = time.time_ns() // 1_000_000 - HOUR_MS
+            rows = await asyncio.to_thread(self._table.read, _QUALITY, [from_ms], from_ms=from_ms)
             self._quality = _mean_quality(rows)
         except LedgerError as error:
             get_log("calls").warning("routing: reading call quality failed", reason=error.sentence())

@@ -19,7 +19,6 @@ from ledgerd.api.records.filters import Filters
 from ledgerd.api.records.parquet_export import find_part, write_part
 from ledgerd.api.records.record_endpoints import QUERIES, TABLE, filters_of
 from ledgerd.api.records.table.connections import Session
-from ledgerd.api.chain.streamed_responses import EXPORT_TIMEOUT_S, write_with_timeout
 from ledgerd.runtime.logs import get_log
 
 PART_RECORDS: Final = 50_000

@@ -143,7 +143,9 @@ def _name_filter(kind: type[IntEnum]) -> Callable[[str, str], Condition]:
 def _sip_filter(name: str, text: str) -> Condition:
     match = _SIP.fullmatch(text.lower())
     if match is None:
-        raise FieldError("invalid SIP response code", where=name, expected="486, or 4xx for a class", actual=text[:TEXT_MAX])
+        raise FieldError(
+            "invalid SIP response code", where=name, expected="486, or 4xx for a class", actual=text[:TEXT_MAX]
+        )
     if match[2] == "xx":
         least = int(match[1]) * 100
         return Condition("sip_code BETWEEN ? AND ?", (least, least + 99))

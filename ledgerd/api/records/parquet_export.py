@@ -37,7 +37,6 @@ class Part(NamedTuple):
     all_records: int
 
 
-
 def find_part(session: Session, after: int, last: int, records_max: int) -> Part:
     """Return the next part of an export, with whole blocks above height ``after``.
 

@@ -67,7 +67,9 @@ async def post_find(request: web.Request) -> web.Response:
     context.tokens.require(request, "private")
     body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
     if context.writer is None:
-        raise NotConfigured("this node has no vault", where="member_secret", hint="Search at the node or agent that received the calls")
+        raise NotConfigured(
+            "this node has no vault", where="member_secret", hint="Search at the node or agent that received the calls"
+        )
     region = context.parts.profile.region if context.parts.profile is not None else ""
     criteria = parse_search(parse_json(body), region)
     await request.app[QUERIES].catch_up()

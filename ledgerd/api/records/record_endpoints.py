@@ -98,7 +98,9 @@ def filters_of(request: web.Request) -> Filters:
 def _parse_height(request: web.Request, name: str) -> int | None:
     text = request.query.get(name)
     if text is not None and not (text.isascii() and text.isdigit() and len(text) <= HEIGHT_DIGITS_MAX):
-        raise FieldError("invalid height", where=name, expected="a non-negative integer", actual=text[:HEIGHT_DIGITS_MAX])
+        raise FieldError(
+            "invalid height", where=name, expected="a non-negative integer", actual=text[:HEIGHT_DIGITS_MAX]
+        )
     return None if text is None else int(text)
 
 

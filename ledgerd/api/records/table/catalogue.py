@@ -48,7 +48,9 @@ class Catalogue:
         damaged: names of files that have changed or are missing.
     """
 
-    def __init__(self, directory: Path, secret: bytes, start: Progress, is_on_chain: Callable[[Progress], bool]):
+    def __init__(
+        self, directory: Path, secret: bytes, start: Progress, is_on_chain: Callable[[Progress], bool]
+    ) -> None:
         """Open the catalogue, or create an empty one with the progress ``start``.
 
         Raises StoreVersion if it has been edited, or belongs to another chain, format or secret.

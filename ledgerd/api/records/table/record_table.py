@@ -95,16 +95,16 @@ class RecordTable:
             if self.is_closed or self.is_empty:
                 return False
             self._opened().connections.close_idle(connections.IDLE_S)
-            if self._has_new_blocks():
+            if self.has_new_blocks():
                 self._append()
-            self._is_behind = self._has_new_blocks()
+            self._is_behind = self.has_new_blocks()
             if not self._is_behind:
                 self._delete_legacy_database()
             return self._is_behind
 
     def catch_up(self) -> None:
         """Add the newest blocks, unless older ones are still being added. Raises StoreError."""
-        if self._open is None or (not self._is_behind and self._has_new_blocks()):
+        if self._open is None or (not self._is_behind and self.has_new_blocks()):
             self.step()
 
     def read(self, sql: str, parameters: Sequence[Any] = (), *, from_ms: int = 0) -> list[tuple[Any, ...]]:
@@ -185,7 +185,8 @@ class RecordTable:
         if self._is_temporary and self._directory is not None:
             shutil.rmtree(self._directory, ignore_errors=True)
 
-    def _has_new_blocks(self) -> bool:
+    def has_new_blocks(self) -> bool:
+        """Return whether the chain has final blocks that the table lacks."""
         return not self.is_closed and read_final_id(self.blocks.store, self.progress.height + 1) is not None
 
     def _append(self) -> None:

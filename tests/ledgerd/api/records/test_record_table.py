@@ -14,6 +14,8 @@ import duckdb
 import msgspec
 import pytest
 from harness.synthetic_records import Traffic, generate_records
+from ledgerd.api.records.record_table import DATABASE_NAME, RecordTable
+from ledgerd.api.records.table_updates import CHECK_EVERY_S, TableCheck
 from msgspec.structs import replace
 from structlog.testing import capture_logs
 
@@ -25,9 +27,7 @@ from ledgerd.api.records import duckdb_import, table_updates
 from ledgerd.api.records import record_table as module
 from ledgerd.api.records.columns import COLUMNS, transaction_rows
 from ledgerd.api.records.filters import read_filters
-from ledgerd.api.records.record_table import DATABASE_NAME, RecordTable
 from ledgerd.api.records.search_pages import ORDERS, read_page
-from ledgerd.api.records.table_updates import CHECK_EVERY_S, TableCheck
 from tests.integration.api_node import NOW_MS, ApiNode, sign
 from tests.ledger.stream_samples import good_stream
 
