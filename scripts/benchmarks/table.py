@@ -26,12 +26,13 @@ from benchmarks.traffic import DAY_MS, prepare_records, read_batches
 from ledger.genesis import Genesis
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import MemoryStore
+from ledger.time_units import HOUR_MS
 from ledgerd.api.records.columns import BLOCK_BITS, COLUMNS
 from ledgerd.api.records.figures import compute_figures
 from ledgerd.api.records.filters import read_filters
 from ledgerd.api.records.table.partitions import ROW_GROUP_ROWS, partition_name
 from ledgerd.api.records.table.record_table import RecordTable
-from ledgerd.api.records.table.snapshot import HOUR_MS, RecordFile
+from ledgerd.api.records.table.snapshot import RecordFile
 from ledgerd.api.records.table.sums import UNSUMMED_RECORDS_MAX
 from ledgerd.api.records.table.updates import keep_table_updated
 from ledgerd.api.records.table.upkeep import Upkeep

@@ -4,7 +4,7 @@ Files never change. Each change of the table is one SQLite transaction that adds
 either the old table or the new one, and at most some unlisted files, which the next start deletes. The catalogue has
 the SHA-256 of each file and is authenticated as a whole, so a restart need not compare the table with the chain.
 
-Source: docs/records.md, "The table".
+Source: docs/settle/records.md, "The table".
 """
 
 from __future__ import annotations

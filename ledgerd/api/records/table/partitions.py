@@ -3,7 +3,7 @@
 A partition has the blocks of one day (UTC), and ends early with the block that brings it to PARTITION_RECORDS. So the
 chain alone determines the partitions, and a late record never changes a closed one.
 
-Source: docs/records.md, "Partitions".
+Source: docs/settle/records.md, "Partitions".
 """
 
 from __future__ import annotations

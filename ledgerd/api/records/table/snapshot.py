@@ -6,11 +6,8 @@ from bisect import bisect_right
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from operator import attrgetter
-from typing import Final
 
 import msgspec
-
-HOUR_MS: Final = 3_600_000
 
 
 class FileIdentity(msgspec.Struct, array_like=True, frozen=True, gc=False):

@@ -3,7 +3,7 @@
 Sums are only ever added: a late record gets a new row for its hour, and compaction later adds up rows of the same hour.
 The files of sums cover the records up to ``Progress.summed_height``; queries read the few newer ones directly.
 
-Source: docs/records.md, "Figures".
+Source: docs/settle/records.md, "Figures".
 """
 
 from __future__ import annotations

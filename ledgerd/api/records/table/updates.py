@@ -1,6 +1,6 @@
 """Runs the background work on the table of records in threads, using only CPU time that the node can spare.
 
-Source: docs/records.md, "The table".
+Source: docs/settle/records.md, "The table".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Maintains the table of records: verifies and repairs files, closes partitions, keeps sums, and applies retention.
 
-Source: docs/records.md, "The table".
+Source: docs/settle/records.md, "The table".
 """
 
 from __future__ import annotations
