@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from ledger.errors import FieldError
+from ledger.models.tables import CODECS
 from ledgerd.api.records.columns import BLOCK_BITS, EXPORTED_COLUMNS
 from ledgerd.api.records.filters import Condition, Filters
 from ledgerd.api.records.table.connections import Session
@@ -20,6 +21,11 @@ from ledgerd.api.records.table.snapshot import RecordFile
 
 PART_RECORDS: Final = 200_000
 """Maximum number of records in a part before filtering, unless a single block has more. They make some 10 MB."""
+
+_CODEC_NAME: Final = "CASE codec {} END AS codec_name".format(
+    " ".join(f"WHEN {row} THEN '{codec.name}'" for row, codec in CODECS.items())
+)
+"""Not a join, which would not keep the order of the records."""
 
 
 class Part(NamedTuple):
@@ -88,11 +94,16 @@ def write_part(
     session: Session, filters: Filters, *, after: int, last: int, columns: Mapping[str, str], options: str
 ) -> Path:
     """Write the matching records of a range of blocks to a temporary file, in the order in which they became final."""
-    files = _files_between(session, after, last)
-    source = session.source([f for f in files if f.first_ms < filters.until_ms and f.last_ms >= filters.from_ms])
+    files = [
+        file
+        for file in _files_between(session, after, last)
+        if file.first_ms < filters.until_ms and file.last_ms >= filters.from_ms
+    ]
     where, parameters = filters.where(Condition(_heights_sql(after, last), ()))
     listed = ", ".join(f'{value} AS "{name}"' for name, value in columns.items())
-    select = f"SELECT {listed} FROM {source} LEFT JOIN codec USING (codec) WHERE {where} ORDER BY position"
+    # A closed partition has its late records at the end; segments are in order.
+    order = "ORDER BY position" if any(file.is_closed for file in files) else ""
+    select = f"SELECT {listed} FROM (SELECT *, {_CODEC_NAME} FROM {session.source(files)} WHERE {where}) {order}"
     return session.copy(select, options, parameters)
 
 

@@ -22,7 +22,7 @@ from ledgerd.api.records.table.snapshot import FileIdentity, Snapshot, TableFile
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-MEMORY_MIB: Final = 96
+MEMORY_MIB: Final = 128
 """Memory limit of each connection. Statements that need more use the disk, or fail."""
 IDLE_S: Final = 10.0
 """A connection that has not been used for this long is closed, which releases its memory."""
@@ -198,6 +198,8 @@ def _connect(scratch: Path) -> DuckDBPyConnection:
             "threads": 1,
             "memory_limit": f"{MEMORY_MIB}MiB",
             "temp_directory": str(scratch / secrets.token_hex(8)),
+            "allocator_flush_threshold": "4MiB",
+            "allocator_bulk_deallocation_flush_threshold": "4MiB",
             "enable_external_file_cache": False,
             "autoinstall_known_extensions": False,
             "autoload_known_extensions": False,

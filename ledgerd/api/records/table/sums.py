@@ -22,9 +22,10 @@ from ledgerd.api.records.table.snapshot import RecordFile, SumsFile
 UNSUMMED_RECORDS_MAX: Final = 200_000
 FILES_AT_ONCE: Final = 64
 PERIODS_PER_FILE: Final = 24
-NEW_FILES_MIN: Final = 4
+NEW_ROWS_MIN: Final = 150_000
 REWRITES_MAX: Final = 8
-"""New sums are compacted once they have an eighth of the rows that this rewrites, or are FILES_AT_ONCE files."""
+"""New sums are compacted once they are FILES_AT_ONCE files, or have NEW_ROWS_MIN rows and an eighth of the rows that
+the compaction rewrites. So the cost for each record stays the same as the sums grow."""
 MOS_MILLI_MIN: Final = 1_000
 BIN_MILLI: Final = 100
 BINS: Final = 40
@@ -147,11 +148,11 @@ def compact_sums(session: Session) -> bool:
     for width_ms in (DAY_MS, HOUR_MS):
         files = [file for file in session.snapshot.sums if file.width_ms == width_ms]
         new = [file for file in files if not file.is_compacted]
-        if len(new) < NEW_FILES_MIN:
+        if not new:
             continue
         first_ms, last_ms = min(file.first_ms for file in new), max(file.last_ms for file in new)
         rewritten = sum(file.rows for file in _overlapping(files, width_ms, first_ms, last_ms + 1))
-        if len(new) >= FILES_AT_ONCE or REWRITES_MAX * sum(file.rows for file in new) >= rewritten:
+        if len(new) >= FILES_AT_ONCE or sum(file.rows for file in new) >= max(NEW_ROWS_MIN, rewritten // REWRITES_MAX):
             _compact(session, new, [file for file in files if file.is_compacted])
             return True
     return False
@@ -161,12 +162,17 @@ def _compact(session: Session, new: Sequence[SumsFile], compacted: Sequence[Sums
     width_ms = new[0].width_ms
     span_ms = PERIODS_PER_FILE * width_ms
     removed, added = list(new), []
-    starts = session.rows(f"SELECT DISTINCT start_ms // {span_ms} * {span_ms} FROM {session.verified_source(new)}")
+    # In small row groups by time, so that each of the following queries reads only its share.
+    pending = session.copy(
+        f"{_sum_by_period(session.verified_source(new), width_ms)} ORDER BY start_ms",
+        "FORMAT parquet, ROW_GROUP_SIZE 8192",
+    )
+    starts = session.rows(f"SELECT DISTINCT start_ms // {span_ms} * {span_ms} FROM {read_files_sql([pending])}")
     for (begin_ms,) in starts:
         end_ms = begin_ms + span_ms
         old = _overlapping(compacted, width_ms, begin_ms, end_ms)
         session.verified_source(old)
-        source = session.source([*old, *_overlapping(new, width_ms, begin_ms, end_ms)])
+        source = read_files_sql([pending, *(session.catalogue.directory / file.name for file in old)])
         period = f"start_ms >= {begin_ms} AND start_ms < {end_ms}"
         added += _write(session, f"(FROM {source} WHERE {period})", width_ms, is_compacted=True)
         removed += old
@@ -200,11 +206,15 @@ def sums_without(session: Session, dropped: Sequence[RecordFile]) -> tuple[list[
     return removed, added
 
 
-def _write(session: Session, source: str, width_ms: int, *, is_compacted: bool = False) -> list[SumsFile]:
-    """Add up rows of sums by hour or day, and write them to a new file. Returns no file if there are no rows."""
+def _sum_by_period(source: str, width_ms: int) -> str:
     measures = ", ".join(f"{AGGREGATES[name]}::{kind} AS {name}" for name, (_, _, kind) in _MEASURES.items())
     keys = f"{', '.join(DIMENSIONS)}, start_ms // {width_ms} * {width_ms} AS start_ms, mos_bin"
-    draft = session.copy(f"SELECT {keys}, {measures} FROM {source} GROUP BY ALL", PARTITION_OPTIONS)
+    return f"SELECT {keys}, {measures} FROM {source} GROUP BY ALL"
+
+
+def _write(session: Session, source: str, width_ms: int, *, is_compacted: bool = False) -> list[SumsFile]:
+    """Add up rows of sums by hour or day, and write them to a new file. Returns no file if there are no rows."""
+    draft = session.copy(_sum_by_period(source, width_ms), PARTITION_OPTIONS)
     ((rows, first_ms, last_ms),) = session.rows(
         f"SELECT count(*), min(start_ms), max(start_ms) FROM {read_files_sql([draft])}"
     )
