@@ -446,11 +446,16 @@ def has_several_documents(raw: str | bytes) -> bool:
 
 def first_document(raw: bytes) -> bytes:
     """Return the platform's first document about the call itself, from the private field ``raw``."""
+    return call_documents(raw)[0]
+
+
+def call_documents(raw: bytes) -> list[bytes]:
+    """Return the documents about the call itself, without quality reports, from the private field ``raw``."""
     documents = decode_or_none(raw, _RawDocuments)
     if documents is None or not documents.call:
-        return raw
-    text = decode_or_none(bytes(documents.call[0]), str)
-    return bytes(documents.call[0]) if text is None else text.encode()
+        return [raw]
+    texts = [(bytes(each), decode_or_none(bytes(each), str)) for each in documents.call]
+    return [document if text is None else text.encode() for document, text in texts]
 
 
 def _join_documents(begin: str, end: str) -> tuple[str, bool]:

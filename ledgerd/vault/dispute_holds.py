@@ -24,16 +24,18 @@ IS_HELD_SQL: Final = """(EXISTS (SELECT 1 FROM hold_target AS t WHERE
 """An SQL condition: whether the record ``r`` is under a hold. ``fill_held_key_names`` must be called first."""
 
 
-def fill_held_key_names(files: VaultFiles) -> None:
+def fill_held_key_names(files: VaultFiles, *, is_exact: bool = True) -> None:
     """Fill the table ``held_name`` with the names of the encryption keys of all callers and callees under a hold.
 
     Records contain these names instead of phone numbers. Needs the vault's lock.
+
+    is_exact: as in ``VaultFiles.key_names_of``.
     """
     db = files.db
     db.execute("CREATE TEMP TABLE IF NOT EXISTS held_name (name BLOB, period TEXT, hold INTEGER)")
     db.execute("DELETE FROM held_name")
     for hold, subject in db.execute("SELECT hold, what FROM hold_target WHERE kind = 'subject'").fetchall():
-        names = [(name, period, hold) for period, name in files.key_names_of(subject, is_exact=True)]
+        names = [(name, period, hold) for period, name in files.key_names_of(subject, is_exact=is_exact)]
         db.executemany("INSERT INTO held_name VALUES (?, ?, ?)", names)
 
 
@@ -86,12 +88,18 @@ class DisputeHolds:
         """
         for name, text in (("reason", reason), ("who", who)):
             if not text or not text.isprintable() or len(text) > TEXT_CHARACTERS_MAX:
-                raise ConfigError("not words", where=name, expected=f"1 to {TEXT_CHARACTERS_MAX} printable characters")
+                raise ConfigError(
+                    "invalid text", where=name, expected=f"1 to {TEXT_CHARACTERS_MAX} printable characters"
+                )
         for period in periods:
             end_of_month_ms(period)
         count = len(records) + len(subjects) + len(periods)
         if not 1 <= count <= TARGETS_MAX or "" in subjects:
-            raise ConfigError("what is to be held?", where="hold", expected=f"1 to {TARGETS_MAX} records and the like")
+            raise ConfigError(
+                "a record, subject or month is required",
+                where="hold",
+                expected=f"1 to {TARGETS_MAX} records, subjects and months",
+            )
         hashed = [self._files.names.party_hash(party.encode("utf-8", "surrogateescape")) for party in subjects]
         targets: list[tuple[str, bytes | str]] = [
             *(("record", key) for key in records),
@@ -116,11 +124,11 @@ class DisputeHolds:
         Durable on return. Raises ConfigError if there is no such hold in force, StoreError.
         """
         if not who or not who.isprintable() or len(who) > TEXT_CHARACTERS_MAX:
-            raise ConfigError("not words", where="who", expected=f"1 to {TEXT_CHARACTERS_MAX} printable characters")
+            raise ConfigError("invalid text", where="who", expected=f"1 to {TEXT_CHARACTERS_MAX} printable characters")
         with self._files.lock, self._files.converted_errors():
             hold = self._hold(number)
             if hold.released_ms is not None:
-                raise ConfigError("released before", where=f"hold {number}", actual=f"by {hold.released_by}")
+                raise ConfigError("already released", where=f"hold {number}", actual=f"by {hold.released_by}")
             with self._files.transaction() as db:
                 values = (now_ms, who, number)
                 db.execute("UPDATE hold SET released_ms = ?, released_by = ? WHERE number = ?", values)

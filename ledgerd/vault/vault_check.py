@@ -60,5 +60,5 @@ def _check_record(vault: Vault, record_key: bytes) -> None:
     """
     view = vault.private_view(record_key)
     if view is not None and None in view.erased.values():
-        what = f"the keys of record {record_key.hex()} are gone, and were not shredded here"
+        what = f"the keys of record {record_key.hex()} are missing, but this vault did not erase them"
         raise StoreDamaged(what, where=str(vault.directory), hint=RESTORE_HINT)

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from ledger.errors import StoreFull
-from ledgerd.vault import migration, party_index, schema
+from ledgerd.vault import hash_index, index_runs, migration, party_index, schema
+from ledgerd.vault.keyed_hashes import KeyedHashes
 from ledgerd.vault.vault import Vault, VaultEntry, VaultRow
 from ledgerd.vault.vault_files import VaultFiles
 
@@ -39,11 +40,15 @@ def vault_of(folder: Path, version: int, more: int = 0) -> Path:
             "INSERT INTO record (record_key, content, period, caller, callee) VALUES (?, x'', '2026-11', ?, ?)",
             [(key(number), RINGER, RUNG) for number in range(5, 5 + more)],
         )
+        if more and version == 7:
+            db.execute("INSERT INTO vault VALUES ('unnoted', 1)")
         if more and version > 3:
             (last,) = db.execute("SELECT max(number) FROM record").fetchone()
             begins = b"".join([key(number)[:4] for number in range(5, 5 + more)])
             db.execute("INSERT INTO key_recent VALUES (?, ?)", (last, begins))
     db.close()
+    # Where earlier releases kept the first bytes of each subject's keyed hash.
+    (folder / "keys-2026-11.places").write_bytes(KeyedHashes(SECRET).party_hash(CALLERS[1].encode()))
     return folder
 
 
@@ -123,7 +128,10 @@ def test_what_interrupts_the_change_of_format_loses_nothing(tmp_path, version, m
     monkeypatch.setattr(migration, "STEP_RECORDS", 40)
     monkeypatch.setattr(party_index, "REBUILT_ROW_RECORDS", 7)
     monkeypatch.setattr(party_index, "SPAN_RECORDS", 30)
+    monkeypatch.setattr(hash_index, "TAIL_POSITIONS_MAX", 10)
+    monkeypatch.setattr(hash_index, "REBUILD_POSITIONS", 50)
     steps = [
+        (index_runs, "sync_directory"),
         (migration, "replace_key_file"),
         (migration, "sync_directory"),
         (party_index, "index_some_missing_records"),
@@ -180,9 +188,12 @@ def test_a_month_that_was_shredded_stays_so_and_a_hold_on_a_caller_is_kept(tmp_p
     vault.close()
 
 
-@pytest.mark.parametrize("name", ["key_recent", "key_bucket", "call_mark", "party"])
-def test_a_damaged_index_of_an_older_vault_keeps_nobody_from_opening_it(tmp_path, name):
-    folder = vault_of(tmp_path / "vault", 6, more=100)
+@pytest.mark.parametrize(
+    ("version", "name"),
+    [(6, "key_recent"), (6, "key_bucket"), (6, "call_mark"), (6, "party"), (7, "key_recent"), (7, "key_bucket")],
+)
+def test_a_damaged_index_of_an_older_vault_keeps_nobody_from_opening_it(tmp_path, version, name):
+    folder = vault_of(tmp_path / "vault", version, more=100)
     with closing(sqlite3.connect(folder / "vault.sqlite")) as db, db:
         (root,) = db.execute("SELECT rootpage FROM sqlite_master WHERE name = ?", (name,)).fetchone()
         (size,) = db.execute("PRAGMA page_size").fetchone()
@@ -212,10 +223,10 @@ def test_a_long_wait_is_told(tmp_path, version, monkeypatch):
     monkeypatch.setattr(migration, "NOTIFY_RECORDS_MIN", 100)
     told: list[str] = []
     Vault(vault_of(tmp_path / "few", version, more=10), SECRET, told.append).close()
-    converted = f"vault converted from format {version} to 7: earlier releases need a backup from before"
+    converted = f"vault converted from format {version} to 8: earlier releases cannot open it any more"
     assert told == [converted]
     folder = vault_of(tmp_path / "many", version, more=100)
     Vault(folder, SECRET, told.append).close()
     Vault(folder, SECRET, told.append).close()
-    began = "bringing an older vault up to date: 106 records, about 20 s for each million"
-    assert told == [converted, began, converted]
+    began = "converting the vault: 106 records, about 20 s for each million"
+    assert told == ([converted, began, converted] if version < 7 else [converted, converted])

@@ -236,7 +236,7 @@ def test_what_is_over_is_shredded(commands: Commands, monkeypatch: pytest.Monkey
 
 def test_a_month_is_kept_until_its_bill_stands(commands: Commands, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.cli.agent.vault.now_ms", lambda: NOVEMBER_MS + 400 * 86_400_000)
-    kept = "private parts are kept for 6 months after their month and until the bill of their month stands\n"
+    kept = "private parts are kept for 6 months after their month and until the bill of their month is final\n"
     assert commands.said("retention", "--keep", "6 months, bill") == f"{kept}nothing is due\n"
     assert commands.said("retention", "--billed", "2026-10..2026-11") == f"{kept}due: 2026-11\n"
     assert commands.said("retention", "--keep", "2 years").endswith("for 2 years after their month\nnothing is due\n")
@@ -389,8 +389,8 @@ def test_a_vault_that_is_in_use_or_not_there_is_said(commands: Commands, tmp_pat
     running = Vault(commands.folder, SECRET)
     error = commands.refused("log")
     assert isinstance(error, StoreLocked)
-    assert "another process has the vault" in str(error)
-    assert "stop the node or agent that has it, do this, and start it again" in str(error)
+    assert "the vault is in use by another process" in str(error)
+    assert "Stop the node or agent that uses it, run the command, and start it again" in str(error)
     running.close()
     commands.folder = tmp_path / "elsewhere"
     assert isinstance(commands.refused("log"), ConfigError)
