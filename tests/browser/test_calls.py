@@ -100,7 +100,7 @@ async def test_a_filter_that_makes_no_sense_is_told_beside_it(
 ) -> None:
     for view in ("calls", "quality"):
         await show(page, node, f"{view}?sip=9xx&zone=GB")
-        await expect(page.get_by_role("alert")).to_contain_text("not a SIP response")
+        await expect(page.get_by_role("alert")).to_contain_text("invalid SIP response code")
         await expect(page.get_by_label("SIP response")).to_have_attribute("aria-invalid", "true")
         await expect(page.get_by_label("SIP response")).to_have_accessible_description(re.compile("486, or 4xx"))
         await expect(page.get_by_label("Grid zone")).to_have_value("GB")

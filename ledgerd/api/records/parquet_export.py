@@ -22,9 +22,8 @@ from ledgerd.api.records.table.snapshot import RecordFile
 PART_RECORDS: Final = 200_000
 """Maximum number of records in a part before filtering, unless a single block has more. They make some 10 MB."""
 
-_CODEC_NAME: Final = "CASE codec {} END AS codec_name".format(
-    " ".join(f"WHEN {row} THEN '{codec.name}'" for row, codec in CODECS.items())
-)
+_CODEC_NAMES: Final = ", ".join(f"'{CODECS[row].name}'" if row in CODECS else "NULL" for row in range(max(CODECS) + 1))
+_CODEC_NAME: Final = f"[{_CODEC_NAMES}][codec::INTEGER + 1] AS codec_name"
 """Not a join, which would not keep the order of the records."""
 
 
@@ -54,7 +53,7 @@ def find_part(session: Session, after: int, last: int, records_max: int) -> Part
     dropped_height = session.snapshot.progress.dropped_height
     if 0 < after < dropped_height:
         what = f"the records up to block {dropped_height} are past the retention period"
-        raise FieldError(what, where="after", hint="Start the export again")
+        raise FieldError(what, where="after", hint="Delete the unfinished export, and start again")
     height, rows = last, 0
     for block_height, count in _block_sizes(session, after, last):
         if rows and rows + count > records_max:

@@ -315,5 +315,5 @@ def test_records_are_found_by_what_is_known_of_their_calls(node, records, tmp_pa
     assert ctl(node, "show", "record", place)["promise"]["state"] == "final"
     refused = run(node, "records", "--carrier", "sol")
     assert (refused.returncode, refused.stderr.splitlines()[:3]) == (
-        1, ["error: no such carrier on this chain", "  where: carrier", "  expected: solo"],
+        1, ["error: unknown carrier", "  where: carrier", "  expected: solo"],
     )  # fmt: skip

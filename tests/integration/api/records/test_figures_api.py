@@ -6,7 +6,7 @@ import asyncio
 import csv
 import io
 import json
-import time
+import threading
 from collections import defaultdict
 from collections.abc import Callable, Hashable
 from typing import Any
@@ -22,6 +22,7 @@ from ledgerd.api import ApiParts, make_app
 from ledgerd.api.records import downloads
 from ledgerd.api.records import figures as figures_module
 from ledgerd.api.records.columns import EXPORTED_COLUMNS
+from ledgerd.api.records.table import record_table
 from tests.integration.api.records.test_records_api import RECORDS, Api, api
 from tests.integration.api_node import MEMBER, ApiNode
 from tests.integration.openapi_check import check_answer
@@ -119,7 +120,7 @@ async def test_figures_grow_with_the_chain(api):
 
 async def test_what_there_is_nothing_to_group_by_is_told(api):
     assert (await figures(api, "by=carrier,codek", 400))["detail"] == (
-        "by: nothing to group by (expected codec, found codek)"
+        "by: unknown grouping (expected codec, found codek)"
     )
 
 
@@ -169,21 +170,37 @@ async def test_a_file_that_breaks_off_does_not_look_whole(api, monkeypatch):
         await download(api, "calls.csv")
 
 
-async def test_questions_take_turns(api, monkeypatch):
-    """Two at once had too little memory on a large chain: pages were refused, and downloads broke off."""
-    at_work, most = 0, 0
-    compute_figures = figures_module.compute_figures
+async def test_a_slow_query_holds_up_no_other(api, monkeypatch):
+    compute_figures, started, released = figures_module.compute_figures, threading.Event(), threading.Event()
 
-    def look(*arguments: Any) -> Any:
-        nonlocal at_work, most
-        at_work += 1
-        most = max(most, at_work)
-        time.sleep(0.01)
-        answer = compute_figures(*arguments)
-        at_work -= 1
-        return answer
+    def hold(session, filters, by):
+        if by:
+            started.set()
+            assert released.wait(60)
+        return compute_figures(session, filters, by)
 
-    monkeypatch.setattr(figures_module, "compute_figures", look)
-    answers = await asyncio.gather(*(figures(api, f"talk_above={seconds}") for seconds in range(8)))
-    assert most == 1
-    assert len({answer["total"]["records"] for answer in answers}) > 1
+    monkeypatch.setattr(figures_module, "compute_figures", hold)
+    slow = asyncio.create_task(figures(api, "by=hour"))
+    assert await asyncio.to_thread(started.wait, 60)
+    await api.take(RECORDS[290:])
+    assert (len(await api.walk()), (await figures(api))["total"]["records"]) == (330, 330)
+    released.set()
+    assert (await slow)["total"]["records"] == 290
+
+
+async def test_equal_requests_share_one_query(api, monkeypatch):
+    compute_figures, calls = figures_module.compute_figures, []
+    monkeypatch.setattr(figures_module, "compute_figures", lambda *args: calls.append(1) or compute_figures(*args))
+    answers = await asyncio.gather(*(figures(api, "by=sip") for _ in range(5)))
+    assert (len(calls), {answer["total"]["records"] for answer in answers}) == (1, {290})
+
+
+@pytest.mark.parametrize("route", ["", "/figures", "/export", "/calls.csv", "/calls.jsonl"])
+async def test_every_route_has_the_time_limit(api, monkeypatch, route):
+    with monkeypatch.context() as patch:
+        patch.setattr(record_table, "QUERY_LIMIT_S", 0)
+        async with api.client.get(f"/v1/records{route}") as response:
+            detail = (await response.json(content_type=None))["detail"]
+    assert (response.status, detail) == (503, "the query exceeded the time limit of 0 seconds. Choose a shorter period")
+    async with api.client.get(f"/v1/records{route}") as response:
+        assert response.status == 200

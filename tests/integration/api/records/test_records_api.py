@@ -174,7 +174,7 @@ async def test_a_page_of_another_query_is_refused(api):
     for other in ({"leg": "terminating"}, {}, {"leg": "originating", "order": "oldest"}):
         problem = await api.ask(400, page=page, **other)
         assert problem["detail"] == (
-            "page: this page is of another query. Keep filters and order, or ask for the first page"
+            "page: the token belongs to a different query. Use the same filters and order, or start again"
         )
     for wrong in ("", "x", page[:-3], page + "AA", "é", "a" * 5000):
         assert (await api.ask(400, leg="originating", page=wrong))["field"] == "page"
@@ -182,29 +182,29 @@ async def test_a_page_of_another_query_is_refused(api):
 
 SENSELESS: list[tuple[dict[str, Any], str]] = [
     ({"carier": MEMBER}, "carier: there is no such parameter (expected carrier)"),
-    ({"carrier": "carrer-b"}, "carrier: no such carrier on this chain (expected carrier-b)"),
-    ({"service": "voise"}, "service: no such service (expected voice, found voise)"),
-    ({"leg": "x"}, "leg: no such leg (expected one of originating, terminating, transit, found x)"),
-    ({"sip": "4x"}, "sip: not a SIP response (expected 486, or 4xx for a class, found 4x)"),
-    ({"zone": "Britain"}, "zone: not a grid zone (expected a country or part of one: GB, US-CA, found Britain)"),
-    ({"codec": "g729b"}, "codec: no such codec (expected g729, found g729b)"),
-    ({"mos_method": "g107.1"}, "mos_method: no such method (expected g107_1, found g107.1)"),
-    ({"mos_below": "-1"}, "mos_below: not a number (expected a MOS, as 3.5, found -1)"),
-    ({"talk_above": "1m"}, "talk_above: not a number (expected seconds, as 60, found 1m)"),
-    ({"counts": "maybe"}, "counts: not a choice (expected yes, no or any, found maybe)"),
-    ({"order": "newst"}, "order: not an order (expected newest, found newst)"),
-    ({"limit": 1001}, "limit: not such a number (expected 1 to 1000, found 1001)"),
+    ({"carrier": "carrer-b"}, "carrier: unknown carrier (expected carrier-b)"),
+    ({"service": "voise"}, "service: unknown service (expected voice, found voise)"),
+    ({"leg": "x"}, "leg: unknown leg (expected one of originating, terminating, transit, found x)"),
+    ({"sip": "4x"}, "sip: invalid SIP response code (expected 486, or 4xx for a class, found 4x)"),
+    ({"zone": "Britain"}, "zone: invalid grid zone (expected a country or region, e.g. GB or US-CA, found Britain)"),
+    ({"codec": "g729b"}, "codec: unknown codec (expected g729, found g729b)"),
+    ({"mos_method": "g107.1"}, "mos_method: unknown method (expected g107_1, found g107.1)"),
+    ({"mos_below": "-1"}, "mos_below: invalid number (expected a MOS, e.g. 3.5, found -1)"),
+    ({"talk_above": "1m"}, "talk_above: invalid number (expected seconds, e.g. 60, found 1m)"),
+    ({"counts": "maybe"}, "counts: invalid value (expected yes, no or any, found maybe)"),
+    ({"order": "newst"}, "order: unknown order (expected newest, found newst)"),
+    ({"limit": 1001}, "limit: must be between 1 and 1000 (found 1001)"),
     (
         {"from_": "yesterday"},
-        "from: not a time (expected 2026-11-21, 2026-11-21T18:30Z or milliseconds since 1970, found yesterday)",
+        "from: invalid time (expected 2026-11-21, 2026-11-21T18:30Z or milliseconds since 1970, found yesterday)",
     ),
     (
         {"from_": "2026-11-21", "until": "2026-11-21"},
-        "until: nothing is between from and until (expected more than 2026-11-21)",
+        "until: must be greater than from (expected more than 2026-11-21)",
     ),
     (
         {"mos_above": 4, "mos_below": "3.5"},
-        "mos_below: nothing is between mos_above and mos_below (expected more than 4)",
+        "mos_below: must be greater than mos_above (expected more than 4)",
     ),
 ]
 
@@ -273,8 +273,8 @@ async def test_an_export_names_where_the_next_part_begins(api, monkeypatch, tmp_
 async def test_an_export_that_makes_no_sense_is_refused(api):
     for query, detail in (
         ("limit=5", "limit: there is no such parameter (expected one of "),
-        ("after=-1", "after: not a height (expected a number from 0, found -1)"),
-        ("to_height=9999", "to_height: this node has not come so far (expected at most "),
+        ("after=-1", "after: invalid height (expected a non-negative integer, found -1)"),
+        ("to_height=9999", "to_height: this node has not reached this height (expected at most "),
     ):
         async with api.client.get(f"/v1/records/export?{query}") as response:
             problem = await response.json(content_type=None)

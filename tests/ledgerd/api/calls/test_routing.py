@@ -8,7 +8,7 @@ from ledger.cdr import Leg
 from ledgerd.api.calls import routing
 from ledgerd.api.calls.routing import RouteQualityCache
 from tests.integration.api_node import MEMBER, ApiNode
-from tests.ledgerd.api.records.test_record_table import RECORDS, count, opened, take
+from tests.ledgerd.api.records.table.kit import RECORDS, count, opened, take
 
 
 async def test_quality_comes_from_final_records(tmp_path, monkeypatch):
