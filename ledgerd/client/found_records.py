@@ -192,7 +192,7 @@ class RecordPages:
         request = Request(f"/v1/records?{urlencode({**self._query, 'limit': limit})}")
         page = parse_success(_Page, (yield from self._nodes.ask(request, is_behind=_is_behind)), "/v1/records")
         if "page" not in self._query and page.from_height > 1:
-            log.warning("the node joined by a snapshot: these are records behind block %d", page.from_height - 1)
+            log.warning("the node has no records up to block %d (snapshot or retention)", page.from_height - 1)
         if "page" not in self._query and page.to_height < page.final_height:
             log.warning(
                 "the node is still reading its chain: these are records up to block %d of %d",
@@ -201,7 +201,7 @@ class RecordPages:
             )
         if "page" not in self._query and page.unverified_height:
             log.warning(
-                "the node has just started, and has not compared records up to block %d with the chain yet",
+                "the node's table of records may have been changed, and is being verified up to block %d",
                 page.unverified_height,
             )
         if self._remaining is not None:

@@ -172,6 +172,14 @@ class NodeConfig:
     archive: str = option(
         "", parse_text, "Folder or store for dropped blocks, such as s3://bucket.", default_text="archive in --data"
     )
+    records_retention: int | None = option(
+        None, parse_duration, "Drop older partitions from the table of records, e.g. 90d.", default_text="keep all"
+    )
+    """See docs/settle/records.md, "Retention"."""
+    records_archive: str = option(
+        "", parse_text, "Directory or store for copies of closed partitions, e.g. s3://bucket/calls."
+    )
+    """See docs/settle/records.md, "Retention"."""
     scrub_interval: int = option(
         30 * DAY_MS, parse_duration, "How often to read and verify everything on the disk.", default_text="30d"
     )

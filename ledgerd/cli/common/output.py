@@ -208,18 +208,20 @@ def write_private_file(path: Path, data: bytes) -> None:
 def warn_if_incomplete(answer: Mapping[str, Any]) -> None:
     """Warn if an answer does not cover all blocks of the chain, or was not compared with all of them.
 
-    A node that began from a snapshot lacks all earlier blocks. A node that has just started may not have read all yet,
-    and compares its table of records with the chain, in case somebody has edited it.
+    A node lacks the blocks before its snapshot or its retention period. It may not have read all the others yet, or
+    may be verifying files of its table of records that have been touched.
     """
     # An older node does not say which block is its first.
     joined = answer.get("from_height", 1) - 1
     if joined:
-        sys.stderr.write(f"The node joined by a snapshot of block {joined:,}: ask another for what was before\n")
+        sys.stderr.write(
+            f"The node has no records up to block {joined:,} (snapshot or retention): use another node for those\n"
+        )
     height, final_height = answer.get("to_height"), answer["final_height"]
     if height is not None and height < final_height:
         sys.stderr.write(f"The node is still reading its chain: this is up to block {height:,} of {final_height:,}\n")
     if unverified := answer.get("unverified_height", 0):
         sys.stderr.write(
-            "The node has just started, and has not compared its table of records with the chain yet, up to block "
-            f"{unverified:,}: before you bill from this, do it again later, or check a file with ledger-verify export\n"
+            "The node's table of records may have been changed, and is being verified up to block "
+            f"{unverified:,}: before you bill from this, run this again later, or check a file with ledger-verify export\n"
         )

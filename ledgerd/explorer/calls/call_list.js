@@ -4,7 +4,7 @@
 import { ApiError, fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { choiceLinks, emptyCell, pageHeading, syncNotices } from "../lib/components.js";
 import { h, link, setContent, table } from "../lib/dom.js";
-import { filterPanel, loadChoices, selectFilters } from "./filters.js";
+import { ALL_TIME, filterPanel, filtersWithPeriod, loadChoices } from "./filters.js";
 import * as f from "../lib/format.js";
 
 const PAGE_RECORDS = 100;
@@ -18,15 +18,16 @@ const HARMLESS_RESPONSES = new Set([200, 480, 486, 487, 600, 603]);
 
 /** Show a page of calls. */
 export async function showCalls(main, { query }, signal) {
-  const filters = selectFilters(query);
+  const filters = await filtersWithPeriod(query, signal);
   const order = query.order ?? "newest";
   const more = order === "newest" ? {} : { order };
   const [choices, found] = await Promise.all([loadChoices(signal),
     fetchJson(`v1/records${queryString({ ...filters, order, limit: PAGE_RECORDS, page: query.page })}`, { signal }).catch(filterProblem)]);
   const place = h("div", { class: "sum" }, h("p", { class: "lead soft" }, h("strong", null, "…")));
   // Requested after the calls: on a large chain, totals take longer than a page of calls.
-  const drawn = found.problem ? null : fetchJson(`v1/records/figures${queryString(filters)}`, { signal }).catch(() => null)
-    .then((answer) => setContent(place, answer ? totalsView(answer.total, filters, order) : null));
+  const drawn = found.problem ? null : fetchJson(`v1/records/figures${queryString(filters)}`, { signal })
+    .then((answer) => totalsView(answer.total, filters, order), (error) => h("p", { class: "note" }, `Totals are not available: ${error.message}`))
+    .then((view) => setContent(place, view));
   // If the totals arrive in time, nothing on the page moves.
   await Promise.race([drawn, new Promise((resolve) => setTimeout(resolve, TOTALS_WAIT_MS))]);
   signal.throwIfAborted();
@@ -39,9 +40,9 @@ export async function showCalls(main, { query }, signal) {
   return "Calls";
 }
 
-/** Return the problem of an invalid filter, and which filter it is; throw any other error again. */
+/** Return the problem of an invalid filter or of a query that the node cannot answer; throw any other error again. */
 export function filterProblem(error) {
-  if (!(error instanceof ApiError) || error.status !== 400) throw error;
+  if (!(error instanceof ApiError) || ![400, 503].includes(error.status)) throw error;
   return { problem: error, wrong: error.document.field ?? "" };
 }
 
@@ -56,7 +57,7 @@ function orderLinks(filters, order) {
 }
 
 const emptyResult = (filters) => h("p", { class: "empty-note" }, "No final records match this filter. ",
-  Object.keys(filters).length ? link("calls", "Show all calls") : "Records appear here once they are final.");
+  Object.keys(filters).length ? h("a", { href: viewUrl("calls", { from: ALL_TIME }) }, "Show all calls") : "Records appear here once they are final.");
 
 /** Return the totals of the calls found. */
 function totalsView(total, filters, order) {
@@ -69,7 +70,7 @@ function totalsView(total, filters, order) {
         total.answered ? [" · ", h("strong", null, f.count(total.billed_s)), " s billed"] : null,
         scales.length ? [" · MOS ", scales.map((scale, place) => [place ? ", " : "", scale])] : null]),
     order === "worst" && !filters.mos_method && scales.length > 1 ? h("p", { class: "note" },
-      "MOS of different methods are no measure of each other. Of one alone: ", total.mos.map((mos, place) => [place ? " · " : "",
+      "MOS values of different methods are not comparable. Show only: ", total.mos.map((mos, place) => [place ? " · " : "",
         h("a", { href: viewUrl("calls", { ...filters, mos_method: mos.method, order }) }, f.methodName(mos.method))])) : null,
   ];
 }

@@ -1,7 +1,7 @@
 // The filter of calls, with the parameters of /v1/records, as a form and in words.
 // Source: docs/settle/records.md, "Filters".
 
-import { fetchJson, viewUrl } from "../lib/api.js";
+import { fetchJson, queryString, viewUrl } from "../lib/api.js";
 import { isoTime, parseTime } from "../lib/dates.js";
 import { h } from "../lib/dom.js";
 import * as f from "../lib/format.js";
@@ -12,7 +12,10 @@ const SERVICES = ["voice", "video", "conference", "webrtc", "emergency", "stream
 const LEGS = ["originating", "terminating", "transit"];
 const COUNTS = [["", "that count"], ["no", "void ones"], ["any", "all"]];
 const RESPONSES = ["200", "4xx", "404", "408", "480", "486", "487", "5xx", "503", "6xx", "603"];
-const RECENT_PERIODS = [["Last hour", HOUR_MS], ["Last 24 hours", DAY_MS], ["Last 7 days", 7 * DAY_MS]];
+const RECENT_PERIODS = [["Last hour", HOUR_MS], ["Last 24 hours", DAY_MS], ["Last 7 days", 7 * DAY_MS], ["Last 30 days", 30 * DAY_MS]];
+const DEFAULT_DAYS = 7;
+/** The value of `from` that selects all calls instead of the default period. */
+export const ALL_TIME = "1970-01-01";
 
 /** Names of the filters in addresses and in the node's API. */
 export const NAMES = [
@@ -25,6 +28,17 @@ const VISIBLE_FILTERS = 5;
 /** Return the filters among the values of an address. */
 export function selectFilters(query) {
   return Object.fromEntries(NAMES.filter((name) => query[name]).map((name) => [name, query[name]]));
+}
+
+/** Return the filters of an address. If it names no period and there are older calls, add the last DEFAULT_DAYS days with calls. */
+export async function filtersWithPeriod(query, signal) {
+  const filters = selectFilters(query);
+  if (filters.from || filters.until || query.page) return filters;
+  const newest = async (more) => (await fetchJson(`v1/records${queryString({ ...more, limit: 1 })}`, { signal })).records[0];
+  const last = await newest({});
+  if (!last) return filters;
+  const from = isoTime(last.setup_ms - (last.setup_ms % DAY_MS) - (DEFAULT_DAYS - 1) * DAY_MS);
+  return await newest({ until: from }) ? { from, ...filters } : filters;
 }
 
 let kept = null;
@@ -67,7 +81,7 @@ function describePeriod({ from, until }) {
   // A period up to the beginning of a day is shown as one until the end of the day before.
   const last = end % DAY_MS === 0 ? end - DAY_MS : end;
   if (first % DAY_MS === 0 && first === last) return at(first);
-  return [from && `since ${Number.isNaN(first) ? from : at(first)}`,
+  return [from && from !== ALL_TIME && `since ${Number.isNaN(first) ? from : at(first)}`,
     until && `until ${Number.isNaN(end) ? until : at(last)}`].filter(Boolean).join(" ");
 }
 
@@ -143,7 +157,8 @@ function filterForm({ path, query, more = {}, choices, wrong = "" }) {
       label("Service", select("service", query.service, any(optionsWith(query.service, SERVICES)))),
       label("Records", select("counts", query.counts, COUNTS)))),
   h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Show"),
-    RECENT_PERIODS.map(([text, ms]) => link(text, { from: isoTime(minute(Date.now() - ms)), until: "" })),
+    RECENT_PERIODS.map(([text, ms]) => link(text, { from: periodStart(ms), until: "" })),
+    link("All time", { from: ALL_TIME, until: "" }),
     Object.keys(selectFilters(query)).length ? h("a", { href: viewUrl(path, more) }, "Clear") : null));
   for (const field of form.querySelectorAll(`[name="${CSS.escape(wrong)}"], [name="${CSS.escape(wrong)}_day"]`)) {
     field.setAttribute("aria-invalid", "true");
@@ -152,7 +167,11 @@ function filterForm({ path, query, more = {}, choices, wrong = "" }) {
   return form;
 }
 
-const minute = (ms) => ms - (ms % 60_000);
+/** Return the start of a period that ends now. Long ones start on the hour, so that the node can use its hourly sums. */
+function periodStart(ms) {
+  const start = Date.now() - ms;
+  return isoTime(start - (start % (ms > DAY_MS ? HOUR_MS : 60_000)));
+}
 
 /** Return the form in an element that can be collapsed: on a phone it would fill the screen. */
 export function filterPanel(options) {

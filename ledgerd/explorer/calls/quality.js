@@ -7,7 +7,7 @@ import { barChart, fillGaps, lineChart, shareBar } from "../lib/charts.js";
 import { choiceLinks, downloadButtons, pageHeading, panel } from "../lib/components.js";
 import { isoTime } from "../lib/dates.js";
 import { h, setContent, table } from "../lib/dom.js";
-import { filterPanel, loadChoices, selectFilters } from "./filters.js";
+import { filterPanel, filtersWithPeriod, loadChoices } from "./filters.js";
 import * as f from "../lib/format.js";
 
 const WORST_CALLS = 10;
@@ -30,7 +30,7 @@ const mean = (mos) => mos.sum_milli / mos.count;
 
 /** Show quality by groups. */
 export async function showQuality(main, { query }, signal) {
-  const filters = selectFilters(query);
+  const filters = await filtersWithPeriod(query, signal);
   const by = GROUPS[query.by] ? query.by : "route";
   const [choices, found] = await Promise.all([loadChoices(signal),
     fetchJson(`v1/records/figures${queryString({ ...filters, by })}`, { signal }).catch(filterProblem)]);

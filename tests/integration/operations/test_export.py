@@ -100,7 +100,7 @@ async def test_calls_that_the_node_has_not_seen_are_told_of(monkeypatch, tmp_pat
         await node.tick(3)
         result = await served.export("calls.parquet")
     assert "calls.parquet: 10 records" in result.stderr
-    assert f"The node joined by a snapshot of block {joined}: ask another for what was before" in result.stderr
+    assert f"The node has no records up to block {joined} (snapshot or retention)" in result.stderr
 
 
 async def test_csv_and_json_lines_say_the_same(served, tmp_path):

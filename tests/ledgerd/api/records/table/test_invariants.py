@@ -29,8 +29,13 @@ def random_query(draw, rows):
     widths = [1, HOUR_MS, DAY_MS]
     low, high = sorted(draw.choice(rows).record.setup_ms // width * width for width in draw.choices(widths, k=2))
     choices = {
-        "from": str(low), "until": str(high + draw.choice(widths)), "carrier": "carrier-b", "sip": "2xx",
-        "mos_method": draw.choice(["none", "g107"]), "counts": draw.choice(["no", "any"]), "talk_above": "30",
+        "from": str(low),
+        "until": str(high + draw.choice(widths)),
+        "carrier": "carrier-b",
+        "sip": "2xx",
+        "mos_method": draw.choice(["none", "g107"]),
+        "counts": draw.choice(["no", "any"]),
+        "talk_above": "30",
     }
     return {name: value for name, value in choices.items() if draw.random() < (0.8 if len(value) == 13 else 0.2)}
 
