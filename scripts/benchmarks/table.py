@@ -182,15 +182,18 @@ def _write_day(table: RecordTable, sample: Path, day: int) -> RecordFile:
 
 
 def _measure_figures(table: RecordTable) -> list[Figure]:
-    """Time the request of the Calls page, for a period that begins within an hour; and the slowest grouping."""
+    """Time the request of the Calls page, for a period that begins within an hour; and the slowest grouping.
+
+    A query has one thread and its files are cached, so its CPU time is its duration on an idle machine.
+    """
     from_ms = MONTH_START_MS + HOUR_MS // 2
     filters, times = read_filters({"from": str(from_ms)}, ()), {"": list[float](), "hour": list[float]()}
     ((records,),) = table.read("SELECT count(*) FROM record WHERE counts AND setup_ms >= ?", [from_ms])
     for by in [*times] * ROUNDS:
-        began_s = time.perf_counter()
+        began_s = time.process_time()
         with table.query() as session:
             total = compute_figures(session, filters, by.split())["total"]
-        times[by].append((time.perf_counter() - began_s) * 1e3)
+        times[by].append((time.process_time() - began_s) * 1e3)
         if total["records"] != records:
             raise RuntimeError(f"the figures have {total['records']:,} of {records:,} records")
     note = f"{records:,} records; by hour {statistics.median(times['hour']):.0f} ms"

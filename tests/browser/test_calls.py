@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import json
 import re
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -54,6 +55,38 @@ async def test_a_filter_is_chosen_kept_in_the_address_and_shown_to_a_colleague(
     assert await places(page) == wanted
     await page.get_by_role("link", name="Clear").click()
     await expect(page.locator(".filter-words")).to_have_text("all calls")
+
+
+async def test_a_chain_with_older_calls_shows_its_last_week(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+    newest = node.client.get("/v1/records?limit=1")
+    # The node has no call that is older than a week, so the page is told of one.
+    await page.route(re.compile(r"/v1/records\?until=[^&]+&limit=1$"), lambda route: route.fulfill(json=newest))
+    first_day = datetime.fromtimestamp(newest["records"][0]["setup_ms"] / 1000, UTC).date() - timedelta(days=6)
+    for view in ("quality", "calls"):
+        async with page.expect_request(f"**/v1/records/figures?from={first_day}*"):
+            await show(page, node, view)
+        await expect(page.locator(".filter-words")).to_have_text(f"since {first_day}")
+    await expect(page.get_by_role("link", name="CSV")).to_have_attribute(
+        "href", f"v1/records/calls.csv?from={first_day}"
+    )
+    await page.get_by_role("link", name="All time").click()
+    await expect(page.locator(".filter-words")).to_have_text("all calls")
+
+
+async def test_a_query_over_the_time_limit_leaves_the_filter_usable(
+    page: Page, node: DevNode, tx_ids: list[str], faults: list[str]
+) -> None:
+    problem = {"status": 503, "detail": "the query exceeded the time limit of 20 seconds. Choose a shorter period"}
+    await page.route(
+        re.compile(r"/v1/records/figures|mos_below"),
+        lambda route: route.fulfill(status=503, json=problem, content_type="application/problem+json"),
+    )
+    await show(page, node, "calls")
+    await expect(page.locator(".calls .sum")).to_contain_text("Totals are not available: the query exceeded")
+    await show(page, node, "calls?mos_below=2")
+    await expect(page.get_by_role("alert")).to_contain_text("Choose a shorter period")
+    await expect(page.get_by_role("link", name="Last hour")).to_be_visible()
+    faults.clear()
 
 
 async def test_every_filter_of_the_node_is_in_the_form(page: Page, node: DevNode, tx_ids: list[str]) -> None:

@@ -223,5 +223,5 @@ def warn_if_incomplete(answer: Mapping[str, Any]) -> None:
     if unverified := answer.get("unverified_height", 0):
         sys.stderr.write(
             "The node's table of records may have been changed, and is being verified up to block "
-            f"{unverified:,}: before you bill from this, run this again later, or check a file with ledger-verify export\n"
+            f"{unverified:,}: before you bill from this, retry later, or check a file with ledger-verify export\n"
         )
