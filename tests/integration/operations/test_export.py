@@ -167,7 +167,7 @@ async def test_what_cannot_be_done_is_told_before_anything_is_fetched(served, tm
 
 
 async def test_a_refused_filter_does_not_stand_in_the_way_of_the_next(served, tmp_path):
-    assert "no such carrier" in await served.refusal("calls.parquet", "--carrier", "nobody")
+    assert "unknown carrier" in await served.refusal("calls.parquet", "--carrier", "nobody")
     assert list(tmp_path.iterdir()) == []
     # As a run that was killed before its first part leaves it.
     (tmp_path / "calls.parquet.part").mkdir()
