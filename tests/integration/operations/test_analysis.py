@@ -77,7 +77,7 @@ async def test_a_csv_file_without_any_quality_or_energy_answers_too(ask):
 
 
 async def test_how_routes_sound(ask):
-    rows = ask("How does each route sound")
+    rows = ask("What is the voice quality")
     measured = [record for record in [*RECORDS, OTHER_CALL_ID] if record.quality]
     assert sum(row["calls"] for row in rows) == len(measured)
     total = sum(row["calls"] * row["mos_mean"] for row in rows) / len(measured)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import csv
 import io
+import re
 import shutil
+from collections import Counter
 from random import Random
 
 import duckdb
@@ -21,6 +23,7 @@ from ledgerd.api.records.table.record_table import RecordTable
 from ledgerd.api.records.table.upkeep import Retention, Upkeep
 from ledgerd.audit.archive.storage import FolderStorage, open_storage
 from tests.ledgerd.api.records.table import kit
+from tests.manual import read_page
 
 pytestmark = pytest.mark.usefixtures("small_limits")
 
@@ -140,6 +143,11 @@ async def test_a_partition_is_dropped_only_once_the_archive_has_it(tmp_path, mon
             (tmp_path / name).write_bytes(file.read(1 << 20))
     moved = duckdb.sql(f"""SELECT tx_id, "index" FROM '{tmp_path}/*.parquet' ORDER BY position""").fetchall()
     kept = table.read('SELECT tx_id, "index" FROM record ORDER BY position')
+    (sql,) = re.findall(r"```sql\n(.+?)```", read_page("records"), flags=re.DOTALL)
+    calls = Counter(row.member for row in history.rows[: len(moved)] if row.counts)
+    assert [row[:2] for row in duckdb.sql(sql.replace("s3://bucket/calls", str(tmp_path))).fetchall()] == sorted(
+        calls.items()
+    )
     assert moved
     assert moved + kept == [(row.tx_id, row.index) for row in history.rows]
     with pytest.raises(FieldError, match="past the retention period"), table.query() as session:
