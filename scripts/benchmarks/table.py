@@ -159,10 +159,9 @@ def _write_day(table: RecordTable, sample: Path, day: int) -> RecordFile:
         "position": f"(({first_height} + {time_ms} // 1000) << {BLOCK_BITS}) + n % 1000",
         "counts": f"{draw} % {round(1 / DUPLICATE_SHARE)} > 0",
         "member_id": f"'m' || {draw} // 1000 % {MEMBERS}",
-        "setup_ms": start_ms,
-        "answer_ms": f"CASE WHEN answer_ms > 0 THEN {start_ms} + (answer_ms - setup_ms)::BIGINT ELSE 0 END",
-        "end_ms": f"{start_ms} + (end_ms - setup_ms)::BIGINT",
     }
+    for column in (f"{event}_ms" for event in ("setup", "answer", "end")):
+        changed[column] = f"CASE WHEN {column} > 0 THEN {start_ms} + ({column} - setup_ms)::BIGINT ELSE 0 END"
     columns = ", ".join(f'({changed.get(name, f"s.{name}")})::{kind} AS "{name}"' for name, kind in COLUMNS.items())
     name = partition_name(day_ms, first_height, b"") if is_closed else "open/today.parquet"
     with table.session() as session:
