@@ -96,6 +96,11 @@ class ClockOffset:
         return [fit.offset_at(fit.begin_ms + place * fit.stretch_ms // 2) for place in range(2 * len(fit.ahead_ms) + 1)]
 
     @property
+    def rank(self) -> tuple[bool, int, int, bool]:
+        """Return a value that is smaller the better the two carriers' times agree with this offset."""
+        return self.pairs == 0, self.spread_ms, self.fit.near_ms // 1000, self.moment != START_TIME
+
+    @property
     def has_jumps(self) -> bool:
         """Return whether the offset jumped, as at the end of summer time."""
         return any(abs(after - before) > JUMP_MS for before, after in pairwise(self.fit.ahead_ms))
@@ -128,17 +133,9 @@ def measure_clock_offset(db: DuckDBPyConnection, ours: str, theirs: str, near_ms
 
     near_ms: tolerance for the time of a call in both tables, after the correction; 0: determined from the calls.
     """
-    found = [_measure_offset_by(db, ours, theirs, moment) for moment in (START_TIME, ANSWER_TIME)]
+    found = [fit_clock_offset(_find_pairs(db, ours, theirs, moment), moment) for moment in (START_TIME, ANSWER_TIME)]
     # Files with a single time do not say which one it is: take the one on which both files agree best.
-    best = min(
-        found,
-        key=lambda clocks: (
-            clocks.pairs == 0,
-            clocks.spread_ms,
-            clocks.fit.near_ms // 1000,
-            clocks.moment != START_TIME,
-        ),
-    )
+    best = min(found, key=lambda clocks: clocks.rank)
     return replace(best, near_ms=near_ms, far_ms=near_ms) if near_ms else best
 
 
@@ -148,16 +145,19 @@ def measure_offset_of_unmatched_calls(db: DuckDBPyConnection, clocks: ClockOffse
     If a clock was changed during the day, the calls on one side of the change do not match with the offset in
     ``clocks``. They need an offset of their own.
     """
-    pairs = _find_pairs_by_number(db, "alone_ours", "alone_theirs", "recorded")
+    return fit_remaining_offset(_find_pairs_by_number(db, "alone_ours", "alone_theirs", "recorded"), clocks)
+
+
+def fit_remaining_offset(pairs: Sequence[Pair], clocks: ClockOffset) -> ClockOffset | None:
+    """Return the offset on which likely pairs of unmatched calls agree; None if too few do."""
     fit = fit_offset_curve(pairs) if len(pairs) >= REMAINING_PAIRS_MIN else None
     if fit is None or fit.near_ms > 2 * clocks.spread_ms or fit.agreed < max(REMAINING_PAIRS_MIN, len(pairs) // 4):
         return None
     return replace(clocks, fit=fit, pairs=fit.agreed)
 
 
-def _measure_offset_by(db: DuckDBPyConnection, ours: str, theirs: str, moment: str) -> ClockOffset:
-    """Measure the clock offset by the start or by the answer of the calls. moment: START_TIME or ANSWER_TIME."""
-    pairs = _find_pairs(db, ours, theirs, moment)
+def fit_clock_offset(pairs: Sequence[Pair], moment: str) -> ClockOffset:
+    """Return the clock offset of some pairs of calls. moment: their time, START_TIME or ANSWER_TIME."""
     if not pairs:
         return ClockOffset(moment, OffsetCurve(0, 1, (0,), 0), NEAR_MS_MAX, NEAR_MS_MAX, NEAR_MS_MAX, 0)
     fit = fit_offset_curve(pairs)
@@ -275,12 +275,14 @@ class OffsetCurve(NamedTuple):
 
     def offset_at(self, time_ms: int) -> int:
         """Return the offset at a time of the other clock."""
-        since = time_ms - self.begin_ms
-        from_middle = min(max(since - self.stretch_ms // 2, 0), self.stretch_ms * (len(self.ahead_ms) - 1))
-        place, within = divmod(from_middle, self.stretch_ms)
-        here = self.ahead_ms[place]
-        step = self.ahead_ms[place + 1] - here if within else 0
-        return here + since * self.drift // BILLION + (step * within // self.stretch_ms if abs(step) <= JUMP_MS else 0)
+        begin_ms, stretch_ms, ahead_ms, drift, _, _ = self
+        since = time_ms - begin_ms
+        drifted = since * drift // BILLION if drift else 0
+        place, within = divmod(since - stretch_ms // 2, stretch_ms)
+        if place < 0 or place + 1 >= len(ahead_ms):
+            return ahead_ms[0 if place < 0 else -1] + drifted
+        step = ahead_ms[place + 1] - ahead_ms[place]
+        return ahead_ms[place] + drifted + (step * within // stretch_ms if -JUMP_MS <= step <= JUMP_MS else 0)
 
 
 def fit_offset_curve(pairs: Sequence[Pair]) -> OffsetCurve:
@@ -294,12 +296,14 @@ def fit_offset_curve(pairs: Sequence[Pair]) -> OffsetCurve:
     fit = fit._replace(
         ahead_ms=_fill_gaps([_majority_offset(stretch, MAJORITY_PAIRS) for stretch in stretches], usual or 0)
     )
-    near_ms = 2 * BIN_MS
+    near_ms, stretches = 2 * BIN_MS, _errors_by_stretch(fit, pairs)
     for _ in range(REFINEMENT_ROUNDS):
-        near = [[one for one in stretch if abs(one) <= near_ms] for stretch in _errors_by_stretch(fit, pairs)]
+        near = [[one for one in stretch if abs(one) <= near_ms] for stretch in stretches]
         better = [round(median(one)) if len(one) >= MAJORITY_PAIRS else 0 for one in near]
-        fit = fit._replace(ahead_ms=tuple(map(add, fit.ahead_ms, better)))
-        off = [abs(one) for stretch in _errors_by_stretch(fit, pairs) for one in stretch if abs(one) <= near_ms]
+        if any(better):
+            fit = fit._replace(ahead_ms=tuple(map(add, fit.ahead_ms, better)))
+            stretches = _errors_by_stretch(fit, pairs)
+        off = [abs(one) for stretch in stretches for one in stretch if abs(one) <= near_ms]
         # Each round leaves out the pairs with large errors, which are mostly different calls.
         near_ms = min(near_ms, round(SPREAD_MEDIANS * median(off)) + 1) if off else 0
         fit = fit._replace(near_ms=near_ms, agreed=sum(one <= near_ms for one in off))
@@ -309,8 +313,9 @@ def fit_offset_curve(pairs: Sequence[Pair]) -> OffsetCurve:
 def _errors_by_stretch(fit: OffsetCurve, pairs: Sequence[Pair]) -> list[list[int]]:
     """Return, for each stretch of time, how much the offset of each pair of calls differs from the curve."""
     stretches: list[list[int]] = [[] for _ in fit.ahead_ms]
+    begin_ms, stretch_ms, offset_at = fit.begin_ms, fit.stretch_ms, fit.offset_at
     for time_ms, ahead_ms in pairs:
-        stretches[(time_ms - fit.begin_ms) // fit.stretch_ms].append(ahead_ms - fit.offset_at(time_ms))
+        stretches[(time_ms - begin_ms) // stretch_ms].append(ahead_ms - offset_at(time_ms))
     return stretches
 
 

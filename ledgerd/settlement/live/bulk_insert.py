@@ -1,9 +1,10 @@
-"""Loads many rows into DuckDB."""
+"""Loads many rows into DuckDB through a temporary file, which is ten times faster than inserting values."""
 
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -11,17 +12,21 @@ import msgspec
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
+Rows = Sequence[Mapping[str, Any]] | Sequence[msgspec.Struct]
 
-def create_table(
-    db: DuckDBPyConnection, table: str, columns: Mapping[str, str], rows: Sequence[Mapping[str, Any]]
-) -> None:
-    """Create a table with some rows. This uses a temporary file, which is ten times faster than inserting values."""
+
+@contextmanager
+def json_rows(columns: Mapping[str, str], rows: Rows) -> Iterator[str]:
+    """Yield the SQL of a table with some rows, which is valid in the ``with`` block. columns: the type of each."""
     kinds = ", ".join(f"{name}: '{kind}'" for name, kind in columns.items())
     with tempfile.NamedTemporaryFile(prefix="ledger-settle-", suffix=".json") as file:
         file.write(msgspec.json.Encoder().encode_lines(rows))
         file.flush()
-        db.execute(
-            f"""CREATE OR REPLACE TABLE {table} AS
-            SELECT * FROM read_json(?, format = 'newline_delimited', columns = {{{kinds}}})""",
-            [file.name],
-        )
+        path = file.name.replace("'", "''")
+        yield f"read_json('{path}', format = 'newline_delimited', columns = {{{kinds}}})"
+
+
+def create_table(db: DuckDBPyConnection, table: str, columns: Mapping[str, str], rows: Rows) -> None:
+    """Create a temporary table with some rows."""
+    with json_rows(columns, rows) as source:
+        db.execute(f"CREATE OR REPLACE TEMP TABLE {table} AS FROM {source}")

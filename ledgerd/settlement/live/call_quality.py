@@ -5,26 +5,29 @@ Source: docs/settlement-service.md, "In the browser".
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Iterable
 from itertools import groupby
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from ledger.partner_references import DAY_MS
 from ledgerd.settlement.live.call_database import DatabaseReader
+from ledgerd.settlement.live.bulk_insert import json_rows
+from ledgerd.settlement.live.open_records import CallLeg
+from ledgerd.settlement.live.partner_records import RecordToMatch
 from ledgerd.settlement.periods import Days, format_period
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
 
 POOR_MILLI: Final = 3_600
 """Calls with a lower MOS x 1000 count as poor: many users are dissatisfied (ITU-T G.107, Annex B)."""
 GROUPS_MAX: Final = 10
 """Number of partners, of trunks and of destinations that are shown, those with the most rated calls."""
-ADD_QUALITY_SQL: Final = f"""INSERT INTO book.quality
-    SELECT start_ms // {DAY_MS}, partner, coalesce(trunk, ''), coalesce(destination, ''), mos_scale, count(*),
-        sum(mos_milli), count(*) FILTER (mos_milli < {POOR_MILLI})
-    FROM fresh WHERE is_ours AND mos_milli > 0 GROUP BY ALL
-    ON CONFLICT DO UPDATE SET calls = calls + excluded.calls, mos_milli = mos_milli + excluded.mos_milli,
-        poor = poor + excluded.poor"""
-"""SQL that adds the new records in the table ``fresh`` to the sums in ``quality``."""
+_COLUMNS: Final = {"day": "BIGINT"} | dict.fromkeys(("partner", "trunk", "destination", "scale"), "VARCHAR")
+_COLUMNS.update(dict.fromkeys(("calls", "mos_milli", "poor"), "BIGINT"))
 
 
 class DayQuality(msgspec.Struct, frozen=True):
@@ -50,6 +53,22 @@ class CallQuality(msgspec.Struct, frozen=True):
     poor: int
     """Calls with a MOS below 3.6."""
     days: list[DayQuality]
+
+
+def add_quality(db: DuckDBPyConnection, records: Iterable[tuple[RecordToMatch, CallLeg]]) -> None:
+    """Add the MOS of our own new records to the sums in the table ``quality``."""
+    scores = defaultdict[tuple[int, str, str, str, str], list[int]](list)
+    for record, leg in records:
+        if record.is_ours and record.mos_milli:
+            key = leg.start_ms // DAY_MS, leg.partner, leg.trunk or "", leg.destination or "", record.mos_scale
+            scores[key].append(record.mos_milli)
+    if not scores:
+        return
+    rows = [(*key, len(each), sum(each), sum(mos < POOR_MILLI for mos in each)) for key, each in scores.items()]
+    with json_rows(_COLUMNS, [dict(zip(_COLUMNS, row, strict=True)) for row in rows]) as source:
+        db.execute(f"""INSERT INTO book.quality FROM {source} ON CONFLICT DO UPDATE
+            SET calls = calls + excluded.calls, mos_milli = mos_milli + excluded.mos_milli,
+                poor = poor + excluded.poor""")
 
 
 def read_call_quality(tables: DatabaseReader, days: Days, partner: str = "") -> list[CallQuality]:

@@ -1,48 +1,32 @@
 """Matches and prices the calls of two carriers as soon as their records are final.
 
-New records are compared with those that are still unmatched, by the same functions as two call files. The partner's
-records do not have called numbers: the numbers are taken from our records of the same calls. Waiting times are measured
-by the time of the blocks, not by this machine's clock.
+New records are compared with those unmatched ones that share a hash with them, so a step costs the same however many
+partners and calls the database has. The partner's records do not have called numbers: the numbers are taken from our
+records of the same calls. Waiting times are measured by the time of the blocks, not by this machine's clock.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+import sqlite3
+from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from ledger.cdr import Leg
 from ledger.errors import StoreError
-from ledger.partner_references import DAY_MS, NO_CALLER_NUMBER, UNKNOWN_ORIGIN
+from ledger.partner_references import DAY_MS, MINUTE_MS, UNKNOWN_ORIGIN
 from ledgerd.runtime.logs import get_log
-from ledgerd.settlement.call_matching import difference_reason_sql, match_calls
-from ledgerd.settlement.clock_offset import measure_clock_offset
-from ledgerd.settlement.documents.terms import PriceRow, conditions_from_terms
-from ledgerd.settlement.live.bulk_insert import create_table
-from ledgerd.settlement.live.call_database import RECORD_COLUMNS, CallDatabase
-from ledgerd.settlement.live.call_quality import ADD_QUALITY_SQL
+from ledgerd.settlement.live.call_database import CallDatabase
+from ledgerd.settlement.live.call_prices import CallPricer, PriceError
+from ledgerd.settlement.live.call_quality import add_quality
+from ledgerd.settlement.live.open_records import CallLeg, find_by_call, find_by_number
+from ledgerd.settlement.live.pairing import LegPair, Pairing, PartnerClock
 from ledgerd.settlement.live.partner_records import ChainEvent, RecordToMatch
-from ledgerd.settlement.live.partner_terms import Amendment, PartnerTerms
+from ledgerd.settlement.live.partner_terms import Amendment, PartnerTerms, ReportedPrice
 from ledgerd.settlement.live.rereading import find_known_numbers, reread_height, select_for_rereading
-from ledgerd.settlement.prices.increments import CallRounding
-from ledgerd.settlement.prices.price_conditions import PriceListConditions, condition_name_sql
-from ledgerd.settlement.prices.price_list import PriceList
-from ledgerd.settlement.prices.price_list_reader import FOR_EVER_MS
-from ledgerd.settlement.prices.rating import price_calls
+from ledgerd.settlement.live.step_results import SettledCall, StepResults, store_reported_prices
 
-if TYPE_CHECKING:
-    from duckdb import DuckDBPyConnection
-
-CLOCK_RECORDS: Final = 5_000
-"""Number of the latest records of a partner from which the clock offset is measured."""
-DUPLICATE_MS: Final = 2_000
-"""Answered calls of one carrier with the same Call-ID are one call if they start this close together."""
-CLOCK_TOLERANCE_MS: Final = 3_600_000
-"""Records are compared even if their times differ by this much more than the terms allow."""
-PURGE_MS: Final = 60_000
-"""Pause between deletions of old matched records."""
-MINUTE_MS: Final = 60_000
 OUTGOING: Final = "outgoing"
 INCOMING: Final = "incoming"
 STREAMING: Final = "streaming"
@@ -50,14 +34,7 @@ STREAMING: Final = "streaming"
 NO_PARTNER: Final = "no-partner"
 """Reason to ignore our own records: they name no carrier with an agreement."""
 
-
-_FRESH_COLUMNS: Final = RECORD_COLUMNS | {"recorded_answer_ms": "BIGINT", "recorded_talk_ms": "BIGINT"}
-_CALLER_NUMBER: Final = f"""CASE coalesce(origin, {UNKNOWN_ORIGIN}) WHEN {UNKNOWN_ORIGIN} THEN -1
-    WHEN {NO_CALLER_NUMBER} THEN NULL ELSE CAST(rpad(CAST(origin AS VARCHAR), 11, '0') AS BIGINT) END"""
-CALLED_NUMBER_SQL: Final = "CAST(rpad(CAST(number AS VARCHAR), 11, '0') AS BIGINT)"
-"""SQL of the calling and the called number. Only their first digits are known: zeros replace the others, because the
-functions for price conditions expect complete numbers.
-"""
+_NO_TERMS: Final = PartnerTerms("", 0)
 
 
 class HashedCalledNumber(NamedTuple):
@@ -84,17 +61,6 @@ class HashedCalledNumber(NamedTuple):
 UNKNOWN_NUMBER: Final = HashedCalledNumber("", None, 0, [], is_from_partner=False)
 
 
-class _PriceTable(NamedTuple):
-    """Describes a table of the database with an agreement's prices for one direction."""
-
-    name: str
-    lengths: list[int]
-    """Lengths of the prefixes, the longest first."""
-    conditions: PriceListConditions | None
-    """Conditions of the prices; None if they have no conditions."""
-    rounding: CallRounding
-
-
 LookUpNumbers = Callable[[PartnerTerms, Sequence[RecordToMatch]], Sequence[HashedCalledNumber]]
 """Returns the called numbers of our own records, in their order."""
 
@@ -105,78 +71,44 @@ class LiveMatcher:
     def __init__(self, tables: CallDatabase, look_up_numbers: LookUpNumbers) -> None:
         self._tables, self._db, self._look_up_numbers = tables, tables.db, look_up_numbers
         self._terms: dict[tuple[str, int], PartnerTerms] = {}
-        self._price_tables: dict[tuple[str, int, str], _PriceTable] = {}
-        """Prices by partner, agreement and direction."""
-        self._purged_ms = 0
-        self._partner_prices: list[tuple[str, str, str, str, int]] = []
+        self._digits: dict[str, int] = {}
+        self._pricers: dict[tuple[str, int, str | None], CallPricer] = {}
+        """By partner, agreement and direction."""
+        self._price_errors: dict[tuple[str, int], str] = {}
+        """Why calls of this step have no prices, by partner and agreement."""
+        self._reported: dict[tuple[str, str], ReportedPrice] = {}
+        """The prices that partners reported, by partner and record."""
         self._amendments: dict[str, Mapping[tuple[bool, str], Amendment]] = {}
-        self._load_terms([])
+        self._clocks = defaultdict[str, PartnerClock](PartnerClock)
 
     def set_terms(self, terms: Sequence[PartnerTerms]) -> None:
-        """Set the terms by which calls are compared and priced.
+        """Set the terms by which calls are compared and priced. Raises StoreError.
 
         Calls without terms are compared with default tolerances, and have no prices.
         """
         self._amendments = {one.partner: one.amendments for one in terms if one.amendments}
-        priced = [replace(one, reported_prices=(), changes=(), amendments={}) for one in terms]
-        if priced != list(self._terms.values()):
+        priced = {
+            (one.partner, one.agreement): replace(one, reported_prices=(), changes=(), amendments={}) for one in terms
+        }
+        if priced != self._terms:
             self._load_terms(priced)
-        self._set_reported_prices([(one.partner, *price) for one in terms for price in one.reported_prices])
+        reported = {(one.partner, price.place): price for one in terms for price in one.reported_prices}
+        changed = [(partner, price) for (partner, place), price in reported.items() if self._reported.get((partner, place)) != price]
+        currencies = {(*key, way): _currency(one, way) for key, one in priced.items() for way in (INCOMING, OUTGOING)}
+        store_reported_prices(self._tables, changed, currencies)
+        self._reported = reported
 
-    def _load_terms(self, terms: Sequence[PartnerTerms]) -> None:
-        self._terms, self._price_tables = {}, {}
-        self._db.execute("""CREATE OR REPLACE TABLE term (partner VARCHAR, agreement BIGINT, currency VARCHAR,
-            their_currency VARCHAR, talk_tolerance_ms BIGINT)""")
-        for place, one in enumerate(terms):
-            self._db.execute(
-                "INSERT INTO term VALUES (?, ?, ?, ?, ?)",
-                [one.partner, one.agreement, one.currency, one.their_currency or one.currency, one.talk_tolerance_ms],
-            )
-            for direction, rows, given in (
+    def _load_terms(self, terms: dict[tuple[str, int], PartnerTerms]) -> None:
+        pricers = {key: pricer for key, pricer in self._pricers.items() if terms.get(key[:2]) == self._terms[key[:2]]}
+        for key, one in terms.items():
+            for direction, rows, conditions in (
                 (INCOMING, one.ours, one.conditions_ours),
                 (OUTGOING, one.theirs, one.conditions_theirs),
             ):
-                if rows:
-                    table = f"deck_{place}_{direction}"
-                    load_prices(self._db, table, rows)
-                    lengths = sorted({len(row.prefix) for row in rows}, reverse=True)
-                    conditions = None if given is None else conditions_from_terms(given, rows)
-                    prices = _PriceTable(table, lengths, conditions, one.rounding)
-                    self._price_tables[one.partner, one.agreement, direction] = prices
-        self._terms = {(each.partner, each.agreement): each for each in terms}
-        self._digits = dict(sorted((each.partner, each.digits) for each in terms if each.currency))
-
-    def _set_reported_prices(self, reported_prices: list[tuple[str, str, str, str, int]]) -> None:
-        """Store the prices that partners reported, and add them to the calls that we cannot price."""
-        if reported_prices == self._partner_prices:
-            return
-        kinds = {"partner": "VARCHAR", "place": "VARCHAR", "direction": "VARCHAR", "destination": "VARCHAR"}
-        kinds["units"] = "BIGINT"
-        create_table(self._db, "partner_price", kinds, [dict(zip(kinds, row, strict=True)) for row in reported_prices])
-        self._partner_prices = reported_prices
-        self._add_reported_prices_to_unmatched()
-        self._add_reported_prices_to_matched("book.settled")
-
-    def _add_reported_prices_to_unmatched(self) -> None:
-        """Add reported prices to the records of partners that are still unmatched."""
-        if self._partner_prices:
-            price = _amount_sql("CASE WHEN answer_ms IS NULL THEN 0 ELSE reported.units END")
-            self._db.execute(f"""UPDATE book.record SET price = {price}, destination = reported.destination,
-                    direction = reported.direction, currency = {_currency_sql("reported.direction")}
-                FROM partner_price reported, term
-                WHERE record.partner = reported.partner AND record.place = reported.place
-                    AND term.partner = record.partner AND term.agreement = record.agreement
-                    AND is_open AND NOT is_ours AND price IS DISTINCT FROM {price}""")
-
-    def _add_reported_prices_to_matched(self, table: str) -> None:
-        """Add reported prices to the matched calls for which the partner recorded another called number.
-
-        table: the table with these calls.
-        """
-        if self._partner_prices:
-            self._db.execute(f"""UPDATE {table} AS call SET price_theirs = {_amount_sql("partner_price.units")}
-                FROM partner_price WHERE call.partner = partner_price.partner AND record_theirs = partner_price.place
-                    AND why = 'called number'""")
+                if rows and (*key, direction) not in pricers:
+                    pricers[*key, direction] = CallPricer(rows, conditions, one.rounding)
+        self._terms, self._pricers = terms, pricers
+        self._digits = dict(sorted((each.partner, each.digits) for each in terms.values() if each.currency))
 
     def add_records(
         self, records: Sequence[RecordToMatch], height: int, time_ms: int, events: Sequence[ChainEvent] = ()
@@ -209,53 +141,78 @@ class LiveMatcher:
         last_id = self._tables.read_position().last_id
         linked = [record for record in records if record.partner]
         try:
-            if linked:
-                self._db.execute("""CREATE OR REPLACE TABLE done AS FROM book.settled LIMIT 0;
-                    CREATE OR REPLACE TABLE paired (id BIGINT); CREATE OR REPLACE TABLE twice (id BIGINT)""")
-                self._load_records(linked, last_id, height, time_ms)
-                for partner in sorted({record.partner for record in linked}):
-                    self._match_partner(partner, time_ms)
-                self._add_reported_prices_to_matched("done")
+            results = self._match(linked, last_id, height, time_ms) if linked else None
             with self._tables.transaction():
-                if linked:
-                    self._store_results(time_ms)
+                if results is not None:
+                    results.store(self._tables)
+                    add_quality(self._db, results.originals())
                 self._count_left_out([record for record in records if not record.partner])
                 for event in events:
                     self._db.execute("INSERT OR IGNORE INTO book.event VALUES (?, ?, ?, ?, ?, ?)", list(event))
                 self._db.execute(f"UPDATE book.about SET {progress}, last_id = {last_id + len(linked)}")
-        except duckdb.Error as error:
-            self._drop_temporary_tables()
+        except (duckdb.Error, sqlite3.Error, OSError) as error:
             reason = str(error).partition("\n")[0]
-            raise StoreError(f"the tables of calls cannot be written: {reason}") from None
+            raise StoreError(f"cannot write to the settlement database: {reason}") from None
+        for (partner, agreement), why in self._price_errors.items():
+            get_log("ledger-settle").warning("calls without prices", member_id=partner, agreement=agreement, why=why)
+        self._price_errors.clear()
 
-    def _drop_temporary_tables(self) -> None:
-        """Drop the temporary tables of a failed ``add_records``, so that it can be called again."""
-        kept = {"term", "partner_price", *(table.name for table in self._price_tables.values())}
-        query = "SELECT database_name, table_name FROM duckdb_tables() WHERE database_name IN ('memory', 'temp')"
-        for database, table in self._db.execute(query).fetchall():
-            if table not in kept:
-                self._db.execute(f"DROP TABLE {database}.{table}")
+    def _match(self, records: Sequence[RecordToMatch], last_id: int, height: int, time_ms: int) -> StepResults:
+        """Pair new records with each other, and with the open records of the same calls."""
+        legs = self._make_legs(records, last_id, height, time_ms)
+        is_reread = reread_height(self._tables) is not None
+        duplicates = self._tables.duplicates.find(records, last_id + len(legs), time_ms, is_reread=is_reread)
+        fresh = [leg for index, leg in enumerate(legs) if index not in duplicates]
+        pairs = self._pair(fresh, time_ms) if fresh else []
+        paired = {leg.id for pair in pairs for leg in pair}
+        opened = [leg for leg in fresh if leg.id not in paired]
+        for leg in opened if self._reported else ():
+            self._add_reported_price(leg)
+        settled = [_make_duplicate(legs[index]) for index in sorted(duplicates)]
+        settled += [self._settle(ours, theirs, time_ms) for ours, theirs in pairs]
+        closed = [leg for pair in pairs for leg in pair if leg.id <= last_id]
+        return StepResults(records, legs, duplicates, opened, closed, settled)
+
+    def _pair(self, fresh: Sequence[CallLeg], time_ms: int) -> list[LegPair]:
+        partners = {leg.partner for leg in fresh}
+        unresolved = [number for partner in partners for number in self._clocks[partner].unresolved]
+        earlier = find_by_call(self._db, fresh, unresolved)
+        legs = _by_partner([*earlier, *fresh])
+        pairings = {partner: Pairing(self._clocks[partner], legs[partner], time_ms) for partner in sorted(partners)}
+        for pairing in pairings.values():
+            pairing.pair_by_call()
+        unpaired = [leg for leg in fresh if leg.id not in pairings[leg.partner].paired]
+        tolerance_ms = max(each.clock_tolerance_ms for each in (_NO_TERMS, *self._terms.values()))
+        more = _by_partner(find_by_number(self._db, unpaired, tolerance_ms, [leg.id for leg in earlier]))
+        for partner, pairing in pairings.items():
+            pairing.pair_by_number(more[partner], self._tables.wait_ms)
+        return [pair for pairing in pairings.values() for pair in pairing.pairs]
 
     # -- new records ---------------------------------------------------------------------------------------------------
 
-    def _load_records(self, records: Sequence[RecordToMatch], last_id: int, height: int, time_ms: int) -> None:
-        """Create the table ``fresh`` with the new records as corrected; our own ones have called numbers and prices."""
-        numbers = self._find_numbers(records)
-        rows = [
-            _record_row(last_id + place + 1, one, numbers.get(place), height, time_ms)
-            for place, one in enumerate(records)
-        ]
-        for row, record in zip(rows, records, strict=True) if self._amendments else ():
-            _amend(row, self._amendments.get(record.partner, {}).get((record.is_ours, record.place)))
-        create_table(self._db, "fresh_read", _FRESH_COLUMNS, rows)
-        self._db.execute(f"""CREATE OR REPLACE TABLE fresh AS
-            SELECT fresh_read.* EXCLUDE (recorded_answer_ms, recorded_talk_ms), CAST(NULL AS BIGINT) AS units,
-                CAST(NULL AS VARCHAR) AS destination, {_currency_sql("direction")} AS currency
-            FROM fresh_read LEFT JOIN term USING (partner, agreement)""")
-        self._price_calls("""SELECT id AS row, partner, agreement, direction, prefix, answer_ms, talk_ms, origin
-            FROM fresh WHERE is_ours""")
-        self._db.execute("""UPDATE fresh SET units = price.units, destination = price.destination
-            FROM price WHERE price.row = fresh.id""")
+    def _make_legs(self, records: Sequence[RecordToMatch], last_id: int, height: int, time_ms: int) -> list[CallLeg]:
+        """Return new records as corrected; our own ones have called numbers and prices."""
+        legs = [
+            CallLeg(
+                number, one.partner, one.agreement, one.is_ours, one.place, one.start_ms, one.answer_ms, one.talk_ms,
+                one.call_key, one.number_key, one.announced_key, one.origin, one.is_timed_out, one.transit_key,
+                time_ms, one.height or height,
+            )
+            for number, one in enumerate(records, last_id + 1)
+        ]  # fmt: skip
+        for leg in legs:
+            if leg.partner in self._amendments:
+                _amend(leg, self._amendments[leg.partner].get((leg.is_ours, leg.place)))
+            if not leg.is_ours:
+                leg.currency = _currency(self._terms.get((leg.partner, leg.agreement)), OUTGOING)
+        for index, called in self._find_numbers(records).items():
+            leg = legs[index]
+            leg.direction = INCOMING if called.is_from_partner or records[index].leg == Leg.TERMINATING else OUTGOING
+            leg.prefix, leg.trunk = called.prefix or None, called.trunk or None
+            leg.number, leg.first_minute, leg.minutes = called.number, called.first_minute, called.minutes
+            leg.currency = _currency(self._terms.get((leg.partner, leg.agreement)), leg.direction)
+            leg.units, leg.destination = self._price(leg, leg, leg.origin)
+        return legs
 
     def _find_numbers(self, records: Sequence[RecordToMatch]) -> dict[int, HashedCalledNumber]:
         """Return the called numbers of our own records, by their index."""
@@ -279,165 +236,50 @@ class LiveMatcher:
                 numbers[place] = HashedCalledNumber(prefix, token, minute, minutes, direction == INCOMING, trunk)
         return numbers
 
-    def _price_calls(self, calls: str) -> None:
-        """Create the table ``price`` with the prices of some calls. calls: SQL that selects them."""
-        import duckdb
+    def _price(self, leg: CallLeg, ours: CallLeg, origin: int | None) -> tuple[int | None, str | None]:
+        """Return the price and destination of a record. ours: our record of the call, which has its number.
 
-        self._db.execute(f"CREATE OR REPLACE TABLE to_rate AS {calls}")
-        self._db.execute("CREATE OR REPLACE TABLE price (row BIGINT, units BIGINT, destination VARCHAR)")
-        found = self._db.execute("SELECT DISTINCT partner, agreement, direction FROM to_rate").fetchall()
-        for partner, agreement, direction in found:
-            prices = self._price_tables.get((partner, agreement, direction))
-            if prices is None:
-                continue
-            self._db.execute(
-                f"""CREATE OR REPLACE TABLE rated AS
-                SELECT row, try_cast(prefix AS BIGINT) AS number, answer_ms, talk_ms, {_CALLER_NUMBER} AS caller_number
-                FROM to_rate WHERE partner = ? AND agreement = ? AND direction = ?""",
-                [partner, agreement, direction],
-            )
-            try:
-                self._price_by_list(prices)
-            except (duckdb.DataError, duckdb.NotSupportedError) as error:
-                # A partner may have offered a price that overflows, or an unknown time zone. That must not stop the
-                # settlement with all other partners.
-                why = str(error).partition("\n")[0]
-                get_log("ledger-settle").warning(
-                    "calls without prices", member_id=partner, agreement=agreement, why=why
-                )
-            self._db.execute("DROP TABLE IF EXISTS rated_price")
+        Each record is priced by the agreement of its own day, so that both carriers find the same two prices.
+        """
+        pricer = self._pricers.get((leg.partner, leg.agreement, ours.direction))
+        if pricer is None:
+            return None, None
+        try:
+            return pricer.price(ours.prefix, origin or UNKNOWN_ORIGIN, leg.answer_ms, leg.talk_ms)
+        except PriceError as error:
+            self._price_errors[leg.partner, leg.agreement] = str(error)
+            return None, None
 
-    def _price_by_list(self, prices: _PriceTable) -> None:
-        """Add the prices of the calls in the table ``rated`` to the table ``price``."""
-        self._db.execute(f"CREATE OR REPLACE VIEW price_list AS FROM {prices.name}")
-        price_list, condition = PriceList("", tuple(prices.lengths), (), rounding=prices.rounding), ""
-        if prices.conditions is not None:
-            condition = condition_name_sql(self._db, prices.conditions, CALLED_NUMBER_SQL)
-            price_list = replace(price_list, conditions=prices.conditions.names, has_more_terms=True)
-        price_calls(self._db, "rated", price_list, condition)
-        self._db.execute("""INSERT INTO price SELECT row, price, destination FROM rated_price
-            UNION ALL SELECT row, 0, NULL FROM rated WHERE answer_ms IS NULL""")
+    def _add_reported_price(self, leg: CallLeg) -> None:
+        """Give an unmatched record of a partner the price that the partner reported, if any."""
+        price, terms = self._reported.get((leg.partner, leg.place)), self._terms.get((leg.partner, leg.agreement))
+        if price is not None and terms is not None and not leg.is_ours:
+            leg.units, leg.destination = 0 if leg.answer_ms is None else price.units, price.destination
+            leg.direction, leg.currency = price.direction, _currency(terms, price.direction)
 
-    @property
-    def _has_conditions(self) -> bool:
-        return any(table.conditions is not None for table in self._price_tables.values())
+    # -- outcomes ------------------------------------------------------------------------------------------------------
 
-    # -- matching ------------------------------------------------------------------------------------------------------
-
-    def _match_partner(self, partner: str, time_ms: int) -> None:
-        """Pair our records with the partner's records of the same calls: new ones, and earlier ones still unmatched."""
-        self._remove_duplicates(partner)
-        apart_ms = CLOCK_TOLERANCE_MS + max((each.clock_tolerance_ms for each in self._terms.values()), default=0)
-        self._db.execute(
-            f"""CREATE OR REPLACE TABLE near AS
-            WITH span AS (SELECT min(start_ms) - {apart_ms} AS low, max(start_ms) + {apart_ms} AS high,
-                    min(id) - {CLOCK_RECORDS} AS recent FROM fresh WHERE partner = $1),
-                known AS (
-                    SELECT record.* EXCLUDE (price), CAST(price * 10000 AS BIGINT) AS units FROM book.record, span
-                    WHERE partner = $1 AND ((is_open AND start_ms BETWEEN low AND high) OR id >= recent)
-                    UNION ALL BY NAME
-                    SELECT *, TRUE AS is_open FROM fresh WHERE partner = $1 AND id NOT IN (FROM twice)
-                )
-            SELECT *, row_number() OVER (ORDER BY id) AS row FROM known""",
-            [partner],
+    def _settle(self, ours: CallLeg, theirs: CallLeg, time_ms: int) -> SettledCall:
+        """Return the outcome and the prices of a pair of records."""
+        agreement = ours.agreement if ours.direction == INCOMING else theirs.agreement
+        terms = self._terms.get((ours.partner, agreement))
+        units, destination = self._price(theirs, ours, theirs.origin or ours.origin)
+        why = _difference_reason(ours, theirs, (terms or _NO_TERMS).talk_tolerance_ms)
+        if why is None and units is not None and theirs.origin and ours.origin not in {None, theirs.origin}:
+            # The origin of the caller is the reason if the partner's record has another price with ours.
+            why = None if self._price(theirs, ours, ours.origin)[0] in {None, units} else "origin"
+        elif why == "called number" and (reported := self._reported.get((ours.partner, theirs.place))) is not None:
+            units = reported.units
+        our_height, their_height = ours.height or 0, theirs.height or 0
+        is_corrected = (ours.is_corrected and our_height >= their_height) or (
+            theirs.is_corrected and their_height >= our_height
         )
-        self._db.execute("""UPDATE near SET number = found.number FROM (
-                SELECT token, any_value(number) AS number
-                FROM (SELECT unnest(minutes) AS token, number FROM near WHERE is_ours) GROUP BY token
-            ) found WHERE NOT is_ours AND number_key = token""")
-        # Records that name the same announcement are of one call, even if a carrier in between changed the Call-ID.
-        self._db.execute("""UPDATE near SET call_key = found.own FROM (
-                SELECT announced_key AS key, any_value(coalesce(call_key, announced_key)) AS own FROM near
-                WHERE is_ours AND announced_key IS NOT NULL GROUP BY announced_key
-            ) found WHERE announced_key = key""")
-        for side, which in (("ours", "is_ours"), ("theirs", "NOT is_ours")):
-            self._db.execute(f"""CREATE OR REPLACE TABLE every_{side} AS SELECT row, start_ms, answer_ms, talk_ms,
-                answer_ms - start_ms AS rang_ms, number, call_key, CAST(NULL AS VARCHAR) AS caller, is_open
-                FROM near WHERE {which};
-                CREATE OR REPLACE VIEW open_{side} AS FROM every_{side} WHERE is_open""")
-        clocks = measure_clock_offset(self._db, "every_ours", "every_theirs")
-        match_calls(self._db, "open_ours", "open_theirs", clocks, are_phone_numbers=False)
-        self._store_pairs(time_ms)
-        self._db.execute("DROP TABLE pair; DROP TABLE alone_ours; DROP TABLE alone_theirs")
-
-    def _remove_duplicates(self, partner: str) -> None:
-        """Move new records that repeat an earlier one of the same carrier from the table ``fresh`` to ``done``."""
-        # A record that is read again must not be taken for a duplicate of its own duplicate.
-        originals = "" if reread_height(self._tables) is None else "AND NOT is_duplicate"
-        # One range for each day, so that a single late record does not make DuckDB scan all records since then.
-        spans = f"SELECT min(start_ms), max(start_ms) FROM fresh WHERE partner = ? GROUP BY start_ms // {DAY_MS}"
-        seen = " UNION ALL ".join(
-            f"""SELECT 0, is_ours, call_key, number_key, start_ms, answer_ms, talk_ms FROM book.seen
-                WHERE partner = $1 {originals}
-                    AND start_ms BETWEEN {first_ms - DUPLICATE_MS} AND {last_ms + DUPLICATE_MS}"""
-            for first_ms, last_ms in self._db.execute(spans, [partner]).fetchall()
-        )
-        # Records are compared as they were made, so that the duplicate of a withdrawn call does not take its place.
-        same = """JOIN earlier e ON e.is_ours = f.is_ours AND e.id < f.id
-            AND e.call_key IS NOT DISTINCT FROM f.call_key"""
-        self._db.execute(
-            f"""CREATE OR REPLACE TABLE twice AS
-            WITH names AS (SELECT id, is_ours, call_key, number_key, start_ms, recorded_answer_ms AS answer_ms,
-                    recorded_talk_ms AS talk_ms FROM fresh_read WHERE partner = $1),
-                earlier AS (FROM names UNION ALL {seen})
-            SELECT f.id FROM names f {same} AND e.number_key = f.number_key AND e.start_ms = f.start_ms
-                AND e.answer_ms IS NOT DISTINCT FROM f.answer_ms AND e.talk_ms = f.talk_ms
-            UNION SELECT f.id FROM names f {same} AND f.call_key IS NOT NULL
-                AND abs(e.start_ms - f.start_ms) <= {DUPLICATE_MS}
-                AND e.answer_ms IS NOT NULL AND f.answer_ms IS NOT NULL""",
-            [partner],
-        )
-        self._db.execute("""INSERT INTO done SELECT partner, 'duplicate', NULL, direction, start_ms, prefix,
-            destination, CASE WHEN is_ours THEN talk_ms END, CASE WHEN NOT is_ours THEN talk_ms END,
-            NULL, NULL, currency, CASE WHEN is_ours THEN place END, CASE WHEN NOT is_ours THEN place END,
-            agreement, final_ms, trunk, 0, NULL, NULL, FALSE, NULL FROM fresh WHERE id IN (FROM twice);
-            DELETE FROM fresh WHERE id IN (FROM twice)""")
-
-    def _store_pairs(self, time_ms: int) -> None:
-        """Add the outcome and the prices of each pair of records to the results in the table ``done``."""
-        joined = "pair JOIN near a ON a.row = pair.ours JOIN near b ON b.row = pair.theirs"
-        # Each record is priced by the agreement of its own day, so that both carriers find the same two prices.
-        theirs = "SELECT b.row, a.partner, b.agreement, a.direction, a.prefix, b.answer_ms, b.talk_ms"
-        # If the two records have different origins of the caller, also price the partner's record with our origin: if
-        # that gives another price, the origin is the reason for the difference.
-        is_elsewhere = f"a.origin <> b.origin AND b.origin <> {UNKNOWN_ORIGIN}" if self._has_conditions else "FALSE"
-        self._price_calls(f"{theirs}, a.origin FROM {joined} WHERE {is_elsewhere}")
-        self._db.execute("CREATE OR REPLACE TABLE price_from_ours AS FROM price")
-        self._price_calls(f"{theirs}, coalesce(nullif(b.origin, {UNKNOWN_ORIGIN}), a.origin) AS origin FROM {joined}")
-        # The called numbers differ if the partner's token is none of those that our number may have at that minute.
-        is_asked = f"b.start_ms // {MINUTE_MS} BETWEEN a.first_minute AND a.first_minute + len(a.minutes) - 1"
-        is_same = f"b.number_key IS NULL OR NOT ({is_asked}) OR list_contains(a.minutes, b.number_key)"
-        is_timed_out = "a.is_timed_out OR b.is_timed_out"
-        why = f"""coalesce({difference_reason_sql("coalesce(talk_tolerance_ms, 2000)", is_same, is_timed_out)},
-            CASE WHEN price_from_ours.units <> price.units THEN 'origin' END)"""
-        agreement = f"CASE a.direction WHEN '{INCOMING}' THEN a.agreement ELSE b.agreement END"
-        self._db.execute(f"""INSERT INTO done SELECT a.partner,
-            CASE WHEN {why} IS NULL THEN 'matched' ELSE 'differs' END, {why}, a.direction, a.start_ms, a.prefix,
-            coalesce(a.destination, price.destination), a.talk_ms, b.talk_ms,
-            {_amount_sql("a.units")}, {_amount_sql("price.units")}, {_currency_sql("a.direction")}, a.place, b.place,
-            {agreement}, {time_ms}, a.trunk, b.start_ms - a.start_ms, a.height, b.height,
-            (a.is_corrected AND a.height >= b.height) OR (b.is_corrected AND b.height >= a.height), a.transit_key
-            FROM {joined} LEFT JOIN price ON price.row = b.row LEFT JOIN price_from_ours ON price_from_ours.row = b.row
-            LEFT JOIN term ON term.partner = a.partner AND term.agreement = {agreement}""")
-        self._db.execute(f"INSERT INTO paired SELECT unnest([a.id, b.id]) FROM {joined}")
-
-    def _store_results(self, time_ms: int) -> None:
-        """Write the new records and the outcomes of their calls to the database."""
-        columns = ", ".join(RECORD_COLUMNS)
-        self._db.execute(f"""INSERT INTO book.record BY NAME SELECT {columns}, id NOT IN (FROM paired) AS is_open,
-                {_amount_sql("units")} AS price, destination, currency FROM fresh;
-            UPDATE book.record SET is_open = FALSE WHERE is_open AND id IN (FROM paired);
-            INSERT INTO book.settled FROM done;
-            INSERT INTO book.seen SELECT partner, is_ours, place, call_key, number_key, start_ms, recorded_answer_ms,
-                recorded_talk_ms, origin, id NOT IN (SELECT id FROM fresh) FROM fresh_read;
-            {ADD_QUALITY_SQL}""")
-        self._add_reported_prices_to_unmatched()
-        if abs(time_ms - self._purged_ms) >= PURGE_MS:
-            self._db.execute(
-                "DELETE FROM book.record WHERE NOT is_open AND final_ms < ? - (SELECT wait_ms FROM book.about)",
-                [time_ms],
-            )
-            self._purged_ms = time_ms
+        return SettledCall(
+            ours.partner, "matched" if why is None else "differs", why, ours.direction, ours.start_ms, ours.prefix,
+            destination if ours.destination is None else ours.destination, ours.talk_ms, theirs.talk_ms, ours.units,
+            units, _currency(terms, ours.direction), ours.place, theirs.place, agreement, time_ms, ours.trunk,
+            theirs.start_ms - ours.start_ms, ours.height, theirs.height, bool(is_corrected), ours.transit_key,
+        )  # fmt: skip
 
     def _count_left_out(self, records: Sequence[RecordToMatch]) -> None:
         """Add our records that name no partner to the sums of their days."""
@@ -452,56 +294,46 @@ class LiveMatcher:
             self._db.execute(query, [*key, count, seconds[key]])
 
 
-def _currency_sql(direction: str) -> str:
-    """Return the SQL of a call's currency, from the table ``term``. direction: SQL of the call's direction."""
-    return f"CASE {direction} WHEN '{INCOMING}' THEN term.currency ELSE term.their_currency END"
+def _difference_reason(ours: CallLeg, theirs: CallLeg, tolerance_ms: int) -> str | None:
+    """Return why two records of a call differ; None if they agree. tolerance_ms: for the talk time."""
+    if (ours.answer_ms is None) != (theirs.answer_ms is None):
+        return "answered"
+    if abs(ours.talk_ms - theirs.talk_ms) > tolerance_ms:
+        return "time-out" if ours.is_timed_out or theirs.is_timed_out else "talk"
+    # The called numbers differ if the partner's hash is none of those that our number may have at that minute.
+    is_known = theirs.number_key is not None and 0 <= theirs.start_ms // MINUTE_MS - ours.first_minute < len(ours.minutes)
+    return "called number" if is_known and theirs.number_key not in ours.minutes else None
 
 
-def _amount_sql(units: str) -> str:
-    """Return the SQL that converts an amount from 10^-4 of the currency to a decimal number, without floats."""
-    return f"CAST({units} * CAST(0.0001 AS DECIMAL(5, 4)) AS DECIMAL(18, 4))"
+def _make_duplicate(leg: CallLeg) -> SettledCall:
+    talks = (leg.talk_ms, None) if leg.is_ours else (None, leg.talk_ms)
+    places = (leg.place, None) if leg.is_ours else (None, leg.place)
+    return SettledCall(
+        leg.partner, "duplicate", None, leg.direction, leg.start_ms, leg.prefix, leg.destination, *talks, None, None,
+        leg.currency, *places, leg.agreement, leg.final_ms, leg.trunk, 0, None, None, is_corrected=False,
+        transit_key=None,
+    )  # fmt: skip
 
 
-def _record_row(
-    number: int, record: RecordToMatch, dialled_numbers: HashedCalledNumber | None, height: int, time_ms: int
-) -> dict[str, Any]:
-    direction = None
-    if dialled_numbers is not None:
-        is_incoming = dialled_numbers.is_from_partner or record.leg == Leg.TERMINATING
-        direction = INCOMING if is_incoming else OUTGOING
-    prefix, called, first_minute, minutes, _, trunk, _ = dialled_numbers or UNKNOWN_NUMBER
-    return {
-        **{name: value for name, value in record._asdict().items() if name in RECORD_COLUMNS},
-        "id": number,
-        "final_ms": time_ms,
-        "direction": direction,
-        "prefix": prefix or None,
-        "number": called,
-        "first_minute": first_minute,
-        "minutes": minutes,
-        "trunk": trunk or None,
-        "height": record.height or height,
-        "is_corrected": False,
-        "recorded_answer_ms": record.answer_ms,
-        "recorded_talk_ms": record.talk_ms,
-    }
+def _by_partner(legs: Sequence[CallLeg]) -> defaultdict[str, list[CallLeg]]:
+    grouped = defaultdict[str, list[CallLeg]](list)
+    for leg in legs:
+        grouped[leg.partner].append(leg)
+    return grouped
 
 
-def _amend(row: dict[str, Any], amendment: Amendment | None) -> None:
-    """Apply a correction to the row of a record."""
-    if amendment is None or row["start_ms"] // DAY_MS not in amendment.days:
+def _currency(terms: PartnerTerms | None, direction: str | None) -> str | None:
+    """Return the currency of the calls in one direction; None without terms."""
+    if terms is None:
+        return None
+    return terms.currency if direction == INCOMING else terms.their_currency or terms.currency
+
+
+def _amend(leg: CallLeg, amendment: Amendment | None) -> None:
+    """Apply a correction to a record."""
+    if amendment is None or leg.start_ms // DAY_MS not in amendment.days:
         return
-    row.update(height=max(row["height"], amendment.height), is_corrected=True)
+    leg.height, leg.is_corrected = max(leg.height or 0, amendment.height), True
     if amendment.talk_ms is not None:
-        answer_ms = (row["answer_ms"] or row["start_ms"]) if amendment.talk_ms else None
-        row.update(talk_ms=amendment.talk_ms, answer_ms=answer_ms, is_timed_out=False)
-
-
-def load_prices(db: DuckDBPyConnection, table: str, rows: Sequence[PriceRow]) -> None:
-    """Create a table with a rate deck, in the form that ``price_calls`` reads."""
-    names = list(rows[0].__struct_fields__)
-    kinds = dict.fromkeys(names, "BIGINT") | dict.fromkeys({"prefix", "destination", "condition"} & {*names}, "VARCHAR")
-    create_table(db, table, kinds, [{name: getattr(row, name) for name in names} for row in rows])
-    db.execute(f"""CREATE OR REPLACE TABLE {table} AS
-        SELECT * REPLACE (coalesce(until_ms, {FOR_EVER_MS}) AS until_ms), CAST(length(prefix) AS INTEGER) AS length
-        FROM {table}""")
+        leg.answer_ms = (leg.answer_ms or leg.start_ms) if amendment.talk_ms else None
+        leg.talk_ms, leg.is_timed_out = amendment.talk_ms, False

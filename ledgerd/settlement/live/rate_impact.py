@@ -17,7 +17,8 @@ from ledgerd.settlement.documents.rate_notices import SentNotice, rates_at
 from ledgerd.settlement.documents.terms import PriceConditions, PriceRow, conditions_from_terms
 from ledgerd.settlement.live.bulk_insert import create_table
 from ledgerd.settlement.live.call_database import DatabaseReader
-from ledgerd.settlement.live.live_matching import CALLED_NUMBER_SQL, INCOMING, OUTGOING, load_prices
+from ledgerd.settlement.live.live_matching import INCOMING, OUTGOING
+from ledgerd.settlement.prices.price_list_reader import FOR_EVER_MS
 from ledgerd.settlement.live.partner_terms import PartnerTerms
 from ledgerd.settlement.money import format_total
 from ledgerd.settlement.periods import Days, format_period, period_of
@@ -26,6 +27,8 @@ from ledgerd.settlement.prices.price_conditions import condition_name_sql
 from ledgerd.settlement.prices.price_list import PriceList
 from ledgerd.settlement.prices.rating import price_calls
 
+CALLED_NUMBER_SQL: Final = "CAST(rpad(CAST(number AS VARCHAR), 11, '0') AS BIGINT)"
+"""Only the first digits of a called number are known: zeros replace the others, for the conditions of prices."""
 QUARTER_HOUR_MS: Final = 900_000
 """Calls are grouped by this interval if rates depend on the hour: every time zone is a multiple of it from UTC."""
 
@@ -113,8 +116,8 @@ def _prefixes_of(digits: str) -> list[str]:
 def _read_calls(tables: DatabaseReader, partner: str, direction: str, days: Days, *, by_time: bool) -> list[_CallGroup]:
     start = f"epoch_ms(start) // {QUARTER_HOUR_MS} * {QUARTER_HOUR_MS}" if by_time else "CAST(0 AS BIGINT)"
     rows = tables.fetch_rows(
-        f"""SELECT coalesce(prefix, ''), seconds_ours, {start} AS start_ms, count(*) FROM book.call
-            WHERE partner = ? AND direction = ? AND start >= epoch_ms(?) AND start < epoch_ms(?)
+        f"""SELECT coalesce(prefix, ''), seconds_ours, {start} AS slot_ms, count(*) FROM book.call_row
+            WHERE partner = ? AND direction = ? AND start_ms >= ? AND start_ms < ?
                 AND outcome <> 'duplicate' AND (seconds_ours > 0 OR price_ours > 0) GROUP BY ALL""",
         [partner, direction, days[0] * DAY_MS, (days[1] + 1) * DAY_MS],
     )
@@ -143,9 +146,19 @@ def _price_groups(
     )
     with duckdb.connect(config={"threads": 1}) as db:
         try:
-            load_prices(db, "price_list", rows)
+            _load_prices(db, "price_list", rows)
             create_table(db, "rated", dict.fromkeys(calls[0], "BIGINT"), calls)
             price_calls(db, "rated", price_list, condition_name_sql(db, named, CALLED_NUMBER_SQL) if named else "")
         except (duckdb.DataError, duckdb.NotSupportedError) as error:
             raise ConfigError("calls cannot be priced at these rates", actual=str(error).partition("\n")[0]) from None
         return [price for (price,) in db.execute("SELECT price FROM rated_price ORDER BY row").fetchall()]
+
+
+def _load_prices(db: DuckDBPyConnection, table: str, rows: Sequence[PriceRow]) -> None:
+    """Create a table with a rate deck, in the form that ``price_calls`` reads."""
+    names = list(rows[0].__struct_fields__)
+    kinds = dict.fromkeys(names, "BIGINT") | dict.fromkeys({"prefix", "destination", "condition"} & {*names}, "VARCHAR")
+    create_table(db, table, kinds, [{name: getattr(row, name) for name in names} for row in rows])
+    db.execute(f"""CREATE OR REPLACE TEMP TABLE {table} AS
+        SELECT * REPLACE (coalesce(until_ms, {FOR_EVER_MS}) AS until_ms), CAST(length(prefix) AS INTEGER) AS length
+        FROM {table}""")

@@ -164,7 +164,7 @@ def _jurisdiction_condition_sql(db: DuckDBPyConnection, called: str) -> str:
     This creates the table ``area`` with the state of each area code.
     """
     db.execute("CREATE OR REPLACE TEMP TABLE area (code VARCHAR PRIMARY KEY, state VARCHAR)")
-    db.executemany("INSERT INTO area VALUES (?, ?)", list(_states_by_area_code().items()))
+    db.executemany("INSERT INTO area VALUES (?, ?)", list(states_by_area_code().items()))
     caller_state, called_state = (
         f"(SELECT state FROM area WHERE code = CAST({number} AS VARCHAR)[2:4] AND {number} // 10000000000 = 1)"
         for number in ("caller_number", called)
@@ -174,7 +174,7 @@ def _jurisdiction_condition_sql(db: DuckDBPyConnection, called: str) -> str:
 
 
 @cache
-def _states_by_area_code() -> dict[str, str]:
+def states_by_area_code() -> dict[str, str]:
     """Return the state or province of each area code of North America, from the library ``phonenumbers``."""
     from phonenumbers.geodata import GEOCODE_DATA
 
