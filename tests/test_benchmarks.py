@@ -95,7 +95,7 @@ from benchmarks.load import percentile  # noqa: E402
 from benchmarks.processes import run_python  # noqa: E402
 from benchmarks.report import Figure, print_table, write_json  # noqa: E402
 from benchmarks.side_by_side import Group, Measured, figures_of, print_groups  # noqa: E402
-from synthetic_records import Traffic, generate_records  # noqa: E402
+from harness.synthetic_records import Traffic, generate_records  # noqa: E402
 
 from ledger.cdr import CallRecord, QualityMethod, record_key_of  # noqa: E402
 from ledger.codec import decode  # noqa: E402
@@ -201,7 +201,7 @@ def test_every_key_is_measured_by_a_part_and_explained() -> None:
         )
     }
     assert measured == KEYS
-    document = (ROOT / "docs" / "benchmarks.md").read_text()
+    document = (ROOT / "docs" / "develop" / "benchmarks.md").read_text()
     assert [key for key in sorted(KEYS) if f"`{key}`" not in document] == []
     assert [part for part in PARTS if f"### `{part}`" not in document] == []
     assert all(callable(import_module(f"benchmarks.{module}").run) for module in modules)

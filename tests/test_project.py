@@ -167,7 +167,9 @@ def test_every_package_has_a_folder_of_tests() -> None:
 
 def test_the_locks_agree_and_name_no_index() -> None:
     runtime, dev = ((ROOT / name).read_text() for name in ("requirements.lock", "requirements-dev.lock"))
-    assert set(runtime.splitlines()) - set(dev.splitlines()) == set()
+    # A development tool may need on every platform what the programs need on one only.
+    pins = [{line.partition(" ; ")[0].removesuffix(" \\") for line in lock.splitlines()} for lock in (runtime, dev)]
+    assert pins[0] - pins[1] == set()
     for lock in (runtime, dev):
         assert "://" not in lock
         assert re.findall(r"^-.*", lock, flags=re.MULTILINE) == []
@@ -198,13 +200,11 @@ def test_no_file_names_somebodys_machine() -> None:
 
 
 def anchors_of(path: Path) -> set[str]:
-    """Return the anchors to which links into a document may lead: those of its headings, and those that it sets."""
+    """Return the anchors to which links into a document may lead: those of its headings."""
     text = prose_of(path.read_text())
     headings = re.findall(r"^#+ (.+)$", text, flags=re.MULTILINE)
     plain = [re.sub(r"\[([^]]*)\]\([^)]*\)", r"\1", heading).strip().lower() for heading in headings]
-    return {re.sub(r"[^\w -]", "", heading).replace(" ", "-") for heading in plain} | set(
-        re.findall(r'<a name="([^"]+)"', text)
-    )
+    return {re.sub(r"[^\w -]", "", heading).replace(" ", "-") for heading in plain}
 
 
 def test_links_lead_somewhere() -> None:

@@ -5,7 +5,7 @@ hashes of the number and the minute. By these hashes it finds the partner's reco
 of the two carriers differ. Full numbers are returned only for a single call, whose page a user with the role private
 has opened.
 
-Source: docs/agent.md, "Where calls went".
+Source: docs/connect/agent.md, "Where calls went".
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from ledger.errors import FieldError
-from ledger.partner_references import DAY_MS, MINUTE_MS, ReferencedCall, compute_reference_tokens, secret_on_day
+from ledger.partner_references import ReferencedCall, compute_reference_tokens, secret_on_day
+from ledger.time_units import DAY_MS, MINUTE_MS
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.vault.vault import Vault
 

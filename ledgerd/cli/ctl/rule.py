@@ -1,6 +1,6 @@
 """``ledgerctl rule check | try | propose | drop``: members write rules of their own.
 
-Source: docs/members.md, "Write a rule".
+Source: docs/operate/members.md, "Write a rule".
 """
 
 from __future__ import annotations
@@ -15,10 +15,11 @@ from ledger.codec import decode, encode
 from ledger.errors import ConfigError, EncodingError
 from ledger.rules.written_rule_compiler import FIELDS, RuleNode, parse_rule
 from ledger.state_entries import RuleEffect, WrittenRule
+from ledger.time_units import DAY_MS
 from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.options import expand_option_classes
 from ledgerd.cli.ctl.signing import GovernanceOptions, KeyFile
-from ledgerd.cli.ctl.upgrade import DAY_MS, approve_decision, print_trial
+from ledgerd.cli.ctl.upgrade import approve_decision, print_trial
 from ledgerd.remote.decision_text import DEEDS, rule_text
 from ledgerd.remote.decisions import RuleChangeRequest, make_decision
 from ledgerd.remote.rule_trial import WrittenRuleCheck, try_rules
@@ -63,7 +64,7 @@ def _mistake_hint(text: str) -> str:
         close = get_close_matches(word.lower(), (*WORDS, *FIELDS), 1)
         if close and close[0] != word:
             return f"Write {close[0]} instead of {word}"
-    return 'docs/rules.md, "Written rules", shows how to write one, and where the fields are'
+    return 'docs/spec/rules.md, "Written rules", shows how to write one, and where the fields are'
 
 
 def _lacks_answer_check(root: RuleNode) -> bool:

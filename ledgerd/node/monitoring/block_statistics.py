@@ -3,7 +3,7 @@
 Does no I/O, and uses only integers. A header has the number of records and their totals. The distribution of MOS, the
 grid zones and the number of answered calls are only in the records; of a large block only a sample of these is read.
 
-Source: docs/explorer.md, "What the figures are".
+Source: docs/start/explorer.md, "What the figures are".
 """
 
 from __future__ import annotations
@@ -15,10 +15,9 @@ from typing import Final, NamedTuple
 
 from ledger.block import Totals, is_void
 from ledger.models.rounding import divide_half_up
+from ledger.time_units import HOUR_MS, MINUTE_MS
 from ledgerd.node.monitoring.lean_records import LeanEnergy, LeanQuality, decode_record
 
-MINUTE_MS: Final = 60_000
-HOUR_MS: Final = 60 * MINUTE_MS
 MINUTES_KEPT: Final = 60
 HOURS_KEPT: Final = 24
 RECENT_BLOCKS_MAX: Final = 1_200

@@ -2,7 +2,7 @@
 
 Both carriers have the records of both sides, so each can compute exactly what the other's statement must contain.
 
-Source: docs/balances.md, "Agree on a balance".
+Source: docs/settle/balances.md, "Agree on a balance".
 """
 
 from __future__ import annotations
@@ -10,14 +10,16 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable, Iterable, Sequence
 from hashlib import sha256
+from itertools import chain, islice
+from pathlib import Path
 from typing import Any, Final, NamedTuple, cast
 
 from msgspec.structs import replace
 
 from ledger.codec import encode
 from ledger.errors import ConfigError, LedgerError
-from ledger.partner_references import DAY_MS
 from ledger.state.statements import DAYS_KEPT, DAYS_KEPT_OF_MONTHS, StatementDigest, is_month
+from ledger.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.accounts.entries import SIDES, other_side
@@ -38,10 +40,7 @@ from ledgerd.settlement.documents.encrypted_messages import MessageContents, Sta
 from ledgerd.settlement.documents.statement import (
     Statement,
     StatementPeriod,
-    StatementWithLines,
-    day_secret,
-    make_day_statement,
-    merge_day_statements,
+    make_statement,
     new_period,
     statement_digest,
 )
@@ -50,14 +49,15 @@ from ledgerd.settlement.ledger.agreed_terms import find_reported_prices
 from ledgerd.settlement.ledger.dispute_history import member_index
 from ledgerd.settlement.ledger.settlement_client import Correspondence, SettlementClient
 from ledgerd.settlement.ledger.statement_history import SentStatement, chain_days
-from ledgerd.settlement.live.account_calls import read_priced_calls
+from ledgerd.settlement.live.account_calls import ChargedCalls
 from ledgerd.settlement.live.call_database import DatabaseReader
-from ledgerd.settlement.live.disputed_calls import read_calls_unknown_to_partner
+from ledgerd.settlement.live.disputed_calls import iter_calls_unknown_to_partner
 from ledgerd.settlement.periods import Days, format_period, overlaps
 
 NO_APPROVAL: Final = Approval()
 PRICE_MESSAGES_MAX: Final = 256
 """Largest number of messages with prices before a statement; each has about 700 calls."""
+MESSAGE_CALLS_MAX: Final = 1_000
 SIGNING_MINUTES: Final = 10
 """A signature that was announced this long ago, and is not on the chain, counts as abandoned."""
 
@@ -146,7 +146,7 @@ def send_draft(
     period = new_period(
         settlement.signer.chain_id, own, partner, agreement=number, days=days, currency=details.currencies[0]
     )
-    statement = with_credits(_sum_calls(account, period, secret), draft.entries)
+    statement = with_credits(sum_calls(account.tables, partner, period, secret, settlement.folder), draft.entries)
     statement = replace(statement, salt=statement_salt(secret, details))
     if not is_consistent(statement, details):
         raise StatementMismatch("the calls of the statement do not add up to its lines", hint="Report this as a bug")
@@ -171,17 +171,12 @@ def _check_age(days: Days) -> None:
         raise ConfigError(f"this period ended more than {limit} days ago", where=format_period(days), hint=hint)
 
 
-def _sum_calls(account: AccountState, period: StatementPeriod, secret: bytes) -> Statement:
-    """Return a statement with the Merkle trees of the calls of its period, one day at a time."""
-
-    def day_statement(day: int, day_key: bytes) -> StatementWithLines:
-        calls = read_priced_calls(account.tables, account.partner, day, account.own, Basis(account.own))
-        return make_day_statement(replace(period, first_day=day, last_day=day), calls, day_key)
-
-    if period.first_day == period.last_day:
-        return day_statement(period.first_day, secret).statement
-    days = [day_statement(day, day_secret(secret, day)) for day in range(period.first_day, period.last_day + 1)]
-    return merge_day_statements(period, days, secret).statement
+def sum_calls(
+    tables: DatabaseReader, partner: str, period: StatementPeriod, secret: bytes, directory: Path
+) -> Statement:
+    """Return our statement with the Merkle trees of the calls of its period. directory: for a temporary file."""
+    calls = ChargedCalls(tables, partner, (period.first_day, period.last_day), period.made_by, Basis(period.made_by))
+    return make_statement(period, calls.batches(), calls.lines(), secret, directory)
 
 
 def list_unreported_prices(
@@ -189,16 +184,20 @@ def list_unreported_prices(
 ) -> list[MessageContents]:
     """Return messages with the destination and price of the calls whose called number the partner does not know.
 
-    Calls are left out that the partner already has at their present price.
+    Calls are left out that the partner already has at their present price. The most expensive come first, and no more
+    than fit into PRICE_MESSAGES_MAX messages: the others follow once those have been sent.
     """
     side = member_index(own, partner)
-    unknown = read_calls_unknown_to_partner(tables, partner, days, own=side)
-    reported = {one.place: one.units for one in find_reported_prices(partner, own, read_mail())} if unknown else {}
-    calls = [
+    unknown = iter_calls_unknown_to_partner(tables, partner, days, own=side)
+    if (first := next(unknown, None)) is None:
+        return []
+    reported = {one.place: one.units for one in find_reported_prices(partner, own, read_mail())}
+    unreported = (
         call
-        for call in unknown
+        for call in chain([first], unknown)
         if (record := call.sides[side]) is not None and reported.get(record.record_place) != record.amount
-    ]
+    )
+    calls = list(islice(unreported, PRICE_MESSAGES_MAX * MESSAGE_CALLS_MAX))
     return [MessageContents(calls=CallList(part)) for part in split_for_messages(calls) if part]
 
 

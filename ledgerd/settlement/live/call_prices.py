@@ -3,7 +3,7 @@
 ``prices.rating`` does the same in SQL for whole files, and a test holds both to the same result. Its cost grows with
 the deck, however few the calls are.
 
-Source: docs/rate-decks.md.
+Source: docs/settle/rate-decks.md.
 """
 
 from __future__ import annotations

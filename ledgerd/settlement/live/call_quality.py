@@ -1,6 +1,6 @@
 """Sums up the voice quality of calls by partner, trunk and destination, from our own records.
 
-Source: docs/settlement-service.md, "In the browser".
+Source: docs/operate/settlement-service.md, "In the browser".
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from ledger.partner_references import DAY_MS
+from ledger.time_units import DAY_MS
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.bulk_insert import json_rows
 from ledgerd.settlement.live.open_records import CallLeg

@@ -1,6 +1,6 @@
 """Adds up, for each reason, how much the balance by our records differs from the balance by the partner's.
 
-Source: docs/settlement-service.md, "In the browser".
+Source: docs/operate/settlement-service.md, "In the browser".
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from ledger.partner_references import DAY_MS
+from ledger.time_units import DAY_MS
 from ledgerd.settlement.live.billing_totals import CHARGES_SQL, Balance, make_balances
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.live_matching import INCOMING
@@ -56,7 +56,7 @@ def read_balances_by_partner(tables: DatabaseReader, days: Days, partner: str = 
     rows = tables.fetch_rows(
         f"""SELECT partner, coalesce(currency, '') AS money, {REASON_SQL} AS reason, count(*),
                 count(*) FILTER (outcome <> 'duplicate' AND ({unpriced})), {CHARGES_SQL}
-            FROM book.call WHERE start >= epoch_ms(?) AND start < epoch_ms(?) AND (? = '' OR partner = ?)
+            FROM book.call_row WHERE start_ms >= ? AND start_ms < ? AND (? = '' OR partner = ?)
             GROUP BY partner, money, reason ORDER BY partner, money, reason""",
         [days[0] * DAY_MS, (days[1] + 1) * DAY_MS, partner, partner],
     )

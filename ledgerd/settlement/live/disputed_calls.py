@@ -1,11 +1,11 @@
 """Selects the calls of a dispute from the database of ``ledger-settle run``.
 
-Source: docs/disputes.md, "Open a dispute".
+Source: docs/settle/disputes.md, "Open a dispute".
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 from decimal import Decimal
 from typing import Any, Final, Literal, NamedTuple
@@ -91,24 +91,23 @@ def select_calls(
         if value:
             wanted += f" AND lower({name}) = ${name}"
             values[name] = value.lower()
-    rows = _read_rows(tables, partner, days, wanted, values)
+    rows = tables.fetch_rows(_differing_sql(tables, partner, days, wanted), {"partner": partner, **values})
     fresh = [row for row in rows if not is_taken(row[:2], (row[4] or 0, row[5] or 0))]
     calls = [call for row in fresh if (call := _make_disputed_call(row, own)) is not None]
     calls.sort(key=lambda call: (-abs(call.gain_for(own)), _first_record(call)))
     return SelectedCalls(calls, len(fresh) - len(calls))
 
 
-def read_calls_unknown_to_partner(
+def iter_calls_unknown_to_partner(
     tables: DatabaseReader, partner: str, days: Days, *, own: Literal[0, 1]
-) -> list[DisputedCall]:
-    """Return the calls whose destination the partner does not know, the most expensive first.
+) -> Iterator[DisputedCall]:
+    """Yield the calls whose destination the partner does not know, the most expensive first.
 
     The partner has no record of these calls, or one with another called number.
     """
-    rows = _read_rows(tables, partner, days, "(record_theirs IS NULL OR why = 'called number')", {})
-    calls = [_make_disputed_call((row[0], None, *row[2:]), own) for row in rows]
-    known = [call for call in calls if call is not None]
-    return sorted(known, key=lambda call: (-abs(call.gain_for(own)), _first_record(call)))
+    query = _differing_sql(tables, partner, days, "(record_theirs IS NULL OR why = 'called number')")
+    for rows in tables.fetch_batches(f"{query} ORDER BY price_ours DESC, record_ours", {"partner": partner}):
+        yield from filter(None, (_make_disputed_call((row[0], None, *row[2:]), own) for row in rows))
 
 
 def read_recorded_calls(tables: DatabaseReader, partner: str, records: Sequence[str]) -> dict[str, RecordedCall]:
@@ -127,20 +126,12 @@ def _make_record_values(record: str | None, seconds: int | None, price: Decimal 
     return record, seconds, None if price is None else to_call_units(price)
 
 
-def _read_rows(
-    tables: DatabaseReader, partner: str, days: Days, condition_sql: str, values: Mapping[str, str]
-) -> list[tuple[Any, ...]]:
-    """Return the answered calls of a period that only one carrier recorded, or the two differently.
-
-    condition_sql: a further condition. values: its parameters.
-    """
-    return tables.fetch_rows(
-        f"""SELECT record_ours, record_theirs, direction, coalesce(nullif(destination, ''), left(prefix, 6), ''),
+def _differing_sql(tables: DatabaseReader, partner: str, days: Days, condition_sql: str) -> str:
+    """Return the query for the answered calls of a period that only one carrier recorded, or the two differently."""
+    return f"""SELECT record_ours, record_theirs, direction, coalesce(nullif(destination, ''), left(prefix, 6), ''),
             seconds_ours, seconds_theirs, price_ours, price_theirs
         FROM book.call_row WHERE {billable_sql(tables, partner, days)} AND outcome NOT IN ('matched', 'waiting')
-            AND {condition_sql}""",
-        {"partner": partner, **values},
-    )
+            AND {condition_sql}"""
 
 
 def _make_disputed_call(row: tuple[Any, ...], own: Literal[0, 1]) -> DisputedCall | None:

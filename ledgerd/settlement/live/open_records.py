@@ -1,6 +1,6 @@
 """The records that wait for the other carrier's record, and how they are found by the keys of new records.
 
-Source: docs/partners.md, "Follow the calls".
+Source: docs/settle/partners.md, "Follow the calls".
 """
 
 from __future__ import annotations
@@ -10,11 +10,13 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from ledger.partner_references import DAY_MS, MINUTE_MS
+from ledger.time_units import DAY_MS, MINUTE_MS
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
+SHIFT_MS_MAX: Final = 2 * DAY_MS
+"""Two records that began further apart are never of one call."""
 SLOT_MS: Final = 10 * MINUTE_MS
 """Only our records in the same slots of time as a new record of the partner are searched for its called number."""
 

@@ -3,7 +3,7 @@
 The rules are those by which ``call_matching`` compares two files, and a test holds both to the same result. That module
 needs about a hundred SQL statements however few the calls are, which is too slow for each block and partner.
 
-Source: docs/partners.md, "Follow the calls".
+Source: docs/settle/partners.md, "Follow the calls".
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from ledgerd.settlement.clock_offset import (
     fit_clock_offset,
     fit_remaining_offset,
 )
-from ledgerd.settlement.live.open_records import CallLeg
+from ledgerd.settlement.live.open_records import SHIFT_MS_MAX, CallLeg
 
 SAMPLE_PAIRS: Final = 180
 """Number of pairs from which the clock offset is measured, unless a step has very many."""
@@ -117,6 +117,7 @@ class Pairing:
         clock.recent = [(a, b) for a, b in recent if min(a.final_ms, b.final_ms) >= self._time_ms - keep_ms]
 
     def _add(self, pairs: Sequence[LegPair]) -> None:
+        pairs = [pair for pair in pairs if abs(pair[0].start_ms - pair[1].start_ms) <= SHIFT_MS_MAX]
         self.pairs += pairs
         self.paired.update([leg.id for pair in pairs for leg in pair])
 
@@ -235,7 +236,10 @@ class Pairing:
         """Pair in order the calls to numbers that have many at once, as a dialler makes them; return the rest."""
         near_ms, rest = self._clocks.near_ms, list[_Group]()
         steps: list[tuple[Callable[[CallLeg], Hashable], int]] = [
-            (lambda leg: (_rounded_talk(leg), None if (rang := _rang(leg)) is None else rang // 1000), rules.BUSY_CALLS),
+            (
+                lambda leg: (_rounded_talk(leg), None if (rang := _rang(leg)) is None else rang // 1000),
+                rules.BUSY_CALLS,
+            ),
             (_rounded_talk, rules.BUSY_CALLS),
             (lambda _: None, rules.CALLS_AT_ONCE_MAX),
         ]
@@ -255,9 +259,7 @@ class Pairing:
             rest += left
         return rest
 
-    def _pair_in_order(
-        self, group: _Group, same: Callable[[CallLeg], Hashable], calls_min: int, shift_ms: int
-    ) -> None:
+    def _pair_in_order(self, group: _Group, same: Callable[[CallLeg], Hashable], calls_min: int, shift_ms: int) -> None:
         """Pair the calls that agree in ``same``, in slots of time in which a carrier has more than ``calls_min``."""
         legs = sorted(group[0] + group[1], key=lambda leg: (leg.talk_ms, self._moment(leg), leg.id))
         slots = [(self._moment(leg) + shift_ms) // self._clocks.near_ms for leg in legs]

@@ -2,11 +2,15 @@
 
 Each record has an encrypted partner reference, which shows its call and partner. Only the two carriers have its key.
 
-Source: docs/partners.md, "Follow the calls".
+Source: docs/settle/partners.md, "Follow the calls".
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
+from enum import Enum
+from itertools import compress
+from operator import ne, not_
 from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
@@ -15,26 +19,20 @@ from ledger.block import BodyItem, SealedHeader, is_void
 from ledger.cdr import CallRecord, LinkedRecord, Quality, StreamRecord, read_records, talk_ms
 from ledger.codec import decode
 from ledger.genesis import Genesis
-from ledger.partner_references import (
-    DAY_MS,
-    UNKNOWN_ORIGIN,
-    ReferenceSecret,
-    ReferenceTokens,
-    read_references,
-    secret_on_day,
-)
-from ledger.state.agreements import Agreement
+from ledger.partner_references import UNKNOWN_ORIGIN, ReferenceSecret, ReferenceTokens, read_references, secret_on_day
+from ledger.state.agreements import Agreement, EncryptedMessage
 from ledger.state.statements import StatementDigest
 from ledger.state.transition import block_time_ms
 from ledger.state.validation import record_keys
+from ledger.time_units import DAY_MS
 from ledger.transaction import Kind, Transaction, tx_id_of
 from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.cdr.platforms.hangup_causes import TIMER_EXPIRED
 
 TOKEN_BYTES: Final = 8
 """Number of bytes that are stored of each hash in a partner reference: enough to tell two carriers' calls apart."""
-_TERMS_KINDS: Final = frozenset({Kind.AGREEMENT, Kind.LETTER})
-_EVENT_TYPES: Final[dict[Kind, type[Agreement | StatementDigest]]] = {
+_ADDRESSED_TYPES: Final[dict[Kind, type[Agreement | EncryptedMessage | StatementDigest]]] = {
+    Kind.LETTER: EncryptedMessage,
     Kind.AGREEMENT: Agreement,
     Kind.STATEMENT: StatementDigest,
 }
@@ -102,8 +100,17 @@ class BlockRecords(NamedTuple):
     time_ms: int
     records: list[RecordToMatch]
     has_news: bool
-    """Whether the block has an agreement or a message, so that terms may have changed."""
+    """Whether the block has an agreement or a message of this member, so that terms may have changed."""
     events: Sequence[ChainEvent] = ()
+
+
+class _DayKey(NamedTuple):
+    """A key for the partner references of one day. The numbers are those of ``RecordToMatch``."""
+
+    partner: str
+    agreement: int
+    key_number: int
+    key: bytes
 
 
 class RecordsToMatchReader:
@@ -114,7 +121,10 @@ class RecordsToMatchReader:
     ) -> None:
         self._reassigned = reassigned or {}
         self._own, self._links, self._genesis = member_id, tuple(links), genesis
-        self._partners = sorted({link.member_id for link in links})
+        self._links_by_partner: dict[str, list[ReferenceSecret]] = {}
+        for link in sorted(links, key=lambda link: (link.member_id, -link.number)):
+            self._links_by_partner.setdefault(link.member_id, []).append(link)
+        self._keys: dict[tuple[str, int], list[_DayKey]] = {}
 
     def read(self, block: RawBlock) -> BlockRecords:
         """Return the block's records of calls with partners, and our own that name no partner. Raises EncodingError."""
@@ -127,104 +137,113 @@ class RecordsToMatchReader:
                 continue
             transaction = decode(raw, Transaction)
             kind, sender = transaction.envelope.kind, transaction.envelope.member_id
-            has_news |= kind in _TERMS_KINDS
-            if kind is Kind.RECORDS and (sender == self._own or sender in self._partners):
+            if kind is Kind.RECORDS and (sender == self._own or sender in self._links_by_partner):
                 found += self._read_transaction(transaction, item.void_bitmap, block.height)
-            elif kind in _EVENT_TYPES:
-                addressee = decode(transaction.items[0], _EVENT_TYPES[kind]).member_id
-                if self._own in (sender, addressee):
+            elif kind in _ADDRESSED_TYPES:
+                addressee = decode(transaction.items[0], _ADDRESSED_TYPES[kind]).member_id
+                if self._own not in (sender, addressee):
+                    continue
+                has_news |= kind is not Kind.STATEMENT
+                if kind is not Kind.LETTER:
                     partner = addressee if sender == self._own else sender
                     events.append(ChainEvent(partner, block.height, position, sender, kind, transaction.items[0]))
         return BlockRecords(block.height, block_time_ms(self._genesis, header.slot), found, has_news, events)
 
-    def _read_transaction(self, transaction: Transaction, void: bytes, height: int) -> Iterator[RecordToMatch]:
+    def _read_transaction(self, transaction: Transaction, void: bytes, height: int) -> list[RecordToMatch]:
         sender = transaction.envelope.member_id
         records = read_records(transaction.items)
-        keys = record_keys(sender, records)
-        days: dict[int, list[int]] = {}
-        named = dict[int, list[str]]()
-        for index, record in enumerate(records):
-            if isinstance(record, LinkedRecord) and not is_void(void, index):
-                days.setdefault(record.setup_ms // DAY_MS, []).append(index)
-        tx_id = tx_id_of(transaction.envelope).hex()
-        for day, places in days.items():
-            for partner in self._partners if sender == self._own else [sender]:
-                terms = secret_on_day(self._links, partner, day)
-                if terms is None:
-                    continue
-                linked = {index: record for index in places if isinstance(record := records[index], LinkedRecord)}
-                for link in self._reference_secrets_of(partner, day):
-                    names = [(keys[index], record.setup_ms) for index, record in linked.items()]
-                    tokens = read_references(key_of_day(link, day), names, [record.link for record in linked.values()])
-                    for (index, record), call_tokens in zip(list(linked.items()), tokens, strict=True):
-                        if call_tokens is not None:
-                            del linked[index]
-                            named.setdefault(index, []).append(partner)
-                            place = f"{tx_id}/{index}"
-                            yield _make_record(
-                                partner, terms, sender == self._own, place, keys[index], record, call_tokens
-                            )._replace(height=height, key_number=0 if link.number == terms.number else link.number)
+        is_ours, keys, tx_id = sender == self._own, record_keys(sender, records), tx_id_of(transaction.envelope).hex()
+        counting = [index for index in range(len(records)) if not (void and is_void(void, index))]
+        days = defaultdict[int, dict[int, LinkedRecord]](dict)
+        for index in counting:
+            if isinstance(record := records[index], LinkedRecord):
+                days[record.setup_ms // DAY_MS][index] = record
+        found, named = list[RecordToMatch](), dict[int, str]()
+        for day, linked in days.items():
+            references = {index: (keys[index], record.setup_ms, record.link) for index, record in linked.items()}
+            for key, index, tokens in _open_references(self._keys_of(sender, day), references):
+                named[index] = key.partner
+                found.append(_make_record(key, is_ours, f"{tx_id}/{index}", keys[index], linked[index], tokens, height))
         for index, assignments in self._reassigned.get(tx_id, {}).items():
+            partners = {named.get(index)}
             for maker, partner, named_days, number_key in assignments:
                 # A carrier can reassign only its own calls, and each of them counts once for a partner.
-                if maker != sender or index >= len(records) or is_void(void, index) or partner in named.get(index, ()):
+                if maker != sender or index >= len(records) or is_void(void, index) or partner in partners:
                     continue
                 call = records[index]
                 terms = secret_on_day(self._links, partner, call.setup_ms // DAY_MS)
                 if terms is not None and call.setup_ms // DAY_MS in named_days and not isinstance(call, StreamRecord):
-                    named.setdefault(index, []).append(partner)
-                    yield _make_record(
-                        partner, terms, sender == self._own, f"{tx_id}/{index}", keys[index], call, _NO_TOKENS
-                    )._replace(height=height, number_key=number_key or None)
-        if sender == self._own:
-            for index, record in enumerate(records):
-                if index not in named and not is_void(void, index):
-                    yield _make_record_without_partner(f"{tx_id}/{index}", keys[index], record)
+                    partners.add(partner)
+                    named[index], key = partner, _DayKey(partner, terms.number, 0, b"")
+                    made = _make_record(key, is_ours, f"{tx_id}/{index}", keys[index], call, _NO_TOKENS, height)
+                    found.append(made._replace(number_key=number_key or None))
+        for index in counting if is_ours else ():
+            if index not in named:
+                found.append(_make_record_without_partner(f"{tx_id}/{index}", keys[index], records[index]))
+        return found
 
-    def _reference_secrets_of(self, partner: str, day: int) -> list[ReferenceSecret]:
-        """Return the secrets that agents may have used for a day's partner references, the latest first."""
-        begun = [link for link in self._links if link.member_id == partner and link.day <= day]
-        return sorted(begun, key=lambda link: link.number, reverse=True)
+    def _keys_of(self, sender: str, day: int) -> list[_DayKey]:
+        """Return the keys that a carrier's agents may have used for a day's partner references."""
+        if (sender, day) not in self._keys:
+            self._keys[sender, day] = [
+                _DayKey(partner, terms.number, 0 if link is terms else link.number, key_of_day(link, day))
+                for partner in (self._links_by_partner if sender == self._own else [sender])
+                if (terms := secret_on_day(self._links_by_partner[partner], partner, day)) is not None
+                for link in self._links_by_partner[partner]
+                if link.day <= day
+            ]
+        return self._keys[sender, day]
 
 
 _NO_TOKENS: Final = ReferenceTokens(b"", b"", b"")
-key_of_day = lru_cache(maxsize=256)(ReferenceSecret.key_of)
+key_of_day = lru_cache(maxsize=4_096)(ReferenceSecret.key_of)
+
+
+def _open_references(
+    keys: Sequence[_DayKey], references: dict[int, tuple[bytes, int, bytes]]
+) -> Iterator[tuple[_DayKey, int, ReferenceTokens]]:
+    """Yield the key, index and contents of each partner reference that one of some keys opens.
+
+    references: record key, setup time and reference, by the index of the record.
+    """
+    unopened = [(index, key + setup_ms.to_bytes(8), link[:TAG_BYTES]) for index, (key, setup_ms, link) in references.items()]
+    indexes, names, tags = map(list, zip(*unopened, strict=True))
+    for key in keys:
+        # Only the tag is tried with each key: a reference does not say for which partner it is.
+        is_other = list(map(ne, reference_tags(key.key, names), tags))
+        if all(is_other):
+            continue
+        opened = list(compress(indexes, map(not_, is_other)))
+        chosen = [references[index] for index in opened]
+        contents = read_references(key.key, [each[:2] for each in chosen], [each[2] for each in chosen])
+        yield from ((key, index, tokens) for index, tokens in zip(opened, contents, strict=True) if tokens is not None)
+        indexes, names, tags = (list(compress(column, is_other)) for column in (indexes, names, tags))
+        if not indexes:
+            return
 
 
 def _make_record(
-    partner: str,
-    link: ReferenceSecret,
-    is_ours: bool,
-    place: str,
-    key: bytes,
-    record: CallRecord,
-    tokens: ReferenceTokens,
+    key: _DayKey, is_ours: bool, place: str, record_key: bytes, record: CallRecord, tokens: ReferenceTokens, height: int
 ) -> RecordToMatch:
+    mos_milli, mos_scale = _mos_of(record.quality)
     return RecordToMatch(
-        partner,
-        link.number,
-        is_ours,
-        place,
-        key,
-        record.leg,
-        record.setup_ms,
-        record.answer_ms or None,
-        talk_ms(record),
-        short_token(tokens.call),
-        short_token(tokens.number),
-        short_token(tokens.announced),
-        tokens.origin,
-        *_mos_of(record.quality),
-        is_timed_out=record.answer_ms > 0 and record.q850_cause == TIMER_EXPIRED,
-        transit_key=short_token(record.call_commitment) if is_ours else None,
-    )
+        key.partner, key.agreement, is_ours, place, record_key, record.leg, record.setup_ms, record.answer_ms or None,
+        talk_ms(record), short_token(tokens.call), short_token(tokens.number), short_token(tokens.announced),
+        tokens.origin, mos_milli, mos_scale, record.answer_ms > 0 and record.q850_cause == TIMER_EXPIRED,
+        transit_key=short_token(record.call_commitment) if is_ours else None, height=height, key_number=key.key_number,
+    )  # fmt: skip
 
 
 def _mos_of(quality: Quality | None) -> tuple[int, str]:
     """Return MOS x 1000 and its scale, such as ``g107,cq,narrowband``; 0 and an empty text without a MOS."""
     if quality is None:
         return 0, ""
-    return quality.mean.mos_milli, ",".join(one.name.lower() for one in (quality.method, quality.kind, quality.band))
+    return quality.mean.mos_milli, _scale_name(quality.method, quality.kind, quality.band)
+
+
+@lru_cache(typed=True)
+def _scale_name(*parts: Enum) -> str:
+    return ",".join(part.name.lower() for part in parts)
 
 
 def _make_record_without_partner(place: str, key: bytes, record: CallRecord) -> RecordToMatch:
@@ -240,4 +259,4 @@ def short_token(token: bytes) -> int | None:
 
     Returns None if the hash has only zeros, which means that the record lacks the value.
     """
-    return None if not any(token) else int.from_bytes(token[:TOKEN_BYTES]) >> 1
+    return int.from_bytes(token[:TOKEN_BYTES]) >> 1 or None

@@ -1,6 +1,6 @@
 """Estimates what a rate notice would have cost, by pricing a past month's calls with the old and the new rates.
 
-Source: docs/rates.md, "See what changes".
+Source: docs/settle/rates.md, "See what changes".
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledger.errors import ConfigError
-from ledger.partner_references import DAY_MS
+from ledger.time_units import DAY_MS, UNKNOWN_ORIGIN
 from ledgerd.settlement.documents.rate_notices import SentNotice, rates_at
 from ledgerd.settlement.documents.terms import PriceConditions, PriceRow, conditions_from_terms
-from ledgerd.settlement.live.bulk_insert import create_table
+from ledgerd.settlement.live.call_prices import CallPricer, PriceError
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.live_matching import INCOMING, OUTGOING
 from ledgerd.settlement.prices.price_list_reader import FOR_EVER_MS
@@ -27,8 +27,6 @@ from ledgerd.settlement.prices.price_conditions import condition_name_sql
 from ledgerd.settlement.prices.price_list import PriceList
 from ledgerd.settlement.prices.rating import price_calls
 
-CALLED_NUMBER_SQL: Final = "CAST(rpad(CAST(number AS VARCHAR), 11, '0') AS BIGINT)"
-"""Only the first digits of a called number are known: zeros replace the others, for the conditions of prices."""
 QUARTER_HOUR_MS: Final = 900_000
 """Calls are grouped by this interval if rates depend on the hour: every time zone is a multiple of it from UTC."""
 
@@ -114,10 +112,11 @@ def _prefixes_of(digits: str) -> list[str]:
 
 
 def _read_calls(tables: DatabaseReader, partner: str, direction: str, days: Days, *, by_time: bool) -> list[_CallGroup]:
-    start = f"epoch_ms(start) // {QUARTER_HOUR_MS} * {QUARTER_HOUR_MS}" if by_time else "CAST(0 AS BIGINT)"
+    time_ms = "start_ms" if tables.is_current_format else "epoch_ms(start)"
+    start = f"{time_ms} // {QUARTER_HOUR_MS} * {QUARTER_HOUR_MS}" if by_time else "CAST(0 AS BIGINT)"
     rows = tables.fetch_rows(
         f"""SELECT coalesce(prefix, ''), seconds_ours, {start} AS slot_ms, count(*) FROM book.call_row
-            WHERE partner = ? AND direction = ? AND start_ms >= ? AND start_ms < ?
+            WHERE partner = ? AND direction = ? AND {time_ms} >= ? AND {time_ms} < ?
                 AND outcome <> 'duplicate' AND (seconds_ours > 0 OR price_ours > 0) GROUP BY ALL""",
         [partner, direction, days[0] * DAY_MS, (days[1] + 1) * DAY_MS],
     )
@@ -128,37 +127,8 @@ def _price_groups(
     groups: Sequence[_CallGroup], deck: Sequence[PriceRow], conditions: PriceConditions | None, rounding: CallRounding
 ) -> list[int | None]:
     """Return the price of one call of each group; None if the deck has none."""
-    import duckdb
-
-    dialled = {prefix for digits in {group.prefix for group in groups} for prefix in _prefixes_of(digits)}
-    rows = [row for row in deck if row.prefix in dialled]
-    if not rows:
-        return [None] * len(groups)
-    calls = [
-        {"row": place, "number": int(group.prefix) if group.prefix else None, "caller_number": -1}
-        | {"answer_ms": group.start_ms, "talk_ms": 1000 * group.seconds}
-        for place, group in enumerate(groups)
-    ]
-    named = None if conditions is None else conditions_from_terms(conditions, rows)
-    lengths = tuple(sorted({len(row.prefix) for row in rows}, reverse=True))
-    price_list = PriceList(
-        "", lengths, (), conditions=named.names if named else (), has_more_terms=named is not None, rounding=rounding
-    )
-    with duckdb.connect(config={"threads": 1}) as db:
-        try:
-            _load_prices(db, "price_list", rows)
-            create_table(db, "rated", dict.fromkeys(calls[0], "BIGINT"), calls)
-            price_calls(db, "rated", price_list, condition_name_sql(db, named, CALLED_NUMBER_SQL) if named else "")
-        except (duckdb.DataError, duckdb.NotSupportedError) as error:
-            raise ConfigError("calls cannot be priced at these rates", actual=str(error).partition("\n")[0]) from None
-        return [price for (price,) in db.execute("SELECT price FROM rated_price ORDER BY row").fetchall()]
-
-
-def _load_prices(db: DuckDBPyConnection, table: str, rows: Sequence[PriceRow]) -> None:
-    """Create a table with a rate deck, in the form that ``price_calls`` reads."""
-    names = list(rows[0].__struct_fields__)
-    kinds = dict.fromkeys(names, "BIGINT") | dict.fromkeys({"prefix", "destination", "condition"} & {*names}, "VARCHAR")
-    create_table(db, table, kinds, [{name: getattr(row, name) for name in names} for row in rows])
-    db.execute(f"""CREATE OR REPLACE TEMP TABLE {table} AS
-        SELECT * REPLACE (coalesce(until_ms, {FOR_EVER_MS}) AS until_ms), CAST(length(prefix) AS INTEGER) AS length
-        FROM {table}""")
+    pricer = CallPricer(deck, conditions, rounding)
+    try:
+        return [pricer.price(group.prefix, UNKNOWN_ORIGIN, group.start_ms, 1000 * group.seconds)[0] for group in groups]
+    except PriceError as error:
+        raise ConfigError("calls cannot be priced at these rates", actual=str(error)) from None

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from ledger.partner_references import DAY_MS
+from ledger.time_units import DAY_MS
 from ledgerd.settlement.live.bulk_insert import Rows, create_table, json_rows
 from ledgerd.settlement.live.call_database import CallDatabase
 from ledgerd.settlement.live.open_records import CallLeg, delete_records
@@ -121,8 +121,10 @@ def store_reported_prices(
     unmatched = _price_sql("CASE WHEN answer_ms IS NULL THEN 0 ELSE units END")
     with tables.transaction():
         create_table(db, "reported", columns, [{"partner": name, **price._asdict()} for name, price in prices])
-        rows = [dict(zip(("partner", "agreement", "direction"), key, strict=True), currency=currency)
-            for key, currency in currencies.items()]
+        rows = [
+            dict(zip(("partner", "agreement", "direction"), key, strict=True), currency=currency)
+            for key, currency in currencies.items()
+        ]
         create_table(db, "term", columns, rows)
         changed = db.execute(f"""UPDATE book.record SET price = {unmatched}, destination = known.destination,
                 direction = known.direction, currency = known.currency

@@ -3,7 +3,7 @@
 Only the carrier that recorded a call knows the called number. Without these messages, the two carriers would see
 different balances until one of them sends its statement.
 
-Source: docs/partners.md, "Follow the calls".
+Source: docs/settle/partners.md, "Follow the calls".
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Final
 
 from ledger.errors import LedgerError
-from ledger.state.agreements import DAY_MS
+from ledger.time_units import DAY_MS
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.documents.claims import CALL_MESSAGES_MAX
 from ledgerd.settlement.ledger.settlement_client import SettlementClient

@@ -1,6 +1,6 @@
 """Answers requests of a node's web pages about settlement.
 
-Source: docs/settlement-service.md, "In the browser".
+Source: docs/operate/settlement-service.md, "In the browser".
 """
 
 from __future__ import annotations
@@ -48,12 +48,13 @@ from ledgerd.settlement.live.overview import (
     find_calls,
     read_differences,
     read_latest_month,
+    read_recent_months,
     read_month_balances,
     read_partner_differences,
     read_top_differences,
     read_unpriced_calls,
 )
-from ledgerd.settlement.live.transit_margin import read_recent_months, read_transit_routes
+from ledgerd.settlement.live.transit_margin import MONTHS_MAX, read_transit_routes
 from ledgerd.settlement.periods import Days, format_period, parse_period_days
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.page_errors import NoSuchObject, hint_for_page, make_error_details
@@ -259,7 +260,7 @@ class PageService:
     def _read_transit(self, request: WebPageRequest) -> dict[str, Any]:
         days = self._days_or_latest_month(request.days)
         routes = read_transit_routes(self._tables, days)
-        return {"period": format_period(days), "months": read_recent_months(self._tables), "routes": routes}
+        return {"period": format_period(days), "months": read_recent_months(self._tables, MONTHS_MAX), "routes": routes}
 
     def _days_or_latest_month(self, days: Days) -> Days:
         if days != NO_DAYS:
