@@ -32,6 +32,7 @@ from ledger.partner_references import (
     secret_on_day,
 )
 from ledger.time_units import DAY_MS
+from ledgerd.cdr.joining import call_documents
 from ledgerd.cdr.platforms.freeswitch.encodings import parse_json_or_xml_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
@@ -185,7 +186,7 @@ class PartnerReferences:
         first, onward, _ = self.find_partners(address, raw)
         if onward:
             return first == member_id
-        return any(match.direction == INCOMING for match, _ in _matching_fields(partner, parse_json_or_xml_cdr(raw)))
+        return any(match.direction == INCOMING for match, _ in _matching_fields(partner, _parse_cdr(raw)))
 
     def partner_at(self, address: str) -> str:
         """Return the member id of the partner that an IP address belongs to; empty if there is none."""
@@ -204,7 +205,7 @@ class PartnerReferences:
         partner = next((each for each in self.partners if each.member_id == member_id), None)
         if partner is None:
             return ""
-        matches = _matching_fields(partner, parse_json_or_xml_cdr(raw) if partner.fields else None)
+        matches = _matching_fields(partner, _parse_cdr(raw) if partner.fields else None)
         named = next((value for _, value in matches), "")
         return (named or (address if self.partner_at(address) == member_id else ""))[:TRUNK_CHARACTERS_MAX]
 
@@ -289,7 +290,7 @@ def _partners_by_fields(partners: Sequence[Partner], raw: str, source: str, targ
 
     source, target: the partners whose addresses the call came from and went to; empty if there is none.
     """
-    document = parse_json_or_xml_cdr(raw)
+    document = _parse_cdr(raw)
     # A field holds one trunk, so it names one partner: the first that matches.
     matches: dict[tuple[str, ...], tuple[str, PartnerField]] = {}
     for partner in partners:
@@ -309,6 +310,15 @@ def _partners_by_fields(partners: Sequence[Partner], raw: str, source: str, targ
     if source and target and source != target:
         return CallPartners(source, target)
     return CallPartners(first, "", is_ambiguous=len(others) > 1)
+
+
+def _parse_cdr(raw: str) -> dict[str, object]:
+    """Return the fields of a call's documents. If several have a field, the first value that is not empty counts."""
+    fields: dict[str, object] = {}
+    for document in call_documents(raw.encode("utf-8", "replace")):
+        parsed = parse_json_or_xml_cdr(document.decode()) or {}
+        fields |= {name: value for name, value in parsed.items() if fields.get(name) in (None, "")}
+    return fields
 
 
 def _matching_fields(partner: Partner, document: Any) -> Iterator[tuple[PartnerField, str]]:

@@ -112,10 +112,10 @@ class PrivateView:
         if name not in PRIVATE_FIELDS:
             raise FieldError("not a private field", where=name, expected=", ".join(PRIVATE_FIELDS))
         if name not in self.fields:
-            raise FieldError("this field was shredded", where=name, expected=", ".join(self.fields) or "nothing")
+            raise FieldError("this field was erased", where=name, expected=", ".join(self.fields) or "nothing")
         if self.leaves is None:
-            hint = "Was the database restored from a backup older than the shredding of the other fields?"
-            raise FieldError("the hashes of the other fields are not there any more", where=name, hint=hint)
+            hint = "The database may have been restored from a backup that predates their erasure"
+            raise FieldError("the hashes of the other fields are missing", where=name, hint=hint)
         return self.fields[name], merkle.inclusion_proof(self.leaves, PRIVATE_FIELDS.index(name))
 
 
@@ -184,7 +184,7 @@ def decrypt_fields_under_both_keys(bodies: EncryptedBodies, record_key: bytes, k
 
 
 def _unreadable_error(record_key: bytes) -> UnreadableBody:
-    return UnreadableBody("a body cannot be read", where=record_key.hex())
+    return UnreadableBody("an encrypted field cannot be decrypted", where=record_key.hex())
 
 
 def _decrypt(key: bytes, body: bytes, bound: bytes) -> bytes:

@@ -17,7 +17,7 @@ from ledger.time_units import DAY_MS
 from ledgerd.vault.key_files import end_of_month_ms
 
 YEARS_MAX: Final = 100
-EXPECTED_FORMAT: Final = 'a time as "18 months", "2 years" or "400 days", "bill", or both as "6 months, bill"'
+EXPECTED_FORMAT: Final = 'a period such as "18 months", "2 years" or "400 days", "bill", or both as in "6 months, bill"'
 
 _TIME: Final = re.compile(r"([1-9][0-9]{0,4}) (day|month|year)s?", re.ASCII)
 _DAYS: Final = {"day": 1, "month": 28, "year": 365}
@@ -63,7 +63,7 @@ class Retention:
             count, unit = count // 12, "year"
         parts = [f"{before}{count} {unit}{'' if count == 1 else 's'} after {whose} month"] if count else []
         if self.until_bill:
-            parts.append(f"until the bill of {whose} month stands")
+            parts.append(f"until the bill of {whose} month is final")
         return " and ".join(parts)
 
 
@@ -75,12 +75,17 @@ def parse_retention(text: str) -> Retention | None:
     times = [part for part in parts if part != _BILL]
     found = _TIME.fullmatch(times[0]) if times else None
     if len(times) > 1 or len(parts) - len(times) > 1 or (times and not found):
-        raise ConfigError("no such policy", where="keep", expected=EXPECTED_FORMAT, actual=text)
+        raise ConfigError("invalid retention policy", where="keep", expected=EXPECTED_FORMAT, actual=text)
     if found is None:
         return Retention(until_bill=True)
     count, unit = int(found[1]), found[2]
     if count * _DAYS[unit] > YEARS_MAX * _DAYS["year"]:
-        raise ConfigError("that is longer than anybody keeps anything", where="keep", expected="forever", actual=text)
+        raise ConfigError(
+            f"the retention period exceeds {YEARS_MAX} years",
+            where="keep",
+            expected='a shorter period, or "forever"',
+            actual=text,
+        )
     until_bill = _BILL in parts
     if unit == "day":
         return Retention(days=count, until_bill=until_bill)

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
@@ -112,7 +113,7 @@ def test_who_is_forgotten_is_gone_and_the_other_stays_provable(keeper: Keeper) -
         assert view.part is None
         assert keeper.vault.private_part(key(1)) is None
         assert keeper.vault.private_part(key(3)) == keeper.parts[3]
-        with pytest.raises(FieldError, match="was shredded"):
+        with pytest.raises(FieldError, match="was erased"):
             view.prove("caller")
         with pytest.raises(FieldError, match="not a private field"):
             view.prove("name")
@@ -183,7 +184,12 @@ def test_whom_nobody_knows_can_be_forgotten(keeper: Keeper) -> None:
 
 @pytest.mark.parametrize(
     ("party", "reason", "match"),
-    [("", "asked to", "whom"), (ANNA, "", "words"), (ANNA, "two\nlines", "words"), (ANNA, f"of {ANNA[1:]}", "leave")],
+    [
+        ("", "asked to", "is required"),
+        (ANNA, "", "invalid text"),
+        (ANNA, "two\nlines", "invalid text"),
+        (ANNA, f"of {ANNA[1:]}", "leave"),
+    ],
 )
 def test_what_cannot_be_shredded_is_said_before_anything_is_done(
     keeper: Keeper, party: str, reason: str, match: str
@@ -207,8 +213,20 @@ def test_a_month_is_forgotten_whole_and_no_other(keeper: Keeper) -> None:
     # What is there of the month are the keys of the call that came in since.
     assert len((keeper.folder / "keys-2026-11.jsonl").read_text().splitlines()) == 2
     for wrong in ("2026-13", "2026-1", "1969-12", "2026-11-01", "held", ""):
-        with pytest.raises(ConfigError, match="not a period"):
+        with pytest.raises(ConfigError, match="invalid month"):
             keeper.vault.erasure.erase_month(wrong, reason="asked to", now_ms=NOW_MS)
+
+
+def test_new_records_reuse_the_space_of_an_erased_month(keeper: Keeper) -> None:
+    def pages_after_month(first: int, setup_ms: int) -> int:
+        values = {"caller": ANNA, "callee": BEN, "raw": Random(first).randbytes(900).hex()}
+        part = make_private_part(values, [bytes(32)] * 7)
+        keeper.vault.store([VaultEntry(key(first + number), setup_ms, b"c", part) for number in range(2_000)])
+        return int(keeper.vault._db.execute("PRAGMA page_count").fetchone()[0])
+
+    one_month = pages_after_month(0, NOVEMBER_MS)
+    keeper.vault.erasure.erase_month("2026-11", reason="expired", now_ms=NOW_MS)
+    assert pages_after_month(2_000, DECEMBER_MS) < 1.2 * one_month
 
 
 def test_a_damaged_record_does_not_keep_a_subject_from_being_forgotten(keeper: Keeper) -> None:
@@ -251,7 +269,7 @@ def test_a_hold_keeps_what_is_disputed_until_it_is_released(keeper: Keeper) -> N
     erasure.holds.release(again.number, who="legal", now_ms=NOW_MS + 2)
     assert keeper.all_shown() == [NONE, NONE, NONE, NONE, ALL]
     assert len(keeper.vault._files.key_file(vault_keys.HELD_FILE)) == 0
-    with pytest.raises(ConfigError, match="released before"):
+    with pytest.raises(ConfigError, match="already released"):
         erasure.holds.release(again.number, who="legal", now_ms=NOW_MS)
     assert [one.released_by for one in erasure.holds.all_holds()] == ["legal", "legal"]
 

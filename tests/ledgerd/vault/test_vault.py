@@ -137,7 +137,7 @@ def test_one_key_for_each_subject_and_month(tmp_path, vault):
 def test_another_secret_is_refused(tmp_path, vault):
     vault.store([entry(vault, 1)])
     vault.close()
-    with pytest.raises(ConfigError, match="another member secret"):
+    with pytest.raises(ConfigError, match="different member secret"):
         Vault(tmp_path / "vault", bytes(32))
     with pytest.raises(ConfigError, match="32 bytes"):
         Vault(tmp_path / "vault", b"short")
@@ -153,7 +153,7 @@ def test_a_second_owner_is_refused(tmp_path, vault):
 def test_another_format_is_refused(tmp_path, vault):
     vault._db.execute("PRAGMA user_version = 9")
     vault.close()
-    with pytest.raises(StoreVersion, match="expected 7, found 9"):
+    with pytest.raises(StoreVersion, match="expected 8, found 9"):
         Vault(tmp_path / "vault", SECRET)
 
 
@@ -172,7 +172,7 @@ def test_what_is_no_database_is_named(tmp_path):
 
 def test_a_place_that_cannot_be_a_folder_is_named(tmp_path):
     (tmp_path / "vault").write_text("a file")
-    with pytest.raises(StoreError, match="cannot be made"):
+    with pytest.raises(StoreError, match="cannot create the vault"):
         Vault(tmp_path / "vault", SECRET)
 
 
