@@ -357,6 +357,8 @@ static PyObject *sorted_row(PyObject *module, PyObject *set) {
     return row;
 }
 
+#include "_sum_trees.h"
+
 /* -- the module -------------------------------------------------------------------------------------------------- */
 
 static PyMethodDef methods[] = {
@@ -365,6 +367,9 @@ static PyMethodDef methods[] = {
     {"private_parts", private_parts, METH_VARARGS, NULL},
     {"seal_each", seal_each, METH_VARARGS, NULL},
     {"sorted_row", sorted_row, METH_O, NULL},
+    {"call_leaves", call_leaves, METH_VARARGS, NULL},
+    {"sort_nodes", sort_nodes, METH_O, NULL},
+    {"sum_root", sum_root, METH_O, NULL},
     {NULL, NULL, 0, NULL},
 };
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 from hashlib import sha256
-from typing import Final
+from typing import Final, TypeVar
 
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
@@ -22,6 +22,7 @@ except ImportError:
 else:
     IS_NATIVE = True
 
+F = TypeVar("F")
 NONCE_BYTES: Final = 12
 """Length of a nonce of AES-GCM."""
 
@@ -59,10 +60,13 @@ def sorted_row_in_python(keys: AbstractSet[bytes]) -> bytes:
     return b"".join(sorted(keys))
 
 
-sorted_row: Callable[[AbstractSet[bytes]], bytes] = sorted_row_in_python
+def native_or(name: str, in_python: F) -> F:
+    """Return a function of the C module, or its equivalent if the module is missing or built from an older source."""
+    return getattr(_native, name, in_python) if IS_NATIVE else in_python
+
+
+sorted_row: Callable[[AbstractSet[bytes]], bytes] = native_or("sorted_row", sorted_row_in_python)
 if IS_NATIVE:
-    # A module built from an older source lacks this function.
-    sorted_row = getattr(_native, "sorted_row", sorted_row_in_python)
     sha256_each = _native.sha256_each
     hmac_each = _native.hmac_each
     seal_each = _native.seal_each

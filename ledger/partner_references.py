@@ -10,6 +10,7 @@ Source: docs/spec/protocol.md, "Links".
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from struct import Struct
 from typing import Final, NamedTuple
 
 import msgspec
@@ -40,6 +41,7 @@ NO_CALL: Final = bytes(CALL_BYTES)
 NO_NUMBER: Final = bytes(NUMBER_BYTES)
 """Zeros, which stand for a missing hash of the called number; ``NO_CALL`` does so for the other hashes."""
 
+_TOKEN_FIELDS: Final = Struct(">QQQxxHI")
 _TAG, _PAD, _CALL, _ANNOUNCED, _NUMBER = b"tag", b"pad", b"call", b"announced", b"number"
 
 
@@ -231,13 +233,35 @@ def read_references(
     return found
 
 
+def reference_tags(key: bytes, names: list[bytes]) -> list[bytes]:
+    """Return the tags with which the references of some records begin if they are made with ``key``.
+
+    names: of each record, its key and its setup time in 8 bytes.
+    """
+    return hmac_each(key, _TAG, names, TAG_BYTES)
+
+
+def decrypt_references(key: bytes, names: list[bytes], references: list[bytes]) -> list[tuple[int, int, int, int]]:
+    """Return the contents of references that have the right tag, several times faster than ``read_references``.
+
+    Each result has the fields of ``ReferenceTokens``, with the first 8 bytes of each hash as an integer.
+    """
+    pads = b"".join(hmac_each(key, _PAD, names, TOKENS_BYTES))
+    encrypted = b"".join([reference[TAG_BYTES:] for reference in references])
+    clear = (int.from_bytes(pads) ^ int.from_bytes(encrypted)).to_bytes(len(pads))
+    return [
+        (call, announced, number, UNKNOWN_ORIGIN if end else origin)
+        for call, announced, number, origin, end in _TOKEN_FIELDS.iter_unpack(clear)
+    ]
+
+
 def _tags_and_pads(key: bytes, records: Sequence[tuple[bytes, int]]) -> list[tuple[bytes, bytes]]:
     """Return, for each record, the tag by which the partner finds its reference, and the pad that encrypts it.
 
     Both are different for every record, so that references have nothing in common.
     """
     names = [record_key + setup_ms.to_bytes(8) for record_key, setup_ms in records]
-    tags, pads = hmac_each(key, _TAG, names, TAG_BYTES), hmac_each(key, _PAD, names, TOKENS_BYTES)
+    tags, pads = reference_tags(key, names), hmac_each(key, _PAD, names, TOKENS_BYTES)
     return list(zip(tags, pads, strict=True))
 
 

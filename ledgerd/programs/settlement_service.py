@@ -31,10 +31,11 @@ from ledgerd.remote.exported_chain import height_since, open_export
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.ledger.agreed_terms import AgreedTerms, read_agreed_terms
+from ledgerd.settlement.ledger.day_closing import DayCloser
 from ledgerd.settlement.ledger.reference_key_deletion import delete_requested_reference_keys
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.live.account_calls import read_events
-from ledgerd.settlement.live.call_database import FILE_NAME, CallDatabase
+from ledgerd.settlement.live.call_database import FILE_NAME, CallDatabase, ReadPosition
 from ledgerd.settlement.live.live_matching import LiveMatcher
 from ledgerd.settlement.live.partner_records import BlockRecords, ChainEvent, RecordsToMatchReader, RecordToMatch
 from ledgerd.settlement.live.rereading import finish_rereading, reread_height, start_rereading
@@ -56,6 +57,8 @@ LOOK_S: Final = 1.0
 AGAIN_S: Final = 2.0
 TERMS_RETRY_S: Final = 30.0
 """Interval at which missing terms of agreements are requested again."""
+IDLE_MS: Final = 60_000
+"""After this long without records, the database releases its cache."""
 OPEN_S: Final = 10.0
 PAUSE_S: Final = 0.1
 HEALTH_BYTES: Final = 1_000
@@ -105,6 +108,13 @@ class SettlementFollower:
         """Whether the terms of agreements may have changed since they were read."""
         self.is_incomplete = False
         """Whether the terms of some agreements are missing."""
+        self._closer = DayCloser(self._settlement, self.tables)
+        self._read_height: int | None = None
+        """The node's final block when the last step ended; None if that step left something to do."""
+        self._overdue_ms: int | None = None
+        """When the next waiting record becomes a difference."""
+        self._release_ms = 0
+        """When cached data is next released, unless records arrive."""
         self.progress = ServiceStatus()
         self.caught_up = threading.Event()
         """Set once all final blocks have been read for the first time."""
@@ -112,6 +122,7 @@ class SettlementFollower:
     def reload_terms(self) -> None:
         """Read the terms of all agreements again in the next step."""
         self._is_stale = True
+        self._settlement.forget_lists()
 
     def catch_up(self) -> None:
         """Process all final blocks. Raises LedgerError; earlier results are kept."""
@@ -130,6 +141,21 @@ class SettlementFollower:
         # Without an agreement no blocks are read, and any new one may have the first.
         self._is_stale |= not self._links and final_height != self.progress.final_height
         self.progress.final_height = final_height
+        self._is_stale |= self._settlement.key_store.read_reference_keys() != self._links
+        is_overdue = self._overdue_ms is not None and self._overdue_ms <= now_ms()
+        if self._is_stale or is_overdue or final_height != self._read_height:
+            self._read_height = None
+            self._process_changes(client, final_height)
+            self._overdue_ms = self.tables.partner_record_due_ms()
+            self._read_height = final_height
+        if self._links:
+            self.progress.caught_up_ms = now_ms()
+            self._closer.take_step({link.member_id for link in self._links})
+        if now_ms() >= self._release_ms:
+            self._release_ms = now_ms() + IDLE_MS
+            self.tables.release_memory()
+
+    def _process_changes(self, client: Client, final_height: int) -> None:
         self._apply_terms(client)
         if not self._links:
             return
@@ -142,7 +168,6 @@ class SettlementFollower:
         # Reading blocks again may have shown which offer was accepted.
         if not self._is_stale:
             self.tables.mark_synced(self.tables.read_position().height)
-        self.progress.caught_up_ms = now_ms()
 
     def _apply_terms(self, client: Client) -> None:
         """Read the agreements and messages if they may have changed, and then the calls that they affect."""
@@ -178,6 +203,7 @@ class SettlementFollower:
             self.tables, agreed.terms, first_days, partial(height_since, client), partial(self._check_block, client)
         )
         self._agreed, self._links = agreed, links
+        self._closer.note_messages()
         self._is_stale, self.is_incomplete = False, bool(agreed.problems) or not links
 
     def _check_block(self, client: Client, height: int) -> None:
@@ -228,6 +254,8 @@ class SettlementFollower:
         self, records: Sequence[RecordToMatch], height: int, time_ms: int, events: Sequence[ChainEvent] = ()
     ) -> None:
         differences = self._matching.add_records(records, height, time_ms, events)
+        if records:
+            self._release_ms = now_ms() + IDLE_MS
         for one in differences[:TOLD_MAX]:
             self._log.info("billing difference found", **_log_fields_of(one))
         if len(differences) > TOLD_MAX:
@@ -315,15 +343,19 @@ def _periodic_tasks(
         following.caught_up.wait()
         delete_requested_reference_keys(settlement, tables, now_ms())
 
+    alerted_at: ReadPosition | None = None
+
+    def alert_differences(over: Decimal) -> None:
+        nonlocal alerted_at
+        if (position := tables.read_position()) != alerted_at:
+            send_difference_alerts(tables, settlement.member_id, over, alerts, now_ms())
+            alerted_at = position
+
     yield PeriodicTask(disputes, 30.0, "disputes: reading failed")
     yield PeriodicTask(CallPriceSender(settlement, tables).send_new_call_prices, 60.0, "price notices: sending failed")
     yield PeriodicTask(delete_links, 300.0, "link key deletion: checking partners' requests failed")
     if limit is not None:
-        yield PeriodicTask(
-            lambda: send_difference_alerts(tables, settlement.member_id, limit, alerts, now_ms()),
-            5.0,
-            "settlement: reading calls failed",
-        )
+        yield PeriodicTask(partial(alert_differences, limit), 5.0, "settlement: reading calls failed")
     if settings.balances is not None:
         balances = AutomaticBalances(settlement, tables, alerts, settings.balances, settings.tolerance)
         yield PeriodicTask(balances.process_due_periods, 60.0, "balances: checking failed")

@@ -32,7 +32,7 @@ from ledgerd.audit.chain.raw_blocks import RawBlock
 from ledgerd.settlement.documents.terms import PriceRow
 from ledgerd.settlement.live.call_database import FILE_NAME, CallDatabase
 from ledgerd.settlement.live.live_matching import HashedCalledNumber, LiveMatcher
-from ledgerd.settlement.live.partner_records import RecordsToMatchReader, RecordToMatch, short_token
+from ledgerd.settlement.live.partner_records import RecordsToMatchReader, RecordToMatch, key_of_day, short_token
 from ledgerd.settlement.live.partner_terms import PartnerTerms
 from ledgerd.setup.cluster import make_cluster
 
@@ -102,47 +102,41 @@ class Traffic:
         for key, call in zip(keys, calls, strict=True):
             first = call.setup_ms // MINUTE_MS - 5
             minutes = [ReferencedCall((first + after) * MINUTE_MS, "", call.called) for after in range(11)]
-            tokens = compute_reference_tokens(day_key(link, call.setup_ms // DAY_MS), minutes)
+            tokens = compute_reference_tokens(key_of_day(link, call.setup_ms // DAY_MS), minutes)
             kept = [short_token(token.number) or 0 for token in tokens]
             number = int(call.called)
             self.dialled_numbers[key] = HashedCalledNumber(call.called[1:5], number, first, kept, is_from_partner=False)
 
     def _transaction(self, member_id: str, records: Sequence[CallRecord], calls: Sequence[ReferencedCall]) -> bytes:
-        keys = record_keys(member_id, records)
-        links: dict[int, bytes] = {}
-        for day in {record.setup_ms // DAY_MS for record in records}:
-            places = [place for place, record in enumerate(records) if record.setup_ms // DAY_MS == day]
-            key = day_key(self.links[0], day)
-            names = [(keys[place], records[place].setup_ms) for place in places]
-            links |= zip(
-                places,
-                make_references(key, names, compute_reference_tokens(key, [calls[place] for place in places])),
-                strict=True,
-            )
-        items = [encode(linked(record, links[place])) for place, record in enumerate(records)]
-        chain_id = chain_id_of(self._genesis)
-        transaction = make_transaction(
-            items, key=KEY, member_id=member_id, chain_id=chain_id, created_ms=1, expires_ms=2
-        )
-        return encode(transaction)
+        rows = [(record, call, self.links[0]) for record, call in zip(records, calls, strict=True)]
+        return make_linked_transaction(chain_id_of(self._genesis), member_id, rows)
 
     def _seal(self, transactions: list[bytes]) -> None:
-        height = len(self.blocks) + 1
-        zero = (ZERO32, bytes(20), ZERO32)
-        header = Header(
-            2, ZERO32, height, height, *zero, len(transactions), ZERO32, EMPTY_TOTALS, ZERO32, ZERO32, ZERO32
-        )
-        body = [BodyItem(sha256(raw).digest(), b"") for raw in transactions]
-        sealed = encode(SealedHeader(header, bytes(64), None))
-        self.blocks.append(RawBlock(height, None, sealed, encode(body), list(transactions)))
+        self.blocks.append(make_block(len(self.blocks) + 1, transactions))
 
 
-def day_key(link: ReferenceSecret, day: int) -> bytes:
-    """Return the key of a day, each reckoned once."""
-    return _KEYS.setdefault(day, link.key_of(day))
+def make_linked_transaction(
+    chain_id: bytes, member_id: str, rows: Sequence[tuple[CallRecord, ReferencedCall, ReferenceSecret]]
+) -> bytes:
+    """Return a transaction of records, each with a reference to its call for the partner that has the secret."""
+    keys, by_key = record_keys(member_id, [record for record, _, _ in rows]), dict[bytes, list[int]]()
+    for index, (record, _, secret) in enumerate(rows):
+        by_key.setdefault(key_of_day(secret, record.setup_ms // DAY_MS), []).append(index)
+    links: dict[int, bytes] = {}
+    for key, indexes in by_key.items():
+        names = [(keys[index], rows[index][0].setup_ms) for index in indexes]
+        tokens = compute_reference_tokens(key, [rows[index][1] for index in indexes])
+        links |= zip(indexes, make_references(key, names, tokens), strict=True)
+    items = [encode(linked(record, links[index])) for index, (record, _, _) in enumerate(rows)]
+    return encode(make_transaction(items, key=KEY, member_id=member_id, chain_id=chain_id, created_ms=1, expires_ms=2))
 
 
-_KEYS: Final[dict[int, bytes]] = {}
+def make_block(height: int, transactions: list[bytes]) -> RawBlock:
+    """Return a block with only what the settlement service reads."""
+    zero = (ZERO32, bytes(20), ZERO32)
+    header = Header(2, ZERO32, height, height, *zero, len(transactions), ZERO32, EMPTY_TOTALS, ZERO32, ZERO32, ZERO32)
+    body = [BodyItem(sha256(raw).digest(), b"") for raw in transactions]
+    return RawBlock(height, None, encode(SealedHeader(header, bytes(64), None)), encode(body), list(transactions))
 
 
 def linked(record: CallRecord, link: bytes) -> LinkedRecord:

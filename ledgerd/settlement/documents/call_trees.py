@@ -3,7 +3,7 @@
 The leaves of a tree are sorted by digest. Those that do not fit into memory are written to a temporary file in sorted
 runs, 112 bytes for each call. Digests are spread evenly, so equal ranges of them can be read back one at a time.
 
-Source: docs/protocol.md, "Statements".
+Source: docs/spec/protocol.md, "Statements".
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ def build_call_trees(
         totals.append(unpack_node(root_of(days)))
         for index, tree in enumerate(trees):
             for path in paths[tree].values():
-                path += path_of(days, index)
+                path.extend(path_of(days, index))
     proven = [
         ProvenCall(row, [paths[row[0]][leaf] for leaf in (pair[:NODE_BYTES], pair[NODE_BYTES:])])
         for row, pair in zip(rows, pairs, strict=True)

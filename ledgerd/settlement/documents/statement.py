@@ -13,11 +13,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from hashlib import sha256
 from pathlib import Path
-from typing import Annotated, Final, Literal, NamedTuple
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
-from ledger.batch_crypto import hmac_each
 from ledger.codec import U32, Bytes32, Count, MemberId, Wire, encode
 from ledger.crypto import hmac_sha256
 from ledger.errors import FieldError, InvalidProof

@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta
-from msgspec.structs import replace
 
 from ledger.cdr import LinkedRecord
 from ledger.codec import Bytes32, Bytes64, Wire, decode, encode
@@ -142,7 +141,9 @@ def make_evidence(
         case.statement,
         receipts,
         _find_day_reference_keys(settlement.key_store.read_reference_keys(), case.partner, receipts),
-        [] if sent is None else prove_claimed_calls(tables, settlement.member_id, case.partner, mail, sent, calls, settlement.folder),
+        []
+        if sent is None
+        else prove_claimed_calls(tables, settlement.member_id, case.partner, mail, sent, calls, settlement.folder),
     )
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import secrets
 import time
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
@@ -136,6 +136,7 @@ class SettlementClient:
         signer: sends requests to the node, and signs agreements with the govern key, which also changes the membership.
         submit_signer: signs messages, statements and disputes with the submit key, which also signs records.
         key_store: the store of private keys.
+        folder: the directory of the keys, the messages and the database.
     """
 
     def __init__(
@@ -149,7 +150,11 @@ class SettlementClient:
             raise ConfigError(f"cannot be used: {error.strerror}", where=str(folder)) from None
         self.signer, self.submit_signer = signer, submit_signer
         self.key_store = KeyStore(folder, member_secret)
-        self._letters = folder / "letters"
+        self.folder, self._letters = folder, folder / "letters"
+        self._listed: dict[str, list[dict[str, Any]]] = {}
+        """This member's entries in the node's paged lists, by path. They are final, so only new ones are requested."""
+        self._price_lists: dict[bytes, tuple[list[PriceRow], PriceConditions | None]] = {}
+        """Complete price lists, by digest, which is checked once."""
         self._decrypted: dict[str, MessageContents] = {}
 
     @property
@@ -292,15 +297,15 @@ class SettlementClient:
 
     def partners(self) -> set[str]:
         """Return the members that have sent a message to this member, or received one from it."""
-        names = {one[side] for one in self._read_pages(self.member_id) for side in ("sender", "addressee")}
+        names = {one[side] for one in self._read_pages() for side in ("sender", "addressee")}
         return names - {self.member_id}
 
     def correspondence(self, partner: str) -> Correspondence:
         """Return the decrypted messages between this member and a partner that are in final blocks."""
         mail, unread, stated = Correspondence([], {}, 0), 0, []
         parts = dict[bytes, dict[int, PriceListPart | ConditionalPrices]]()
-        for row in self._read_pages(partner):
-            if self.member_id not in (row["sender"], row["addressee"]):
+        for row in self._read_pages():
+            if partner not in (row["sender"], row["addressee"]):
                 continue
             contents = self._decrypt(row["tx_id"], row["sender"])
             if contents is None:
@@ -320,12 +325,22 @@ class SettlementClient:
         for message, sent in stated:
             unread += not _add_statement(mail, message, sent, pair_of(self.member_id, partner), details)
         for digest, found in parts.items():
-            rows = [row for _, part in sorted(found.items()) for row in part.rows]
-            given = next((part.conditions for part in found.values() if isinstance(part, ConditionalPrices)), None)
-            if price_list_digest(rows, given).digest == digest:
-                mail.prices[digest] = rows
-                mail.conditions.update({} if given is None else {digest: given})
+            if (checked := self._join_price_list(digest, found)) is not None:
+                mail.prices[digest] = checked[0]
+                mail.conditions.update({} if checked[1] is None else {digest: checked[1]})
         return replace(mail, unread=unread)
+
+    def _join_price_list(
+        self, digest: bytes, parts: Mapping[int, PriceListPart | ConditionalPrices]
+    ) -> tuple[list[PriceRow], PriceConditions | None] | None:
+        """Return the rows and conditions of a price list; None if its parts do not result in its digest."""
+        rows = [row for _, part in sorted(parts.items()) for row in part.rows]
+        joined = rows, next((part.conditions for part in parts.values() if isinstance(part, ConditionalPrices)), None)
+        if self._price_lists.get(digest) != joined:
+            if price_list_digest(*joined).digest != digest:
+                return None
+            self._price_lists[digest] = joined
+        return self._price_lists[digest]
 
     def _decrypt(self, tx_id: str, sender: str) -> MessageContents | None:
         """Return the contents of a message; None if it cannot be read. Raises ApiFault."""
@@ -348,14 +363,20 @@ class SettlementClient:
                 return recover_message_key(letter, key, chain_id=self.signer.chain_id, sender=sender)
         raise ConfigError("the key of the mailbox is missing", where=f"a letter of {sender}")
 
-    def _read_pages(self, member_id: str, path: str = "/v1/letters", name: str = "letters") -> Iterator[dict[str, Any]]:
-        """Yield the entries of a paged list of the node: messages, or steps of disputes."""
-        first, is_more = 0, True
+    def _read_pages(self, path: str = "/v1/letters", name: str = "letters") -> list[dict[str, Any]]:
+        """Return this member's entries in a paged list of the node: messages, or steps of disputes."""
+        entries, is_more = self._listed.get(path, []), True
         while is_more:
-            answer = self.signer.get(f"{path}?member_id={member_id}&from={first}")
-            yield from answer[name]
-            is_more = answer["is_more"]
-            first = answer[name][-1]["height"] + 1 if is_more else first
+            first = entries[-1]["height"] + 1 if entries else 0
+            answer = self.signer.get(f"{path}?member_id={self.member_id}&from={first}")
+            # Other threads may be using the list.
+            entries, is_more = [*entries, *(row for row in answer[name] if row["height"] >= first)], answer["is_more"]
+        self._listed[path] = entries
+        return entries
+
+    def forget_lists(self) -> None:
+        """Request all messages again next time: a node that joined later does not list the earlier ones."""
+        self._listed = {}
 
     def _download_message(self, tx_id: str) -> EncryptedMessage:
         """Return an encrypted message from our folder, or download it and store it there."""
@@ -395,7 +416,7 @@ class SettlementClient:
 
     def dispute_steps_with(self, partner: str) -> list[dict[str, Any]]:
         """Return all steps in disputes with a member, the earliest first."""
-        steps = self._read_pages(self.member_id, "/v1/disputes", "steps")
+        steps = self._read_pages("/v1/disputes", "steps")
         return [step for step in steps if partner in (step["sender"], step["addressee"])]
 
     def statements_with(self, partner: str) -> list[PeriodStatementDigests]:

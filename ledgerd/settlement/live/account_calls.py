@@ -5,11 +5,11 @@ Source: docs/settle/balances.md, "How calls are billed".
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from ledger.time_units import DAY_MS
-from ledgerd.settlement.accounts.books import Basis, CallGroup, Sums
+from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.accounts.entries import SIDES, Side
 from ledgerd.settlement.accounts.lines import make_gap
 from ledgerd.settlement.accounts.views import Gap

@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 FORMAT_VERSION: Final = 3
 MEMORY_MIB: Final = 384
 IDLE_MEMORY_MIB: Final = 8
-BATCH_ROWS: Final = 10_000
+BATCH_ROWS: Final = 1_024
 FILE_NAME: Final = "calls.duckdb"
 KEYS_SUFFIX: Final = ".index"
 """Of the file by which duplicates are found."""
@@ -497,7 +497,7 @@ class CallDatabase(LocalReader):
             with suppress(Exception):
                 self.db.execute("ROLLBACK")
             if isinstance(error, duckdb.Error):
-                raise StoreError(f"the tables of calls cannot be written: {_first_line(error)}") from None
+                raise StoreError(f"cannot write to the settlement database: {_first_line(error)}") from None
             raise
 
     def partner_record_due_ms(self) -> int | None:

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from ledger.time_units import DAY_MS
-from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.bulk_insert import json_rows
+from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.open_records import CallLeg
 from ledgerd.settlement.live.partner_records import RecordToMatch
 from ledgerd.settlement.periods import Days, format_period

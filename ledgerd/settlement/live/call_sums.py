@@ -4,7 +4,7 @@ A day in UTC is *closed* while the table ``closed_day`` has its sums. Its calls 
 the cost of an account does not grow with its history. Whatever changes a call reopens its day in the same transaction.
 Stored sums are not used if they are too coarse for a later statement or dispute; the result is the same either way.
 
-Source: docs/balances.md, "How calls are billed".
+Source: docs/settle/balances.md, "How calls are billed".
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
-from ledger.partner_references import DAY_MS
+from ledger.time_units import DAY_MS
 from ledgerd.settlement.accounts.books import CallGroup, Sums
 from ledgerd.settlement.accounts.entries import Side, other_side
 from ledgerd.settlement.accounts.lines import make_gap

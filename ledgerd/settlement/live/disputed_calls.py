@@ -11,6 +11,7 @@ from decimal import Decimal
 from typing import Any, Final, Literal, NamedTuple
 
 from ledger.state_entries import DisputeReason
+from ledger.time_units import DAY_MS
 from ledgerd.settlement.documents.claims import CallSide, DisputedCall
 from ledgerd.settlement.live.account_calls import billable_sql
 from ledgerd.settlement.live.call_database import DatabaseReader
@@ -27,6 +28,7 @@ _BY_REASON: Final = {
     DisputeReason.MIDNIGHT: f"CAST(start AS DATE) <> CAST(start + to_seconds({_LONGER}) AS DATE)",
 }
 """SQL condition for the calls that a reason is about. Other reasons are not about single calls."""
+_IS_UNKNOWN_TO_PARTNER: Final = "(record_theirs IS NULL OR why = 'called number')"
 OUTCOMES: Final = ("differs", "only-ours", "only-theirs")
 
 
@@ -105,9 +107,17 @@ def iter_calls_unknown_to_partner(
 
     The partner has no record of these calls, or one with another called number.
     """
-    query = _differing_sql(tables, partner, days, "(record_theirs IS NULL OR why = 'called number')")
+    query = _differing_sql(tables, partner, days, _IS_UNKNOWN_TO_PARTNER)
     for rows in tables.fetch_batches(f"{query} ORDER BY price_ours DESC, record_ours", {"partner": partner}):
         yield from filter(None, (_make_disputed_call((row[0], None, *row[2:]), own) for row in rows))
+
+
+def find_partners_lacking_prices(tables: DatabaseReader, after_ms: int) -> dict[str, int]:
+    """Return the partners that lack the destination of a call found after a time, each with the first such day."""
+    ((wait_ms,),) = tables.fetch_rows("SELECT wait_ms FROM book.about")
+    query = f"""SELECT partner, min(billed_ms) // {DAY_MS} FROM book.call_row WHERE arrived_ms > ? AND found_ms > ?
+        AND outcome NOT IN ('matched', 'waiting') AND {_IS_UNKNOWN_TO_PARTNER} GROUP BY partner"""
+    return dict(tables.fetch_rows(query, [after_ms - wait_ms, after_ms]))
 
 
 def read_recorded_calls(tables: DatabaseReader, partner: str, records: Sequence[str]) -> dict[str, RecordedCall]:

@@ -1,8 +1,8 @@
 """Finds new records that repeat an earlier record of the same carrier.
 
 DuckDB has no index that would find a late record among a month of others without reading them all. An SQLite file
-beside the database therefore has a short key for each recent record. Only if a key is there, the table ``seen`` decides.
-So the file may have too many keys but never too few, and it is rebuilt from that table if it is missing or out of date.
+beside the database therefore has a short key for each recent record. The table ``seen`` is read only for keys that are
+in it. The file may have too many keys but never too few, and is rebuilt from that table if it is missing or outdated.
 """
 
 from __future__ import annotations

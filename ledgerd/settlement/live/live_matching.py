@@ -15,8 +15,8 @@ from typing import Any, Final, NamedTuple
 
 from ledger.cdr import Leg
 from ledger.errors import StoreError
-from ledger.time_units import DAY_MS, MINUTE_MS
 from ledger.partner_references import UNKNOWN_ORIGIN
+from ledger.time_units import DAY_MS, MINUTE_MS
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.live.call_database import CallDatabase
 from ledgerd.settlement.live.call_prices import CallPricer, PriceError
@@ -94,7 +94,11 @@ class LiveMatcher:
         if priced != self._terms:
             self._load_terms(priced)
         reported = {(one.partner, price.place): price for one in terms for price in one.reported_prices}
-        changed = [(partner, price) for (partner, place), price in reported.items() if self._reported.get((partner, place)) != price]
+        changed = [
+            (partner, price)
+            for (partner, place), price in reported.items()
+            if self._reported.get((partner, place)) != price
+        ]
         currencies = {(*key, way): _currency(one, way) for key, one in priced.items() for way in (INCOMING, OUTGOING)}
         store_reported_prices(self._tables, changed, currencies)
         self._reported = reported
@@ -302,17 +306,19 @@ def _difference_reason(ours: CallLeg, theirs: CallLeg, tolerance_ms: int) -> str
     if abs(ours.talk_ms - theirs.talk_ms) > tolerance_ms:
         return "time-out" if ours.is_timed_out or theirs.is_timed_out else "talk"
     # The called numbers differ if the partner's hash is none of those that our number may have at that minute.
-    is_known = theirs.number_key is not None and 0 <= theirs.start_ms // MINUTE_MS - ours.first_minute < len(ours.minutes)
+    is_known = theirs.number_key is not None and 0 <= theirs.start_ms // MINUTE_MS - ours.first_minute < len(
+        ours.minutes
+    )
     return "called number" if is_known and theirs.number_key not in ours.minutes else None
 
 
 def _make_duplicate(leg: CallLeg) -> SettledCall:
-    talks = (leg.talk_ms, None) if leg.is_ours else (None, leg.talk_ms)
-    places = (leg.place, None) if leg.is_ours else (None, leg.place)
+    our_talk_ms, their_talk_ms = (leg.talk_ms, None) if leg.is_ours else (None, leg.talk_ms)
+    our_place, their_place = (leg.place, None) if leg.is_ours else (None, leg.place)
     return SettledCall(
-        leg.partner, "duplicate", None, leg.direction, leg.start_ms, leg.prefix, leg.destination, *talks, None, None,
-        leg.currency, *places, leg.agreement, leg.final_ms, leg.trunk, 0, None, None, is_corrected=False,
-        transit_key=None,
+        leg.partner, "duplicate", None, leg.direction, leg.start_ms, leg.prefix, leg.destination, our_talk_ms,
+        their_talk_ms, None, None, leg.currency, our_place, their_place, leg.agreement, leg.final_ms, leg.trunk, 0,
+        None, None, is_corrected=False, transit_key=None,
     )  # fmt: skip
 
 

@@ -8,18 +8,25 @@ Source: docs/settle/partners.md, "Follow the calls".
 from __future__ import annotations
 
 from collections import defaultdict
-from enum import Enum
-from itertools import compress
-from operator import ne, not_
 from collections.abc import Iterator, Mapping, Sequence
+from enum import Enum
 from functools import lru_cache
+from itertools import compress
+from operator import eq, not_
 from typing import Final, NamedTuple
 
 from ledger.block import BodyItem, SealedHeader, is_void
 from ledger.cdr import CallRecord, LinkedRecord, Quality, StreamRecord, read_records, talk_ms
 from ledger.codec import decode
 from ledger.genesis import Genesis
-from ledger.partner_references import UNKNOWN_ORIGIN, ReferenceSecret, ReferenceTokens, read_references, secret_on_day
+from ledger.partner_references import (
+    TAG_BYTES,
+    UNKNOWN_ORIGIN,
+    ReferenceSecret,
+    decrypt_references,
+    reference_tags,
+    secret_on_day,
+)
 from ledger.state.agreements import Agreement, EncryptedMessage
 from ledger.state.statements import StatementDigest
 from ledger.state.transition import block_time_ms
@@ -160,10 +167,14 @@ class RecordsToMatchReader:
                 days[record.setup_ms // DAY_MS][index] = record
         found, named = list[RecordToMatch](), dict[int, str]()
         for day, linked in days.items():
-            references = {index: (keys[index], record.setup_ms, record.link) for index, record in linked.items()}
-            for key, index, tokens in _open_references(self._keys_of(sender, day), references):
-                named[index] = key.partner
-                found.append(_make_record(key, is_ours, f"{tx_id}/{index}", keys[index], linked[index], tokens, height))
+            names = [keys[index] + record.setup_ms.to_bytes(8) for index, record in linked.items()]
+            links = [record.link for record in linked.values()]
+            for key, opened in _open_references(self._keys_of(sender, day), list(linked), names, links):
+                for index, hashes in opened:
+                    named[index] = key.partner
+                    found.append(
+                        _make_record(key, is_ours, f"{tx_id}/{index}", keys[index], linked[index], hashes, height)
+                    )
         for index, assignments in self._reassigned.get(tx_id, {}).items():
             partners = {named.get(index)}
             for maker, partner, named_days, number_key in assignments:
@@ -175,7 +186,7 @@ class RecordsToMatchReader:
                 if terms is not None and call.setup_ms // DAY_MS in named_days and not isinstance(call, StreamRecord):
                     partners.add(partner)
                     named[index], key = partner, _DayKey(partner, terms.number, 0, b"")
-                    made = _make_record(key, is_ours, f"{tx_id}/{index}", keys[index], call, _NO_TOKENS, height)
+                    made = _make_record(key, is_ours, f"{tx_id}/{index}", keys[index], call, _NO_HASHES, height)
                     found.append(made._replace(number_key=number_key or None))
         for index in counting if is_ours else ():
             if index not in named:
@@ -195,43 +206,44 @@ class RecordsToMatchReader:
         return self._keys[sender, day]
 
 
-_NO_TOKENS: Final = ReferenceTokens(b"", b"", b"")
+_Hashes = tuple[int, int, int, int]
+"""The contents of a partner reference (see ``decrypt_references``)."""
+_NO_HASHES: Final = (0, 0, 0, UNKNOWN_ORIGIN)
 key_of_day = lru_cache(maxsize=4_096)(ReferenceSecret.key_of)
 
 
 def _open_references(
-    keys: Sequence[_DayKey], references: dict[int, tuple[bytes, int, bytes]]
-) -> Iterator[tuple[_DayKey, int, ReferenceTokens]]:
-    """Yield the key, index and contents of each partner reference that one of some keys opens.
+    keys: Sequence[_DayKey], indexes: list[int], names: list[bytes], references: list[bytes]
+) -> Iterator[tuple[_DayKey, Iterator[tuple[int, _Hashes]]]]:
+    """Yield each key that opens some partner references, with the index and the contents of each.
 
-    references: record key, setup time and reference, by the index of the record.
+    names: as for ``reference_tags``. A reference does not say for which partner it is, so each key is tried.
     """
-    unopened = [(index, key + setup_ms.to_bytes(8), link[:TAG_BYTES]) for index, (key, setup_ms, link) in references.items()]
-    indexes, names, tags = map(list, zip(*unopened, strict=True))
+    tags = [reference[:TAG_BYTES] for reference in references]
     for key in keys:
-        # Only the tag is tried with each key: a reference does not say for which partner it is.
-        is_other = list(map(ne, reference_tags(key.key, names), tags))
-        if all(is_other):
+        fits = list(map(eq, reference_tags(key.key, names), tags))
+        if not any(fits):
             continue
-        opened = list(compress(indexes, map(not_, is_other)))
-        chosen = [references[index] for index in opened]
-        contents = read_references(key.key, [each[:2] for each in chosen], [each[2] for each in chosen])
-        yield from ((key, index, tokens) for index, tokens in zip(opened, contents, strict=True) if tokens is not None)
-        indexes, names, tags = (list(compress(column, is_other)) for column in (indexes, names, tags))
-        if not indexes:
+        contents = decrypt_references(key.key, list(compress(names, fits)), list(compress(references, fits)))
+        yield key, zip(compress(indexes, fits), contents, strict=True)
+        if all(fits):
             return
+        is_left = list(map(not_, fits))
+        indexes = list(compress(indexes, is_left))
+        names, references, tags = (list(compress(column, is_left)) for column in (names, references, tags))
 
 
 def _make_record(
-    key: _DayKey, is_ours: bool, place: str, record_key: bytes, record: CallRecord, tokens: ReferenceTokens, height: int
+    key: _DayKey, is_ours: bool, place: str, record_key: bytes, record: CallRecord, hashes: _Hashes, height: int
 ) -> RecordToMatch:
-    mos_milli, mos_scale = _mos_of(record.quality)
-    return RecordToMatch(
+    (call, announced, number, origin), (mos_milli, mos_scale) = hashes, _mos_of(record.quality)
+    is_timed_out = record.answer_ms > 0 and record.q850_cause == TIMER_EXPIRED
+    transit_key = short_token(record.call_commitment) if is_ours else None
+    return RecordToMatch._make((
         key.partner, key.agreement, is_ours, place, record_key, record.leg, record.setup_ms, record.answer_ms or None,
-        talk_ms(record), short_token(tokens.call), short_token(tokens.number), short_token(tokens.announced),
-        tokens.origin, mos_milli, mos_scale, record.answer_ms > 0 and record.q850_cause == TIMER_EXPIRED,
-        transit_key=short_token(record.call_commitment) if is_ours else None, height=height, key_number=key.key_number,
-    )  # fmt: skip
+        talk_ms(record), call >> 1 or None, number >> 1 or None, announced >> 1 or None, origin, mos_milli, mos_scale,
+        is_timed_out, False, transit_key, height, key.key_number,
+    ))  # fmt: skip
 
 
 def _mos_of(quality: Quality | None) -> tuple[int, str]:

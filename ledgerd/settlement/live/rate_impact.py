@@ -12,20 +12,17 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledger.errors import ConfigError
-from ledger.time_units import DAY_MS, UNKNOWN_ORIGIN
+from ledger.partner_references import UNKNOWN_ORIGIN
+from ledger.time_units import DAY_MS
 from ledgerd.settlement.documents.rate_notices import SentNotice, rates_at
-from ledgerd.settlement.documents.terms import PriceConditions, PriceRow, conditions_from_terms
-from ledgerd.settlement.live.call_prices import CallPricer, PriceError
+from ledgerd.settlement.documents.terms import PriceConditions, PriceRow
 from ledgerd.settlement.live.call_database import DatabaseReader
+from ledgerd.settlement.live.call_prices import CallPricer, PriceError
 from ledgerd.settlement.live.live_matching import INCOMING, OUTGOING
-from ledgerd.settlement.prices.price_list_reader import FOR_EVER_MS
 from ledgerd.settlement.live.partner_terms import PartnerTerms
 from ledgerd.settlement.money import format_total
 from ledgerd.settlement.periods import Days, format_period, period_of
 from ledgerd.settlement.prices.increments import CallRounding
-from ledgerd.settlement.prices.price_conditions import condition_name_sql
-from ledgerd.settlement.prices.price_list import PriceList
-from ledgerd.settlement.prices.rating import price_calls
 
 QUARTER_HOUR_MS: Final = 900_000
 """Calls are grouped by this interval if rates depend on the hour: every time zone is a multiple of it from UTC."""

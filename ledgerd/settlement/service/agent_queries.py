@@ -6,6 +6,7 @@ Source: docs/connect/agent.md, "Where calls went".
 from __future__ import annotations
 
 from collections.abc import Sequence
+from struct import unpack_from
 from typing import Any, Final
 
 import msgspec
@@ -96,7 +97,7 @@ def _query_agent(agent: Client, query: DestinationQuery) -> Any:
 def _make_hashed_called_number(called: CallDestination) -> HashedCalledNumber:
     """Convert an agent's answer for one call."""
     data = bytes.fromhex(called.minutes)
-    minutes = [short_token(data[at : at + TOKEN_BYTES]) or 0 for at in range(0, len(data), TOKEN_BYTES)]
+    minutes = [token >> 1 for token in unpack_from(f">{len(data) // TOKEN_BYTES}Q", data)]
     number = short_token(bytes.fromhex(called.number)) if called.number else None
     return HashedCalledNumber(
         called.prefix,

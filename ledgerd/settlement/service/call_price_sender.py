@@ -19,6 +19,7 @@ from ledgerd.settlement.documents.claims import CALL_MESSAGES_MAX
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.ledger.statements import list_unreported_prices
 from ledgerd.settlement.live.call_database import DatabaseReader
+from ledgerd.settlement.live.disputed_calls import find_partners_lacking_prices
 
 PAUSE_MS: Final = 480_000
 """Pause after a message to a partner, because the chain accepts only a limited number per day."""
@@ -36,9 +37,13 @@ class CallPriceSender:
         now_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
     ) -> None:
         self._settlement, self._tables, self._now_ms = settlement, tables, now_ms
-        self._applied: dict[str, object] = {}
+        self._applied: dict[str, int] = {}
         """For each partner, how many changes the calls reflected when all their prices had last been sent."""
         self._due_ms: dict[str, int] = {}
+        self._checked_ms: int | None = None
+        """The database's time when it was last searched for new calls."""
+        self._new_since: dict[str, int] = {}
+        """For each partner with new calls whose prices it may lack, the first day of these calls."""
 
     def send_new_call_prices(self) -> None:
         """Send the prices of new calls to each partner, at most once in PAUSE_MS.
@@ -46,23 +51,34 @@ class CallPriceSender:
         Raises LedgerError if no node answers.
         """
         now_ms = self._now_ms()
+        if not self._tables.wait_until_synced(0, 0):
+            return
+        self._find_new_calls()
+        applied = dict(self._tables.fetch_rows("SELECT partner, count(*) FROM book.applied GROUP BY partner"))
         for partner in sorted(self._settlement.partners()):
-            if now_ms >= self._due_ms.get(partner, 0):
+            has_news = partner in self._new_since or self._applied.get(partner) != applied.get(partner, 0)
+            if has_news and now_ms >= self._due_ms.get(partner, 0):
                 try:
-                    self._send_new_calls(partner, now_ms)
+                    self._send_new_calls(partner, now_ms, applied.get(partner, 0))
                 except LedgerError as error:
                     # Go on with the other partners.
                     self._due_ms[partner] = now_ms + PAUSE_MS
                     log = get_log("ledger-settle")
                     log.warning("price notices: sending failed", partner=partner, error=error.sentence())
 
-    def _send_new_calls(self, partner: str, now_ms: int) -> None:
+    def _find_new_calls(self) -> None:
+        time_ms = self._tables.read_position().time_ms
+        if self._checked_ms not in {None, time_ms}:
+            for partner, day in find_partners_lacking_prices(self._tables, self._checked_ms or 0).items():
+                self._new_since[partner] = min(day, self._new_since.get(partner, day))
+        self._checked_ms = time_ms
+
+    def _send_new_calls(self, partner: str, now_ms: int, applied: int) -> None:
         own, today = self._settlement.member_id, now_ms // DAY_MS
-        (applied,) = self._tables.fetch_rows("SELECT count(*) FROM book.applied WHERE partner = ?", [partner])
-        if not self._tables.wait_until_synced(0, 0):
-            return
+        # A billing day may begin on the day before in UTC.
+        first_day = max(self._new_since.get(partner, 0) - 1, today - DAYS_BACK)
         # A new rate or a correction may have changed the prices of calls on any day.
-        days = today - DAYS_BACK if self._applied.get(partner) == applied else 0, today + 1
+        days = first_day if self._applied.get(partner) == applied else 0, today + 1
         messages = list_unreported_prices(
             self._tables, own, partner, lambda: self._settlement.correspondence(partner), days
         )
@@ -73,3 +89,4 @@ class CallPriceSender:
             get_log("ledger-settle").info("price notice sent", partner=partner, calls=calls)
         if len(messages) <= CALL_MESSAGES_MAX:
             self._applied[partner] = applied
+            self._new_since.pop(partner, None)

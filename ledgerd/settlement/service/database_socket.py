@@ -220,9 +220,7 @@ def answer_request(request: DatabaseRequest, folder: Path, tables: LocalReader) 
     return DatabaseResponse(time_ms, msgspec.to_builtins(rows))
 
 
-def _accept_connections(
-    listener: socket.socket, folder: Path, tables: LocalReader, pages: PageService | None
-) -> None:
+def _accept_connections(listener: socket.socket, folder: Path, tables: LocalReader, pages: PageService | None) -> None:
     slots = threading.BoundedSemaphore(CONNECTIONS_MAX)
 
     def serve(connection: socket.socket) -> None:

@@ -48,9 +48,9 @@ from ledgerd.settlement.live.overview import (
     find_calls,
     read_differences,
     read_latest_month,
-    read_recent_months,
     read_month_balances,
     read_partner_differences,
+    read_recent_months,
     read_top_differences,
     read_unpriced_calls,
 )

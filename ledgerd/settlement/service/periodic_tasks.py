@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable, Iterable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from ledger.errors import LedgerError
 from ledgerd.runtime.logs import get_log
+
+PAUSE_FACTOR: Final = 20
+"""A task pauses for this many times the CPU time that it took, so that a large database leaves time for new records."""
+PAUSE_S_MAX: Final = 600.0
 
 
 class PeriodicTask(NamedTuple):
@@ -26,6 +31,7 @@ def start_tasks(tasks: Iterable[PeriodicTask], stopped: threading.Event) -> None
 
 def _repeat(task: PeriodicTask, stopped: threading.Event) -> None:
     while not stopped.is_set():
+        began_s = time.thread_time()
         try:
             task.run()
         except LedgerError as error:
@@ -34,4 +40,4 @@ def _repeat(task: PeriodicTask, stopped: threading.Event) -> None:
             # When the service stops, it closes the database while tasks may still be using it.
             if not stopped.is_set():
                 get_log("ledger-settle").error(task.failure, error=type(error).__name__, exc_info=True)
-        stopped.wait(task.interval_s)
+        stopped.wait(max(task.interval_s, min(PAUSE_FACTOR * (time.thread_time() - began_s), PAUSE_S_MAX)))

@@ -92,7 +92,10 @@ class _RemoteCursor:
         if not any(parsers):
             return rows
         return [
-            tuple(parse(value) if parse and value is not None else value for parse, value in zip(parsers, row, strict=True))
+            tuple(
+                parse(value) if parse and value is not None else value
+                for parse, value in zip(parsers, row, strict=True)
+            )
             for row in rows
         ]
 

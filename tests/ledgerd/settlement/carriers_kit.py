@@ -118,7 +118,8 @@ class Chain:
             case ["transactions", tx_id]:
                 return {"payload": to_readable(self._payloads[tx_id])}
             case ["letters" | "disputes" as name]:
-                return {"letters": self._rows[name], "steps": self._rows[name], "is_more": False}
+                rows = [row for row in self._rows[name] if row["height"] >= int(dict(parse_qsl(parts.query))["from"])]
+                return {"letters": rows, "steps": rows, "is_more": False}
         kind, *names = dict(parse_qsl(parts.query))["key"].split("/")
         entries = self._state.members if kind == "member" else self._state.entries_of(kind)
         return {"value": to_readable(entries.get(names[0] if len(names) == 1 else tuple(names)))}

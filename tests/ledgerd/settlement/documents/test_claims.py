@@ -18,8 +18,8 @@ from ledgerd.settlement.documents.claims import (
     DisputedCall,
     split_for_messages,
 )
-from ledgerd.settlement.live.account_calls import read_priced_calls
-from ledgerd.settlement.live.disputed_calls import CallFilter, read_calls_unknown_to_partner, select_calls
+from ledgerd.settlement.live.account_calls import ChargedCalls
+from ledgerd.settlement.live.disputed_calls import CallFilter, iter_calls_unknown_to_partner, select_calls
 from ledgerd.settlement.live.live_matching import OUTGOING
 from ledgerd.settlement.live.partner_terms import ReportedPrice
 from tests.ledgerd.settlement.days import DAY_MS, MIDNIGHT_MS, make_day
@@ -107,7 +107,7 @@ def test_a_claim_is_what_the_other_sides_records_cost(sides: list[Carrier]) -> N
 
 def test_a_partner_is_told_what_it_cannot_know(sides: list[Carrier]) -> None:
     _, theirs = sides
-    calls = read_calls_unknown_to_partner(theirs.tables, "alfa", AROUND, own=1)
+    calls = list(iter_calls_unknown_to_partner(theirs.tables, "alfa", AROUND, own=1))
     assert calls
     assert all(call.sides[0] is None and call.sides[1] is not None for call in calls)
     assert sum(call.gain_for(1) for call in calls) > 0
@@ -116,15 +116,14 @@ def test_a_partner_is_told_what_it_cannot_know(sides: list[Carrier]) -> None:
 def charged_by_bravo(carrier: Carrier) -> list[tuple[str, int, int]]:
     """Return the calls of bravo's statement, by one carrier's tables."""
     own = int(carrier.terms.partner == "alfa")
-    calls = read_priced_calls(carrier.tables, carrier.terms.partner, TODAY, own, Basis(1))
-    assert calls
-    return sorted((call.record, call.seconds, call.amount) for call in calls)
+    (calls,) = ChargedCalls(carrier.tables, carrier.terms.partner, (TODAY, TODAY), own, Basis(1)).batches()
+    return sorted((record, seconds, amount) for _, record, _, seconds, amount in calls)
 
 
 def test_what_a_partner_told_completes_the_tables(sides: list[Carrier]) -> None:
     """By both sides' tables, the partner's records then come to the same."""
     ours, theirs = sides
-    calls = read_calls_unknown_to_partner(theirs.tables, "alfa", AROUND, own=1)
+    calls = list(iter_calls_unknown_to_partner(theirs.tables, "alfa", AROUND, own=1))
     told = [
         ReportedPrice(side.record_place, OUTGOING, call.destination, side.amount)
         for call in calls
@@ -145,7 +144,7 @@ def test_what_a_partner_told_completes_the_tables(sides: list[Carrier]) -> None:
 def test_what_was_told_first_completes_records_that_come_later(sides: list[Carrier]) -> None:
     """A service that makes its tables anew has read all letters before the first block."""
     ours, theirs = sides
-    calls = read_calls_unknown_to_partner(theirs.tables, "alfa", AROUND, own=1)
+    calls = list(iter_calls_unknown_to_partner(theirs.tables, "alfa", AROUND, own=1))
     told = [
         ReportedPrice(side.record_place, OUTGOING, "", side.amount)
         for call in calls

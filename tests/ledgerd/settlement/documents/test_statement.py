@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import hmac
+import random
 from hashlib import sha256
 from struct import pack
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgpack
 import pytest
@@ -13,46 +14,37 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from ledger.batch_crypto import IS_NATIVE
 from ledger.codec import INT_MAX, decode, encode
-from ledger.errors import FieldError, InvalidProof
+from ledger.errors import FieldError, InvalidProof, StoreError
+from ledgerd.settlement.documents import call_trees, sum_tree
 from ledgerd.settlement.documents.statement import (
     CallProof,
-    PricedCall,
     Statement,
     StatementLine,
-    StatementWithLines,
-    _lines_digest,
-    make_day_statement,
-    merge_day_statements,
+    make_statement,
     new_period,
-    prove_call,
+    prove_calls,
     statement_digest,
     verify_call_proof,
 )
-from ledgerd.settlement.documents.sum_tree import (
-    EMPTY,
-    PathStep,
-    SumNode,
-    make_leaves,
-    path_of,
-    root_from_path,
-    root_of,
-)
+from ledgerd.settlement.documents.sum_tree import PathStep, SumNode, root_from_path
 from tests.ledger.ledger_samples import CHAIN_ID
 
 SECRET = bytes(range(32))
 DAY = 20_000
 
 
-def has_matching_lines(account: StatementWithLines, secret: bytes) -> bool:
-    """Return whether the lines add up to the totals of the statement."""
-    return all(
-        charge.lines == _lines_digest(secret, side, lines)
-        and lines == sorted(lines, key=lambda line: line.destination)
-        and (charge.total.calls, charge.total.seconds, charge.total.amount)
-        == tuple(sum(getattr(line, name) for line in lines) for name in ("calls", "seconds", "amount"))
-        for side, (charge, lines) in enumerate(zip(account.statement.charges, account.lines, strict=True))
-    )
+class PricedCall(NamedTuple):
+    record: str
+    charged_by: int
+    destination: str
+    talk_ms: int
+    amount: int
+
+    @property
+    def seconds(self) -> int:
+        return -(-self.talk_ms // 1000)
 
 
 def record(number: int) -> str:
@@ -83,52 +75,54 @@ calls_of_a_day = st.lists(
 )
 
 
-def stated(calls: list[PricedCall], day: int = DAY, secret: bytes = SECRET) -> StatementWithLines:
-    period = new_period(CHAIN_ID, "bora", "alba", agreement=1, days=(day, day), currency="EUR")
-    return make_day_statement(period, calls, secret)
+def rows_of(*days: list[PricedCall]) -> list[list[sum_tree.CallRow]]:
+    """Return the calls of some days in batches of three, in no particular order."""
+    rows = [
+        (2 * day + call.charged_by, call.record, call.destination, call.seconds, call.amount)
+        for day, calls in enumerate(days)
+        for call in calls
+    ]
+    random.Random(1).shuffle(rows)
+    return [rows[at : at + 3] for at in range(0, len(rows), 3)]
 
 
-def test_seconds_of_a_call_are_rounded_up() -> None:
-    assert [rated(1, talk_ms=talk_ms).seconds for talk_ms in (0, 1, 60_000, 60_001)] == [0, 1, 60, 61]
+def stated(*days: list[PricedCall], secret: bytes = SECRET) -> Statement:
+    period = new_period(CHAIN_ID, "bora", "alba", agreement=1, days=(DAY, DAY + len(days) - 1), currency="EUR")
+    grouped = [{}, {}]
+    for call in (call for calls in days for call in calls):
+        grouped[call.charged_by].setdefault(call.destination, []).append(call)
+    lines = [
+        [
+            StatementLine(name, len(calls), sum(call.seconds for call in calls), sum(call.amount for call in calls))
+            for name, calls in side.items()
+        ]
+        for side in grouped
+    ]
+    return make_statement(period, rows_of(*days), lines, secret)
 
 
-def test_a_day_has_a_line_for_each_destination() -> None:
-    account = stated(CALLS)
-    assert account.lines == (
-        [StatementLine("Albania", 1, 60, 600), StatementLine("Austria", 3, 62, 610)],
-        [StatementLine("Austria", 1, 60, 600)],
-    )
-    total = account.statement.charges[0].total
+def prove_call(call: PricedCall, calls: list[PricedCall]) -> CallProof:
+    return prove_calls(stated(calls), rows_of(calls), SECRET, {call.record})[call.record]
+
+
+def test_a_statement_has_the_totals_of_its_calls() -> None:
+    statement = stated(CALLS)
+    total = statement.charges[0].total
     assert (total.calls, total.seconds, total.amount) == (4, 122, 1210)
-    assert account.statement.period.members == ["alba", "bora"]
-    assert account.statement.period.made_by == 1
-    assert has_matching_lines(account, SECRET)
-    assert decode(encode(account.statement), Statement) == account.statement
+    assert (statement.period.members, statement.period.made_by) == (["alba", "bora"], 1)
+    assert decode(encode(statement), Statement) == statement
 
 
-def digest_by_the_document(calls: list[PricedCall]) -> bytes:
-    """Return the digest of a day's statement, reckoned with nothing but docs/spec/protocol.md, "Statements"."""
+def digest_by_the_document(*days: list[PricedCall]) -> bytes:
+    """Return the digest of a statement, computed with nothing but docs/spec/protocol.md, "Statements"."""
 
-    def mac(text: str) -> bytes:
-        return hmac.digest(SECRET, text.encode(), "sha256")
+    def mac(text: bytes, secret: bytes = SECRET) -> bytes:
+        return hmac.digest(secret, text, "sha256")
 
     def node(kind: bytes, sums: tuple[int, ...], content: bytes) -> tuple[Any, ...]:
         return sha256(kind + content).digest(), *sums
 
-    charges = []
-    for side in (0, 1):
-        level: list[tuple[Any, ...]] = []
-        lines: dict[str, list[int]] = {}
-        for call in (each for each in calls if each.charged_by == side):
-            seconds = (call.talk_ms + 999) // 1000
-            drawn, (tx_id, index) = mac("call" + call.record), call.record.split("/")
-            first = [int.from_bytes(drawn[16:24]) % (seconds + 1), int.from_bytes(drawn[24:]) % (call.amount + 1)]
-            leaf = msgpack.packb([drawn[:16], bytes.fromhex(tx_id), int(index), call.destination])
-            parts = (1, *first), (0, seconds - first[0], call.amount - first[1])
-            level += [node(b"\0", sums, pack(">3Q", *sums) + leaf) for sums in parts]
-            line = lines.setdefault(call.destination, [0, 0, 0])
-            lines[call.destination] = [a + b for a, b in zip(line, (1, seconds, call.amount), strict=True)]
-        level.sort()
+    def root(level: list[tuple[Any, ...]]) -> tuple[Any, ...]:
         while len(level) > 1:
             level = [
                 pair[0]
@@ -140,58 +134,102 @@ def digest_by_the_document(calls: list[PricedCall]) -> bytes:
                 )
                 for pair in (level[at : at + 2] for at in range(0, len(level), 2))
             ]
-        listed = msgpack.packb([mac("lines"), side, [[name, *lines[name]] for name in sorted(lines)]])
-        total = level[0] if level else (bytes(32), 0, 0, 0)
-        charges.append([total, sha256(b"ledgerd/settlement/lines/1\0" + listed).digest()])
-    period = [CHAIN_ID, ["alba", "bora"], 1, 1, DAY, DAY, "EUR"]
-    statement = msgpack.packb([1, mac("statement"), period, charges, []])
+        return level[0] if level else (bytes(32), 0, 0, 0)
+
+    charges = []
+    for side in (0, 1):
+        roots, lines = [], {}
+        for day, calls in enumerate(days, DAY):
+            secret, leaves = mac(b"day" + day.to_bytes(4)) if len(days) > 1 else SECRET, []
+            for call in (each for each in calls if each.charged_by == side):
+                seconds = (call.talk_ms + 999) // 1000
+                drawn, (tx_id, index) = mac(b"call" + call.record.encode(), secret), call.record.split("/")
+                first = [int.from_bytes(drawn[16:24]) % (seconds + 1), int.from_bytes(drawn[24:]) % (call.amount + 1)]
+                leaf = msgpack.packb([drawn[:16], bytes.fromhex(tx_id), int(index), call.destination])
+                parts = (1, *first), (0, seconds - first[0], call.amount - first[1])
+                leaves += [node(b"\0", sums, pack(">3Q", *sums) + leaf) for sums in parts]
+                line = lines.setdefault(call.destination, [0, 0, 0])
+                lines[call.destination] = [a + b for a, b in zip(line, (1, seconds, call.amount), strict=True)]
+            roots += [root(sorted(leaves))] if leaves else []
+        listed = msgpack.packb([mac(b"lines"), side, [[name, *lines[name]] for name in sorted(lines)]])
+        charges.append([root(roots), sha256(b"ledgerd/settlement/lines/1\0" + listed).digest()])
+    period = [CHAIN_ID, ["alba", "bora"], 1, 1, DAY, DAY + len(days) - 1, "EUR"]
+    statement = msgpack.packb([1, mac(b"statement"), period, charges, []])
     return sha256(b"ledgerd/settlement/statement/1\0" + statement).digest()
 
 
-@pytest.mark.parametrize("calls", [[*CALLS, rated(6, talk_ms=1_001)], CALLS[:3], []], ids=len)
-def test_the_digest_is_the_one_of_the_document(calls: list[PricedCall]) -> None:
-    assert statement_digest(stated(calls).statement) == digest_by_the_document(calls)
-
-
-def test_lines_that_are_not_of_the_statement_are_noticed() -> None:
-    account = stated(CALLS)
-    more = [*account.lines[0][:-1], replace(account.lines[0][-1], amount=611)]
-    assert not has_matching_lines(account._replace(lines=(more, account.lines[1])), SECRET)
-    assert not has_matching_lines(account._replace(lines=(account.lines[0][::-1], account.lines[1])), SECRET)
-    assert not has_matching_lines(account, bytes(32))
-
-
-def test_the_order_of_calls_does_not_matter_and_the_secret_does() -> None:
-    digest = statement_digest(stated(CALLS).statement)
-    assert statement_digest(stated(CALLS[::-1]).statement) == digest
-    assert statement_digest(stated(CALLS, secret=bytes(32)).statement) != digest
+def check_digest_and_proofs(days: list[list[PricedCall]]) -> None:
+    statement, calls = stated(*days), {call.record: call for calls in days for call in calls}
+    assert statement_digest(statement) == digest_by_the_document(*days)
+    proofs = prove_calls(statement, rows_of(*days), SECRET, {*calls, record(10_000)})
+    assert proofs.keys() == calls.keys()
+    for name, proof in proofs.items():
+        verify_call_proof(decode(encode(proof), CallProof), statement)
+        call = calls[name]
+        assert (proof.charged_by, proof.destination) == (call.charged_by, call.destination)
+        assert (proof.seconds, proof.amount) == (call.seconds, call.amount)
 
 
 @given(st.lists(calls_of_a_day, min_size=1, max_size=3))
-def test_every_call_can_be_shown_in_its_day_and_its_month(days: list[list[PricedCall]]) -> None:
-    accounts = [stated(calls, DAY + place, bytes([place]) * 32) for place, calls in enumerate(days)]
-    period = new_period(CHAIN_ID, "bora", "alba", agreement=1, days=(DAY, DAY + 30), currency="EUR")
-    month = merge_day_statements(period, accounts, SECRET)
-    assert has_matching_lines(month, SECRET)
-    assert sum(charge.total.calls for charge in month.statement.charges) == sum(map(len, days))
-    for place, calls in enumerate(days):
-        for call in calls:
-            shown = prove_call(call.record, calls, bytes([place]) * 32)
-            verify_call_proof(shown, accounts[place].statement)
-            assert (shown.charged_by, shown.destination, shown.seconds, shown.amount) == (
-                call.charged_by,
-                call.destination,
-                call.seconds,
-                call.amount,
-            )
-            above = [account.statement for account in accounts]
-            shown = prove_call(call.record, calls, bytes([place]) * 32, days=above, day=place)
-            verify_call_proof(decode(encode(shown), CallProof), month.statement)
+def test_the_digest_is_that_of_the_document_and_every_call_has_a_proof(days: list[list[PricedCall]]) -> None:
+    named = [[call._replace(record=f"{call.record}{day}") for call in calls] for day, calls in enumerate(days)]
+    check_digest_and_proofs(
+        [[call._replace(record=call.record.replace("/0", "/1")) for call in each] for each in named]
+    )
+
+
+@pytest.mark.parametrize(("in_memory", "chunk"), [(1, 1), (7, 4), (50, 2), (64, 32), (10_000, 8)])
+def test_leaves_that_do_not_fit_into_memory_give_the_same_statement(monkeypatch, in_memory: int, chunk: int) -> None:
+    monkeypatch.setattr(call_trees, "LEAVES_IN_MEMORY", in_memory)
+    monkeypatch.setattr(call_trees, "CHUNK_LEAVES", chunk)
+    calls = [rated(number, number % 3 % 2, talk_ms=977 * number) for number in range(150)]
+    check_digest_and_proofs([calls[:96], [], calls[96:97], calls[97:]])
+
+
+def test_a_directory_that_cannot_be_written_is_named(tmp_path) -> None:
+    with pytest.raises(StoreError, match="cannot write a temporary file"):
+        prove_calls(stated(CALLS), rows_of(CALLS), SECRET, (), tmp_path / "missing")
+
+
+def test_the_secret_changes_the_digest() -> None:
+    assert statement_digest(stated(CALLS, secret=bytes(32))) != statement_digest(stated(CALLS))
+
+
+def test_calls_that_give_another_total_get_no_proofs() -> None:
+    proofs = prove_calls(stated(CALLS), rows_of(CALLS[1:]), SECRET, {call.record for call in CALLS})
+    assert list(proofs) == [CALLS[3].record]
+
+
+@pytest.mark.skipif(not IS_NATIVE, reason="the C module is not built")
+@given(
+    st.lists(
+        st.tuples(
+            st.integers(0, 1),
+            st.sampled_from([0, 127, 128, 255, 256, 65_535, 65_536, 2**32 - 1]).map(record),
+            st.text(max_size=8) | st.sampled_from([31, 32, 255, 256, 65_536]).map(lambda size: "x" * size),
+            st.integers(0, 2**53),
+            st.integers(0, 2**53),
+        )
+    )
+)
+def test_c_and_python_build_the_same_trees(rows: list[sum_tree.CallRow]) -> None:
+    secrets = [SECRET, bytes(32)]
+    trees = sum_tree.call_leaves(secrets, rows)
+    assert trees == sum_tree.call_leaves_in_python(secrets, rows)
+    for leaves in trees:
+        assert sum_tree.sort_nodes(leaves) == sum_tree.sort_nodes_in_python(leaves)
+        assert sum_tree.root_of(leaves) == sum_tree.root_in_python(leaves)
+
+
+@pytest.mark.parametrize("row", [(2, record(1), "", 1, 1), (0, "ours/1", "", 1, 1), (0, record(1), "", None, 1), (0,)])
+def test_an_invalid_row_is_refused(row) -> None:
+    with pytest.raises((ValueError, TypeError, IndexError)):
+        sum_tree.call_leaves([SECRET, SECRET], [row])
 
 
 def test_no_call_can_be_shown_otherwise_than_it_is() -> None:
-    statement = stated(CALLS).statement
-    shown = prove_call(CALLS[1].record, CALLS, SECRET)
+    statement = stated(CALLS)
+    shown = prove_call(CALLS[1], CALLS)
     verify_call_proof(shown, statement)
     for wrong in (
         replace(shown, seconds=62),
@@ -208,15 +246,13 @@ def test_no_call_can_be_shown_otherwise_than_it_is() -> None:
     ):
         with pytest.raises(InvalidProof):
             verify_call_proof(wrong, statement)
-    with pytest.raises(KeyError):
-        prove_call(record(77), CALLS, SECRET)
 
 
 def test_a_path_shows_no_other_call() -> None:
     calls = [rated(number, talk_ms=1_000_000 + 1_000 * number) for number in range(200)]
     whole = {(call.seconds, call.amount) for call in calls}
-    for call in calls[:20]:
-        beside = [path[0].node for path in prove_call(call.record, calls, SECRET).paths]
+    for call in calls[:8]:
+        beside = [path[0].node for path in prove_call(call, calls).paths]
         assert not {(node.seconds, node.amount) for node in beside} & whole
 
 
@@ -226,24 +262,7 @@ def test_sums_cannot_run_over() -> None:
         root_from_path(SumNode(bytes(32), 1, 1, 0), [step])
 
 
-@pytest.mark.parametrize("size", [1, 2, 3, 5, 8, 13])
-def test_empty_trees_count_for_nothing(size: int) -> None:
-    leaves = make_leaves([bytes([number]) for number in range(size)], [(1, number, 2) for number in range(size)])
-    root = root_of(leaves)
-    assert (root.calls, root.seconds, root.amount) == (size, size * (size - 1) // 2, 2 * size)
-    with_gaps = [each for leaf in leaves for each in (EMPTY, leaf)]
-    assert root_of(with_gaps) == root
-    for index, leaf in enumerate(leaves):
-        assert root_from_path(leaf, path_of(with_gaps, 2 * index + 1)) == root
-    assert root_of([]) == root_of([EMPTY]) == EMPTY
-
-
-def test_a_period_holds_its_own_days_in_order() -> None:
-    period = new_period(CHAIN_ID, "bora", "alba", agreement=1, days=(DAY, DAY + 1), currency="EUR")
-    first, second, third = (stated(CALLS, DAY + place) for place in range(3))
-    for days in ([second, first], [first, first], [third]):
-        with pytest.raises(FieldError, match="no day of this period"):
-            merge_day_statements(period, days, SECRET)
+def test_a_period_has_at_most_31_days() -> None:
     for wrong in ((DAY, DAY - 1), (DAY, DAY + 31)):
         with pytest.raises(FieldError, match="not a period"):
             new_period(CHAIN_ID, "bora", "alba", agreement=1, days=wrong, currency="EUR")

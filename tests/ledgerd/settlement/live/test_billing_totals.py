@@ -14,13 +14,14 @@ from ledger.cdr import Leg
 from ledger.errors import ConfigError, StoreError
 from ledgerd.cli.settle.settle import app
 from ledgerd.settlement.accounts.books import Basis, Sums
-from ledgerd.settlement.live.account_calls import read_call_groups, read_priced_calls
+from ledgerd.settlement.live.account_calls import ChargedCalls
 from ledgerd.settlement.live.billing_totals import (
     Balance,
     balances_by_currency,
     read_destination_lines,
 )
 from ledgerd.settlement.live.call_database import FILE_NAME
+from ledgerd.settlement.live.call_sums import Breakdown, make_call_groups, read_call_sums
 from ledgerd.settlement.live.overview import count_ignored_records
 from ledgerd.settlement.live.partner_records import RecordToMatch
 from ledgerd.settlement.periods import format_period, parse_period, parse_period_days
@@ -72,13 +73,10 @@ def test_an_answered_call_of_no_length_costs_its_fee_in_every_sum() -> None:
             WHERE record_ours = (SELECT min(record_ours) FROM book.settled)""")
     (line,) = read_destination_lines(ours.tables, "bravo", TODAY - 1, TODAY + 1)
     assert (line.ours.calls, line.ours.seconds, line.ours.units) == (1, 0, 5_000)
-    calls = [
-        call
-        for day in range(TODAY - 1, TODAY + 2)
-        for call in read_priced_calls(ours.tables, "bravo", day, 0, Basis(0))
-    ]
-    assert [(call.seconds, call.amount) for call in calls] == [(0, 5_000)]
-    (group,) = read_call_groups(ours.tables, "bravo", 0, cut_offs=[], named=[], today=TODAY)
+    (calls,) = ChargedCalls(ours.tables, "bravo", (TODAY - 1, TODAY + 1), 0, Basis(0)).batches()
+    assert [call[3:] for call in calls] == [(0, 5_000)]
+    breakdown = Breakdown("bravo", 0, cut_offs=[], named=[], today=TODAY)
+    (group,) = make_call_groups(read_call_sums(ours.tables, breakdown), breakdown)
     assert (group.charged_by, group.counted(Basis(1))) == (1, Sums(1, 0, 5_000))
 
 

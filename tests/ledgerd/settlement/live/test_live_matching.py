@@ -212,10 +212,10 @@ def test_a_block_whose_time_is_before_that_of_the_last_step_is_told_of_as_well()
 
 def test_a_step_that_failed_can_be_made_again() -> None:
     carrier = Carrier("alfa", "bravo", [], Leg.ORIGINATING)
-    carrier.tables.db.execute("ALTER TABLE deck_0_outgoing RENAME rate TO gone")
-    with pytest.raises(StoreError, match="cannot be written"):
+    carrier.tables.db.execute("ALTER TABLE book.settled RENAME trunk TO gone")
+    with pytest.raises(StoreError, match="cannot write"):
         found(carrier, [call(0, 60)], [call(0, 90)], 70_000)
-    carrier.tables.db.execute("ALTER TABLE deck_0_outgoing RENAME gone TO rate")
+    carrier.tables.db.execute("ALTER TABLE book.settled RENAME gone TO trunk")
     assert found(carrier, [call(0, 60)], [call(0, 90)], 70_000) == [("differs", "talk", "0.0021")]
 
 
@@ -345,7 +345,7 @@ def test_prices_that_a_partner_reports_are_those_of_earlier_and_later_calls() ->
     assert carrier.tables.db.execute(query).fetchall() == [(Decimal("0.0042"), Decimal("0.0380"))]
     seen = carrier.seen(1, call(100, 60, "33123456789", "two"), is_ours=False, leg=Leg.ORIGINATING)
     step(carrier, [seen], 170_000)
-    query = "SELECT destination, price FROM book.record WHERE is_open"
+    query = "SELECT destination, price FROM book.record"
     assert carrier.tables.db.execute(query).fetchall() == [("France", Decimal("0.0381"))]
 
 
