@@ -7,6 +7,7 @@ bytes and the commit of the tables on disk.
 
 from __future__ import annotations
 
+import gc
 import tempfile
 import time
 from collections.abc import Sequence
@@ -29,6 +30,7 @@ from ledger.state.validation import record_keys
 from ledger.time_units import DAY_MS, MINUTE_MS
 from ledger.transaction import make_transaction
 from ledgerd.audit.chain.raw_blocks import RawBlock
+from ledgerd.commands import GC_OBJECTS
 from ledgerd.settlement.documents.terms import PriceRow
 from ledgerd.settlement.live.call_database import FILE_NAME, CallDatabase
 from ledgerd.settlement.live.live_matching import HashedCalledNumber, LiveMatcher
@@ -65,7 +67,7 @@ class Traffic:
         self.blocks: list[RawBlock] = []
         self.records = 0
         waiting: list[bytes] = []
-        for batch in read_batches(prepare_records(CALLS), CALLS):
+        for batch in read_batches(prepare_records(CALLS, per_s=580), CALLS):
             records = read_records(batch)
             if not self.links:
                 day = records[0].setup_ms // DAY_MS - 1
@@ -172,6 +174,8 @@ def follow(traffic: Traffic, genesis: Genesis, directory: Path) -> float:
     matching = LiveMatcher(tables, ask)
     matching.set_terms([PartnerTerms(THEIRS, 1, "EUR", ours=PRICES, theirs=PRICES)])
     reader = RecordsToMatchReader(OURS, traffic.links, genesis)
+    # As in ledger-settle itself.
+    gc.set_threshold(GC_OBJECTS)
     began_s = time.perf_counter()
     for block in traffic.blocks:
         found = reader.read(block)

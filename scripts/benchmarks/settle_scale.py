@@ -8,6 +8,7 @@ return them. Each figure is measured in a process of its own, so that its memory
 
 from __future__ import annotations
 
+import gc
 import random
 import resource
 import secrets
@@ -32,6 +33,7 @@ from ledger.partner_references import ReferencedCall, ReferenceSecret, compute_r
 from ledger.state.validation import record_keys
 from ledger.time_units import DAY_MS, MINUTE_MS
 from ledgerd.audit.chain.raw_blocks import RawBlock
+from ledgerd.commands import GC_OBJECTS
 from ledgerd.settlement.accounts.books import Basis, Books
 from ledgerd.settlement.accounts.posting import draft_statement
 from ledgerd.settlement.documents.statement import new_period
@@ -215,7 +217,8 @@ def _peak_mb() -> float:
 
 
 def _in_new_process(function: Callable[[Path, Genesis], T], directory: Path, genesis: Genesis) -> T:
-    with ProcessPoolExecutor(1, get_context("spawn")) as executor:
+    """Call a function in a process that collects garbage as ``ledger-settle`` does."""
+    with ProcessPoolExecutor(1, get_context("spawn"), gc.set_threshold, (GC_OBJECTS,)) as executor:
         return executor.submit(function, directory, genesis).result()
 
 

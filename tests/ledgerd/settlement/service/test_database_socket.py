@@ -6,11 +6,13 @@ import socket
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from ledger.errors import StoreError
 from ledgerd.runtime.control_socket import SOCKET_NAME
-from ledgerd.settlement.service import database_socket as serve_socket
-from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
+from ledgerd.settlement.live import call_database
+from ledgerd.settlement.service import database_socket
+from ledgerd.settlement.service.database_socket import DatabaseRequest, open_database, request_database, serve_socket
 from tests.ledgerd.settlement.days import make_day
 from tests.ledgerd.settlement.live_days import follow
 
@@ -18,11 +20,11 @@ from tests.ledgerd.settlement.live_days import follow
 def test_who_connects_and_says_nothing_does_not_keep_the_others_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(serve_socket, "CLIENT_TIMEOUT_S", 0.2)
-    monkeypatch.setattr(serve_socket, "RESPONSE_TIMEOUT_S", 5.0)
+    monkeypatch.setattr(database_socket, "CLIENT_TIMEOUT_S", 0.2)
+    monkeypatch.setattr(database_socket, "RESPONSE_TIMEOUT_S", 5.0)
     ours, _ = follow(make_day(77, lambda _: 0, calls=10, common_ids=1.0), steps=1)
     with (
-        serve_socket.serve_socket(tmp_path, ours.tables),
+        serve_socket(tmp_path, ours.tables),
         socket.socket(socket.AF_UNIX) as silent,
     ):
         silent.connect(str(tmp_path / SOCKET_NAME))
@@ -33,3 +35,36 @@ def test_where_no_tables_are_it_is_said_how_to_name_others(tmp_path: Path) -> No
     with pytest.raises(StoreError, match="there is no database yet") as caught:
         request_database(tmp_path, DatabaseRequest())
     assert "--folder" in caught.value.hint
+
+
+def test_a_command_reads_the_running_database_without_a_copy(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(call_database, "BATCH_ROWS", 7)
+    local = follow(make_day(77, lambda _: 0, calls=40, common_ids=1.0), steps=1)[0].tables
+    query = "SELECT *, start::DATE, [1], 'x'::BLOB FROM book.call_row WHERE partner = $name ORDER BY ALL"
+    expected = local.fetch_rows(query, {"name": "bravo"})
+    with serve_socket(tmp_path, local), open_database(tmp_path) as remote:
+        assert not list(tmp_path.glob("*.duckdb"))
+        assert remote.differences() == local.differences()
+        with remote.snapshot() as snapshot:
+            local.db.execute("DELETE FROM book.settled")
+            assert [row for rows in snapshot.fetch_batches(query, {"name": "bravo"}) for row in rows] == expected
+        assert remote.fetch_rows("SELECT count(*) FROM book.settled") == [(0,)]
+        for refused in ("DELETE FROM book.record", "SELECT 1; DROP TABLE book.seen", "SELECT missing"):
+            with pytest.raises(StoreError, match="cannot read the settlement database"):
+                remote.fetch_rows(refused)
+    with pytest.raises(StoreError, match="has stopped"):
+        remote.read_position()
+
+
+def test_a_service_that_answers_no_queries_is_asked_for_a_copy(tmp_path, monkeypatch) -> None:
+    """Release 1.0.0 ignores the field ``queries``."""
+    local, answer = (
+        follow(make_day(77, lambda _: 0, calls=20, common_ids=1.0), steps=1)[0].tables,
+        database_socket.answer_request,
+    )
+    monkeypatch.setattr(
+        database_socket, "answer_request", lambda request, *more: answer(replace(request, queries=False), *more)
+    )
+    with serve_socket(tmp_path, local), open_database(tmp_path) as copy:
+        assert copy.read_position() == local.read_position()
+    assert not list(tmp_path.glob("*.duckdb"))
