@@ -14,6 +14,7 @@ from typing import Final
 from ledger.time_units import DAY_MS
 from ledgerd.settlement.live.bulk_insert import create_table
 from ledgerd.settlement.live.call_database import FOR_EVER_MS, CallDatabase, DatabaseReader
+from ledgerd.settlement.live.open_records import SHIFT_MS_MAX
 from ledgerd.settlement.live.partner_records import RecordToMatch
 from ledgerd.settlement.live.partner_terms import PartnerTerms, TermsChange
 
@@ -62,13 +63,24 @@ def start_rereading(
 
 def _store_calendars(tables: CallDatabase, terms: Sequence[PartnerTerms]) -> None:
     """Store the time zones of all agreements with some partners."""
-    for partner in {one.partner for one in terms}:
-        tables.db.execute("DELETE FROM book.calendar WHERE partner = ?", [partner])
+    query = "SELECT partner, first_day, zone FROM book.calendar WHERE list_contains(?, partner)"
+    partners = sorted({one.partner for one in terms})
+    before = set(tables.db.execute(query, [partners]).fetchall())
+    tables.db.execute("DELETE FROM book.calendar WHERE list_contains(?, partner)", [partners])
     for one in terms:
         zone = "UTC" if one.billing is None else one.billing.zone
         tables.db.execute(
             "INSERT INTO book.calendar VALUES (?, ?, ?, ?)", [one.partner, one.agreement, one.first_day, zone]
         )
+    for partner, first_day, _ in before.symmetric_difference(tables.db.execute(query, [partners]).fetchall()):
+        _reopen_days(tables, partner, first_day, _LAST_DAY)
+
+
+def _reopen_days(tables: CallDatabase, partner: str, first_day: int, last_day: int) -> None:
+    """Reopen the days that may have a call with a record of a period."""
+    margin = SHIFT_MS_MAX // DAY_MS + 1
+    days = [day for day in tables.closed_days(partner) if first_day - margin <= day <= last_day + margin]
+    tables.reopen_days({(partner, day) for day in days})
 
 
 def _remove_calls(tables: CallDatabase, partner: str, first_day: int, last_day: int, floor_day: int) -> None:
@@ -76,18 +88,20 @@ def _remove_calls(tables: CallDatabase, partner: str, first_day: int, last_day: 
     db, named = tables.db, {"partner": partner}
     window = f"BETWEEN {first_day * DAY_MS} AND {(last_day + 1) * DAY_MS - 1}"
     theirs = "start_ms + coalesce(shift_ms, 0)"
+    near = f"start_ms BETWEEN {first_day * DAY_MS - SHIFT_MS_MAX} AND {(last_day + 1) * DAY_MS + SHIFT_MS_MAX}"
+    _reopen_days(tables, partner, first_day, last_day)
     is_readable = f"least(start_ms, {theirs}) >= {floor_day * DAY_MS}"
     # Pairs of which only one record is in the window are removed whole, or kept whole if the other cannot be read.
     db.execute(
         f"""CREATE OR REPLACE TEMP TABLE edge AS
         SELECT unnest([record_ours, record_theirs]) AS place, unnest([start_ms, {theirs}]) AS record_ms,
             {is_readable} AS is_removed
-        FROM book.settled WHERE partner = $partner AND (start_ms {window}) <> ({theirs} {window})""",
+        FROM book.settled WHERE partner = $partner AND {near} AND (start_ms {window}) <> ({theirs} {window})""",
         named,
     )
 
     def is_removed(place: str) -> str:
-        return f"""partner = $partner AND ({place} IN (SELECT place FROM edge WHERE is_removed)
+        return f"""partner = $partner AND {near} AND ({place} IN (SELECT place FROM edge WHERE is_removed)
             OR (start_ms {window} AND {place} NOT IN (SELECT place FROM edge)))"""
 
     paired = is_removed("coalesce(record_ours, record_theirs)")
@@ -95,7 +109,7 @@ def _remove_calls(tables: CallDatabase, partner: str, first_day: int, last_day: 
         f"""INSERT INTO book.known_number SELECT partner, record_ours, start_ms, prefix, direction, trunk
             FROM book.settled WHERE {paired} AND prefix IS NOT NULL""",
         f"""INSERT INTO book.known_number SELECT partner, place, start_ms, prefix, direction, trunk
-            FROM book.record WHERE {is_removed("place")} AND is_open AND prefix IS NOT NULL""",
+            FROM book.record WHERE {is_removed("place")} AND prefix IS NOT NULL""",
         f"DELETE FROM book.settled WHERE {paired}",
         f"DELETE FROM book.record WHERE {is_removed('place')}",
         f"DELETE FROM book.seen WHERE {is_removed('place')}",

@@ -13,7 +13,8 @@ import socket
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -26,11 +27,12 @@ from ledgerd.settlement.accounts.views import Gap
 from ledgerd.settlement.ledger.account_state import SYNC_WAIT_S
 from ledgerd.settlement.live.account_calls import read_calendar, read_gaps
 from ledgerd.settlement.live.billing_totals import DestinationLine, read_destination_lines
-from ledgerd.settlement.live.call_database import FILE_NAME, DatabaseReader, open_read_only
+from ledgerd.settlement.live.call_database import FILE_NAME, DatabaseReader, LocalReader, open_read_only
 from ledgerd.settlement.live.overview import count_ignored_records
 from ledgerd.settlement.periods import Days
 from ledgerd.settlement.service.page_requests import REQUEST_BYTES_MAX, WebPageRequest, WebPageResponse
 from ledgerd.settlement.service.page_service import PageService
+from ledgerd.settlement.service.remote_database import RemoteReader, serve_queries
 
 CONNECTIONS_MAX: Final = 8
 """Number of connections at the same time."""
@@ -55,7 +57,9 @@ class DatabaseRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     page: WebPageRequest | None = None
     """Answered with a ``WebPageResponse``."""
     height: int = 0
-    """For a copy: wait until the service has read this block."""
+    """Wait until the service has read this block."""
+    queries: bool = False
+    """After the response, answer queries on this connection (see ``remote_database``)."""
 
 
 class DatabaseResponse(msgspec.Struct, frozen=True):
@@ -73,6 +77,8 @@ class DatabaseResponse(msgspec.Struct, frozen=True):
     """Number of our own records in the period of a statement that name no partner, by reason."""
     gaps: list[Gap] = []
     time_zone: str = "UTC"
+    has_queries: bool = False
+    """Whether queries are answered now; release 1.0.0 ignores the request for that."""
 
     def statement_lines(self) -> list[DestinationLine]:
         """Return the totals for a statement. Raises StoreError if the service is too old to have them."""
@@ -82,7 +88,7 @@ class DatabaseResponse(msgspec.Struct, frozen=True):
 
 
 @contextmanager
-def serve_socket(folder: Path, tables: DatabaseReader, pages: PageService | None = None) -> Iterator[None]:
+def serve_socket(folder: Path, tables: LocalReader, pages: PageService | None = None) -> Iterator[None]:
     """Answer requests to the socket in ``folder``, in separate threads, until the ``with`` block ends."""
     path = folder / SOCKET_NAME
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
@@ -104,10 +110,45 @@ def serve_socket(folder: Path, tables: DatabaseReader, pages: PageService | None
 
 def request_database(folder: Path, request: DatabaseRequest) -> DatabaseResponse:
     """Send a request to the running service, or read the database if none is running. Raises StoreError."""
+    with ExitStack() as stack:
+        source = _connect_or_open(folder, stack)
+        if isinstance(source, LocalReader):
+            return answer_request(request, folder, source)
+        return _send_request(source, request, folder)
+
+
+@contextmanager
+def open_database(folder: Path, height: int = 0) -> Iterator[DatabaseReader]:
+    """Yield a reader of the database, whether or not its service is running. Raises StoreError.
+
+    height: wait for some time until a running service has read this block.
+    """
+    with ExitStack() as stack:
+        source = _connect_or_open(folder, stack)
+        if isinstance(source, LocalReader):
+            tables: DatabaseReader = source
+        elif _send_request(source, DatabaseRequest(most=1, height=height, queries=True), folder).has_queries:
+            source.close()
+            tables = RemoteReader(partial(_connect_for_queries, folder))
+        else:
+            path = folder / request_database(folder, DatabaseRequest(copy=True)).copy
+            stack.callback(path.unlink, missing_ok=True)
+            tables = stack.enter_context(open_read_only(path))
+        tables.as_of_height = height or None
+        yield tables
+
+
+def _connect_or_open(folder: Path, stack: ExitStack) -> socket.socket | LocalReader:
+    """Connect to the service, or open its database if it is not running. ``stack`` closes either."""
     deadline = time.monotonic() + START_TIMEOUT_S
     while True:
+        if (connection := _connect(folder)) is not None:
+            return stack.enter_context(connection)
+        if not (folder / FILE_NAME).exists():
+            hint = "ledger-settle run creates it. If the service uses another directory, pass it with --folder"
+            raise StoreError("there is no database yet", where=str(folder), hint=hint)
         try:
-            return _request_once(folder, request)
+            return stack.enter_context(open_read_only(folder / FILE_NAME))
         except StoreLocked:
             # A service that has just started has the database open before it accepts requests: try again.
             if time.monotonic() >= deadline:
@@ -115,30 +156,53 @@ def request_database(folder: Path, request: DatabaseRequest) -> DatabaseResponse
         time.sleep(RETRY_S)
 
 
-def _request_once(folder: Path, request: DatabaseRequest) -> DatabaseResponse:
+def _connect(folder: Path) -> socket.socket | None:
+    """Return a connection to the service; None if it is not running."""
+    connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
-            connection.settimeout(RESPONSE_TIMEOUT_S)
-            with socket_address(folder) as address:
-                connection.connect(address)
-            connection.sendall(msgspec.json.encode(request) + b"\n")
-            with connection.makefile("rb") as answer:
-                found = msgspec.json.decode(answer.read(), type=DatabaseResponse)
-    except (FileNotFoundError, ConnectionRefusedError):
-        if not (folder / FILE_NAME).exists():
-            hint = "ledger-settle run makes them. If it keeps them in another folder, name that: --folder FOLDER"
-            raise StoreError("there is no database yet", where=str(folder), hint=hint) from None
-        with open_read_only(folder / FILE_NAME) as tables:
-            found = answer_request(request, folder, tables)
+        connection.settimeout(RESPONSE_TIMEOUT_S)
+        with socket_address(folder) as address:
+            connection.connect(address)
+    except OSError as error:
+        connection.close()
+        if isinstance(error, FileNotFoundError | ConnectionRefusedError):
+            return None
+        raise _no_response(folder, error) from None
+    return connection
+
+
+def _connect_for_queries(folder: Path) -> socket.socket:
+    connection = _connect(folder)
+    if connection is None:
+        raise StoreError("the settlement service has stopped", where=str(folder), hint="Retry")
+    try:
+        _send_request(connection, DatabaseRequest(queries=True), folder)
+    except StoreError:
+        connection.close()
+        raise
+    return connection
+
+
+def _send_request(connection: socket.socket, request: DatabaseRequest, folder: Path) -> DatabaseResponse:
+    try:
+        connection.sendall(msgspec.json.encode(request) + b"\n")
+        with connection.makefile("rb") as answer:
+            response = msgspec.json.decode(answer.readline(), type=DatabaseResponse)
     except (OSError, msgspec.DecodeError) as error:
-        raise StoreError(f"ledger-settle run does not answer: {error}", where=str(folder)) from None
-    if found.error:
-        raise StoreError(found.error, where=str(folder))
-    return found
+        raise _no_response(folder, error) from None
+    if response.error:
+        raise StoreError(response.error, where=str(folder))
+    return response
 
 
-def answer_request(request: DatabaseRequest, folder: Path, tables: DatabaseReader) -> DatabaseResponse:
+def _no_response(folder: Path, error: Exception) -> StoreError:
+    return StoreError(f"ledger-settle run does not answer: {error}", where=str(folder))
+
+
+def answer_request(request: DatabaseRequest, folder: Path, tables: LocalReader) -> DatabaseResponse:
     """Return the response to a request. Raises StoreError."""
+    if request.queries:
+        return DatabaseResponse(0, [], has_queries=True)
     if request.copy:
         path = folder / f"copy-{secrets.token_hex(8)}.duckdb"
         tables.copy_to(path)
@@ -156,20 +220,22 @@ def answer_request(request: DatabaseRequest, folder: Path, tables: DatabaseReade
     return DatabaseResponse(time_ms, msgspec.to_builtins(rows))
 
 
-def _accept_connections(
-    listener: socket.socket, folder: Path, tables: DatabaseReader, pages: PageService | None
-) -> None:
+def _accept_connections(listener: socket.socket, folder: Path, tables: LocalReader, pages: PageService | None) -> None:
     slots = threading.BoundedSemaphore(CONNECTIONS_MAX)
 
     def serve(connection: socket.socket) -> None:
-        try:
-            with connection, suppress(OSError):
+        with connection, connection.makefile("rb") as lines, suppress(OSError):
+            try:
                 connection.settimeout(CLIENT_TIMEOUT_S)
-                with connection.makefile("rb") as line:
-                    data = line.readline(REQUEST_BYTES_MAX)
-                connection.sendall(msgspec.json.encode(_answer_line(data, folder, tables, pages)))
-        finally:
-            slots.release()
+                response = _answer_line(lines.readline(REQUEST_BYTES_MAX), folder, tables, pages)
+                has_queries = isinstance(response, DatabaseResponse) and response.has_queries
+                connection.sendall(msgspec.json.encode(response) + (b"\n" if has_queries else b""))
+            finally:
+                slots.release()
+            if has_queries:
+                # A command may wait for the chain, or for its user, between two queries.
+                connection.settimeout(None)
+                serve_queries(connection, lines, tables)
 
     while True:
         slots.acquire()
@@ -181,7 +247,7 @@ def _accept_connections(
 
 
 def _answer_line(
-    data: bytes, folder: Path, tables: DatabaseReader, pages: PageService | None
+    data: bytes, folder: Path, tables: LocalReader, pages: PageService | None
 ) -> DatabaseResponse | WebPageResponse:
     """Return the response to a line of JSON, or an error."""
     try:
@@ -192,8 +258,8 @@ def _answer_line(
             tables.wait_until_synced(request.height, SYNC_WAIT_S)
         return answer_request(request, folder, tables)
     except (LedgerError, msgspec.DecodeError) as error:
-        reason = error.sentence() if isinstance(error, LedgerError) else f"not a question: {error}"
+        reason = error.sentence() if isinstance(error, LedgerError) else f"invalid request: {error}"
         return DatabaseResponse(0, [], error=reason)
     except Exception as error:  # noqa: BLE001 - a question ends nothing but its own answer
         get_log("ledger-settle").error("database request failed", exc_info=error)
-        return DatabaseResponse(0, [], error="this program failed; its log says where")
+        return DatabaseResponse(0, [], error="internal error; see the log of the settlement service")
