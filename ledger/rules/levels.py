@@ -44,7 +44,7 @@ def _unavailable_violation() -> Violation:
         "levels.rerl_db",
         UNAVAILABLE,
         "0..126, 128..255 or null",
-        "An echo return loss of 127 dB means that it was not measured: send null instead",
+        "An echo return loss of 127 dB means that it was not measured: send null for an unmeasured value",
     )
 
 

@@ -93,7 +93,7 @@ def _check_encoding(stream: Stream) -> Violation | None:
                 f"stream.{field}",
                 value,
                 f"<= {most}",
-                f"{field} is {value}, which exceeds the maximum of {most}: check the unit",
+                f"{field} is {value}, which exceeds the maximum of {most}: check which unit was used",
             )
     return None
 

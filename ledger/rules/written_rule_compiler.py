@@ -191,7 +191,7 @@ class _Parser:
             return self._parse_enumeration_name(sign, left, str(right.value))
         if left.bound is None or right.bound is None:
             raise self._error(
-                ("invalid comparison: compare two numbers, or a field with one of its named values using == or !=")
+                "invalid comparison: compare two numbers, or a field with one of its named values using == or !="
             )
         return RuleNode(sign, (left, right))
 

@@ -233,7 +233,7 @@ def test_what_is_no_key_file_is_refused_with_what_to_do(data: bytes) -> None:
     with pytest.raises(ConfigError) as caught:
         PrivateKey.from_pem(data, where="node.key")
     assert caught.value.where == "node.key"
-    assert caught.value.hint == "Make one with: ledgerctl keygen FILE"
+    assert caught.value.hint == "Create one with: ledgerctl keygen FILE"
 
 
 @settings(max_examples=100)

@@ -121,12 +121,12 @@ FAULTS: list[tuple[str, Callable[[Document], Any], str, str]] = [
         "members",
         "the genesis has no producer candidates",
     ),
-    ("delegations unordered", lambda d: swap(d["delegations"]), "delegations", "must be ascending and unique"),
+    ("delegations unordered", lambda d: swap(d["delegations"]), "delegations", "must be sorted and unique"),
     (
         "delegation twice",
         lambda d: d["delegations"].insert(0, {**d["delegations"][0], "weight": 1}),
         "delegations",
-        "must be ascending and unique",
+        "must be sorted and unique",
     ),
     (
         "delegation of nobody",
@@ -153,7 +153,7 @@ FAULTS: list[tuple[str, Callable[[Document], Any], str, str]] = [
         "the delegated weight exceeds the member's weight",
     ),
     ("delegates nothing", lambda d: d["delegations"][0].update(weight=0), "delegations[0].weight", "Expected"),
-    ("modules unordered", lambda d: swap(d["rules"]["modules"]), "rules.modules", "rule modules must be ascending"),
+    ("modules unordered", lambda d: swap(d["rules"]["modules"]), "rules.modules", "rule modules must be sorted"),
     ("tables unordered", lambda d: swap(d["rules"]["tables"]), "rules.tables", "tables must be sorted and unique"),
     (
         "parameter twice",
@@ -163,12 +163,12 @@ FAULTS: list[tuple[str, Callable[[Document], Any], str, str]] = [
     ),
     ("no members", lambda d: d.update(members=[]), "members", "Expected"),
     ("member without keys", lambda d: members(d)[0].update(keys=[]), "members[0].keys", "Expected"),
-    ("name", lambda d: d.update(name="Not a name"), "name", "not of the form"),
-    ("member name", lambda d: members(d)[0].update(member_id="Älba"), "members[0].member_id", "not of the form"),
+    ("name", lambda d: d.update(name="Not a name"), "name", "invalid format"),
+    ("member name", lambda d: members(d)[0].update(member_id="Älba"), "members[0].member_id", "invalid format"),
     ("endpoint", lambda d: members(d)[0]["candidate"].update(endpoint="http://a"), "members[0].candidate.endpoint", ""),
     ("zone", lambda d: members(d)[0]["candidate"].update(grid_zone="de"), "members[0].candidate.grid_zone", ""),
     ("basis", lambda d: d["parameters"].update(carbon_basis="mixed"), "parameters.carbon_basis", "Invalid"),
-    ("version", lambda d: d.update(version=VERSION_NEWEST + 1), "version", "does not know"),
+    ("version", lambda d: d.update(version=VERSION_NEWEST + 1), "version", "unsupported protocol version"),
     ("unknown field", lambda d: d["parameters"].update(colour=1), "parameters.colour", "unknown field"),
     ("missing field", lambda d: d["parameters"].pop("slot_ms"), "parameters.slot_ms", "missing field"),
     ("float", lambda d: d["parameters"].update(slot_ms=1000.0), "parameters.slot_ms", "wrong type"),
@@ -233,7 +233,7 @@ def test_what_is_no_genesis(data: bytes) -> None:
 def test_a_file_too_large_is_not_read() -> None:
     with pytest.raises(ConfigError) as caught:
         genesis_from_json(b" " * (GENESIS_BYTES_MAX + 1))
-    assert (caught.value.what, caught.value.where) == ("too large", "genesis.json")
+    assert (caught.value.what, caught.value.where) == ("the genesis file is too large", "genesis.json")
 
 
 def test_a_field_given_twice_is_refused() -> None:
@@ -241,7 +241,7 @@ def test_a_field_given_twice_is_refused() -> None:
     text = genesis_to_json(GENESIS).replace(b'"slot_ms": 1000', b'"slot_ms": 500, "slot_ms": 1000')
     with pytest.raises(ConfigError) as caught:
         genesis_from_json(text)
-    assert (caught.value.where, caught.value.what) == ("genesis.json: slot_ms", "given twice")
+    assert (caught.value.where, caught.value.what) == ("genesis.json: slot_ms", "duplicate field")
 
 
 @settings(max_examples=80, deadline=None)

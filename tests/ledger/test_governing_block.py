@@ -89,7 +89,7 @@ def test_the_state_after_a_block_is_that_of_its_transactions_in_order() -> None:
 def test_later_transactions_see_earlier_ones() -> None:
     signer, builder = Signer(), builder_on()
     builder.add(signer.sign("cima", CandidateChange(None)))
-    with pytest.raises(UnusableTransaction, match="no candidate"):
+    with pytest.raises(UnusableTransaction, match="unknown candidate"):
         builder.add(signer.sign("alba", Delegations([DelegationPart("cima", 1)])))
     builder.add(signer.sign("cima", CandidateChange(STATE.candidates["cima"])))
     builder.add(signer.sign("alba", Delegations([DelegationPart("cima", 1)])))
@@ -100,7 +100,7 @@ def test_what_does_not_fit_leaves_no_trace() -> None:
     signer, builder = Signer(), builder_on()
     tx = signer.sign("alba", Delegations([DelegationPart("dora", 101)]))
     for _ in range(2):
-        with pytest.raises(UnusableTransaction, match="more than the member's weight"):
+        with pytest.raises(UnusableTransaction, match="exceeds the member's weight"):
             builder.add(tx)
     assert (builder.body, builder.state.tree.root) == ([], STATE.tree.root)
     assert not builder.seen.has_transaction(tx.tx_id)
@@ -159,6 +159,6 @@ def test_the_room_of_a_block() -> None:
 def test_whoever_hands_in_is_told_at_once() -> None:
     chain, signer = genesis_chain(make_genesis(), STATE), Signer()
     check_payload(signer.sign("cima", CandidateChange(None)), chain, NOW_MS)
-    with pytest.raises(UnusableTransaction, match="more than the member's weight"):
+    with pytest.raises(UnusableTransaction, match="exceeds the member's weight"):
         check_payload(signer.sign("alba", Delegations([DelegationPart("dora", 101)])), chain, NOW_MS)
     assert chain.state is STATE

@@ -174,12 +174,12 @@ def test_arbitrary_json_raises_only_encoding_errors(value: Any, changes: dict[st
     ],
 )
 def test_what_is_not_json(data: bytes) -> None:
-    with pytest.raises(EncodingError, match="not valid JSON"):
+    with pytest.raises(EncodingError, match="invalid JSON"):
         parse_json(data)
 
 
 def test_json_that_is_nested_too_deep_is_called_so() -> None:
-    with pytest.raises(EncodingError, match="not valid JSON: nested too deep"):
+    with pytest.raises(EncodingError, match="invalid JSON: nested too deeply"):
         parse_json(b'{"a":' * 100_000)
 
 
@@ -191,7 +191,7 @@ def test_a_field_given_twice_is_refused() -> None:
     assert parse_json(b'{"a": {"b": 1}, "c": {"b": 2}}') == {"a": {"b": 1}, "c": {"b": 2}}
     with pytest.raises(FieldError) as caught:
         parse_json(b'{"a": {"b": 1, "b": 1}}')
-    assert (caught.value.what, caught.value.where) == ("given twice", "b")
+    assert (caught.value.what, caught.value.where) == ("duplicate field", "b")
 
 
 @pytest.mark.parametrize("text", ["\ud800", "alfa\udfff"])
@@ -203,5 +203,5 @@ def test_half_of_a_pair_is_no_text(text: str) -> None:
         kept, place[name] = place[name], text
         with pytest.raises(FieldError) as caught:
             from_readable(json.loads(json.dumps(document)), Genesis)
-        assert (caught.value.where, caught.value.what) == (where, "not text")
+        assert (caught.value.where, caught.value.what) == (where, "invalid string")
         place[name] = kept

@@ -171,9 +171,9 @@ def test_a_channel_in_between():
 @pytest.mark.parametrize(
     ("frames", "what"),
     [
-        ([encode_message(Proof(bytes(64)))], "out of order"),
-        ([encode_message(Status(0, bytes(32), 0, 0, 0, bytes(32), "a", ""))], "out of order"),
-        ([b""], "out of order"),
+        ([encode_message(Proof(bytes(64)))], "unexpected handshake message"),
+        ([encode_message(Status(0, bytes(32), 0, 0, 0, bytes(32), "a", ""))], "unexpected handshake message"),
+        ([b""], "unexpected handshake message"),
         ([b"\x01" + bytes(limits.HANDSHAKE_FRAME_BYTES_MAX)], "the frame is too large"),
         ([encode_message(close_message(CloseCode.BUSY, "full"))], "the other side closed: full"),
     ],

@@ -149,7 +149,7 @@ def test_it_says_why_it_gives_none() -> None:
     answer = ask(SnapshotServer(old.peers[0].store.view), GetSnapshot(0), PEERS[0], 0)
     assert isinstance(answer, NoSnapshot)
     assert answer.why is SnapshotRefusal.NEVER
-    assert answer.reason.startswith("the chain is at version 1 of the protocol")
+    assert answer.reason.startswith("snapshots require protocol version 2")
     assert ask(SnapshotServer(store_of(governed_rows()).view), GetSnapshot(10**6), PEERS[0], 0) is BEHIND
     answer = ask(SnapshotServer(MemoryStore().view), GetSnapshot(0), PEERS[0], 0)
     assert answer == NoSnapshot(SnapshotRefusal.LATER, "the chain has no final block yet")

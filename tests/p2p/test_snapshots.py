@@ -247,11 +247,11 @@ def test_who_cannot_give_one_says_why() -> None:
     cluster_of_version_1 = store_of(governed_rows())
     net = Net({ALFA: cluster_of_version_1})
     net.lies[ALFA] = lambda _question, _answer: NoSnapshot(
-        SnapshotRefusal.NEVER, "the chain is at version 1 of the protocol"
+        SnapshotRefusal.NEVER, "snapshots require protocol version 2"
     )
     net.connect()
     assert not net.run(200)
-    assert net.joining.problem == "the chain is at version 1 of the protocol"
+    assert net.joining.problem == "snapshots require protocol version 2"
     assert len(net.sent[ALFA]) == 1
     old = Net({ALFA: cluster_of_version_1})
     old.connect(version=1)

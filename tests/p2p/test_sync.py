@@ -424,7 +424,7 @@ def test_a_refused_block_is_not_fetched_again():
     bench.timer(later)
     (other, request), *_ = bench.sends()
     assert request == GetHeaders(1, limits.HEADERS_MAX)
-    with pytest.raises(PeerError, match="refused before"):
+    with pytest.raises(PeerError, match="rejected earlier"):
         bench.receive(headers_of(blocks), other, later)
 
 

@@ -232,10 +232,8 @@ class Chain:
         version, terms = self.state.protocol.version, rule_terms_of(self.state)
         if version > VERSION_NEWEST:
             raise Unusable(
-                (
-                    f"the chain uses protocol version {version} from height {self.height}; supported versions "
-                    f"are 1 to {VERSION_NEWEST}"
-                )
+                f"the chain uses protocol version {version} from height {self.height}; supported versions "
+                f"are 1 to {VERSION_NEWEST}"
             )
         if terms != self.terms:
             self.check_record, self.terms = compile_record_check(*terms), terms

@@ -161,7 +161,7 @@ async def test_a_node_that_joined_by_a_snapshot_names_ways_out() -> None:
     joined = node.engine.final.height
     node.store.write(WriteBatch([(JOINED, encode(JoinedSnapshotRow(joined, 0)))]))
     async with TestServer(make_app(node, ApiParts(now_ms=node.clock))) as server:
-        with pytest.raises(StoreError, match=f"joined by a snapshot of block {joined} .* all blocks") as refused:
+        with pytest.raises(StoreError, match=f"joined from a snapshot at block {joined} .* all blocks") as refused:
             await asyncio.to_thread(NodeSource, str(server.make_url("")).rstrip("/"))
     assert "audit its data directory" in refused.value.hint
 

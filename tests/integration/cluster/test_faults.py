@@ -402,7 +402,7 @@ class Lies:
             "items[0].end_ms: The call ended 1 ms before it was set up": self.transaction(
                 encode(msgspec.structs.replace(records[2], end_ms=records[2].setup_ms - 1))
             ),
-            "signature: the signature does not verify": msgspec.structs.replace(
+            "signature: invalid signature": msgspec.structs.replace(
                 good, signature=bytes(31) + b"\x01" + bytes(31) + b"\x01"
             ),
             "items[0].answer_ms: Expected int, got float": self.transaction(
@@ -447,7 +447,7 @@ def _await_rejection(node: LocalNode, sentence: str) -> None:
 def _lie_about_blocks(liar: OddPeer, lies: Lies, node: LocalNode, target: bytes) -> None:
     """Four lies: the last bans, and the key is refused from then on."""
     liar.tell(target, lies.block(own_slot=True, key=PrivateKey.generate()))
-    _await_rejection(node, "signature: the signature does not verify")
+    _await_rejection(node, "signature: invalid signature")
     for _ in range(20):
         # One that comes after the head moved on may be ignored, as final already.
         if liar.ended:
@@ -455,15 +455,17 @@ def _lie_about_blocks(liar: OddPeer, lies: Lies, node: LocalNode, target: bytes)
         liar.tell(target, lies.block(own_slot=False))
         time.sleep(0.2)
     _await_rejection(node, "the slot belongs to a different producer")
-    wait_until("the liar is banned", lambda: any("another producer's" in reason for reason in liar.ended), 20)
-    wait_until("and not let in again", lambda: any("banned here" in reason for reason in liar.ended + liar.refused), 30)
+    wait_until("the liar is banned", lambda: any("a different producer" in reason for reason in liar.ended), 20)
+    wait_until(
+        "and not let in again", lambda: any("temporarily banned" in reason for reason in liar.ended + liar.refused), 30
+    )
 
 
 def _lie_about_votes(liar: OddPeer, lies: Lies, honest: list[LocalNode], target: bytes) -> None:
     """A wrong signature, a link that leads downwards, a stale one; and a double vote, which all are told of."""
     height = get(honest[1], "/v1/head")["head"]["height"] + 1_000
     liar.tell(target, Votes([lies.vote(b"\x01" * 32, height=height, key=PrivateKey.generate())]))
-    _await_rejection(honest[1], "the signature does not verify")
+    _await_rejection(honest[1], "invalid signature")
     liar.tell(target, Votes([lies.vote(b"\x01" * 32, height=height, source_height=height)]))
     _await_rejection(honest[1], "t_height: the target is not above the source")
     # A vote of nobody's that is late besides is no fault: nothing is charged for it.

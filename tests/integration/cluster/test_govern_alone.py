@@ -141,7 +141,7 @@ def test_the_second_node_is_tried_where_the_first_does_not_answer(chain: Chain, 
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (["delegate", "nobody=1"], "no candidate"),
+        (["delegate", "nobody=1"], "unknown candidate"),
         (["delegate", "dev=1000"], "the amount exceeds the member's weight"),
         (["delegate", "dev"], "not a delegation"),
         (["delegate"], "either candidates or --none"),

@@ -214,7 +214,7 @@ async def test_dialling_oneself_ends(make):
     a = await make(LOW)
     a.transport._dial(a.url)
     await until(lambda: len(a.refused) == 2 and not a.transport._dials)
-    assert all("the same node's key" in reason for reason in a.refused)
+    assert all("the same node key" in reason for reason in a.refused)
 
 
 async def test_an_address_where_nobody_listens_is_dialled_again_after_waits_that_double(make, monkeypatch):
@@ -241,7 +241,7 @@ async def test_silence_is_not_waited_for(make, monkeypatch):
     a = await make(LOW)
     async with raw_peer(a, shake=False) as ws:
         close = await last_words(ws)
-    assert (close.code, "took too long" in close.reason) == (CloseCode.HANDSHAKE, True)
+    assert (close.code, "timed out" in close.reason) == (CloseCode.HANDSHAKE, True)
 
 
 async def test_silent_strangers_keep_no_member_out(make, monkeypatch):
@@ -252,7 +252,7 @@ async def test_silent_strangers_keep_no_member_out(make, monkeypatch):
     async with raw_peer(a, shake=False) as first, raw_peer(a, shake=False) as second:
         b = await make(HIGH, peers=[a.url])
         await until(lambda: a.connected and b.connected)
-        assert "took too long" in (await last_words(first)).reason
+        assert "timed out" in (await last_words(first)).reason
         assert not second.closed
 
 
@@ -321,7 +321,7 @@ async def test_only_a_few_kilobytes_are_read_of_strangers(make, monkeypatch, sid
         async with TestServer(app) as server:
             a = await make(LOW, peers=[f"ws://127.0.0.1:{server.port}"])
             await until(lambda: a.refused)
-    assert "took too long" in a.refused[0]
+    assert "timed out" in a.refused[0]
     assert 0 < sum(read) <= bytes_max
 
 
@@ -345,10 +345,10 @@ async def test_large_frames_right_behind_the_proof_are_read(make):
 @pytest.mark.parametrize(
     ("frame", "reason"),
     [
-        (b"", "an empty frame"),
-        (b"\x00\x90", "an unknown type of message"),
-        (encode_message(Announce([bytes(32)]))[:-1], "not valid MessagePack"),
-        (bytes.fromhex("2191dd00000001c420") + bytes(32), "not the canonical encoding"),
+        (b"", "empty frame"),
+        (b"\x00\x90", "unknown message type"),
+        (encode_message(Announce([bytes(32)]))[:-1], "invalid MessagePack"),
+        (bytes.fromhex("2191dd00000001c420") + bytes(32), "non-canonical encoding"),
         (b"\x02\x91\xc4\x40" + bytes(64), "Proof after the handshake"),
     ],
 )
@@ -369,7 +369,7 @@ async def test_a_text_frame_ends_the_connection(make):
     async with raw_peer(a) as ws:
         await ws.send_str("hello")
         close = await last_words(ws)
-    assert (close.code, "a text frame" in close.reason) == (CloseCode.FAULT, True)
+    assert (close.code, "unexpected text frame" in close.reason) == (CloseCode.FAULT, True)
 
 
 async def test_an_oversized_frame_ends_the_connection(make):
@@ -483,7 +483,7 @@ async def test_a_slow_peer_is_dropped(make, monkeypatch):
         async with asyncio.timeout(WAIT_S):
             while a.transport.send(HIGH.key_id, big):  # noqa: ASYNC110 - lets the writer run
                 await asyncio.sleep(0)
-        assert "does not keep up" in a.events[-1][2]
+        assert "is too slow" in a.events[-1][2]
 
 
 async def test_pings_are_answered_one_after_the_other(make):
@@ -574,7 +574,7 @@ async def test_a_candidate_that_was_met_at_a_learned_address_is_met_there_again(
 
 async def test_plaintext_is_for_loopback(make):
     """A far address needs TLS, given or coming in."""
-    with pytest.raises(ConfigError, match="loopback only"):
+    with pytest.raises(ConfigError, match="only on loopback"):
         End(LOW, peers=["ws://192.0.2.1:9090"])
     a = await make(LOW)
 

@@ -405,7 +405,7 @@ def test_a_directory_of_other_things(start: Start, place: ClusterNode, tmp_path:
 def test_a_disk_without_room(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     with small_disk(tmp_path / "data", mib=1) as data:
         done = start(*alone(place, tmp_path))
-    assert_refused(done, data, "the disk is full", "bytes free", "free some room")
+    assert_refused(done, data, "the disk is full", "bytes free", "Free some disk space")
 
 
 def test_a_development_chain_that_cannot_be_written(start: Start, tmp_path: Path) -> None:
@@ -478,7 +478,7 @@ def test_a_store_of_another_version(start: Start, used: Cluster, tmp_path: Path)
         done,
         f"{data}: unsupported store format version",
         f"expected {FORMAT_VERSION}, found {FORMAT_VERSION + 1}",
-        "Run the newer program",
+        "Run the newer release",
     )
 
 
@@ -512,7 +512,7 @@ def test_flipped_bytes_in_a_table(start: Start, used: Cluster, tmp_path: Path, d
         data / "db",
         "LevelDB detected corruption",
         cause,
-        "or move everything but the folders vault and archive out",
+        "or move everything except the vault and archive directories out",
     )
 
 

@@ -96,9 +96,9 @@ def test_freeswitch_knows_flaws_alone():
 
 def test_what_is_no_rating_says_so():
     lossy = Network(0, 0, 300_000)
-    assert "no rating" in quality_rating.rate_call_quality(PCMU, QualityMethod.RTPENGINE_13, lossy).remarks[-1]
+    assert "meaningless" in quality_rating.rate_call_quality(PCMU, QualityMethod.RTPENGINE_13, lossy).remarks[-1]
     lossier = Network(0, 0, 600_000)
-    assert "no rating" in quality_rating.rate_call_quality(PCMU, QualityMethod.FREESWITCH, lossier).remarks[-1]
+    assert "meaningless" in quality_rating.rate_call_quality(PCMU, QualityMethod.FREESWITCH, lossier).remarks[-1]
 
 
 def test_a_buffer_of_ones_own_replaces_twice_the_jitter():

@@ -46,7 +46,7 @@ def test_vector(case):
         # What is suspicious, with figures, and after the colon what to look at.
         wrong, _, remedy = flag.message.partition(": ")
         assert any(character.isdigit() for character in wrong), flag.message
-        assert remedy.startswith("look "), flag.message
+        assert remedy.startswith(("check ", "confirm ", "use ", "rely ")), flag.message
         assert not flag.message.endswith(".")
 
 

@@ -101,19 +101,19 @@ def test_fewer_modules_check_less():
 @pytest.mark.parametrize(
     ("pin", "fact"),
     [
-        (changed(0, module="call-shapes"), "does not have the rule module"),
+        (changed(0, module="call-shapes"), "does not include the rule module"),
         (changed(0, version=2), "call-shape version 2"),
-        (changed(0, vectors_sha256=bytes(32)), "other conformance vectors"),
-        (changed(0, parameters=[RuleParameter("slack", 1)]), "no such parameter"),
-        (changed(0, parameters=[RuleParameter("packet_slack", 1)] * 2), "ascending and unique"),
+        (changed(0, vectors_sha256=bytes(32)), "different conformance vectors"),
+        (changed(0, parameters=[RuleParameter("slack", 1)]), "unknown rule module parameter"),
+        (changed(0, parameters=[RuleParameter("packet_slack", 1)] * 2), "sorted and unique"),
         (RuleSetPin(PIN.modules, PIN.tables[1:]), "table that is not pinned"),
         (
             RuleSetPin(PIN.modules, [*PIN.tables, msgspec.structs.replace(PIN.tables[0], table_id="tides-1")]),
-            "does not have the table",
+            "does not include the table",
         ),
         (
             RuleSetPin(PIN.modules, [msgspec.structs.replace(PIN.tables[0], sha256=bytes(32)), *PIN.tables[1:]]),
-            "another table of this id",
+            "a different table with this id",
         ),
     ],
 )
@@ -123,7 +123,7 @@ def test_what_this_release_would_not_compute_identically_is_refused(pin, fact):
 
 
 def test_tables_of_another_basis_are_refused():
-    with pytest.raises(ConfigError, match="another carbon basis"):
+    with pytest.raises(ConfigError, match="carbon basis differs"):
         make(PIN, "direct")
     with pytest.raises(ConfigError, match="unknown carbon basis"):
         make(PIN, "none")
@@ -144,12 +144,12 @@ def test_a_direct_chain_takes_direct_tables_and_no_other():
         (b"{}", "damaged"),
         (
             read_vectors("call-shape", 1).replace(b'"expected": null', b'"expected": "call-shape/x"', 1),
-            "other verdict|another",
+            "verdict differs",
         ),
         (read_vectors("call-shape", 1).replace(b'"answer_ms": 0', b'"answer_mz": 0', 1), "damaged"),
         (read_vectors("call-shape", 1).replace(b'"answer_ms": 0', b'"setup_ms.x": 0', 1), "damaged"),
     ],
-    ids=["empty", "no fields", "another verdict", "unknown field", "path through a number"],
+    ids=["empty", "no fields", "verdict differs", "unknown field", "path through a number"],
 )
 def test_vectors_that_do_not_hold_stop_the_node(monkeypatch, data, fact):
     monkeypatch.setattr(ruleset, "read_vectors", lambda *_: data)
@@ -158,7 +158,7 @@ def test_vectors_that_do_not_hold_stop_the_node(monkeypatch, data, fact):
 
 
 def test_missing_vectors_are_a_config_error():
-    with pytest.raises(ConfigError, match="cannot be read"):
+    with pytest.raises(ConfigError, match="cannot read"):
         read_vectors("nothing", 1)
 
 

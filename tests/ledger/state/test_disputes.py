@@ -141,10 +141,10 @@ def test_nobody_answers_himself_or_goes_to_an_arbiter_that_there_is_not() -> Non
     course = Course(agreed(arbiter=None))
     dispute = course.open(0)
     for own, step in ((0, Step.ACCEPT), (0, Step.REJECT), (0, Step.COUNTER), (1, Step.WITHDRAW), (1, Step.REFER)):
-        with pytest.raises(UnusableTransaction, match="not for this member"):
+        with pytest.raises(UnusableTransaction, match="cannot take this step"):
             course.go_on(own, step, dispute)
     course.go_on(1, Step.REJECT, dispute)
-    with pytest.raises(UnusableTransaction, match="not at this stage"):
+    with pytest.raises(UnusableTransaction, match="at this stage"):
         course.go_on(0, Step.REFER, dispute)
 
 
@@ -160,7 +160,7 @@ def test_nobody_but_the_arbiter_decides() -> None:
         (ARBITER, award_digest(bytes(32), dispute, OFFER)),
     ):
         payload = DisputeStep(PAIR[1], Step.DECIDE, None, dispute, OFFER, key.sign(signed))
-        with pytest.raises(UnusableTransaction, match="not signed by the arbiter"):
+        with pytest.raises(UnusableTransaction, match="signature is missing or invalid"):
             apply_step(course.state, payload, TransactionContext(PAIR[0], bytes(32), 1, course.now_ms, CHAIN_ID))
     assert course.go_on(0, Step.DECIDE, dispute) is DisputeStage.DECIDED
 
@@ -183,7 +183,7 @@ def test_silence_decides_as_agreed(silence: OverdueOutcome, is_rejected: bool, e
     assert dispute_at(present, due_ms - 1) == present
     assert dispute_at(present, due_ms).stage is end
     course.now_ms = due_ms
-    with pytest.raises(UnusableTransaction, match="no open dispute"):
+    with pytest.raises(UnusableTransaction, match="no such open dispute"):
         course.go_on(1, Step.ACCEPT, dispute)
 
 
@@ -271,7 +271,7 @@ def test_what_can_be_stated_on_a_day() -> None:
     month = [(date(2025, 1, day) - date(1970, 1, 1)).days for day in (1, 31)]  # 397 days before
     for days in ((today - 1, today - 1), (today - 62, today - 62), month):
         stated = state_days(agreed(), *days)
-        with pytest.raises(UnusableTransaction, match="has said so already"):
+        with pytest.raises(UnusableTransaction, match="already published this statement"):
             state_days(stated, *days)
     for days in ((today, today), (today - 63, today - 63), [day - 31 for day in month]):
         with pytest.raises(UnusableTransaction, match="the period has not ended, or is too old"):

@@ -81,6 +81,6 @@ def test_nothing_follows_from_it_and_it_is_over() -> None:
     state = genesis_state(msgspec.structs.replace(GENESIS, version=2))
     place = TransactionContext("alba", bytes(32), 7, KEPT.day_ms, CHAIN_ID)
     assert apply_non_record_payload(state, Kind.ERASURE, ErasureNotes([KEPT]), place) is state
-    with pytest.raises(UnusableTransaction, match="not erased yet") as caught:
+    with pytest.raises(UnusableTransaction, match="is in the future") as caught:
         apply_non_record_payload(state, Kind.ERASURE, ErasureNotes([KEPT]), place._replace(time_ms=KEPT.day_ms - 1))
     assert caught.value.where == "erased[0].day_ms"

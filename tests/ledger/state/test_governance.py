@@ -184,7 +184,7 @@ def test_the_candidacy_follows_two_rotations() -> None:
 
 
 KNOWN = ("changes[0].public_key", "the key is already registered on this chain")
-NOT_OWN = ("changes[0].key_id", "not an active key of this member")
+NOT_OWN = ("changes[0].key_id", "the key is not an active key of this member")
 
 
 def test_a_key_is_new_to_the_chain_for_ever() -> None:
@@ -259,7 +259,7 @@ def test_who_may_not_stand_or_withdraw() -> None:
     assert refusal(gone, "cima", CandidateChange(None)) == ("candidate", "the member is not a candidate")
     here = CandidateChange(STATE.candidates["cima"])
     assert refusal(struck(STATE), "cima", here) == ("candidate", "the member was ejected")
-    wrong = ("candidate.key_id", "not a node key of this member")
+    wrong = ("candidate.key_id", "the key is not a node key of this member")
     for key in (SUBMIT_KEY, BORA, NEW):
         assert refusal(STATE, "alba", CandidateChange(Candidate(key.key_id, "", ""))) == wrong
     retiring = apply(with_govern(STATE), "alba", KeyChanges([revoke(ALBA)]))
@@ -281,7 +281,7 @@ def test_delegations_take_the_place_of_those_before() -> None:
 def test_what_may_not_be_delegated() -> None:
     too_much = Delegations([DelegationPart("bora", 60), DelegationPart("dora", 41)])
     assert refusal(STATE, "alba", too_much) == ("parts", "the amount exceeds the member's weight")
-    nobody = ("parts.candidate_id", "no candidate")
+    nobody = ("parts.candidate_id", "unknown candidate")
     assert refusal(STATE, "alba", Delegations([DelegationPart("edda", 1)])) == nobody
     gone = apply(STATE, "cima", CandidateChange(None))
     for state in (gone, struck(STATE)):
@@ -351,7 +351,7 @@ def test_a_member_is_admitted() -> None:
 
 
 def test_who_cannot_be_admitted() -> None:
-    assert refusal(STATE, "alba", admit("bora")) == ("proposal.member_id", "a member already")
+    assert refusal(STATE, "alba", admit("bora")) == ("proposal.member_id", "the member already exists")
     known = ("proposal.keys[1].public_key", "the key is already registered on this chain")
     assert refusal(STATE, "alba", admit("edda", NEW, SUBMIT_KEY)) == known
     full = STATE.changed({("member", f"m{i}"): MemberEntry(0) for i in range(MEMBERS_MAX - 4)})
@@ -364,7 +364,7 @@ def test_a_proposal_that_no_longer_fits_stays_open() -> None:
     state = carried(state, admit())
     state = apply(state, "bora", Approval((1).to_bytes(32)))
     # The newcomer's 50 of 450 count too: three of the old members are still enough.
-    assert refusal(state, "cima", Approval((1).to_bytes(32)))[1] == "a member already"
+    assert refusal(state, "cima", Approval((1).to_bytes(32)))[1] == "the member already exists"
     assert state.proposals[(1).to_bytes(32)].approvals == ["alba", "bora"]
 
 
@@ -401,7 +401,7 @@ def test_a_member_is_removed_with_all_it_has() -> None:
 
 def test_who_was_removed_has_no_say_and_comes_back_without_its_past() -> None:
     removed = carried(STATE, propose(ProposalAction.REMOVE, "dora"))
-    assert refusal(removed, "dora", CandidateChange(None)) == ("envelope.member_id", "no member")
+    assert refusal(removed, "dora", CandidateChange(None)) == ("envelope.member_id", "unknown member")
     back = carried(removed, admit("dora"), ("alba", "bora"))
     assert back.members["dora"] == MemberEntry(50, HEIGHT)
     assert back.key_with_role(DORA.key_id, Role.NODE) is None
@@ -418,7 +418,7 @@ def test_the_last_member_stays() -> None:
 
 @pytest.mark.parametrize("action", [ProposalAction.REWEIGH, ProposalAction.REMOVE, ProposalAction.READMIT])
 def test_only_members_are_decided_about(action: ProposalAction) -> None:
-    assert refusal(STATE, "alba", propose(action, "edda", weight=1)) == ("proposal.member_id", "no member")
+    assert refusal(STATE, "alba", propose(action, "edda", weight=1)) == ("proposal.member_id", "unknown member")
 
 
 def test_a_struck_member_is_readmitted_and_stands_by_itself() -> None:
@@ -469,7 +469,7 @@ def test_evidence_that_does_not_fit() -> None:
     assert refusal(STATE, "alba", double_vote(NEW)) == nobody
     removed = carried(STATE, propose(ProposalAction.REMOVE, "dora"))
     assert refusal(removed, "alba", double_vote(DORA)) == nobody
-    assert refusal(struck(STATE), "alba", double_vote(CIMA)) == ("public_key", "struck already")
+    assert refusal(struck(STATE), "alba", double_vote(CIMA)) == ("public_key", "the member has already been ejected")
     cleared = STATE.changed({("member", "cima"): MemberEntry(100, 7)})
     assert refusal(cleared, "alba", double_vote(CIMA, 7))[0] == "evidence"
     assert apply(cleared, "alba", double_vote(CIMA, 8)).struck
@@ -477,7 +477,7 @@ def test_evidence_that_does_not_fit() -> None:
 
 def test_whoever_is_no_member_changes_nothing() -> None:
     for payload in (KeyChanges([add()]), Delegations([]), admit(), Approval(bytes(32)), double_vote(CIMA)):
-        assert refusal(STATE, "edda", payload) == ("envelope.member_id", "no member")
+        assert refusal(STATE, "edda", payload) == ("envelope.member_id", "unknown member")
 
 
 def test_what_does_not_fit_changes_nothing() -> None:

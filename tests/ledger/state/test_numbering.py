@@ -137,16 +137,16 @@ def test_what_does_not_fit(payload: Any, where: str) -> None:
     with pytest.raises(UnusableTransaction) as caught:
         apply(FOUNDED, "alba", payload, NOW_MS)
     assert caught.value.where == where
-    with pytest.raises(UnusableTransaction, match="no member"):
+    with pytest.raises(UnusableTransaction, match="unknown member"):
         apply(FOUNDED, "nobody", payload, NOW_MS)
 
 
 def test_what_is_wrong_by_itself() -> None:
     for prefixes in (["49", "44"], ["44", "44"]):
-        with pytest.raises(InvalidTransaction, match="ascending"):
+        with pytest.raises(InvalidTransaction, match="sorted"):
             check_prefixes(Grant(prefixes, None))
     point = InterconnectionPoint("lon", "sip:gw.example.net", "GB", CallCapacity.HUNDREDS)
-    with pytest.raises(InvalidTransaction, match="ascending"):
+    with pytest.raises(InvalidTransaction, match="sorted"):
         check_interconnection(InterconnectionChange([point, point]))
 
 

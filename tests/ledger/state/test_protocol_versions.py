@@ -103,7 +103,7 @@ def test_only_a_chain_of_a_later_version_says_so() -> None:
 def test_an_added_kind_is_taken_from_its_version_on() -> None:
     tx = _checked(2, Range("44"))
     assert tx.payload == Range("44")
-    with pytest.raises(InvalidTransaction, match="not in use") as caught:
+    with pytest.raises(InvalidTransaction, match="not enabled") as caught:
         _checked(1, Range("44"))
     assert "amend" not in caught.value.expected
     with pytest.raises(InvalidTransaction, match="no prefix"):

@@ -127,7 +127,7 @@ def test_a_torn_tail_is_cut_off(path: Path) -> None:
 def test_a_segment_shorter_than_its_tail_is_damage(path: Path) -> None:
     segment = path / "segments" / "00000000.seg"
     os.truncate(segment, segment.stat().st_size - 1)
-    with pytest.raises(StoreDamaged, match=r"ends too early .* Restore it from a backup") as caught:
+    with pytest.raises(StoreDamaged, match=r"is truncated .* Restore it from a backup") as caught:
         LevelStore(path)
     assert caught.value.where == str(segment)
 
@@ -291,8 +291,8 @@ def test_damage_found_while_reading_names_the_directory(path: Path) -> None:
 @pytest.mark.parametrize(
     ("line", "kind", "hint"),
     [
-        ("ledgerd store 4\n", StoreVersion, "Run the newer program"),
-        ("ledgerd store 1\n", StoreVersion, "Move everything but the folders vault and archive out"),
+        ("ledgerd store 4\n", StoreVersion, "Run the newer release"),
+        ("ledgerd store 1\n", StoreVersion, "Move everything except the vault and archive directories out"),
         ("ledgerd store x\n", StoreDamaged, "Restore it"),
         ("ledgerd store 1", StoreDamaged, "Restore it"),
         ("ledgerd store 15", StoreDamaged, "Restore it"),
@@ -367,9 +367,9 @@ def evidence(path: Path, tmp_path: Path) -> Iterator[LevelStore]:
 def test_evidence_is_read_and_stays_as_it_was(path: Path, evidence: LevelStore) -> None:
     before = files(path)
     check_steps(evidence, 10)
-    with pytest.raises(StoreError, match="for reading alone"):
+    with pytest.raises(StoreError, match="read-only"):
         evidence.write(step(10))
-    with pytest.raises(StoreError, match="for reading alone"):
+    with pytest.raises(StoreError, match="read-only"):
         evidence.drop_range(*HEIGHTS)
     check_steps(evidence, 10)
     evidence.close()
@@ -394,7 +394,7 @@ def test_evidence_that_lacks_the_end_of_a_segment_is_damaged(path: Path, tmp_pat
     os.truncate(segment, segment.stat().st_size - 1)
     before = files(path)
     copy_for_audit(path, tmp_path / "copy")
-    with pytest.raises(StoreDamaged, match="ends too early") as caught:
+    with pytest.raises(StoreDamaged, match="is truncated") as caught:
         LevelStore(tmp_path / "copy", create=False, bodies_from=path)
     assert (caught.value.where, files(path)) == (str(segment), before)
 
@@ -427,9 +427,9 @@ def test_a_forged_pointer_takes_no_more_memory_than_the_segment_has(path: Path) 
 
 def test_a_copy_needs_a_store_and_a_new_directory(path: Path, tmp_path: Path) -> None:
     copy_for_audit(path, tmp_path / "copy")
-    with pytest.raises(StoreError, match="needs a new directory"):
+    with pytest.raises(StoreError, match="already exists"):
         copy_for_audit(path, tmp_path / "copy")
-    with pytest.raises(StoreError, match="no store here"):
+    with pytest.raises(StoreError, match="no store found"):
         copy_for_audit(tmp_path, tmp_path / "other")
 
 
@@ -584,7 +584,7 @@ def test_after_a_failed_batch_the_store_only_reads_until_it_is_opened_again(
 
 def test_a_write_leaves_the_reserve_alone(path: Path) -> None:
     store = LevelStore(path, reserve_bytes=1 << 60)
-    with pytest.raises(StoreFull, match="free some room and try again"):
+    with pytest.raises(StoreFull, match="Free some disk space and retry"):
         store.write(step(10))
     check_steps(store, 10)
     store.drop_range(*HEIGHTS)

@@ -141,7 +141,7 @@ def test_a_sector_that_cannot_be_read_is_damage(store: LevelStore, monkeypatch: 
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     monkeypatch.setattr("ledger.storage.segments.os.pread", fail)
-    with pytest.raises(StoreDamaged, match="the disk fails"):
+    with pytest.raises(StoreDamaged, match="disk I/O error"):
         store.body(tx(1))
 
 

@@ -550,7 +550,7 @@ async def test_a_transaction_that_governs_is_refused_at_once_where_it_does_not_f
     first, second = await node.submit_transactions([withdraw, wrong])
     assert (first.status, first.error) == ("stored", None)
     assert second.error is not None
-    assert (second.status, second.error.what) == ("refused", "no candidate")
+    assert (second.status, second.error.what) == ("refused", "unknown candidate")
     await until(lambda: "carrier-00" not in node.state.candidates)
     (again,) = await node.submit_transactions([withdraw])
     assert (again.status, again.error) == ("known", None)

@@ -70,7 +70,7 @@ def test_the_simplified_formula_needs_no_codec() -> None:
 def test_methods_without_a_delay_have_no_budget() -> None:
     found = json.loads(run("--codec", "PCMU", "--loss", "2", "--method", "freeswitch", "--json"))
     assert (found["r_milli"], found["one_way_us"], found["budget_us"]) == (97_000, None, {})
-    assert "neither delay nor codec" in run("--codec", "PCMU", "--method", "freeswitch")
+    assert "ignores delay and codec" in run("--codec", "PCMU", "--method", "freeswitch")
 
 
 @pytest.mark.parametrize(

@@ -40,9 +40,9 @@ def test_in_words(rule: str, words: str) -> None:
 @pytest.mark.parametrize(
     ("rule", "what", "place"),
     [
-        ('service == "vioce"', "has no such name: voice", 13),
+        ('service == "vioce"', "must be one of: voice", 13),
         ('codec == "opus"', "codec is a number", 11),
-        ("end_ms", "what is true or not", 1),
+        ("end_ms", "must be a condition", 1),
     ],
 )
 def test_a_mistake_and_its_place(ctl: Any, rule: str, what: str, place: int) -> None:

@@ -147,7 +147,8 @@ def test_the_first_difference_is_named(run: Run, parts: Parts, export: Path, tmp
     report = tmp_path / "report.json"
     status, out, _ = run("chain", export, "--json", report)
     expected, actual = totals.talk_ms, totals.talk_ms + 1
-    line = f"NOT OK: height 9, field totals.talk_ms: the header does not match the block's contents: expected {expected}, found {actual}\n"
+    what = "the header does not match the block's contents"
+    line = f"NOT OK: height 9, field totals.talk_ms: {what}: expected {expected}, found {actual}\n"
     assert (status, out) == (1, line)
     document = json.loads(report.read_bytes())
     assert (document["ok"], document["height"], document["first_difference"]["field"]) == (False, 8, "totals.talk_ms")
@@ -228,7 +229,8 @@ def test_what_an_audit_keeps_is_what_the_next_one_needs(
     plain = note.read_text().replace("\n14\n", "\n13\n").splitlines(keepends=True)
     note.write_text("".join(plain[:5]))
     status, out, _ = run("chain", export, "--since", note)
-    wanted = f"NOT OK: height 13, field history_root: the history up to this block differs from the known one: expected {head.root.hex()}"
+    what = "the history up to this block differs from the known one"
+    wanted = f"NOT OK: height 13, field history_root: {what}: expected {head.root.hex()}"
     assert (status, out.startswith(wanted)) == (1, True)
     note.write_text("".join(plain[:5]).replace("\n13\n", "\n15\n"))
     status, out, _ = run("chain", export, "--since", note)
