@@ -62,7 +62,7 @@ def test_the_word_of_somebody_without_a_seat_is_none() -> None:
 
 
 def test_a_peer_speaks_for_its_member_whatever_key_that_votes_with() -> None:
-    """A restart while a voter's key rotates: the peer meets us with the old key, the next set has the new one."""
+    """A restart while a voter's key rotates: the peer meets us with the old key, the set to come has the new one."""
     rotated = producer_key(9)
     coming = VotingSet(1, (*producers(0, 1).producers, Producer("member-2", rotated.key_id, rotated.public_key)))
     sets = (producers(0, 1, 2), coming)

@@ -137,7 +137,7 @@ def test_the_slots_of_a_chain_at_rest_are_nobodys_fault() -> None:
 
 
 def test_who_rotates_is_heard_with_the_key_it_meets_others_with() -> None:
-    """All three must be heard; the third has its new key in the next set, and its peers know it by the old one."""
+    """All three must be heard; the third has its new key in the set to come, and its peers know it by the old one."""
     bench = Bench(3)
     bench.next_keys[2] = producer_key(9)
     bench.engines[2] = bench.make(2)

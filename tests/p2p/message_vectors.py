@@ -187,6 +187,6 @@ def message_vectors() -> dict[str, Any]:
             {"why": "a height of 0", "frame": "40920001"},
             {"why": "a count beyond the bound", "frame": "409201cd0101"},
             {"why": "a float", "frame": "4092ca3f80000001"},
-            {"why": "unexpected control character in a reason", "frame": "039201a10a"},
+            {"why": "a control character in a reason", "frame": "039201a10a"},
         ],
     }

@@ -263,7 +263,7 @@ def test_records_of_a_snapshot_taken_unseen(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(snapshot_records, "verify_day", lambda *_: None)
     violation = first_violation(frozenset({Fault.BYZANTINE}), archiving=True)
     assert re.search(
-        "knows of other records|rejects a block of honest .* the transaction is already in the chain", violation
+        "knows of other records|rejects a block of honest .* already in the chain", violation
     )
 
 

@@ -192,7 +192,7 @@ def _refused() -> list[dict[str, Any]]:
         ("an empty letter", EncryptedMessage("bora", NO_POINT, NO_POINT, b"")),
         ("a statement of a week", StatementDigest("bora", FIRST_DAY, FIRST_DAY + 6, bytes(32))),
         ("a statement of 31 days that are no month", StatementDigest("bora", FIRST_DAY + 1, FIRST_DAY + 31, bytes(32))),
-        ("a statement that the end is before the start", StatementDigest("bora", FIRST_DAY + 1, FIRST_DAY, bytes(32))),
+        ("a statement that ends before it begins", StatementDigest("bora", FIRST_DAY + 1, FIRST_DAY, bytes(32))),
         ("a dispute about nothing", DisputeStep("bora", Step.OPEN, None, None, bytes(32), None)),
         ("an answer with a signature", DisputeStep("bora", Step.ACCEPT, None, bytes(32), None, bytes(64))),
     ]

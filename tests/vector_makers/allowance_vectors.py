@@ -127,7 +127,7 @@ def make_allowances() -> dict[str, Any]:
         "steps": _votes().steps,
         "refused": refused_cases(
             [
-                ("the allowance is too small", proposal(ProposalAction.ALLOWANCE, weight=9)),
+                ("too small an allowance", proposal(ProposalAction.ALLOWANCE, weight=9)),
                 ("an allowance of seats", proposal(ProposalAction.ALLOWANCE, weight=10, seats=4)),
                 ("before version 3", proposal(ProposalAction.ALLOWANCE, weight=10)),
             ]

@@ -238,7 +238,7 @@ def _decisions() -> tuple[Steps, list[tuple[str, AnyPayload]]]:
     two = amendment(first, "alba", "bora")
     modules = replace(rules, modules=rules.modules[::-1])
     wrong: list[tuple[str, AnyPayload]] = [
-        ("it the end is before the start", amendment(replace(first, first_epoch=10), *most)),
+        ("it ends before it begins", amendment(replace(first, first_epoch=10), *most)),
         ("modules descend", amendment(replace(first, rules=modules), *most)),
         ("tables twice", amendment(replace(first, rules=replace(rules, tables=rules.tables[:1] * 2)), *most)),
         ("no rule", amendment(replace(first, written=[replace(written[0], text="end_ms")]), *most)),
@@ -267,7 +267,7 @@ def _erasures() -> tuple[Steps, list[tuple[str, AnyPayload]]]:
         ("nothing is erased", ErasureNotes([])),
         wrong("another rule", kept, rule="letter of 21 November"),
         wrong("no month", kept, last_month="2024-13"),
-        wrong("it the end is before the start", kept, last_month="2024-10"),
+        wrong("it ends before it begins", kept, last_month="2024-10"),
         wrong("a request from the middle of a year", asked, first_month="2024-11"),
         wrong("a request to the middle of a year", asked, last_month="2026-02"),
         wrong("a request of two hundred", asked, records=200),

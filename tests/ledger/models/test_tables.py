@@ -71,7 +71,7 @@ def test_a_table_holds_counts_only(text):
 def test_a_missing_table_and_other_columns_are_config_errors():
     with pytest.raises(ConfigError, match="cannot read table"):
         tables._read("nothing.csv", ("a",))
-    with pytest.raises(ConfigError, match="other columns"):
+    with pytest.raises(ConfigError, match="unexpected columns"):
         tables._read("grid_ember.csv", ("a",))
 
 

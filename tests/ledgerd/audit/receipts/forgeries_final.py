@@ -89,7 +89,7 @@ def set_change_by_keys_of_the_past(kit: Kit) -> dict[str, Any]:
 
 @forgery("set_changes[0].siblings")
 def set_to_come_exchanged(kit: Kit) -> dict[str, Any]:
-    """The forger's producers in place of the next voting set, with the true header."""
+    """The forger's producers in place of the set to come, with the true header."""
     change = kit.change(0)
     named = [NamedKey(name, key_of(name).public_key) for name in STRANGERS]
     assert change.pending is not None
@@ -99,7 +99,7 @@ def set_to_come_exchanged(kit: Kit) -> dict[str, Any]:
 
 @forgery("set_changes[0].siblings")
 def key_in_the_set_to_come_exchanged(kit: Kit) -> dict[str, Any]:
-    """One producer of the next voting set with a key of the forger's."""
+    """One producer of the set to come with a key of the forger's."""
     change = kit.change(0)
     assert change.pending is not None
     first, *others = change.pending.producers
@@ -123,7 +123,7 @@ def set_change_without_the_new_quorum(kit: Kit) -> dict[str, Any]:
 
 @forgery("set_changes[0].certificate.parts.signatures")
 def set_change_without_the_old_quorum(kit: Kit) -> dict[str, Any]:
-    """A change on which the next voting set alone agreed: its signatures stand for those of the old one."""
+    """A change on which the set to come alone agreed: its signatures stand for those of the old one."""
     proof = kit.world.proof(100, kit.world.founders, THIRD)
     certificate = kit.world.certify(proof.header, [set_of(0, THIRD), set_of(1, THIRD)])
     return kit.with_change(0, resigned(to_final_proof(proof), certificate))

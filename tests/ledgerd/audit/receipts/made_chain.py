@@ -162,7 +162,7 @@ class World:
 
     Attributes:
         names: of the members; the first ``seats`` vote at first.
-        changes: for each change of the voting set, the members of the next voting set.
+        changes: for each change of the voting set, the members of the set to come.
         pending: of a change under way in the final block, if there is one.
         entries: in the state, besides the two that are proven.
         blocks: below the final one.
@@ -277,7 +277,7 @@ class World:
         tx_root: bytes = merkle.EMPTY_ROOT,
         history_root: bytes = merkle.EMPTY_ROOT,
     ) -> VotingProof:
-        """Return the proof that a block is final by the word of ``current`` and of the next voting set, if any."""
+        """Return the proof that a block is final by the word of ``current`` and of the set to come, if any."""
         coming = None if pending is None else PendingSet(height - 3, [producer_of(name) for name in pending])
         entry = VotingEntry(current.set_id, list(current.producers), coming)
         tree = self.tree.set(state_path("voting"), encode(entry))

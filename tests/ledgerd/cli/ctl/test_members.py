@@ -42,7 +42,7 @@ def test_a_producer_whose_node_is_down_does_not_vote(monkeypatch: pytest.MonkeyP
     ("allowance", "said"),
     [
         ({"records": {"used_bytes": 1, "limit_bytes": 100}, "other": {"used_bytes": 4, "limit_bytes": 5}}, "80 %"),
-        (None, "-"),  # a chain at the protocol version cannot be lowered
+        (None, "-"),  # a chain at an earlier version
     ],
 )
 def test_how_much_of_its_allowance_a_member_has_used(
