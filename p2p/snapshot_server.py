@@ -107,7 +107,7 @@ class SnapshotServer:
             self._opened.popitem()[1].view.close()
 
     def _expires_ms(self, opened: _OpenSnapshot) -> int:
-        days = [day.records for day in opened.final.state.entries_of("counted").values()]
+        days: list[int] = [day.records for day in opened.final.state.entries_of("counted").values()]
         idle_ms = limits.SNAPSHOT_IDLE_MS + max(days, default=0) // limits.SNAPSHOT_RECORDS_PER_S * 1000
         age_ms = limits.SNAPSHOT_AGE_MS + sum(days) // limits.SNAPSHOT_RECORDS_PER_S * 1000
         return min(opened.read_ms + idle_ms, opened.opened_ms + age_ms)

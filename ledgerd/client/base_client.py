@@ -69,14 +69,14 @@ class BaseClient:
             token = os.environ.get("LEDGERCTL_TOKEN") if token is None else token
         for name, seconds, expected in (("timeout_s", timeout_s, "more than 0"), ("retry_s", retry_s, "0 or more")):
             if not isinstance(seconds, int | float) or seconds < 0 or (seconds == 0 and name == "timeout_s"):
-                raise WrongArgument("not a number of seconds", where=name, expected=expected, actual=seconds)
+                raise WrongArgument("invalid number of seconds", where=name, expected=expected, actual=seconds)
         if not isinstance(url, Iterable):
-            raise WrongArgument("not an address", where="url", expected="http://HOST:PORT, or a list", actual=url)
+            raise WrongArgument("invalid URL", where="url", expected="http://HOST:PORT, or a list", actual=url)
         self._token = token or ""
         self._nodes = Nodes([url] if isinstance(url, str) else url, retry_s=retry_s, now_s=time.monotonic)
         self.url = self._nodes.urls[0]
         if not (isinstance(self._token, str) and self._token.isascii() and self._token.isprintable()):
-            raise WrongArgument("not a token", where="token", expected="what ledgerctl token new printed")
+            raise WrongArgument("invalid token", where="token", expected="the token printed by ledgerctl token new")
         self._genesis: Genesis | None = None
         if genesis is not None:
             from ledgerd.client.genesis import read_genesis
@@ -109,9 +109,12 @@ class BaseClient:
 
         if self._genesis is None:
             raise WrongArgument(
-                "a receipt is checked against the genesis file",
+                "a genesis file is required to verify a receipt",
                 where="genesis",
-                hint='Client(url, genesis="genesis.json"), with the file from somebody you trust, not from this node',
+                hint=(
+                    'Use Client(url, genesis="genesis.json"), with a file from a source you trust rather '
+                    "than from this node"
+                ),
             )
         names = reveal if isinstance(reveal, str) else ",".join(reveal)
         path = f"{_record_path(tx_id, index)}/receipt" + (f"?reveal={quote(names)}" if names else "")
@@ -120,7 +123,7 @@ class BaseClient:
             raise response_error(answer.status, answer.body, answer.url + path)
         receipt = check_receipt(answer.body, self._genesis)
         if (receipt.tx_id, receipt.index) != (tx_id, index):
-            raise InvalidReceipt("it is of another record than the one asked for", where="tx_id, index")
+            raise InvalidReceipt("the receipt is for a different record", where="tx_id, index")
         return receipt
 
     def _get_bytes(self, path: str, bytes_max: int) -> Steps[bytes]:
@@ -139,7 +142,9 @@ class BaseClient:
     def _submit_transactions(self, raws: Any) -> Steps[list[dict[str, Any]]]:
         path = "/v1/transactions"
         if isinstance(raws, bytes):
-            raise WrongArgument("a single transaction", where="raws", expected="a list of them", actual=raws)
+            raise WrongArgument(
+                "expected a list of transactions, got a single one", where="raws", expected="a list", actual=raws
+            )
         all_results: list[dict[str, Any]] = []
         for group in split_batches(raws, count_max=TRANSACTIONS_PER_REQUEST):
             body = msgspec.msgpack.encode(group)
@@ -173,7 +178,7 @@ class BaseClient:
 def _record_path(tx_id: str, index: int) -> str:
     """Return the path of a record in the API of a node. Raises WrongArgument."""
     if not isinstance(tx_id, str) or not tx_id:
-        raise WrongArgument("not the id of a transaction", where="tx_id", expected="64 hex digits", actual=tx_id)
+        raise WrongArgument("invalid transaction id", where="tx_id", expected="64 hex digits", actual=tx_id)
     if not isinstance(index, int):
-        raise WrongArgument("not a place in a transaction", where="index", expected="an integer", actual=index)
+        raise WrongArgument("invalid record index", where="index", expected="an integer", actual=index)
     return f"/v1/records/{quote(tx_id, safe='')}/{index}"

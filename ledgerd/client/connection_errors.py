@@ -13,14 +13,14 @@ from urllib.parse import urlsplit
 from ledgerd.client.errors import NoAnswer, WrongArgument
 from ledgerd.client.tls import incomplete_certificate_hint, make_tls_context
 
-RUNNING_HINT: Final = "Is it running, and is this the address that its log names as api?"
+RUNNING_HINT: Final = "Check that the node is running and that this is its API address"
 
-NOT_TRUSTED: Final = "the certificate that answers is not trusted"
+NOT_TRUSTED: Final = "the server's certificate is not trusted"
 
 BROKEN_CONNECTION_ERRORS: Final = {
-    "it closed the connection": {"RemoteDisconnected", "ServerDisconnectedError", "ClientOSError"},
-    "its answer broke off": {"IncompleteRead", "ClientPayloadError"},
-    "what is there speaks no HTTP": {"BadStatusLine", "BadHttpMessage", "ClientResponseError"},
+    "the connection was closed": {"RemoteDisconnected", "ServerDisconnectedError", "ClientOSError"},
+    "the response was incomplete": {"IncompleteRead", "ClientPayloadError"},
+    "the server does not speak HTTP": {"BadStatusLine", "BadHttpMessage", "ClientResponseError"},
 }
 """Explanations why a connection broke, each with the names of the exceptions of http.client and aiohttp for it."""
 
@@ -33,11 +33,11 @@ def no_answer_error(error: BaseException, url: str, timeout_s: float) -> NoAnswe
         if isinstance(cause, ssl.SSLCertVerificationError) and hasattr(cause, "verify_message"):
             return _untrusted_certificate_error(cause, url)
     if any(isinstance(cause, ssl.SSLError) for cause in causes):
-        what = "the node does not answer: what is there speaks no TLS"
-        return NoAnswer(what, where=url, hint="A node without a certificate has an address that begins with http://")
+        what = "the node does not answer: the server does not speak TLS"
+        return NoAnswer(what, where=url, hint="Use http:// for a node without a certificate")
     if any(isinstance(cause, TimeoutError) and not cause.errno for cause in causes):
-        what = f"the node does not answer: nothing came within {timeout_s:g} s"
-        return NoAnswer(what, where=url, hint="Is it overloaded, or the way to it cut? timeout_s gives it longer")
+        what = f"the node does not answer: timed out after {timeout_s:g} s"
+        return NoAnswer(what, where=url, hint="Check the node's load and the network, or increase timeout_s")
     return NoAnswer(f"the node does not answer: {_describe_causes(causes)}", where=url, hint=RUNNING_HINT)
 
 
@@ -68,11 +68,11 @@ def _describe_causes(causes: list[BaseException]) -> str:
 def _untrusted_certificate_error(error: ssl.SSLCertVerificationError, url: str) -> NoAnswer:
     reason = str(error.verify_message)
     hint = incomplete_certificate_hint(reason, "Client(url, ca_file=...)")
-    hint = hint or "Client(url, ca_file=...) names a file with the authorities to trust, in PEM"
+    hint = hint or "Pass a PEM file of trusted certificate authorities with Client(url, ca_file=...)"
     if "expired" in reason or "not yet valid" in reason:
-        hint = "The node's operator renews it; is the clock of this machine right?"
+        hint = "Check this machine's clock, and ask the node's operator to renew the certificate"
     elif "mismatch" in reason or "not valid for" in reason:
-        hint = "Use the name that the certificate was made for"
+        hint = "Use a host name that the certificate was issued for"
     return NoAnswer(f"{NOT_TRUSTED}: {reason}", where=url, hint=hint)
 
 
@@ -84,9 +84,11 @@ def tls_context(ca_file: str | os.PathLike[str] | None) -> ssl.SSLContext:
     try:
         return make_tls_context(path)
     except ssl.SSLError:
-        raise WrongArgument("no certificate in it", where=f"ca_file {path}", expected="authorities in PEM") from None
+        raise WrongArgument(
+            "the file contains no certificate", where=f"ca_file {path}", expected="CA certificates in PEM format"
+        ) from None
     except OSError as error:
-        raise WrongArgument(f"cannot be read: {error.strerror}", where=f"ca_file {path}") from None
+        raise WrongArgument(f"cannot read the file: {error.strerror}", where=f"ca_file {path}") from None
 
 
 if TYPE_CHECKING:

@@ -39,7 +39,7 @@ def key_id_of(public_key: bytes) -> bytes:
 @lru_cache(maxsize=1024)
 def _load_key(public_key: bytes) -> ec.EllipticCurvePublicKey:
     if len(public_key) != 33 or public_key[0] not in {2, 3}:
-        raise ValueError("not a compressed point")
+        raise ValueError("invalid P-256 public key")
     return ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), public_key)
 
 

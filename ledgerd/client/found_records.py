@@ -180,7 +180,7 @@ class RecordPages:
     def __init__(self, nodes: Nodes, filters: Mapping[str, Any], limit: int | None) -> None:
         """Check the filters. Raises WrongArgument."""
         if limit is not None and not isinstance(limit, int):
-            raise WrongArgument("not a number of records", where="limit", expected="an integer", actual=limit)
+            raise WrongArgument("invalid limit", where="limit", expected="an integer", actual=limit)
         self._nodes = nodes
         self._query = query_of(filters)
         self._remaining = limit
@@ -224,7 +224,7 @@ def query_of(filters: Mapping[str, Any]) -> dict[str, str]:
         if name not in Filters.__annotations__ and name != "from":
             near = difflib.get_close_matches(name, Filters.__annotations__, n=1)
             expected = near[0] if near else ", ".join(Filters.__annotations__)
-            raise WrongArgument("there is no such filter", where=name, expected=expected)
+            raise WrongArgument("unknown filter", where=name, expected=expected)
         if value is not None:
             query[name.rstrip("_")] = _query_text(name, value)
     return query

@@ -122,7 +122,7 @@ def read_source(source: Source, name: str) -> bytes:
     try:
         return Path(source).read_bytes()
     except OSError as error:
-        raise WrongArgument(f"cannot be read: {error.strerror}", where=f"{name} {source}") from None
+        raise WrongArgument(f"cannot read the file: {error.strerror}", where=f"{name} {source}") from None
 
 
 def read_genesis(source: Source) -> Genesis:
@@ -138,9 +138,11 @@ def read_genesis(source: Source) -> Genesis:
     except (ValueError, KeyError, OverflowError, RecursionError) as error:
         if isinstance(error, WrongArgument):
             raise
-        raise WrongArgument(f"not a genesis file: {error}", where=where) from None
+        raise WrongArgument(f"invalid genesis file: {error}", where=where) from None
     if stated not in {None, chain_id.hex()}:
-        raise WrongArgument("not the chain_id of what the file says", where=where, expected=chain_id, actual=stated)
+        raise WrongArgument(
+            "the chain_id does not match the file's contents", where=where, expected=chain_id, actual=stated
+        )
     return Genesis(chain_id, file.genesis_time_ms, file.parameters.slot_ms, producers)
 
 

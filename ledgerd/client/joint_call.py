@@ -99,12 +99,12 @@ def check_signature(call: JointCall, signed: CallSignature, *, chain_id: bytes) 
     """
     certificate, number = signed.certificate, call.caller if signed.side == "caller" else call.callee
     if certificate.number != hash_number(chain_id, number).hex():
-        raise InvalidReceipt(f"the certificate is of another number than the {signed.side}'s", where="certificate")
+        raise InvalidReceipt(f"the certificate is not for the {signed.side}'s number", where="certificate")
     if certificate.until_ms < call.end_ms:
-        raise InvalidReceipt("the certificate had ended before the call", where="certificate")
+        raise InvalidReceipt("the certificate expired before the call", where="certificate")
     digest = _digest(call, chain_id)
     if not is_signature_valid(bytes.fromhex(certificate.public_key), digest, bytes.fromhex(signed.signature)):
-        raise InvalidReceipt(f"the {signed.side} signed something else, or did not sign", where="signature")
+        raise InvalidReceipt(f"the {signed.side}'s signature is missing or does not match", where="signature")
 
 
 def check_certificate(certificate: NumberCertificate, public_key: bytes, *, chain_id: bytes) -> None:
@@ -133,16 +133,16 @@ def check_joint_call(
     """
     if record["service"] != "webrtc":
         # Carriers check the numbers of such records only.
-        what = "not a record of a telephone in a browser"
+        what = "the record is not from a browser call"
         raise InvalidReceipt(what, where=f"{FIELD}.call", expected="service webrtc", actual=record["service"])
     call = msgspec.to_builtins(signed.call)
     for name in RECORDED:
         if call[name] != record[name]:
-            what = "the ends of the call signed something else than the record says"
+            what = "what the two parties signed does not match the record"
             raise InvalidReceipt(what, where=f"{FIELD}.call.{name}", expected=record[name], actual=call[name])
     for name, text in numbers.items():
         if call[name] != text.removeprefix("+"):
-            what = "the ends of the call signed another number"
+            what = "the two parties signed a different number"
             raise InvalidReceipt(what, where=f"{FIELD}.call.{name}", expected=text, actual=call[name])
     carriers: dict[Side, str] = {}
     for signature in signed.signatures:

@@ -86,7 +86,7 @@ class EventFollower:
         Raises WrongArgument.
         """
         if not isinstance(after, int | None):
-            raise WrongArgument("not the height of a block", where="after", expected="an integer", actual=after)
+            raise WrongArgument("invalid block height", where="after", expected="an integer", actual=after)
         self._nodes = nodes
         self._height = after
         self._chain_id = ""
@@ -173,7 +173,7 @@ class EventFollower:
         head = parse_success(_Head, (yield from self._nodes.ask(Request(path))), path)
         if self._chain_id not in {"", head.chain_id}:
             raise NodeError(
-                "the node is of another chain than before",
+                "the node is now on a different chain",
                 where=self._nodes.preferred_url,
                 expected=self._chain_id,
                 actual=head.chain_id,

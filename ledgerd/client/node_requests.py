@@ -28,10 +28,13 @@ PERMANENT_PROBLEMS: Final = frozenset(
 )
 """Codes of errors that last until somebody repairs the node, although their HTTP status means a temporary problem."""
 
-_WRONG_SERVER: Final = "Is this the address that the node's log names as api? Peers have another"
+_WRONG_SERVER: Final = "Use the node's API address, not its peer address"
 _HINTS: Final = {
-    401: "Client(url, token=...) takes one of this node. Its operator makes it: ledgerctl token new NAME --file TOKENS",
-    403: "The node's operator makes one that has it: ledgerctl token new NAME --role ROLE --file TOKENS",
+    401: (
+        "Pass a token with Client(url, token=...). The node's operator can create one with: ledgerctl token "
+        "new NAME --file TOKENS"
+    ),
+    403: ("The node's operator can create a token with that role: ledgerctl token new NAME --role ROLE --file TOKENS"),
 }
 """Hints for the user by HTTP status, for answers that contain no hint."""
 
@@ -54,13 +57,13 @@ class Request:
         path = self.path if isinstance(self.path, str) else ""
         if not path.startswith("/") or not path.isascii() or not path.isprintable() or " " in path:
             raise WrongArgument(
-                "not a path",
+                "invalid path",
                 where="path",
                 expected="/v1/..., with urllib.parse.quote for other characters",
                 actual=self.path,
             )
         if not isinstance(self.body, bytes | bytearray | memoryview | None):
-            raise WrongArgument("not bytes", where="body", expected="json.dumps(...).encode()", actual=self.body)
+            raise WrongArgument("must be bytes", where="body", expected="json.dumps(...).encode()", actual=self.body)
 
     @property
     def method(self) -> str:
@@ -160,7 +163,7 @@ def response_error(status: int, body: bytes, where: str) -> NodeError:
     kind = _error_type(status, _problem_code(problem or {}))
     if problem is None:
         return kind(
-            "not the answer of a ledgerd",
+            "the response is not from a ledgerd node",
             status=status,
             where=where,
             actual=f"status {status}, {len(body)} bytes",

@@ -54,7 +54,9 @@ class Nodes:
         """Check the addresses. Raises WrongArgument."""
         self.urls = tuple(dict.fromkeys(base_url(url) for url in urls))
         if not self.urls:
-            raise WrongArgument("no node to ask", where="url", expected="http://HOST:PORT, or several in a list")
+            raise WrongArgument(
+                "at least one node URL is required", where="url", expected="http://HOST:PORT, or several in a list"
+            )
         self.retry_s = retry_s
         self._now_s = now_s
         self._preferred = self._preferred_own = self.urls[0]
@@ -156,7 +158,7 @@ def base_url(url: str) -> str:
     except ValueError:
         is_good = False
     if not is_good or parts.query or parts.fragment or parts.username is not None:
-        raise WrongArgument("not the address of an API", where="url", expected="http://HOST:PORT", actual=url)
+        raise WrongArgument("invalid API URL", where="url", expected="http://HOST:PORT", actual=url)
     return text
 
 

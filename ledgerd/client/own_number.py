@@ -88,14 +88,18 @@ class OwnNumber(Client):
         super().__init__(url, "", genesis=genesis)
         self.digits = re.sub(r"[\s()./-]", "", number).removeprefix("+")
         if not re.fullmatch(r"[1-9]\d{6,14}", self.digits, re.ASCII):
-            raise WrongArgument("not a number", where="number", expected="as +442071838750", actual=number)
+            raise WrongArgument("invalid phone number", where="number", expected="as +442071838750", actual=number)
         if not re.fullmatch(r"[\x21-\x7e]{1,200}", address):
-            raise WrongArgument("not a SIP address", where="address", expected="as sip:anna@192.0.2.7", actual=address)
+            raise WrongArgument(
+                "invalid SIP address", where="address", expected="e.g. sip:anna@192.0.2.7", actual=address
+            )
         self.address = address
         self.key = UserKey.read(key)
         source = certificate if certificate is not None else card
         if source is None:
-            raise WrongArgument("is missing", where="certificate", expected="that of your carrier for this key")
+            raise WrongArgument(
+                "a certificate is required", where="certificate", expected="your carrier's certificate for this key"
+            )
         self._certificate = source
         self._chain_id = b""
         self._renew_s = 0.0
@@ -117,7 +121,9 @@ class OwnNumber(Client):
         node = self.get(f"{PATH}/challenge")
         now_ms = node["now_ms"]
         if certificate.until_ms <= now_ms:
-            raise WrongArgument("it has ended", where="certificate", hint="Ask your carrier for another one")
+            raise WrongArgument(
+                "the certificate has expired", where="certificate", hint="Request a new one from your carrier"
+            )
         until_ms = min(now_ms + REGISTRATION_MS, certificate.until_ms)
         registration = sign_registration(
             self.chain_id,
@@ -152,8 +158,10 @@ class OwnNumber(Client):
                     for line in lines:
                         event = reader.read(line)
                         if event == {"event": "replaced"}:
-                            hint = "If that was not you, tell your carrier"
-                            raise Refused("another key was registered later", where=f"+{self.digits}", hint=hint)
+                            hint = "If this was not you, notify your carrier"
+                            raise Refused(
+                                "a different key was registered more recently", where=f"+{self.digits}", hint=hint
+                            )
                         if event is not None:
                             yield event
                         if time.monotonic() > self._renew_s:
@@ -228,7 +236,9 @@ class OwnNumber(Client):
     ) -> Receipt:
         """Have the carrier put a record on the chain; once it is final, return its receipt with the private fields."""
         if self._genesis is None:
-            raise WrongArgument("a receipt is checked against it", where="genesis", expected="the chain's genesis file")
+            raise WrongArgument(
+                "a genesis file is required to verify receipts", where="genesis", expected="the chain's genesis file"
+            )
         signature = self.key.sign("userrecord", [self.chain_id, bytes.fromhex(call_id), protocol_values(record)])
         document = {"id": call_id, "record": msgspec.to_builtins(record), "signature": signature, **fields}
         answer = self._post_signed("/record", document)
@@ -238,7 +248,7 @@ class OwnNumber(Client):
             raise LedgerdError("the record is not final yet", where=f"{result.tx_id}/{result.index}", actual=state)
         receipt = self.receipt(result.tx_id, result.index)
         if receipt.record != record:
-            raise LedgerdError("the carrier recorded something else", where="record", expected=record)
+            raise LedgerdError("the carrier's record does not match the call", where="record", expected=record)
         return check_receipt(private.add_to_receipt(receipt.data), self._genesis)
 
     def _post_signed(self, path: str, document: dict[str, Any]) -> dict[str, Any]:
@@ -292,10 +302,10 @@ class CallScreener:
             is_in_time = self._number.answer(call.id, is_refused=not is_taken)
         except NodeError as error:
             # The next answer may succeed.
-            return f"it rings, for the answer did not arrive: {error}"
+            return f"the call is ringing because the answer was not delivered: {error}"
         if is_taken:
             return "taken"
-        return "refused" if is_in_time else "refused too late: it rings"
+        return "refused" if is_in_time else "rejected too late: the call is already ringing"
 
     def _prove(self, call: Call, event: dict[str, Any]) -> None:
         assert self._receipts is not None
@@ -316,7 +326,7 @@ def refuse_callers(prefixes: Sequence[str]) -> ScreeningRule:
     """
     digits = tuple(re.sub(r"[^\d]", "", prefix) for prefix in prefixes if prefix != WITHHELD)
     if not all(digits):
-        raise WrongArgument("not a number", where="--refuse", expected=f"as +4470, or {WITHHELD}")
+        raise WrongArgument("invalid phone number", where="--refuse", expected=f"e.g. +4470, or {WITHHELD}")
 
     def takes(call: Call) -> bool:
         return not call.caller.removeprefix("+").startswith(digits) if call.caller else WITHHELD not in prefixes
@@ -325,20 +335,22 @@ def refuse_callers(prefixes: Sequence[str]) -> ScreeningRule:
 
 
 def _arguments() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser("python -m ledgerd.own_number", description="Calls to your own number.")
+    parser = argparse.ArgumentParser("python -m ledgerd.own_number", description="Screen calls to your own number.")
     commands = parser.add_subparsers(dest="command", required=True)
-    key = commands.add_parser("key", help="make a key, and print what your carrier needs for your certificate")
+    key = commands.add_parser("key", help="create a key, and print what your carrier needs to issue your certificate")
     key.add_argument("file", type=Path)
-    listen = commands.add_parser("listen", help="register, and take or refuse calls")
+    listen = commands.add_parser("listen", help="register, and accept or reject calls")
     listen.add_argument("number", help="as +442071838750")
-    listen.add_argument("address", help="where calls reach you, as sip:anna@192.0.2.7")
-    listen.add_argument("--url", required=True, help="the node that your carrier named")
-    listen.add_argument("--key", required=True, help="file that the command key made")
+    listen.add_argument("address", help="SIP address at which calls reach you, e.g. sip:anna@192.0.2.7")
+    listen.add_argument("--url", required=True, help="URL of your carrier's node")
+    listen.add_argument("--key", required=True, help="key file created by the key command")
     certificate = listen.add_mutually_exclusive_group(required=True)
-    certificate.add_argument("--certificate", help="file from your carrier")
+    certificate.add_argument("--certificate", help="certificate file from your carrier")
     certificate.add_argument("--card", dest="certificate", help=argparse.SUPPRESS)
-    listen.add_argument("--refuse", action="append", default=[], help=f"callers that begin so, as +4470; or {WITHHELD}")
-    listen.add_argument("--receipts", type=Path, help="folder for a receipt of each call; needs --genesis")
+    listen.add_argument("--refuse", action="append", default=[], help=f"caller prefix, e.g. +4470, or {WITHHELD}")
+    listen.add_argument(
+        "--receipts", type=Path, help="directory in which to save a receipt for each call; requires --genesis"
+    )
     listen.add_argument("--genesis", help="the chain's genesis file")
     return parser
 
@@ -352,7 +364,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
             sys.stdout.write(UserKey.make(args.file).public_key.hex() + "\n")
             return 0
         if args.receipts is not None and not (args.genesis and args.receipts.is_dir()):
-            raise WrongArgument("receipts need a folder, and --genesis", where="--receipts", actual=args.receipts)
+            raise WrongArgument(
+                "saving receipts requires a directory and --genesis", where="--receipts", actual=args.receipts
+            )
         number = OwnNumber(
             args.url, args.number, args.address, key=args.key, certificate=args.certificate, genesis=args.genesis
         )

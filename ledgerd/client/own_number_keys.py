@@ -58,7 +58,7 @@ class UserKey:
         except (ValueError, TypeError):
             key = None
         if not isinstance(key, ec.EllipticCurvePrivateKey) or not isinstance(key.curve, ec.SECP256R1):
-            raise WrongArgument("not a key", where="key", expected="a P-256 private key in PEM, without a password")
+            raise WrongArgument("invalid key", where="key", expected="an unencrypted P-256 private key in PEM format")
         return cls(key)
 
     @classmethod
@@ -71,7 +71,7 @@ class UserKey:
             with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
                 file.write(data)
         except OSError as error:
-            raise WrongArgument(f"cannot be written: {error.strerror}", where=f"key {path}") from None
+            raise WrongArgument(f"cannot write the file: {error.strerror}", where=f"key {path}") from None
         return user_key
 
     def sign(self, tag: str, value: Any) -> str:
@@ -87,12 +87,22 @@ def read_certificate(source: Source, number: bytes, key: UserKey) -> NumberCerti
     try:
         certificate = msgspec.json.decode(read_source(source, where), type=NumberCertificate)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        expected = "what ledgerctl numbers certificate printed"
-        raise WrongArgument("not a number certificate", where=where, expected=expected) from None
+        expected = "the output of ledgerctl numbers certificate"
+        raise WrongArgument("invalid number certificate", where=where, expected=expected) from None
     if certificate.public_key != key.public_key.hex():
-        raise WrongArgument("of another key", where=where, expected=key.public_key.hex(), actual=certificate.public_key)
+        raise WrongArgument(
+            "the certificate is for a different key",
+            where=where,
+            expected=key.public_key.hex(),
+            actual=certificate.public_key,
+        )
     if certificate.number != number.hex():
-        raise WrongArgument("of another number or chain", where=where, expected=number, actual=certificate.number)
+        raise WrongArgument(
+            "the certificate is for a different number or chain",
+            where=where,
+            expected=number,
+            actual=certificate.number,
+        )
     return certificate
 
 

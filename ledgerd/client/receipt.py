@@ -88,7 +88,7 @@ def check_receipt(receipt: Source, genesis: Source | Genesis) -> Receipt:
     trusted = genesis if isinstance(genesis, Genesis) else read_genesis(genesis)
     file, revealed = read_file(data)
     if file.chain_id != trusted.chain_id.hex():
-        what = "the receipt is of another chain than the genesis file"
+        what = "the receipt is for a different chain from the genesis file"
         raise InvalidReceipt(what, where="chain_id", expected=trusted.chain_id, actual=file.chain_id)
     _check_transaction(file, trusted.chain_id)
     final = unpack(file.final, FinalProof, "final")
@@ -146,7 +146,7 @@ def _check_block(file: ReceiptFile, header: Header, genesis: Genesis) -> None:
     item = encode([bytes.fromhex(file.tx_id), bitmap])
     _check_path("tx_path", item, (file.tx_index, header.tx_count), file.tx_path, header.tx_root)
     if len(bitmap) not in {0, (file.envelope.item_count + 7) // 8}:
-        raise InvalidReceipt("not of the transaction's length", where="void_bitmap")
+        raise InvalidReceipt("the length does not match the transaction", where="void_bitmap")
     _check_equal("void", file.void, int.from_bytes(bitmap, "little") >> file.index & 1)
     _check_equal("header.chain_id", header.chain_id, genesis.chain_id)
     _check_equal("height", file.height, header.height)
@@ -157,12 +157,12 @@ def _check_key(file: ReceiptFile, root: bytes) -> None:
     """Check that the submitter's key is in the chain's state, has the role to submit, and signed the transaction."""
     key, public_key = file.key, bytes.fromhex(file.key.public_key)
     if not key.roles & SUBMIT:
-        raise InvalidReceipt("the key may not submit records", where="key.roles", actual=key.roles)
+        raise InvalidReceipt("the key does not have the submit role", where="key.roles", actual=key.roles)
     _check_entry(key, file.envelope.member_id, root, "key.path")
     for number, other in enumerate(file.other_keys or ()):
         _check_entry(other, other.member_id, root, f"other_keys[{number}].path")
     if not is_signature_valid(public_key, bytes.fromhex(file.tx_id), bytes.fromhex(file.signature)):
-        raise InvalidReceipt("the submitter's signature does not verify", where="signature")
+        raise InvalidReceipt("invalid submitter signature", where="signature")
 
 
 def _check_entry(key: KeyPart, member_id: str, root: bytes, where: str) -> None:
@@ -170,7 +170,7 @@ def _check_entry(key: KeyPart, member_id: str, root: bytes, where: str) -> None:
     public_key, roles, standing, *_ = protocol_values(key)
     entry = [member_id, public_key, roles, standing]
     if state_root(["key", key_id_of(public_key)], entry, unpack_path(key.path, where)) != root:
-        raise InvalidReceipt("does not lead to the state of the final block", where=where)
+        raise InvalidReceipt("the proof does not match the final block's state root", where=where)
 
 
 def _check_final(file: ReceiptFile, final: FinalProof, genesis: Genesis) -> _VotingSet:
@@ -183,7 +183,7 @@ def _check_final(file: ReceiptFile, final: FinalProof, genesis: Genesis) -> _Vot
         where = f"set_changes[{number}]"
         next_set = _check_final_proof(unpack(packed, FinalProof, where), voting_set, genesis.chain_id, where)
         if next_set is None:
-            raise InvalidReceipt("no change of the voters", where=f"{where}.pending")
+            raise InvalidReceipt("the proof does not show a voting set change", where=f"{where}.pending")
         voting_set = next_set
     _check_final_proof(final, voting_set, genesis.chain_id, "final")
     return voting_set
@@ -202,11 +202,11 @@ def _check_final_proof(proof: FinalProof, voting_set: _VotingSet, chain_id: byte
         )
         pending = [proof.pending.height, next_set.producers]
     if state_root(["voting"], [*voting_set, pending], proof.siblings) != header.state_root:
-        raise InvalidReceipt("the state of this block does not have these voters", where=f"{where}.siblings")
+        raise InvalidReceipt("the voting set does not match this block's state", where=f"{where}.siblings")
     link = [chain_id, header.height, hash_of("header", header), header.height + 1, proof.t_id]
     signing = [voting_set] if next_set is None else [voting_set, next_set]
     if len(proof.parts) != len(signing):
-        raise InvalidReceipt("not signed by those who must sign", where=f"{where}.certificate.parts")
+        raise InvalidReceipt("signed by the wrong voting sets", where=f"{where}.certificate.parts")
     for part, signing_set in zip(proof.parts, signing, strict=True):
         _check_quorum(part, signing_set.producers, hash_of("vote", link), f"{where}.certificate.parts")
     return next_set
@@ -217,12 +217,12 @@ def _check_quorum(part: SignedPart, producers: tuple[Producer, ...], digest: byt
     bits, count = int.from_bytes(part.signers, "little"), len(producers)
     signers = [producer for rank, producer in enumerate(producers) if bits >> rank & 1]
     if len(part.signers) != (count + 7) // 8 or bits >> count:
-        raise InvalidReceipt("not a bitmap of these voters", where=f"{where}.signers")
+        raise InvalidReceipt("the bitmap does not match the voting set", where=f"{where}.signers")
     if len(signers) != 2 * count // 3 + 1 or len(part.signatures) != len(signers):
-        raise InvalidReceipt("not exactly a quorum, each with a signature", where=f"{where}.signers")
+        raise InvalidReceipt("must have exactly a quorum of signers, each with a signature", where=f"{where}.signers")
     for producer, signature in zip(signers, part.signatures, strict=True):
         if not is_signature_valid(producer.public_key, digest, signature):
-            raise InvalidReceipt(f"not a signature by {producer.member_id}", where=f"{where}.signatures")
+            raise InvalidReceipt(f"invalid signature for {producer.member_id}", where=f"{where}.signatures")
 
 
 def _check_path(where: str, data: bytes, leaf: tuple[int, int], text: str, root: bytes) -> None:
@@ -232,13 +232,15 @@ def _check_path(where: str, data: bytes, leaf: tuple[int, int], text: str, root:
     """
     path = unpack_path(text, where)
     if leaf[0] >= leaf[1]:
-        raise InvalidReceipt("beyond the last leaf", where=f"{where}.index")
+        raise InvalidReceipt("leaf index out of range", where=f"{where}.index")
     actual = root_by_path(data, *leaf, path)
     if actual is None:
-        raise InvalidReceipt("not of the length that leads to the root", where=where)
+        raise InvalidReceipt("the proof has the wrong length", where=where)
     _check_equal(f"{where}.root", actual, root)
 
 
 def _check_equal(where: str, actual: Any, expected: Any) -> None:
     if actual != expected:
-        raise InvalidReceipt("does not follow from the rest", where=where, expected=expected, actual=actual)
+        raise InvalidReceipt(
+            "the value is inconsistent with the rest of the receipt", where=where, expected=expected, actual=actual
+        )

@@ -153,15 +153,15 @@ class FinalProof(_Wire, frozen=True):
 def parse_json(data: bytes) -> Any:
     """Return the JSON of a receipt. Raises InvalidReceipt, also for a field that is given twice."""
     if len(data) > RECEIPT_BYTES_MAX:
-        raise InvalidReceipt("too large for a receipt", where="receipt")
+        raise InvalidReceipt("the receipt is too large", where="receipt")
     try:
         return json.loads(
             data.decode("utf-8-sig"), object_pairs_hook=_dict_without_repeats, parse_constant=_refuse_constant
         )
     except ValueError as error:
-        raise InvalidReceipt(f"not valid JSON: {error}", where="receipt") from None
+        raise InvalidReceipt(f"invalid JSON: {error}", where="receipt") from None
     except RecursionError:
-        raise InvalidReceipt("not valid JSON: nested too deep", where="receipt") from None
+        raise InvalidReceipt("invalid JSON: nested too deeply", where="receipt") from None
 
 
 def read_file(data: bytes) -> tuple[ReceiptFile, Any]:
@@ -170,7 +170,7 @@ def read_file(data: bytes) -> tuple[ReceiptFile, Any]:
     if isinstance(document, dict) and "revealed" in document:
         revealed = document.pop("revealed")
         if revealed is None:
-            raise InvalidReceipt("not an array of one field or more", where="revealed")
+            raise InvalidReceipt("must be a non-empty array", where="revealed")
     for name in document if isinstance(document, dict) else ():
         if name not in ReceiptFile.__struct_fields__:
             raise InvalidReceipt("unknown field", where=printable_name(name))
@@ -179,10 +179,10 @@ def read_file(data: bytes) -> tuple[ReceiptFile, Any]:
     except msgspec.ValidationError as error:
         raise _field_error(error) from None
     except UnicodeEncodeError:
-        raise InvalidReceipt("half a character", where="receipt") from None
+        raise InvalidReceipt("the string contains a lone surrogate", where="receipt") from None
     _check_same_types(document, msgspec.to_builtins(file), "")
     if file.personal_data != int(revealed is not None):
-        raise InvalidReceipt("1 where there are revealed fields, else 0", where="personal_data")
+        raise InvalidReceipt("1 if there are revealed fields, otherwise 0", where="personal_data")
     return file, revealed
 
 
@@ -209,9 +209,9 @@ def unpack(text: str, kind: type[T], where: str) -> T:
     try:
         value = msgspec.msgpack.decode(data, type=kind)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise InvalidReceipt(f"not what belongs there: {error}", where=where) from None
+        raise InvalidReceipt(f"invalid value: {error}", where=where) from None
     if encode(value) != data:
-        raise InvalidReceipt("not the canonical encoding of its value", where=where)
+        raise InvalidReceipt("non-canonical encoding", where=where)
     return value
 
 
@@ -219,7 +219,9 @@ def unpack_path(text: str, where: str) -> list[bytes]:
     """Decode the path of a Merkle proof, which is a list of hashes, from base64. Raises InvalidReceipt."""
     data = unpack_bytes(text, where)
     if len(data) % HASH_BYTES or len(data) > DEPTH_MAX * HASH_BYTES:
-        raise InvalidReceipt("not a path", where=where, expected=f"at most {DEPTH_MAX} hashes of {HASH_BYTES} bytes")
+        raise InvalidReceipt(
+            "invalid Merkle path", where=where, expected=f"at most {DEPTH_MAX} hashes of {HASH_BYTES} bytes"
+        )
     return [data[start : start + HASH_BYTES] for start in range(0, len(data), HASH_BYTES)]
 
 
@@ -230,7 +232,7 @@ def unpack_bytes(text: str, where: str) -> bytes:
     except ValueError:
         data = b""
     if b64encode(data).decode() != text:
-        raise InvalidReceipt("not bytes", where=where, expected="base64 with its padding")
+        raise InvalidReceipt("invalid base64", where=where, expected="padded base64")
     return data
 
 
@@ -238,13 +240,13 @@ def _dict_without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     fields: dict[str, Any] = {}
     for name, value in pairs:
         if name in fields:
-            raise InvalidReceipt("given twice", where=printable_name(name))
+            raise InvalidReceipt("duplicate field", where=printable_name(name))
         fields[name] = value
     return fields
 
 
 def _refuse_constant(name: str) -> NoReturn:
-    raise ValueError(f"{name} is no number")
+    raise ValueError(f"{name} is not a valid number")
 
 
 def _check_same_types(document: Any, decoded: Any, where: str) -> None:
@@ -258,7 +260,7 @@ def _check_same_types(document: Any, decoded: Any, where: str) -> None:
     elif type(document) is not type(decoded):
         raise InvalidReceipt("wrong type", where=where, expected=type(decoded).__name__)
     elif isinstance(decoded, int) and abs(decoded) > COUNT_MAX:
-        raise InvalidReceipt("not a number that a record may have", where=where, expected=f"at most {COUNT_MAX}")
+        raise InvalidReceipt("integer out of range", where=where, expected=f"at most {COUNT_MAX}")
 
 
 def _field_error(error: msgspec.ValidationError) -> InvalidReceipt:
@@ -278,7 +280,7 @@ def check_revealed(revealed: Any, commitment: bytes) -> dict[str, str | bytes]:
     commitment: the record's ``party_commitment``, a hash over all its private fields. Raises InvalidReceipt.
     """
     if not isinstance(revealed, list) or not revealed:
-        raise InvalidReceipt("not an array of one field or more", where="revealed")
+        raise InvalidReceipt("must be a non-empty array", where="revealed")
     values: dict[str, str | bytes] = {}
     last_position = -1
     for number, document in enumerate(revealed):
@@ -286,39 +288,39 @@ def check_revealed(revealed: Any, commitment: bytes) -> dict[str, str | bytes]:
         name, value = _check_revealed_field(document, commitment, where)
         position = PRIVATE_FIELDS.index(name)
         if position <= last_position:
-            raise InvalidReceipt("not in their order, each once", where=f"{where}.name", actual=name)
+            raise InvalidReceipt("the fields must be unique and in order", where=f"{where}.name", actual=name)
         values[name], last_position = value, position
     return values
 
 
 def _check_revealed_field(document: Any, commitment: bytes, where: str) -> tuple[str, str | bytes]:
     if not isinstance(document, dict):
-        raise InvalidReceipt("not an object", where=where)
+        raise InvalidReceipt("must be an object", where=where)
     kind = "value_hex" if "value_hex" in document else "value"
     for name in sorted(document.keys() ^ {"name", kind, "salt", "path"}):
         what = "unknown field" if name in document else "missing field"
         raise InvalidReceipt(what, where=f"{where}.{printable_name(name)}")
     for name, text in document.items():
         if not isinstance(text, str):
-            raise InvalidReceipt("not text", where=f"{where}.{name}")
+            raise InvalidReceipt("invalid string", where=f"{where}.{name}")
     if document["name"] not in PRIVATE_FIELDS:
-        raise InvalidReceipt("not a private field", where=f"{where}.name", expected=", ".join(PRIVATE_FIELDS))
+        raise InvalidReceipt("unknown private field", where=f"{where}.name", expected=", ".join(PRIVATE_FIELDS))
     salt = _parse_hex(document["salt"], f"{where}.salt")
     if len(salt) != HASH_BYTES:
-        raise InvalidReceipt("not a salt", where=f"{where}.salt", expected=f"{HASH_BYTES} bytes", actual=len(salt))
+        raise InvalidReceipt("invalid salt", where=f"{where}.salt", expected=f"{HASH_BYTES} bytes", actual=len(salt))
     value: str | bytes = (
         document["value"] if kind == "value" else _parse_hex(document["value_hex"], f"{where}.value_hex")
     )
     if isinstance(value, bytes) and value.decode("utf-8", "replace").encode() == value:
-        raise InvalidReceipt("is text, which is shown as value", where=f"{where}.value_hex")
+        raise InvalidReceipt("text must be given in the value field", where=f"{where}.value_hex")
     try:
         raw = value.encode() if isinstance(value, str) else value
     except UnicodeEncodeError:
-        raise InvalidReceipt("not text", where=f"{where}.value") from None
+        raise InvalidReceipt("invalid string", where=f"{where}.value") from None
     path = unpack_path(document["path"], f"{where}.path")
     leaf = hash_of("private", [document["name"], salt, raw])
     if root_by_path(leaf, PRIVATE_FIELDS.index(document["name"]), len(PRIVATE_FIELDS), path) != commitment:
-        raise InvalidReceipt("does not lead to what the record commits to", where=where)
+        raise InvalidReceipt("the revealed fields do not match the record's commitment", where=where)
     return document["name"], value
 
 
@@ -328,5 +330,5 @@ def _parse_hex(text: str, where: str) -> bytes:
     except ValueError:
         data = b""
     if data.hex() != text:
-        raise InvalidReceipt("not bytes", where=where, expected="lower-case hex")
+        raise InvalidReceipt("invalid base64", where=where, expected="lower-case hex")
     return data

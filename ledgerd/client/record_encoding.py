@@ -29,7 +29,7 @@ def encode_records(documents: Any, path: str) -> Iterator[bytes]:
     """
     records = [documents] if isinstance(documents, dict | CallRecord) else documents
     if isinstance(records, str | bytes) or not hasattr(records, "__iter__"):
-        raise WrongArgument("not records", where="records", expected="dictionaries or CallRecords", actual=records)
+        raise WrongArgument("invalid records", where="records", expected="dictionaries or CallRecords", actual=records)
     write_time = partial(_to_json_value, is_kamailio=path == KAMAILIO_PATH)
     for number, record in enumerate(records):
         document = record
@@ -43,7 +43,7 @@ def encode_records(documents: Any, path: str) -> Iterator[bytes]:
         except WrongArgument as error:
             raise WrongArgument(error.what, where=f"record {number}", actual=error.actual, hint=error.hint) from None
         except (TypeError, ValueError, RecursionError) as error:
-            raise WrongArgument(f"cannot be written as JSON: {error}", where=f"record {number}") from None
+            raise WrongArgument(f"cannot be encoded as JSON: {error}", where=f"record {number}") from None
 
 
 def _add_defaults(document: dict[Any, Any], kind: type[msgspec.Struct]) -> dict[Any, Any]:
@@ -79,12 +79,12 @@ def _to_json_value(value: object, *, is_kamailio: bool) -> Any:
     if isinstance(value, datetime):
         moment_ms = time_ms(value, "a time")
         return f"{moment_ms / 1_000:.3f}" if is_kamailio else moment_ms
-    raise TypeError(f"{type(value).__name__} has no place in a record")
+    raise TypeError(f"{type(value).__name__} is not allowed in a record")
 
 
 def time_ms(moment: datetime, name: str) -> int:
     """Convert a datetime to milliseconds since 1970. Raises WrongArgument if it has no time zone."""
     if moment.tzinfo is None:
         hint = "Use datetime.now(UTC), or moment.astimezone() if it is this machine's local time"
-        raise WrongArgument("a time without a zone can be any of several", where=name, actual=moment, hint=hint)
+        raise WrongArgument("a datetime must have a time zone", where=name, actual=moment, hint=hint)
     return round(moment.timestamp() * 1_000)

@@ -144,12 +144,12 @@ def wait_for(
     for result in handed:
         if not isinstance(result, SubmitResult):
             raise WrongArgument(
-                "not the result of a submission", where="handed", expected="SubmitResult", actual=result
+                "expected the result of a submission", where="handed", expected="SubmitResult", actual=result
             )
     if not isinstance(timeout_s, int | float | None):
-        raise WrongArgument("not a number of seconds", where="timeout_s", actual=timeout_s)
+        raise WrongArgument("invalid number of seconds", where="timeout_s", actual=timeout_s)
     if state not in STATES:
-        raise WrongArgument("no such state", where="state", expected=", ".join(STATES), actual=state)
+        raise WrongArgument("unknown state", where="state", expected=", ".join(STATES), actual=state)
     enough = SETTLED | set(STATES[STATES.index(state) :])
     limit_s = TIMEOUT_S if timeout_s is None else timeout_s
     until_s = now_s() + limit_s
@@ -165,7 +165,7 @@ def wait_for(
         if not is_there and timeout_s is None and now_s() >= until_s:
             late = sum(reached not in enough for reached in states)
             what = f"{late} of {len(states)} records are not {state} after {limit_s:.0f} s"
-            error = WaitTimeout(what, hint="They may still be: wait again")
+            error = WaitTimeout(what, hint="They may still reach that state: wait again")
             error.states = tuple(states)
             raise error
         if is_there or now_s() >= until_s:

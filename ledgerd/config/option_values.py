@@ -60,7 +60,9 @@ def parse_list(value: Any, *, where: str) -> tuple[str, ...]:
         return tuple(part.strip() for part in value.split(",") if part.strip())
     if isinstance(value, list | tuple) and all(isinstance(part, str) for part in value):
         return tuple(value)
-    raise ConfigError("not a list", where=where, expected="strings, separated by commas in a flag", actual=value)
+    raise ConfigError(
+        "must be a list", where=where, expected="strings, separated by commas on the command line", actual=value
+    )
 
 
 def parse_bool(value: Any, *, where: str) -> bool:
@@ -71,7 +73,7 @@ def parse_bool(value: Any, *, where: str) -> bool:
         return True
     if str(value).lower() in {"0", "false", "no", "off", ""}:
         return False
-    raise ConfigError("neither true nor false", where=where, expected="true or false", actual=value)
+    raise ConfigError("invalid boolean", where=where, expected="true or false", actual=value)
 
 
 def parse_choices(*choices: str) -> Callable[..., tuple[str, ...]]:
@@ -89,7 +91,7 @@ def parse_choice(*choices: str) -> Callable[..., str]:
 
     def parse(value: Any, *, where: str) -> str:
         if value not in choices:
-            raise ConfigError("not a choice", where=where, expected=" | ".join(choices), actual=value)
+            raise ConfigError("invalid choice", where=where, expected=" | ".join(choices), actual=value)
         return str(value)
 
     return parse
@@ -101,7 +103,7 @@ def parse_key_ids(value: Any, *, where: str) -> tuple[str, ...]:
     for text in found:
         if not _KEY_ID.fullmatch(text):
             raise ConfigError(
-                "not the id of a key", where=where, expected="as ledgerctl key list shows it", actual=text
+                "invalid key id", where=where, expected="a key id as shown by ledgerctl key list", actual=text
             )
     return found
 
@@ -111,14 +113,14 @@ def parse_networks(value: Any, *, where: str) -> tuple[IPv4Network | IPv6Network
     try:
         return tuple(ip_network(text) for text in parse_list(value, where=where))
     except ValueError:
-        expected = "IP addresses or networks, as 192.0.2.7 or 10.0.0.0/8"
-        raise ConfigError("not an address", where=where, expected=expected, actual=value) from None
+        expected = "IP addresses or networks, e.g. 192.0.2.7 or 10.0.0.0/8"
+        raise ConfigError("invalid address", where=where, expected=expected, actual=value) from None
 
 
 def parse_text(value: Any, *, where: str) -> str:
     """Return the value of an option that may be any text. Raises ConfigError for a number or another type."""
     if not isinstance(value, str):
-        raise ConfigError("not text", where=where, actual=value)
+        raise ConfigError("must be a string", where=where, actual=value)
     return value
 
 
@@ -126,7 +128,7 @@ def parse_count(value: Any, *, where: str) -> int:
     """Return an integer from 0 to 999,999,999. Raises ConfigError."""
     text = str(value)
     if isinstance(value, bool) or not text.isascii() or not text.isdecimal() or len(text) > 9:
-        raise ConfigError("not a number", where=where, expected="0 or more", actual=value)
+        raise ConfigError("invalid number", where=where, expected="0 or more", actual=value)
     return int(text)
 
 
@@ -143,18 +145,18 @@ def parse_country_code(value: Any, *, where: str) -> str:
 def parse_path(value: Any, *, where: str) -> Path:
     """Return a path, with ``~`` replaced by the home directory. Raises ConfigError."""
     if not value:
-        raise ConfigError("an empty path", where=where)
+        raise ConfigError("the path must not be empty", where=where)
     try:
         return Path(value) if isinstance(value, Path) else Path(parse_text(value, where=where)).expanduser()
     except RuntimeError:
         # For example in a container whose user has no name.
-        raise ConfigError("there is no such home directory", where=where, expected="a path", actual=value) from None
+        raise ConfigError("home directory not found", where=where, expected="a path", actual=value) from None
 
 
 def parse_table(value: Any, *, where: str) -> Mapping[str, Any]:
     """Return the options of one section of the TOML file. Raises ConfigError for any other value."""
     if not isinstance(value, dict):
-        raise ConfigError("not a table", where=where, expected="a table of the TOML file")
+        raise ConfigError("must be a table", where=where, expected="a TOML table")
     return value
 
 
@@ -187,5 +189,5 @@ def parse_duration(value: Any, *, where: str) -> int:
     """Return a duration in milliseconds, given in days or hours such as ``400d`` or ``36h``. Raises ConfigError."""
     found = _AGE.fullmatch(str(value).strip().lower())
     if found is None or not int(found[1]):
-        raise ConfigError("not an age", where=where, expected="days or hours, as 400d or 36h", actual=value)
+        raise ConfigError("invalid duration", where=where, expected="e.g. 400d or 36h", actual=value)
     return int(found[1]) * _UNITS_MS[found[2]]

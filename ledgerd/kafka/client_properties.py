@@ -34,7 +34,7 @@ _KNOWN: Final = frozenset(
         "ssl.endpoint.identification.algorithm", "group.id", "client.id",
     }
 )  # fmt: skip
-_PEM: Final = "a PEM file, with its type PEM"
+_PEM: Final = "a PEM file, with the type set to PEM"
 _PAIR: Final = re.compile(r"((?:[^\\=:\s]|\\.)+)\s*[=:\s]\s*(.*)", re.DOTALL)
 _ESCAPE: Final = re.compile(r"\\(u[0-9A-Fa-f]{4}|.)", re.DOTALL)
 _LETTERS: Final = {"n": "\n", "r": "\r", "t": "\t", "f": "\f"}
@@ -75,9 +75,9 @@ def read_client_properties(path: Path | None) -> ClientProperties:
         with path.open("rb") as file:
             text = file.read(FILE_BYTES_MAX).decode()
     except OSError as error:
-        raise ConfigError(f"cannot be read: {error.strerror}", where=str(path)) from None
+        raise ConfigError(f"cannot read the file: {error.strerror}", where=str(path)) from None
     except UnicodeDecodeError:
-        raise ConfigError("not a properties file", where=str(path), expected="lines of NAME=VALUE") from None
+        raise ConfigError("invalid properties file", where=str(path), expected="lines of NAME=VALUE") from None
     return _make_client_properties(parse_properties(text, str(path)), str(path))
 
 
@@ -95,7 +95,7 @@ def parse_properties(text: str, where: str) -> dict[str, str]:
             continue
         pair = _PAIR.fullmatch(whole + part)
         if pair is None:
-            raise ConfigError("not a property", where=f"{where}: line {number}", expected="NAME=VALUE")
+            raise ConfigError("invalid property line", where=f"{where}: line {number}", expected="NAME=VALUE")
         found[_unescape(pair[1])] = _unescape(pair[2])
         whole = ""
     return found
@@ -133,7 +133,7 @@ def _make_client_properties(properties: Mapping[str, str], where: str) -> Client
 def _read_choice(values: Mapping[str, str], name: str, choices: tuple[str, ...], where: str) -> str:
     value = values.get(name, choices[0]).upper()
     if value not in choices:
-        raise ConfigError("not a choice", where=f"{where}: {name}", expected=" | ".join(choices), actual=value)
+        raise ConfigError("invalid choice", where=f"{where}: {name}", expected=" | ".join(choices), actual=value)
     return value
 
 
@@ -143,7 +143,7 @@ def _read_login(values: Mapping[str, str], where: str) -> tuple[str, str]:
     password = values.get("sasl.password", found.get("password", ""))
     if not username or not password:
         expected = 'sasl.username and sasl.password, or sasl.jaas.config=... username="..." password="...";'
-        raise ConfigError("no user name or no password", where=where, expected=expected)
+        raise ConfigError("a user name and password are required", where=where, expected=expected)
     return username, password
 
 
@@ -163,7 +163,7 @@ def _make_tls_context(values: Mapping[str, str], where: str) -> ssl.SSLContext:
     except (OSError, ValueError) as error:
         why = error.strerror if isinstance(error, OSError) and not isinstance(error, ssl.SSLError) else ""
         raise ConfigError(
-            f"cannot be read{f': {why}' if why else ''}",
+            f"cannot read the file{f': {why}' if why else ''}",
             where=f"{where}: {name}",
             expected=_PEM,
             actual=values.get(name, ""),

@@ -62,7 +62,7 @@ def import_aiokafka() -> Any:
         import aiokafka
     except ImportError:
         raise ConfigError(
-            "the client library aiokafka is not installed", where="kafka://", hint="pip install 'ledgerd[kafka]'"
+            "the aiokafka package is not installed", where="kafka://", hint="pip install 'ledgerd[kafka]'"
         ) from None
     # Errors are logged by our own code, once and with an explanation. aiokafka would log them twice a second.
     logging.getLogger("aiokafka").setLevel(logging.CRITICAL)
@@ -213,8 +213,10 @@ def check_topic_exists(address: TopicAddress, topics: Iterable[str], right: str)
     topics: the topics that the cluster shows to this user. right: the ACL operation that the user needs, for the hint.
     """
     if address.topic not in topics:
-        hint = f"Create it, or correct its name; an ACL must allow {right} on it"
-        raise KafkaRequestFailed("there is no such topic, or this user may not see it", where=str(address), hint=hint)
+        hint = f"Create it or correct its name, and check that an ACL allows {right} on it"
+        raise KafkaRequestFailed(
+            "the topic does not exist, or this user cannot access it", where=str(address), hint=hint
+        )
 
 
 def is_corruption(error: Exception) -> bool:
@@ -236,28 +238,28 @@ def explain_error(error: Exception, address: TopicAddress, group: str = "") -> E
     words: tuple[tuple[tuple[type[BaseException], ...], str, str], ...] = (
         (
             (errors.SaslAuthenticationFailed, errors.AuthenticationFailedError),
-            "the brokers do not accept this user name and password",
+            "the brokers rejected the user name or password",
             "Correct the file named in kafka_config",
         ),
         (
             (errors.UnsupportedSaslMechanismError, errors.AuthenticationMethodNotSupported),
-            "the brokers do not know this sasl.mechanism",
+            "the brokers do not support this sasl.mechanism",
             "Correct the file named in kafka_config",
         ),
         (
             # The second error is the answer to an idempotent producer that may not write to any topic.
             (errors.TopicAuthorizationFailedError, errors.ClusterAuthorizationFailedError),
-            "this user may not use the topic",
-            "An ACL must allow READ to an agent, WRITE to a node",
+            "this user is not authorised to use the topic",
+            "An ACL must allow READ for an agent, or WRITE for a node",
         ),
         (
             (errors.GroupAuthorizationFailedError,),
-            f"this user may not be in the group {group}",
+            f"this user is not authorised to join the group {group}",
             f"An ACL must allow READ on it: kafka-acls.sh --add --operation Read --group {group}",
         ),
         (
             (errors.UnknownTopicOrPartitionError,),
-            "there is no such topic, or this user may not see it",
+            "the topic does not exist, or this user cannot access it",
             "Create it, or correct its name",
         ),
         (
@@ -280,15 +282,15 @@ def explain_error(error: Exception, address: TopicAddress, group: str = "") -> E
                 asyncio.TimeoutError,
                 OSError,
             ),
-            "no broker answers",
-            "Check that they are up, their address, and that both sides use TLS or neither does",
+            "cannot connect to any broker",
+            ("Check that the brokers are running, that the address is correct, and that the TLS settings match"),
         ),
     )
     for kinds, what, hint in words:
         if isinstance(error, kinds):
             return KafkaRequestFailed(what, where=where, actual=getattr(error, "verify_message", ""), hint=hint)
     if isinstance(error, errors.KafkaError | OSError):
-        return KafkaRequestFailed(f"the brokers refuse: {type(error).__name__}", where=where, actual=error)
+        return KafkaRequestFailed(f"the brokers returned an error: {type(error).__name__}", where=where, actual=error)
     return error
 
 

@@ -45,16 +45,20 @@ def is_topic_address(value: object) -> bool:
 def parse_topic_address(value: object, *, where: str) -> TopicAddress:
     """Return the topic that an address names. Raises ConfigError."""
     if not is_topic_address(value):
-        raise ConfigError("not the address of a topic", where=where, expected=FORM, actual=value)
+        raise ConfigError("invalid topic address", where=where, expected=FORM, actual=value)
     brokers, slash, topic = str(value).strip()[len(SCHEME) :].partition("/")
     if "@" in brokers:
         # Do not show the address, because it contains a password.
-        raise ConfigError("a password in an address", where=where, expected="sasl.password in the file of kafka_config")
+        raise ConfigError(
+            "the address must not contain a password",
+            where=where,
+            expected="sasl.password in the file named in kafka_config",
+        )
     if not slash or not topic:
-        raise ConfigError("it names no topic", where=where, expected=FORM, actual=value)
+        raise ConfigError("the address has no topic", where=where, expected=FORM, actual=value)
     if not _TOPIC.fullmatch(topic):
-        expected = "1 to 249 of the letters a to z, digits, dot, hyphen and underscore"
-        raise ConfigError("not the name of a topic", where=where, expected=expected, actual=topic)
+        expected = "1 to 249 letters, digits, dots, hyphens and underscores"
+        raise ConfigError("invalid topic name", where=where, expected=expected, actual=topic)
     return TopicAddress(tuple(_parse_broker(broker.strip(), where) for broker in brokers.split(",")), topic)
 
 
@@ -65,5 +69,5 @@ def _parse_broker(text: str, where: str) -> str:
     except ValueError:
         host = port = None
     if not host or port == 0 or parts.netloc != text or " " in text:
-        raise ConfigError("not the address of a broker", where=where, expected="HOST:PORT", actual=text)
+        raise ConfigError("invalid broker address", where=where, expected="HOST:PORT", actual=text)
     return f"[{host}]:{port or DEFAULT_PORT}" if ":" in host else f"{host}:{port or DEFAULT_PORT}"

@@ -63,7 +63,7 @@ RECEIVED_GROUPS_MAX = 8
 SIGNATURE_US = 100
 CHECKED_BYTES_PER_US = 100
 """Bytes checked in a microsecond, to estimate how much time a peer has wasted with unusable transactions."""
-NO_ROOM = "too many records of this member wait for finality"
+NO_ROOM = "too many of this member's records are waiting for finality"
 PREPARED_MAX = 6
 """Number of transactions in each queue whose checks are started on other cores before it is their turn."""
 LAG_BLOCKS = 20
@@ -122,12 +122,15 @@ class AllowanceCheck:
         if pending + tx.size > spare:
             limit, until_ms = daily_byte_limit(allowance_of(state, member_id), kind), (day + 1) * DAY_MS
             raise AllowanceExceeded(
-                f"{member_id} has used up its daily allowance" + ("" if is_records else " for what is not records"),
+                f"{member_id} has used up its daily allowance"
+                + ("" if is_records else " for transactions other than records"),
                 until_ms=until_ms,
                 expected=f"at most {limit} bytes a day",
                 actual=f"{limit - spare + pending} bytes and {tx.size} more",
-                hint=f"Keep it and hand it in again. It goes on at {format_time(until_ms)}, or once members vote for "
-                "more: ledgerctl propose allowance",
+                hint=(
+                    f"Retry after {format_time(until_ms)}, or ask the members to raise the allowance: "
+                    "ledgerctl propose allowance"
+                ),
             )
 
 
@@ -194,9 +197,7 @@ class AdmissionQueue:
         submission = Submission(raw, future, steady_ms())
         is_first = may_be_urgent(raw)
         if self._submitted_bytes + len(raw) > SUBMISSIONS_BYTES_MAX or (self.is_overloaded and not is_first):
-            submission.fail(
-                Overloaded("too many records wait to be checked", hint="Keep the records and submit them again")
-            )
+            submission.fail(Overloaded("too many records are waiting to be checked", hint="Keep the records and retry"))
             return future
         self._submitted_bytes += len(raw)
         if is_first:
@@ -356,14 +357,14 @@ class AdmissionQueue:
         engine = self._engine
         if tx is None:
             if not self._has_room(submission.raw):
-                raise Overloaded(NO_ROOM, hint="Keep the transaction and submit it again")
+                raise Overloaded(NO_ROOM, hint="Keep the transaction and retry")
             tx = self._check(submission.raw)
         self._context.check(tx)
         if engine.has_transaction(tx.tx_id):
             return None
         self._check_governance_payload(tx)
         if not engine.pool.has_room_for(tx):
-            raise Overloaded(NO_ROOM, hint="Keep the transaction and submit it again")
+            raise Overloaded(NO_ROOM, hint="Keep the transaction and retry")
         self._allowances.check(tx, now_ms=self._time_ms)
         return tx
 
@@ -389,7 +390,7 @@ class AdmissionQueue:
                 return self._engine.check_block_transaction(raw)
             if (self._engine.pool.is_full and not may_be_urgent(raw)) or not self._has_room(raw):
                 # Members may send faster than blocks are sealed.
-                raise Overloaded("too many records wait for finality")
+                raise Overloaded("too many records are waiting for finality")
             tx = self._check(raw)
         if not is_in_incomplete_block:
             self._check_usable(tx)
@@ -416,7 +417,7 @@ class AdmissionQueue:
             self._signers = state, set()
         if tx.payload is not None or envelope.key_id not in self._signers[1]:
             if state.key_with_role(envelope.key_id, role_of(envelope.kind)) is None:
-                raise UnusableTransaction("the key has ended", where="envelope.key_id", actual=envelope.key_id)
+                raise UnusableTransaction("the key has been revoked", where="envelope.key_id", actual=envelope.key_id)
             if tx.payload is None:
                 self._signers[1].add(envelope.key_id)
         # [IGNORE] Its member has not filled its share of the pool

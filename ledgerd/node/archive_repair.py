@@ -21,7 +21,7 @@ from ledgerd.node.peer_fetcher import PeerFetcher
 from ledgerd.runtime.threads import RunBetweenWrites, RunInThread, run_in_thread
 from p2p.limits import BODIES_MAX
 
-_HINT = "Its blocks are fetched from peers. If none has them, copy the file from another place"
+_HINT = "The node fetches its blocks from peers. If none has them, restore the file from a copy"
 
 
 class _Chunk(NamedTuple):
@@ -97,7 +97,7 @@ class ArchiveRepair:
         if isinstance(self._storage, FolderStorage):
             with self._storage.open_archive(name) as archive:
                 if archive.span != span:
-                    raise StoreDamaged("the archive file has other blocks", where=archive.name, hint=_HINT)
+                    raise StoreDamaged("the archive file contains the wrong blocks", where=archive.name, hint=_HINT)
                 yield from archive.verify_checksums()
 
     async def restore_blocks(self, span: Span) -> None:
@@ -119,7 +119,7 @@ class ArchiveRepair:
                 if archived is not None and body is not None:
                     bodies[block_id] = body
                     await self._store_intact(archived, body)
-            await self._fetch_missing(tx_roots, bodies, where=f"from height {first} on")
+            await self._fetch_missing(tx_roots, bodies, where=f"from height {first}")
 
     def _block_id_and_tx_root(self, height: int) -> tuple[bytes, bytes]:
         """Return the id of the final block at a height, and the Merkle root of its list of transactions."""

@@ -276,7 +276,7 @@ class BlockArchiver:
 
     def _check_archive(self, archive: ArchiveReader, span: Span) -> None:
         if archive.span != span:
-            raise StoreDamaged("the archive file has other blocks", where=archive.name)
+            raise StoreDamaged("the archive file contains the wrong blocks", where=archive.name)
         began = time.perf_counter()
 
         def pause(_height: int) -> None:

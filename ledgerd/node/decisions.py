@@ -172,11 +172,11 @@ class DecisionStore:
         epoch = self.state.epoch.epoch
         if decision.last_epoch < epoch:
             raise UnusableTransaction(
-                "the time of this decision is over",
+                "the decision has expired",
                 where="decision.last_epoch",
                 expected=f">= {epoch}",
                 actual=decision.last_epoch,
-                hint="Propose the same again, for a time to come: ledgerctl upgrade propose",
+                hint="Propose it again for a future epoch: ledgerctl upgrade propose",
             )
 
     def _check_all_added(self, before: set[bytes], decisions: Sequence[DecisionConsents]) -> None:
@@ -184,10 +184,10 @@ class DecisionStore:
         added = {decision_id_of(self._engine.chain_id, one.decision) for one in decisions if one.consents}
         if any(decision_id not in self.known for decision_id in before | added):
             raise UnusableTransaction(
-                "there are too many open decisions",
+                "too many open decisions",
                 where="decisions",
-                expected=f"at most {MEMBER_DECISIONS_MAX} that the same members want, and {DECISIONS_MAX} in all",
-                hint="Take back a consent to another one first: ledgerctl upgrade withdraw",
+                expected=(f"at most {MEMBER_DECISIONS_MAX} approved by the same members, and {DECISIONS_MAX} in total"),
+                hint="Withdraw your approval of another decision first: ledgerctl upgrade withdraw",
             )
 
     def take_rows(self) -> list[tuple[bytes, bytes | None]]:
@@ -227,8 +227,8 @@ class DecisionStore:
     def _check_signature(self, signed: KeySignature, digest: bytes) -> None:
         # [REJECT] Its signature holds
         if not is_valid_signature(self.state.keys[signed.key_id].public_key, digest, signed.signature):
-            hint = "It is to another decision, or for another chain: sign the one that ledgerctl upgrade status shows"
-            raise BadSignature("the signature does not verify", where="decisions", actual=signed.key_id, hint=hint)
+            hint = "It is for a different decision or chain. Sign the decision that ledgerctl upgrade status shows"
+            raise BadSignature("invalid signature", where="decisions", actual=signed.key_id, hint=hint)
 
     def _remove_closed(self) -> None:
         """Remove decisions that can no longer take effect and, if there are too many, those with the least support."""

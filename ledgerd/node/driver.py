@@ -514,7 +514,7 @@ class Driver:
 
     def _fail_submissions(self) -> None:
         """Answer all waiting submitters with an error."""
-        error = self.failure or StoreError("the node is stopping", hint="Keep the records and submit them again")
+        error = self.failure or StoreError("the node is stopping", hint="Keep the records and retry")
         self._admission_queue.fail_submissions(error)
         for c in (*self._writing, *self._admission_queue.checked):
             if c.submission is not None:

@@ -56,7 +56,7 @@ class NodeKeys:
         owners = {entry.member_id for key in self._keys if (entry := self._state.keys.get(key.key_id))}
         if len(owners) > 1:
             raise ConfigError(
-                "the two node keys are of different members",
+                "the two node keys belong to different members",
                 where="--key, --next-key",
                 actual=", ".join(sorted(owners)),
             )
@@ -64,20 +64,24 @@ class NodeKeys:
             return
         if owners:
             raise ConfigError(
-                "the node key has ended",
+                "the node key has been revoked",
                 where="--key",
                 expected=f"an active node key of {owners.pop()}",
                 actual=self._keys[0].key_id,
-                hint="Start with the key that took its place; ledgerctl key list shows which it is. "
-                "A member that was removed has none",
+                hint=(
+                    "Start with the key that replaced it (see ledgerctl key list). A member that was removed "
+                    "has no active key"
+                ),
             )
         raise ConfigError(
-            "the node key belongs to no member of this chain",
+            "the node key does not belong to a member of this chain",
             where="--key",
             expected="a node key of a member",
             actual=self._keys[0].key_id,
-            hint="Start with the member's own key. One that came to the chain later needs --await-admission until this "
-            "node has fetched the block with it",
+            hint=(
+                "Start with the member's node key. A member that joined after genesis needs "
+                "--await-admission until the node has synced"
+            ),
         )
 
     @property
@@ -145,5 +149,5 @@ def node_key_in(state: State, key_id: bytes) -> KeyEntry | None:
 
 def read_transparency_log_key(path: Path) -> LogKey:
     """Read the key that signs a transparency log's checkpoints from a PEM file. Raises ConfigError with a hint."""
-    data = read_small_file(path, "log key", "Make one with: ledgerctl keygen --log " + str(path))
+    data = read_small_file(path, "log key", "Create one with: ledgerctl keygen --log " + str(path))
     return LogKey.from_pem(data, where=str(path))

@@ -28,7 +28,8 @@ QUEUE_MAX: Final = 16
 LOG_MS: Final = 5_000
 """Interval at which the progress is logged."""
 NO_SNAPSHOT_HINT: Final = (
-    "Name a peer that can with --peers; or start without --initial-sync on an empty directory, and fetch every block"
+    "Add a peer that can send one with --peers, or start with an empty directory and without "
+    "--initial-sync to fetch every block"
 )
 """Hint if no peer sends a snapshot."""
 NO_PEER_HINT: Final = 'See "peer connection failed" in the log: peers accept a node once its member is admitted'
@@ -52,11 +53,11 @@ class Progress(NamedTuple):
     def sentence(self) -> str:
         """Return the progress as a sentence for people."""
         if self.problem:
-            return f"no peer sends this node a snapshot: {self.problem}"
+            return f"no peer is sending a snapshot: {self.problem}"
         if not self.height:
-            return "this node asks its peers for a snapshot"
+            return "this node is requesting a snapshot from its peers"
         done = 100 * self.records // self.records_in_all if self.records_in_all else 0
-        return f"this node joins by a snapshot of block {self.height}: {done}% of the record keys are received"
+        return f"this node is joining from a snapshot at block {self.height}: {done}% of the record keys received"
 
     @property
     def hint(self) -> str:

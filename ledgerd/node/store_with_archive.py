@@ -192,7 +192,7 @@ class StoreWithArchive(Store):
             return opened
         block = self._cached_block(height)
         if block is None and _is_event_loop():
-            error = self._unavailable_error(height, "it is read in a moment")
+            error = self._unavailable_error(height, "it is being loaded from the archive")
             error.height = height
             raise error
         if block is None:
@@ -220,12 +220,12 @@ class StoreWithArchive(Store):
 
     def _read_part(self, height: int) -> _CachedBlocks:
         if self._storage is None:
-            raise self._unavailable_error(height, "this node is started without --archive")
+            raise self._unavailable_error(height, "this node was started without --archive")
         span = span_with_height(self._chain_id, height, heights=self._heights)
         try:
             with self._storage.open_archive(archive_name(span)) as archive:
                 if archive.span != span:
-                    raise StoreDamaged("it has other blocks", where=archive.name)
+                    raise StoreDamaged("the archive file contains the wrong blocks", where=archive.name)
                 return _CachedBlocks(*archive.read_chunk(height))
         except LedgerError as error:
             raise self._unavailable_error(height, error.what) from None
@@ -236,9 +236,9 @@ class StoreWithArchive(Store):
             return below_snapshot_error(joined, height)
         name = archive_name(span_with_height(self._chain_id, height, heights=self._heights))
         return ArchiveUnavailable(
-            f"block {height} was archived and dropped here: {why}",
+            f"block {height} was archived and removed from this node: {why}",
             where=name if self._storage is None else self._storage.location_of(name),
-            hint="Read it there, or ask a node that keeps all blocks",
+            hint="Read it from the archive, or query a node that keeps all blocks",
         )
 
 

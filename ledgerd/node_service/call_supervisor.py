@@ -71,7 +71,7 @@ class CallSupervisor:
         except BaseException as error:
             await self._stop()
             if isinstance(error, (TimeoutError, ServiceDown)):
-                raise ConfigError("the process for calls does not start", where="--calls-api") from None
+                raise ConfigError("the call service process failed to start", where="--calls-api") from None
             raise
 
     async def run(self) -> None:

@@ -138,7 +138,7 @@ class KafkaExport:
                     self._set_problem("")
                 except (LedgerError, OSError, EOFError) as error:
                     self._end_worker()
-                    what = "the process that publishes them has ended, and is restarted"
+                    what = "the export process exited and is being restarted"
                     self._set_problem(error.sentence() if isinstance(error, LedgerError) else what)
                     pause_s = RETRY_S
                 await asyncio.sleep(pause_s)
@@ -262,7 +262,7 @@ def make_kafka_export(config: NodeConfig, node: Node, vault: Vault | None) -> Ka
         return None
     if config.publish_fields:
         if vault is None:
-            hint = "It has those of calls that it takes in itself; a separate agent keeps its own"
+            hint = "A node has private fields only for calls submitted to it; a separate agent keeps its own"
             raise ConfigError("this node has no private fields", where="--publish-fields", hint=hint)
         try:
             shown = private_fields_reader(vault, parse_private_fields(config.publish_fields))

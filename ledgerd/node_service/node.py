@@ -201,7 +201,7 @@ class Node:
         entry = self.state.keys.get(self.submit_key.key_id)
         if entry is None or not entry.roles & Role.SUBMIT or entry.member_id != self.member_id:
             raise ConfigError(
-                "not a submit key of this node's member",
+                "the submit key does not belong to this node's member",
                 where="--submit-key",
                 expected=f"a key of {self.member_id} with the submit role",
                 actual=self.submit_key.key_id,
@@ -308,11 +308,13 @@ class Node:
         """
         self._check_pool_room(is_urgent=all(map(is_urgent_record, items)))
         if self.submit_key is None:
-            raise ConfigError("this node takes in no records", where="--submit-key", hint="Start it with a submit key")
+            raise ConfigError(
+                "this node does not accept records", where="--submit-key", hint="Start it with a submit key"
+            )
         member_id = self.member_id
         if member_id is None:
             raise UnusableTransaction(
-                "this node waits to be admitted", where="--key", actual=self.identity.connection_key.key_id
+                "this node is waiting to be admitted", where="--key", actual=self.identity.connection_key.key_id
             )
         if self._packer is None:
             self._check_submit_key()
@@ -348,9 +350,9 @@ class Node:
             raise self.driver.failure
         if self.engine.pool.is_full and not is_urgent:
             raise Overloaded(
-                "too many records wait for finality",
-                expected="a quorum of producers at work",
-                hint="Keep the records and submit them again in some seconds",
+                "too many records are waiting for finality",
+                expected="a quorum of running producers",
+                hint="Keep the records and retry in a few seconds",
             )
 
     # -- queries -----------------------------------------------------------------------------------------------------
@@ -475,7 +477,7 @@ class Node:
         """Return a stream of events from now on. Raises Overloaded if there are too many."""
         subscription = self.events.subscribe()
         if subscription is None:
-            raise Overloaded("too many listeners", hint="Close other event streams")
+            raise Overloaded("too many event streams", hint="Close other event streams")
         return subscription
 
 
@@ -506,9 +508,9 @@ def bind_store(store: Store, chain_id: bytes) -> None:
         store.write(WriteBatch([(CHAIN_ROW, chain_id)], []))
     elif owner != chain_id:
         raise ConfigError(
-            "the data directory belongs to another chain",
+            "the data directory belongs to a different chain",
             where="--data",
             expected=f"chain {chain_id.hex()}",
             actual=f"chain {owner.hex()}",
-            hint="Use the genesis file it was started with, or another directory",
+            hint="Use the genesis file that it was created with, or a different directory",
         )

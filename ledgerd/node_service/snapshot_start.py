@@ -55,13 +55,15 @@ async def join_by_snapshot(
     """
     if not config.peers:
         raise ConfigError(
-            "a snapshot comes from a peer", where="--peers", hint="Name some, or start without --initial-sync"
+            "--peers is required to join from a snapshot",
+            where="--peers",
+            hint="Add peers, or start without --initial-sync",
         )
     if not will_allow_snapshots(genesis):
         raise ConfigError(
-            "this chain has no snapshots: it was founded at version 1 without the rules of call-shape",
+            ("this chain does not support snapshots: it was founded at version 1 without the call-shape rules"),
             where="--initial-sync",
-            hint="Start without it, and fetch every block",
+            hint="Start without --initial-sync to fetch every block",
         )
     # Only for checking the keys of peers, which needs just the genesis.
     node = Node(genesis, MemoryStore(), key=key, is_joining=True)

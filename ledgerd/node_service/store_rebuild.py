@@ -97,9 +97,9 @@ class _Progress:
     def sentence(self) -> str:
         """Return the progress as a sentence."""
         if self.node is None:
-            return "the store is damaged: its transactions are checked, to rebuild its index"
+            return "the store is damaged: its transactions are being checked to rebuild the index"
         target = max(self._target, self.node.sync.status().target_height)
-        return f"the store is damaged: its index is being rebuilt, and has block {self.height} of {target}"
+        return f"the store is damaged: the index is being rebuilt (block {self.height} of {target})"
 
 
 async def rebuild_store(
@@ -134,7 +134,9 @@ async def _rebuild_index(
         kept.has_all is None and (config.retention or config.initial_sync == SNAPSHOT)
     )
     if is_partial and not will_allow_snapshots(genesis):
-        raise StoreError("this node lacks old blocks, and its chain has no snapshots", where=str(config.data))
+        raise StoreError(
+            "this node is missing old blocks, and its chain does not support snapshots", where=str(config.data)
+        )
     get_log("store").error("repairing damaged rows", error=describe_damage(damage), height=kept.final_height)
     progress = _Progress(kept.final_height)
     async with _serve_progress(config, progress, listen):
@@ -175,7 +177,7 @@ async def _serve_progress(config: NodeConfig, progress: _Progress, listen: Liste
         return web.Response(text=f"ledgerd_store_damaged 1.0\nledgerd_final_height {progress.height}.0\n")
 
     async def refuse(_request: web.Request) -> web.Response:
-        return problem_response(StoreDamaged(progress.sentence(), hint="Ask another node, or wait"))
+        return problem_response(StoreDamaged(progress.sentence(), hint="Retry later, or query another node"))
 
     app = web.Application(middlewares=[log_requests, problem_middleware, host_check_middleware(config.allowed_hosts)])
     app.router.add_get("/healthz", get_health)
@@ -215,13 +217,13 @@ async def _catch_up(config: NodeConfig, node: Node, final_height: int, stop: asy
                 if node.engine.final.height != height:
                     height, received_s = node.engine.final.height, time.monotonic()
                 if time.monotonic() > received_s + TIMEOUT_S:
-                    raise StoreError(f"no peer sends block {height + 1} completely", where="--peers")
+                    raise StoreError(f"no peer has all of block {height + 1}", where="--peers")
                 await asyncio.wait({driver, stopped}, timeout=CHECK_S, return_when=asyncio.FIRST_COMPLETED)
                 if stopped.done():
                     raise Stopped
                 if driver.done():
                     driver.result()
-                    raise node.driver.failure or StoreError("the node ended", where=str(config.data))
+                    raise node.driver.failure or StoreError("the node stopped", where=str(config.data))
         finally:
             stopped.cancel()
 

@@ -36,8 +36,8 @@ __all__ = [
 T = TypeVar("T")
 
 TOKEN_HINTS: Final = {
-    401: "Give one that this node knows: --token-file FILE, or LEDGERCTL_TOKEN. ledgerctl token new makes one",
-    403: "ledgerctl token new NAME --role ROLE --file TOKENS makes one that has it",
+    401: "Pass a valid token with --token-file FILE or LEDGERCTL_TOKEN. Create one with: ledgerctl token new",
+    403: "Create a token with that role: ledgerctl token new NAME --role ROLE --file TOKENS",
 }
 """Hints by HTTP status, if the node gives none."""
 

@@ -12,14 +12,14 @@ from ledger.errors import LedgerError
 from ledgerd.client.connection_errors import describe_certificate_at
 from ledgerd.client.tls import incomplete_certificate_hint
 
-TRUST_HINT: Final = "--ca-file FILE names the authorities to trust, or a certificate that was signed by itself"
+TRUST_HINT: Final = "Use --ca-file FILE to trust a certificate authority or a self-signed certificate"
 _REASON: Final = re.compile(r"(?:certificate verify failed|is not trusted): (.+?)\.?(?: \(_ssl|$| *$)")
 """Finds the reason in the error messages of OpenSSL, as Python and the client quote them."""
 _HINTS: Final = {
-    "expired": "Whoever runs the server renews it. Is the clock of this machine right?",
-    "not yet valid": "Is the clock of this machine right?",
-    "mismatch": "Ask by a name that it is for",
-    "not valid for": "Ask by a name that it is for",
+    "expired": "Check this machine's clock, and ask the server's operator to renew the certificate",
+    "not yet valid": "Check this machine's clock",
+    "mismatch": "Use a host name that the certificate was issued for",
+    "not valid for": "Use a host name that the certificate was issued for",
 }
 
 

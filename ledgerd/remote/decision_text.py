@@ -18,25 +18,25 @@ def rule_sentence(rule: dict[str, Any]) -> str:
 
 def describe_changes(decision: dict[str, Any], in_force: dict[str, Any]) -> list[str]:
     """Return the changes that a decision makes, as lines of text; ``in_force``: the answer of ``/v1/decisions``."""
-    return [*_changes(decision, in_force)] or ["nothing that is not in force already"]
+    return [*_changes(decision, in_force)] or ["no change from the rules in force"]
 
 
 def _changes(decision: dict[str, Any], in_force: dict[str, Any]) -> Iterator[str]:
     version, parameters, rules = decision["version"], decision["parameters"], decision["rules"]
     if version != in_force["protocol"]["version"]:
-        yield f"version {version} of the protocol, in place of {in_force['protocol']['version']}"
+        yield f"protocol version {version} instead of {in_force['protocol']['version']}"
     if parameters is not None:
         for name, before, after in _differences(in_force["parameters"], parameters):
-            yield f"{name} {after}, in place of {before}"
+            yield f"{name} {after} instead of {before}"
     if rules is not None:
         for name, before, after in _differences(_by_name("module", in_force["rules"]), _by_name("module", rules)):
-            yield f"module {name}: {_module_text(after)}, in place of {_module_text(before)}"
+            yield f"module {name}: {_module_text(after)} instead of {_module_text(before)}"
         for name, before, after in _differences(_by_name("table_id", in_force["rules"]), _by_name("table_id", rules)):
-            yield f"table {name}: {'it ends' if after is None else 'it is new' if before is None else 'other contents'}"
+            yield f"table {name}: {'removed' if after is None else 'added' if before is None else 'changed'}"
     if decision["written"] is not None:
         written = ({rule["name"]: rule for rule in rules} for rules in (in_force["written"], decision["written"]))
         for name, _, after in _differences(*written):
-            yield f"rule {name}: it ends" if after is None else rule_sentence(after)
+            yield f"rule {name}: removed" if after is None else rule_sentence(after)
 
 
 def _by_name(key: str, rules: dict[str, Any]) -> dict[str, Any]:

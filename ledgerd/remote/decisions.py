@@ -48,14 +48,14 @@ def make_decision(state: dict[str, Any], request: RuleChangeRequest) -> Decision
     state: the node's answer to ``/v1/decisions``.
     """
     if request.version > VERSION_NEWEST:
-        expected, hint = f"at most {VERSION_NEWEST}", "A later one needs a later release of this command"
-        raise ConfigError("not known here", where="--version", expected=expected, actual=request.version, hint=hint)
+        expected, hint = f"at most {VERSION_NEWEST}", "A later version requires a later ledgerd release"
+        raise ConfigError("unsupported value", where="--version", expected=expected, actual=request.version, hint=hint)
     if request.rules not in RULES:
-        raise ConfigError("not a choice", where="--rules", expected=" | ".join(RULES), actual=request.rules)
+        raise ConfigError("invalid choice", where="--rules", expected=" | ".join(RULES), actual=request.rules)
     protocol, parameters = state["protocol"], from_readable(state["parameters"], Parameters)
     changed = _change_parameters(parameters, request.parameters)
     if changed.carbon_basis != parameters.carbon_basis and request.rules != "newest":
-        what = "another carbon basis needs the tables of that basis"
+        what = "changing the carbon basis requires the tables for that basis"
         raise ConfigError(what, where="--set carbon_basis", hint="Add --rules newest")
     version = request.version or max(VERSION_NEWEST, protocol["version"], 2)
     pin = default_rule_set_pin(changed.carbon_basis, version) if request.rules == "newest" else None
@@ -74,7 +74,9 @@ def make_decision(state: dict[str, Any], request: RuleChangeRequest) -> Decision
     )
     changes = decision.parameters, pin, decision.written
     if changes == (None, None, None) and decision.version == protocol["version"]:
-        raise ConfigError("this changes nothing", where="--version, --rules, --set", expected="something to change")
+        raise ConfigError(
+            "the decision changes nothing", where="--version, --rules, --set", expected="at least one change"
+        )
     check_decision(decision)
     return decode(encode(decision), Decision)
 
@@ -89,8 +91,8 @@ def _change_written_rules(present: list[WrittenRule], request: RuleChangeRequest
     rules = {rule.name: rule for rule in present}
     for name in request.dropped:
         if rules.pop(name, None) is None:
-            known = ", ".join(rule.name for rule in present) or "none is written"
-            raise ConfigError("no such rule", where="NAME", expected=known, actual=name)
+            known = ", ".join(rule.name for rule in present) or "the chain has no written rules"
+            raise ConfigError("unknown rule", where="NAME", expected=known, actual=name)
     rules |= {rule.name: rule for rule in request.written}
     wanted = [rule for _, rule in sorted(rules.items())]
     return None if wanted == present else wanted
@@ -102,14 +104,14 @@ def _change_parameters(parameters: Parameters, changes: tuple[str, ...]) -> Para
     for text in changes:
         name, equals, value = text.partition("=")
         if not equals:
-            raise ConfigError("no value is given", where="--set", expected="NAME=VALUE", actual=text)
+            raise ConfigError("a value is required", where="--set", expected="NAME=VALUE", actual=text)
         if name not in values:
-            raise ConfigError("no such parameter", where="--set", expected=", ".join(values), actual=text)
+            raise ConfigError("unknown parameter", where="--set", expected=", ".join(values), actual=text)
         if name in UNCHANGEABLE_PARAMETERS:
-            raise ConfigError("slots and epochs keep their length for ever", where=f"--set {name}")
+            raise ConfigError("the length of slots and epochs cannot be changed", where=f"--set {name}")
         if isinstance(values[name], int):
             if not re.fullmatch(r"-?[0-9]{1,18}", value, re.ASCII):
-                raise ConfigError("not a whole number", where=f"--set {name}", actual=value)
+                raise ConfigError("must be an integer", where=f"--set {name}", actual=value)
             values[name] = int(value)
         else:
             values[name] = value
@@ -124,8 +126,8 @@ def find_decision(state: dict[str, Any], id_prefix: str) -> Decision:
     ids = [one["decision_id"] for one in state["decisions"]]
     found = [one for one in state["decisions"] if one["decision_id"].startswith(id_prefix.lower())]
     if len(found) != 1:
-        what = "no open decision has this id" if not found else "several open decisions begin like this"
-        raise ConfigError(what, where="ID", expected=", ".join(ids) or "none is open", actual=id_prefix)
+        what = "no open decision has this id" if not found else "the id prefix matches several open decisions"
+        raise ConfigError(what, where="ID", expected=", ".join(ids) or "there are no open decisions", actual=id_prefix)
     return decode(bytes.fromhex(found[0]["encoded"]), Decision)
 
 
@@ -145,8 +147,8 @@ def submit_signature(signer: TransactionSubmitter, decision: Decision, *, is_wit
     known = {one["decision_id"]: one["wanted_by"] for one in told.get("/v1/decisions")["decisions"]}
     if not is_withdrawal and signer.member_id not in known.get(decision_id.hex(), [signer.member_id]):
         raise ConfigError(
-            "this consent was taken back, which is for good",
+            "this approval was withdrawn and cannot be given again",
             where="ID",
-            hint="After the next election, propose the same again and sign that",
+            hint="After the next election, propose the decision again and approve the new one",
         )
     return decision_id.hex()

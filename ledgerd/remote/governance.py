@@ -64,7 +64,7 @@ class TransactionSubmitter:
                 if error.status and error.status < 500:
                     raise
                 fault = fault or error
-        raise fault or ConfigError("no node to ask", where="--node")
+        raise fault or ConfigError("a node URL is required", where="--node")
 
     @property
     def chain_id(self) -> bytes:
@@ -81,15 +81,15 @@ class TransactionSubmitter:
             found = next((key for key in self.get("/v1/keys")["keys"] if key["key_id"] == key_id), None)
             if found is None:
                 raise ConfigError(
-                    "the chain does not know this key",
+                    "the key is not registered on this chain",
                     where="--key",
                     expected=f"a member's {self.role} key",
                     actual=key_id,
-                    hint="ledgerctl key show FILE and ledgerctl key list tell which it is",
+                    hint="Compare ledgerctl key show FILE with ledgerctl key list",
                 )
             if found["standing"] != "active" or self.role not in found["roles"]:
                 raise ConfigError(
-                    f"this key may not {self.role}",
+                    f"this key does not have the {self.role} role",
                     where="--key",
                     expected=f"an active {self.role} key of {found['member_id']}",
                     actual=f"{found['standing']}, {' and '.join(found['roles'])}",
@@ -144,7 +144,7 @@ def send_to_any(clients: Sequence[Client], submit: Callable[[Client], object]) -
             fault = fault or error
         else:
             return client
-    raise fault or ConfigError("no node to hand it to", where="--node")
+    raise fault or ConfigError("a node URL is required to submit the transaction", where="--node")
 
 
 def wait_until_final(client: Client, tx_id: str, *, timeout_s: float) -> TransactionProgress:
@@ -161,14 +161,17 @@ def not_final_error(progress: TransactionProgress, tx_id: str, expires: str) -> 
     """Return the error for a transaction that was accepted but is not final; ``expires``: its expiry, as text."""
     if progress.state == "expired":
         return LedgerError(
-            "no block took it within its lifetime: it did not fit the chain any more, or no block was sealed",
+            "the transaction expired: it no longer applied to the chain, or no block was sealed",
             where=tx_id,
-            hint="See ledgerctl status, look what changed, and sign it anew",
+            hint="Check ledgerctl status for what has changed, and sign it again",
         )
     return LedgerError(
-        "not final in time",
+        "timed out waiting for finality",
         where=tx_id,
         expected="final",
         actual=progress.state,
-        hint=f"A block may take it until {expires}; see ledgerctl show tx {tx_id}. Is a quorum of producers running?",
+        hint=(
+            f"It can still be included until {expires}: see ledgerctl show tx {tx_id}. Check that a quorum of "
+            "producers is running"
+        ),
     )

@@ -61,7 +61,7 @@ class ApiSource(LightSource):
         except EncodingError as error:
             raise _invalid_answer(error, name) from None
         if not isinstance(document, dict) or list(document) != [name]:
-            raise InvalidProof("not the answer to this question", where=path, expected=f"an object with {name!r}")
+            raise InvalidProof("unexpected response", where=path, expected=f"an object with {name!r}")
         return document[name]
 
     def _read(self, value: Any, kind: type[T], name: str) -> T:

@@ -54,14 +54,14 @@ def verify_state_answer(
         value = None if encoded is None else bytes.fromhex(encoded)
         entry = None if value is None else decode(value, entry_type(key))
     except (KeyError, TypeError, ValueError, EncodingError) as error:
-        raise InvalidProof(f"not the answer of a node: {error}", where="answer") from None
+        raise InvalidProof(f"invalid response from the node: {error}", where="answer") from None
     chain_id = chain_id_of(genesis)
     trusted = voting_sets(founding_state(genesis))[0]
     for change in changes:
         following = check_voting_proof(change, trusted, chain_id, is_valid=is_valid)
         # [REJECT] Each proof leads from one set to the next
         if following is None:
-            raise InvalidProof("no change of the voting set is pending there", where=f"set_changes[{trusted.set_id}]")
+            raise InvalidProof("no voting set change is pending at that block", where=f"set_changes[{trusted.set_id}]")
         trusted = following
     check_voting_proof(final, trusted, chain_id, is_valid=is_valid)
     verify_state_proof(final.header.state_root, state_path(*key), value, proof)
@@ -110,5 +110,5 @@ def parse_state_key(text: str) -> StateKey:
         is_good = len(parts[0]) == 2 * length and not set(parts[0]) - set("0123456789abcdef")
     if not is_good:
         kinds = [f"{name}/NAME/NAME" if n == 2 else f"{name}/NAME" if n else name for name, n in PARTS.items()]
-        raise EncodingError("not an entry of the state", where="key", expected=" | ".join(kinds), actual=text)
+        raise EncodingError("invalid state entry", where="key", expected=" | ".join(kinds), actual=text)
     return (kind, *(bytes.fromhex(part) if length else part for part in parts))

@@ -69,9 +69,7 @@ class WitnessClient:
         except ValueError:
             is_good = False
         if not is_good:
-            raise ConfigError(
-                "not the address of a witness", where="WITNESS", expected="http://HOST/PREFIX", actual=url
-            )
+            raise ConfigError("invalid witness URL", where="WITNESS", expected="http://HOST/PREFIX", actual=url)
         self._http = BlockingHttp("", timeout_s=timeout_s)
 
     def cosign(self, note: Note, source: LightSource) -> list[VerifiedSignature]:
@@ -95,12 +93,12 @@ class WitnessClient:
                 raise self._refusal_error(answer.status)
             self.known_size = int(known_size)
         raise WitnessRefused(
-            "it has cosigned a larger history already",
+            "the witness has already cosigned a longer history",
             status=HTTPStatus.CONFLICT,
             where=self.url,
             expected=f"at least height {self.known_size}",
             actual=f"height {size}",
-            hint="Another node may be ahead; ask again later",
+            hint="Another node may be ahead. Retry later",
         )
 
     def _verify_answer(self, note: Note, body: bytes) -> list[VerifiedSignature]:
@@ -108,23 +106,28 @@ class WitnessClient:
             lines = body.decode("utf-8").splitlines()
             found = Note(note.text, tuple(parse_signature(line) for line in lines)).verify([self.key])
         except (EncodingError, BadSignature, UnicodeDecodeError) as error:
-            raise WitnessRefused(f"its answer does not hold: {error}", status=HTTPStatus.OK, where=self.url) from None
+            raise WitnessRefused(
+                f"the witness's response is invalid: {error}", status=HTTPStatus.OK, where=self.url
+            ) from None
         if not found:
             raise WitnessRefused(
-                "its answer is not signed by it", status=HTTPStatus.OK, where=self.url, expected=self.key.to_text()
+                "the response is not signed by the witness",
+                status=HTTPStatus.OK,
+                where=self.url,
+                expected=self.key.to_text(),
             )
         return found
 
     def _refusal_error(self, status: int) -> WitnessRefused:
         what = {
-            400: "it cannot read what was sent",
-            403: "it does not know the node's log key",
-            404: "it does not know this chain",
-            422: "it finds that the history does not extend the one it saw",
-        }.get(status, "it refused")
+            400: "the witness could not parse the request",
+            403: "the witness does not know the node's log key",
+            404: "the witness does not know this chain",
+            422: "the history does not extend the one that the witness saw earlier",
+        }.get(status, "the witness rejected the request")
         hint = {
-            403: "Give the witness the verifier key that the node's log names at its start",
-            404: "Give the witness the origin and the verifier key that the node's log names at its start",
+            403: "Give the witness the verifier key that the node logs at start-up",
+            404: "Give the witness the origin and the verifier key that the node logs at start-up",
             422: "Compare the nodes: ledger-verify compare",
         }.get(status, "")
         return WitnessRefused(what, status=status, where=self.url, actual=f"status {status}", hint=hint)
@@ -133,7 +136,7 @@ class WitnessClient:
         try:
             return self._http.ask(self.url, Request("/add-checkpoint", body, "text/plain", NOTE_BYTES_MAX))
         except NoAnswer as error:
-            raise WitnessRefused(f"it does not answer: {error.reason}", status=0, where=self.url) from None
+            raise WitnessRefused(f"cannot connect to the witness: {error.reason}", status=0, where=self.url) from None
 
 
 def cosign_request_body(note: Note, old_size: int, proof: Sequence[bytes]) -> bytes:
@@ -157,7 +160,9 @@ def cosign_newest_note(
     head = parse_tree_head(note.text)
     # [REJECT] It is the note of the chain that is meant
     if head.origin != log_name_of(chain_id):
-        raise EncodingError("of another log", where="origin", expected=log_name_of(chain_id), actual=head.origin)
+        raise EncodingError(
+            "the note belongs to a different log", where="origin", expected=log_name_of(chain_id), actual=head.origin
+        )
     found = witness.cosign(note, source)
     both = note.with_signatures(*(one.signature for one in found))
     node.post("/v1/light/cosignatures", both.to_bytes(), content_type="text/plain")

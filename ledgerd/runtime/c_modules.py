@@ -27,7 +27,7 @@ def log_missing_modules(part: str) -> None:
     missing = [name for name in C_MODULES if not _is_usable(name)]
     if missing:
         packages = dict.fromkeys(" ".join(["gcc python3-dev", *(C_MODULES[name] for name in missing)]).split())
-        install = f"apt install {' '.join(packages)}, then install ledgerd again from its source"
+        install = f"apt install {' '.join(packages)}, then reinstall ledgerd from source"
         get_log(part).info("C modules missing: records take longer", modules=missing, install=install)
 
 

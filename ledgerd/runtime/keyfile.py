@@ -24,12 +24,12 @@ from ledger.storage.durable_files import replace_file
 
 ROLES: Final = {
     "cdr": "submit CDRs and call records, which the node or agent signs",
-    "transactions": "submit what is signed already: transactions, decisions on rules, cosignatures",
-    "calls": "announce calls, ask for verdicts and for the carrier of a number",
-    "registrations": "say at which SIP address a customer can be called",
+    "transactions": "submit signed transactions, rule decisions and cosignatures",
+    "calls": "announce calls, request verdicts and look up the carrier of a number",
+    "registrations": "register the SIP address at which a customer can be called",
     "private": "read phone numbers, Call-IDs and other private fields of your own calls",
-    "settle-read": "see what you and your partners owe each other",
-    "settle": "the same, and sign statements, dispute steps, corrections, notes and rate notices",
+    "settle-read": "view what you and your partners owe each other",
+    "settle": "view accounts, and sign statements, dispute steps, corrections, notes and rate notices",
     "submit": "cdr, transactions, calls and registrations together",
 }
 """Each role of a token with a description; those with few rights first."""
@@ -70,12 +70,12 @@ class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 
 def read_key(path: Path, *, is_dev: bool) -> PrivateKey:
     """Read a private key from a PEM file. Raises ConfigError naming the file, with a hint."""
-    data = read_small_file(path, "private key", "Make one with: ledgerctl keygen " + str(path))
+    data = read_small_file(path, "private key", "Create one with: ledgerctl keygen " + str(path))
     if DEVELOPMENT_MARK in data and not is_dev:
         raise ConfigError(
-            "a development key, known to everybody, is refused outside --dev",
+            "development keys are public and can be used only with --dev",
             where=str(path),
-            hint="Make one of your own with: ledgerctl keygen FILE",
+            hint="Create your own with: ledgerctl keygen FILE",
         )
     return PrivateKey.from_pem(data[data.find(b"-----BEGIN") :] if b"-----BEGIN" in data else data, where=str(path))
 
@@ -88,13 +88,13 @@ def write_key(path: Path, key: PrivateKey, *, comment: str = "") -> None:
 
 def read_secret(path: Path) -> bytes:
     """Read a member's 32-byte secret from a file with hex digits. Raises ConfigError."""
-    text = read_small_file(path, "member secret", "Make one with: ledgerctl keygen --secret " + str(path)).strip()
+    text = read_small_file(path, "member secret", "Create one with: ledgerctl keygen --secret " + str(path)).strip()
     try:
         secret = bytes.fromhex(text.decode("ascii"))
     except (ValueError, UnicodeDecodeError):
         secret = b""
     if len(secret) != SECRET_BYTES:
-        raise ConfigError("not a member secret", where=str(path), expected=f"{SECRET_BYTES} bytes in hex")
+        raise ConfigError("invalid member secret", where=str(path), expected=f"{SECRET_BYTES} bytes in hex")
     return secret
 
 
@@ -111,27 +111,25 @@ def new_token(name: str, roles: list[str], ends_ms: int = 0) -> tuple[str, Token
 
 def read_tokens(path: Path, *, bytes_max: int = FILE_BYTES_MAX) -> list[Token]:
     """Read the tokens in a JSON file. Raises ConfigError naming file and field."""
-    hint = f"Make one with: ledgerctl token new NAME --file {path}"
+    hint = f"Create one with: ledgerctl token new NAME --file {path}"
     data = read_small_file(path, "tokens file", hint, _revoke_hint(path), bytes_max=bytes_max)
     try:
         tokens = msgspec.json.decode(data, type=list[Token])
     except (msgspec.DecodeError, RecursionError) as error:
-        raise ConfigError(f"not a tokens file: {error}", where=str(path)) from None
+        raise ConfigError(f"invalid tokens file: {error}", where=str(path)) from None
     for token in tokens:
         where = f"{path}: {token.name}"
         unknown = sorted(set(token.roles) - set(ROLES))
         if unknown:
-            raise ConfigError("no such role", where=where, expected=", ".join(ROLES), actual=", ".join(unknown))
+            raise ConfigError("unknown role", where=where, expected=", ".join(ROLES), actual=", ".join(unknown))
         if not SHA256_HEX.fullmatch(token.sha256):
             # Do not show the value, because it may be the token itself.
-            raise ConfigError("not the hash of a token", where=where, expected="64 hex digits")
+            raise ConfigError("invalid token hash", where=where, expected="64 hex digits")
     return tokens
 
 
 def _revoke_hint(path: Path) -> str:
-    return (
-        f"Revoke tokens that nobody uses: ledgerctl token list --file {path}, ledgerctl token revoke NAME --file {path}"
-    )
+    return f"Revoke unused tokens: ledgerctl token list --file {path}, ledgerctl token revoke NAME --file {path}"
 
 
 @contextmanager
@@ -145,7 +143,7 @@ def edit_tokens(path: Path) -> Iterator[list[Token]]:
     try:
         lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     except OSError as error:
-        raise ConfigError(f"the folder cannot be opened: {error.strerror}", where=str(folder)) from None
+        raise ConfigError(f"cannot open the directory: {error.strerror}", where=str(folder)) from None
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)
         before = read_tokens(path, bytes_max=EDITED_BYTES_MAX) if path.exists() else []
@@ -165,7 +163,7 @@ def edit_tokens(path: Path) -> Iterator[list[Token]]:
             try:
                 replace_file(path, data)
             except OSError as error:
-                raise ConfigError(f"cannot be written: {error.strerror}", where=str(path)) from None
+                raise ConfigError(f"cannot write the file: {error.strerror}", where=str(path)) from None
     finally:
         os.close(lock)
 
@@ -220,9 +218,11 @@ def write_private(path: Path, data: bytes) -> None:
     try:
         handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except FileExistsError:
-        raise ConfigError("exists already", where=str(path), hint="Choose another name, or move it away") from None
+        raise ConfigError(
+            "the file already exists", where=str(path), hint="Choose a different name, or move the existing file"
+        ) from None
     except OSError as error:
-        raise ConfigError(f"cannot be written: {error.strerror}", where=str(path)) from None
+        raise ConfigError(f"cannot write the file: {error.strerror}", where=str(path)) from None
     try:
         with os.fdopen(handle, "wb") as file:
             file.write(data)
@@ -232,19 +232,19 @@ def write_private(path: Path, data: bytes) -> None:
     except OSError as error:
         # An incomplete file would prevent another attempt.
         path.unlink(missing_ok=True)
-        raise ConfigError(f"cannot be written: {error.strerror}", where=str(path)) from None
+        raise ConfigError(f"cannot write the file: {error.strerror}", where=str(path)) from None
 
 
 def make_private_directory(path: Path) -> None:
     """Create a directory and its parents if necessary, only for their owner. Raises ConfigError."""
-    hint = "Choose a directory that this user may write"
+    hint = "Choose a directory that this user can write to"
     try:
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as error:
-        raise ConfigError(f"the directory cannot be made: {error.strerror}", where=str(path), hint=hint) from None
+        raise ConfigError(f"cannot create the directory: {error.strerror}", where=str(path), hint=hint) from None
     # The permission bits are not enough: on a read-only file system, not even root can write.
     if not os.access(path, os.W_OK | os.X_OK):
-        raise ConfigError("the directory cannot be written", where=str(path), hint=hint)
+        raise ConfigError("the directory is not writable", where=str(path), hint=hint)
 
 
 def read_small_file(
@@ -255,7 +255,7 @@ def read_small_file(
         with path.open("rb") as file:
             data = file.read(bytes_max + 1)
     except OSError as error:
-        raise ConfigError(f"the {description} cannot be read: {error.strerror}", where=str(path), hint=hint) from None
+        raise ConfigError(f"cannot read the {description}: {error.strerror}", where=str(path), hint=hint) from None
     if len(data) > bytes_max:
         expected = f"at most {bytes_max} bytes"
         raise ConfigError(f"the {description} is too large", where=str(path), expected=expected, hint=hint_if_large)
@@ -268,9 +268,9 @@ def read_token(path: Path) -> str:
     try:
         token = path.read_text("ascii").strip()
     except OSError as error:
-        raise ConfigError(f"cannot be read: {error.strerror}", where=where) from None
+        raise ConfigError(f"cannot read the file: {error.strerror}", where=where) from None
     except UnicodeDecodeError:
-        raise ConfigError("not a token", where=where) from None
+        raise ConfigError("invalid token", where=where) from None
     if not token or not token.isprintable() or " " in token:
-        raise ConfigError("not a token", where=where, expected="one line")
+        raise ConfigError("invalid token", where=where, expected="one line")
     return token

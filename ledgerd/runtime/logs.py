@@ -136,7 +136,7 @@ def format_traceback(error: BaseException | None) -> str:
         places = "".join(traceback.format_list(traceback.extract_tb(error.__traceback__)))
         parts.append(f"Traceback (most recent call last):\n{places}{_describe_exception(error)}")
         error = error.__cause__ or (None if error.__suppress_context__ else error.__context__)
-    return "\n\nThe above happened before this:\n\n".join(reversed(parts))
+    return "\n\nCaused by:\n\n".join(reversed(parts))
 
 
 def _describe_exception(error: BaseException) -> str:
@@ -148,9 +148,7 @@ def _describe_exception(error: BaseException) -> str:
     return f"{name}: {error}" if is_own else name
 
 
-_NAMED_BY_SENDER: Final = frozenset(
-    {"unknown field", "there is no such parameter", "given twice", "given more than once"}
-)
+_NAMED_BY_SENDER: Final = frozenset({"unknown field", "unknown parameter", "duplicate field", "duplicate parameter"})
 """Texts of errors whose ``where`` is a field name from the sender, which may be private and is not logged."""
 _FIELD: Final = re.compile(
     r"(?!.*[0-9]{5})[A-Za-z][\w-]{0,31}(?:\[[0-9]+\])?(?:\.[A-Za-z][\w-]{0,31}(?:\[[0-9]+\])?)*", re.ASCII

@@ -27,7 +27,7 @@ def check_names(names: Iterable[str], known: Collection[str], *, repeated: Colle
     """
     for name, count in Counter(names).items():
         if name not in known:
-            expected = suggest_name(name, known) if known else "none: this takes no parameters"
-            raise FieldError("there is no such parameter", where=name[:TEXT_MAX], expected=expected)
+            expected = suggest_name(name, known) if known else "no parameters"
+            raise FieldError("unknown parameter", where=name[:TEXT_MAX], expected=expected)
         if count > 1 and name not in repeated:
-            raise FieldError("given more than once", where=name, expected="one value")
+            raise FieldError("duplicate parameter", where=name, expected="one value")

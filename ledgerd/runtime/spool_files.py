@@ -46,7 +46,7 @@ def lock_spool(directory: Path) -> int:
 
     Raises StoreLocked naming the process that has locked it, OSError.
     """
-    return data_directory.lock(directory, "spool", "Stop that agent first, or give this one a spool of its own")
+    return data_directory.lock(directory, "spool", "Stop that agent first, or give this one a separate spool")
 
 
 def check_or_write_format(directory: Path) -> None:
@@ -55,20 +55,24 @@ def check_or_write_format(directory: Path) -> None:
     if not path.exists():
         if (directory / RESTORING).exists():
             hint = "Run ledgerctl restore again"
-            raise StoreDamaged("a backup was not put back whole", where=str(directory), hint=hint)
+            raise StoreDamaged("the restore from a backup did not finish", where=str(directory), hint=hint)
         if any(directory.glob("*.seg")):
-            raise StoreDamaged("the format line is missing", where=str(path), hint=f"Write into it: {FORMAT_LINE}")
+            raise StoreDamaged(
+                "the format line is missing", where=str(path), hint=f"Write this line into it: {FORMAT_LINE}"
+            )
         replace_file(path, FORMAT_LINE.encode())
         sync_directory(directory.parent)
         return
     text = path.read_bytes()[:100].decode("ascii", "replace")
     if text != FORMAT_LINE:
         raise StoreVersion(
-            "no spool that this program can read",
+            "unsupported spool format",
             where=str(path),
             expected=FORMAT_LINE.strip(),
             actual=text.strip(),
-            hint="Run the program that wrote it until it is empty, then give this one a new directory",
+            hint=(
+                "Run the release that wrote it until the spool is empty, then start this release with a new directory"
+            ),
         )
 
 

@@ -11,8 +11,11 @@ from ledger.errors import ConfigError
 _BYTE_ORDER_MARKS: Final = ((b"\xef\xbb\xbf", "utf-8"), (b"\xff\xfe", "utf-16-le"), (b"\xfe\xff", "utf-16-be"))
 _PLACE: Final = re.compile(r"\(at line ([0-9]+), column ([0-9]+)\)")
 _NOT_TOML: Final = {
-    **dict.fromkeys("\u201c\u201d\u201e\u00ab\u00bb\u2018\u2019", "Type the quotes anew: TOML knows only \" and '"),
-    **dict.fromkeys("\u00a0\u202f\u200b\ufeff", "Type the line anew: it has a blank that is none, as web pages do"),
+    **dict.fromkeys("\u201c\u201d\u201e\u00ab\u00bb\u2018\u2019", "Retype the quotes: TOML accepts only \" and '"),
+    **dict.fromkeys(
+        "\u00a0\u202f\u200b\ufeff",
+        "Retype the line: it contains a non-standard space character, probably copied from a web page",
+    ),
 }
 """Characters in text that was copied from a web page or a letter, with a hint for the user."""
 
@@ -27,8 +30,8 @@ def toml_text(data: bytes, where: str) -> str:
         return data.removeprefix(mark).decode(encoding)
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
-        hint = "Save it anew as UTF-8"
-        raise ConfigError("not UTF-8", where=f"{where}: line {line}", expected="a TOML file", hint=hint) from None
+        hint = "Save the file as UTF-8"
+        raise ConfigError("invalid UTF-8", where=f"{where}: line {line}", expected="a TOML file", hint=hint) from None
 
 
 def parse_toml(text: str, where: str) -> dict[str, Any]:
@@ -40,9 +43,9 @@ def parse_toml(text: str, where: str) -> dict[str, Any]:
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise ConfigError(f"not valid TOML: {error}", where=where, hint=_hint_of(text, error)) from None
+        raise ConfigError(f"invalid TOML: {error}", where=where, hint=_hint_of(text, error)) from None
     except RecursionError:
-        raise ConfigError("tables or lists are nested too deep", where=where) from None
+        raise ConfigError("tables or lists are nested too deeply", where=where) from None
 
 
 def _hint_of(text: str, error: tomllib.TOMLDecodeError) -> str:
@@ -65,7 +68,7 @@ class TomlTables:
     def check_keys(self, table: Any, known: tuple[str, ...], key: str) -> None:
         """Raise ConfigError if a value is not a table, or has unknown keys."""
         if not isinstance(table, dict):
-            raise self.error(key, "not a table", actual=table)
+            raise self.error(key, "must be a table", actual=table)
         for name in table:
             if name not in known:
                 raise self.error(f"{key}.{name}".lstrip("."), "unknown key", expected=", ".join(known))
@@ -74,27 +77,27 @@ class TomlTables:
         """Return the table's value ``name``, or the default. Raises ConfigError unless it is one of ``known``."""
         value = table.get(name, default)
         if value not in known:
-            raise self.error(key, "not a choice", expected=", ".join(known), actual=value)
+            raise self.error(key, "invalid choice", expected=", ".join(known), actual=value)
         return str(value)
 
     def flag(self, table: dict[str, Any], name: str, *, default: bool, key: str = "") -> bool:
         """Return the table's value ``name``, or the default. Raises ConfigError unless it is true or false."""
         value = table.get(name, default)
         if not isinstance(value, bool):
-            raise self.error(f"{key}.{name}".lstrip("."), "not a switch", expected="true or false", actual=value)
+            raise self.error(f"{key}.{name}".lstrip("."), "invalid boolean", expected="true or false", actual=value)
         return value
 
     def number(self, table: dict[str, Any], name: str, default: int, least: int, most: int) -> int:
         """Return the table's integer ``name``, or the default. Raises ConfigError if it is out of bounds."""
         value = table.get(name, default)
         if not isinstance(value, int) or isinstance(value, bool) or not least <= value <= most:
-            raise self.error(name, "not such a number", expected=f"{least} to {most}", actual=value)
+            raise self.error(name, "invalid number", expected=f"{least} to {most}", actual=value)
         return value
 
     def texts(self, value: Any, key: str) -> list[str]:
         """Return the elements of a list as texts. Raises ConfigError if ``value`` is no list."""
         if not isinstance(value, list):
-            raise self.error(key, "not a list", actual=value)
+            raise self.error(key, "must be a list", actual=value)
         return [self.text(word, key) for word in value]
 
     def scalar(self, table: dict[str, Any], name: str, key: str) -> str | None:
@@ -106,5 +109,5 @@ class TomlTables:
         if isinstance(value, bool):
             return "true" if value else "false"
         if not isinstance(value, str | int):
-            raise self.error(key, "not a value", expected="text, a whole number, true or false", actual=value)
+            raise self.error(key, "invalid value", expected="a string, an integer, true or false", actual=value)
         return str(value)

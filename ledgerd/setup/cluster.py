@@ -127,7 +127,7 @@ def free_ports(count: int) -> list[int]:
     while len(ports) < count:
         port = next(candidates, None)
         if port is None:
-            expected = f"{count} from {FREE_PORTS.start} to {FREE_PORTS.stop - 1} that nobody listens on"
+            expected = f"{count} free ports from {FREE_PORTS.start} to {FREE_PORTS.stop - 1}"
             raise ConfigError("too few free ports", where=HOST, expected=expected, actual=len(ports))
         with socket.socket() as probe, contextlib.suppress(OSError):
             probe.bind((HOST, port))
@@ -154,11 +154,11 @@ def make_cluster(
     invalid.
     """
     if len(set(member_ids)) != len(member_ids):
-        raise ConfigError("a member is named twice", where="--members", actual=",".join(member_ids))
+        raise ConfigError("a member is listed twice", where="--members", actual=",".join(member_ids))
     directory = directory.absolute()
     count = 2 * len(member_ids)
     if base_port is not None and not 1 <= base_port <= 65_536 - count:
-        raise ConfigError("no such port", where="--base-port", expected=f"1 to {65_536 - count}", actual=base_port)
+        raise ConfigError("invalid port", where="--base-port", expected=f"1 to {65_536 - count}", actual=base_port)
     ports = free_ports(count) if base_port is None else list(range(base_port, base_port + count))
     listen = {member: Address(hosts.get(member, HOST), ports[2 * i + 1]) for i, member in enumerate(member_ids)}
     keys = {member: (PrivateKey.generate(), PrivateKey.generate(), PrivateKey.generate()) for member in member_ids}
@@ -206,7 +206,7 @@ def add_agent(cluster: Cluster, node: ClusterNode) -> ClusterAgent:
     try:
         home.mkdir(mode=0o700)
     except OSError as error:
-        raise ConfigError(f"cannot be made: {error.strerror}", where=str(home)) from None
+        raise ConfigError(f"cannot create the directory: {error.strerror}", where=str(home)) from None
     for_nodes, known_to_nodes = new_token("agent", ["submit"])
     for place in cluster.nodes:
         tokens = [*read_tokens(place.home / "tokens.json"), known_to_nodes]
@@ -235,8 +235,8 @@ def _write_node_directory(
     try:
         home.mkdir(parents=True, mode=0o700)
     except OSError as error:
-        hint = "Choose another directory" if isinstance(error, FileExistsError) else ""
-        raise ConfigError(f"cannot be made: {error.strerror}", where=str(home), hint=hint) from None
+        hint = "Choose a different directory" if isinstance(error, FileExistsError) else ""
+        raise ConfigError(f"cannot create the directory: {error.strerror}", where=str(home), hint=hint) from None
     for name, key in zip(("node.pem", "submit.pem", "govern.pem"), keys, strict=True):
         write_key(home / name, key)
     write_private(home / "secret", new_secret().hex().encode() + b"\n")

@@ -90,11 +90,11 @@ def make_genesis(
         raise ConfigError(error.what, where=error.where, expected=error.expected, actual=error.actual) from None
     if (size := len(genesis_to_json(genesis))) > GENESIS_BYTES_MAX:
         raise ConfigError(
-            "too large for a genesis file",
+            "the genesis file would be too large",
             where="members",
             expected=f"at most {GENESIS_BYTES_MAX} bytes",
             actual=f"{size} bytes with {len(founders)} members",
-            hint="Found the chain with fewer members; the others join later, by a vote",
+            hint="Found the chain with fewer members, and admit the others later by vote",
         )
     return genesis
 
@@ -123,7 +123,7 @@ def parse_public_key(text: str, *, where: str) -> bytes:
             data = Path(text).expanduser().read_bytes()
         except OSError as error:
             raise ConfigError(
-                f"the public key cannot be read: {error.strerror}",
+                f"cannot read the public key: {error.strerror}",
                 where=where,
                 expected="66 hex digits, or a file that ledgerctl keygen wrote",
                 actual=text,
@@ -136,7 +136,7 @@ def parse_public_key(text: str, *, where: str) -> bytes:
         check_public_key(key)
     except (ValueError, LedgerError):
         raise ConfigError(
-            "not a public key on P-256", where=where, expected="a compressed point, 66 hex digits", actual=text
+            "invalid P-256 public key", where=where, expected="a compressed point, 66 hex digits", actual=text
         ) from None
     return key
 
@@ -156,5 +156,5 @@ def _public_key_from_pem(data: bytes, *, where: str) -> bytes:
     except (ValueError, TypeError):
         key = None
     if not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
-        raise ConfigError("not a public key on P-256", where=where, expected="PEM, or 66 hex digits")
+        raise ConfigError("invalid P-256 public key", where=where, expected="PEM, or 66 hex digits")
     return key.public_bytes(serialization.Encoding.X962, serialization.PublicFormat.CompressedPoint)

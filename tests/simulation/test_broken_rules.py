@@ -262,9 +262,7 @@ def test_damage_that_nobody_mends(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_records_of_a_snapshot_taken_unseen(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot_records, "verify_day", lambda *_: None)
     violation = first_violation(frozenset({Fault.BYZANTINE}), archiving=True)
-    assert re.search(
-        "knows of other records|rejects a block of honest .* already in the chain", violation
-    )
+    assert re.search("knows of other records|rejects a block of honest .* already in the chain", violation)
 
 
 def test_a_node_that_joined_by_a_snapshot_votes_at_once(monkeypatch: pytest.MonkeyPatch) -> None:

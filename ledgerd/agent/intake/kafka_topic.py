@@ -269,7 +269,11 @@ class KafkaTopicReader:
         asked = [(one, consumer.last_poll_timestamp(one)) for one in ours]
         silent = sorted(one.partition for one, time_ms in asked if time_ms and now_ms - time_ms > SILENT_MS)
         if silent:
-            which = "no broker answers" if len(silent) == len(ours) else "the brokers of some partitions do not answer"
+            which = (
+                "cannot connect to any broker"
+                if len(silent) == len(ours)
+                else "the brokers of some partitions do not answer"
+            )
             numbers = ", ".join(map(str, silent))
             raise KafkaRequestFailed(
                 which, where=str(self._address), hint=f"Messages wait there in partition {numbers}"

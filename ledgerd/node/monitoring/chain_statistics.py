@@ -177,7 +177,7 @@ def _read_transaction(raw: bytes, item: BodyItem, read: RecordFigures) -> None:
         if transaction.envelope.kind == Kind.RECORDS:
             read.add_items(transaction.items, item.void_bitmap)
     except msgspec.MsgspecError as error:
-        raise StoreDamaged(f"cannot be read: {error}", where=f"transaction {item.tx_id.hex()}") from None
+        raise StoreDamaged(f"cannot read the transaction: {error}", where=f"transaction {item.tx_id.hex()}") from None
 
 
 async def update_statistics(statistics: ChainStatistics) -> None:

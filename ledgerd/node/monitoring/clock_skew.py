@@ -73,7 +73,7 @@ class ClockMonitor:
                 skew_ms=skew_ms,
                 allowed_ms=self._allowed_ms,
                 this_clock="behind its peers" if skew_ms > 0 else "ahead of its peers",
-                hint="Run an NTP client here (chrony, ntpd, systemd-timesyncd) and see that it is in step",
+                hint="Run an NTP client (chrony, ntpd or systemd-timesyncd), and check that it is synchronised",
             )
 
     def _update_is_off(self, skews_ms: Sequence[int], now_ms: int) -> None:

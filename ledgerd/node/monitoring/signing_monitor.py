@@ -20,11 +20,11 @@ STATES: Final = (*(status.value for status in SigningStatus), CLOCK_OFF)
 """Values of ``SigningPermission.state``, in API, commands, metrics and docs."""
 
 _REASONS: Final = {
-    SigningStatus.AWAITING_REPORTS: "after the start, before it votes",
-    SigningStatus.NEW: "this data directory is new to its key",
+    SigningStatus.AWAITING_REPORTS: "the node has just started and has not voted yet",
+    SigningStatus.NEW: "the key has not been used with this data directory before",
     SigningStatus.RECORD_LOST: "this data directory has no record of the votes its key has cast",
     SigningStatus.RECORD_OUTDATED: (
-        "its key has signed more than this data directory knows of: a restored backup, or a second node"
+        "its key has signed more than this data directory records, which indicates a restored backup or a second node"
     ),
 }
 
@@ -56,12 +56,14 @@ def describe_signing(engine: Engine, wait: SigningWait, *, is_clock_off: bool) -
             return SigningPermission(SigningStatus.ALLOWED.value)
         allowed_ms = engine.genesis.parameters.slot_ms // 4
         what = f"its clock to be within {allowed_ms} ms of its peers'"
-        return SigningPermission(CLOCK_OFF, "its clock is off by more than half a slot: it seals no blocks", what)
+        return SigningPermission(
+            CLOCK_OFF, "its clock is off by more than half a slot, so it does not seal blocks", what
+        )
     until_ms = None if wait.until_slot is None else block_time_ms(engine.genesis, wait.until_slot)
     parts = []
     if wait.reports:
         some = "1 more producer" if wait.reports == 1 else f"{wait.reports} more producers"
-        parts.append(f"{some} to tell what they have seen it sign")
+        parts.append(f"{some} to report which of its signatures they have seen")
     if wait.height:
         parts.append(f"block {wait.height}, which is final at its peers")
     end = f"slot {wait.until_slot}"

@@ -160,7 +160,7 @@ async def test_the_runbook_helps_where_final_records_have_no_topic(tmp_path: Pat
     try:
         node.wait_ready()
         post(node, "/v1/ingest/kamailio", cdr(1))
-        operator.until(commands(section)[0], lambda said: "there is no such topic" in said)
+        operator.until(commands(section)[0], lambda said: "the topic does not exist" in said)
         assert re.search("BAD +topic", operator.type(commands(section)[-1]))
         await broker.make_topic("missing")
         operator.until(commands(section)[-1], lambda said: re.search("OK +topic", said) is not None)
@@ -200,19 +200,19 @@ async def test_the_cluster_lets_in_by_tls_and_password_and_says_what_is_wrong(br
             await topic.close()
         return ""
 
-    assert await look(broker.client_file("wrong")) == "the brokers do not accept this user name and password"
-    assert await look(broker.client_file()) == "there is no such topic, or this user may not see it"
+    assert await look(broker.client_file("wrong")) == "the brokers rejected the user name or password"
+    assert await look(broker.client_file()) == "the topic does not exist, or this user cannot access it"
     broker.allow("Read", topic="guarded")
-    assert await look(broker.client_file()) == "this user may not be in the group allowed"
+    assert await look(broker.client_file()) == "this user is not authorised to join the group allowed"
     broker.allow("Read", group="allowed")
     assert (await look(broker.client_file()), taken) == ("", [call])
     producer = Producer(address, broker.client_file())
-    with pytest.raises(KafkaRequestFailed, match="this user may not use the topic"):
+    with pytest.raises(KafkaRequestFailed, match="this user is not authorised to use the topic"):
         await producer.publish([ProducerMessage(b"key", b"value")])
     broker.allow("Write", topic="guarded")
     assert await producer.publish([ProducerMessage(b"key", b"value")]) == 1
     await producer.close()
-    assert await look(None) == "no broker answers", "it speaks no TLS"
+    assert await look(None) == "cannot connect to any broker", "it speaks no TLS"
 
 
 async def test_a_topic_is_connected_by_its_newest_messages(broker: Broker, tmp_path: Path) -> None:
@@ -229,7 +229,7 @@ async def test_a_topic_is_connected_by_its_newest_messages(broker: Broker, tmp_p
 async def test_transactions_leave_no_lag_and_a_dead_broker_is_told(
     broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """All is read, to Kafka's own commands too; the agent says that no broker answers, and goes on when one does."""
+    """All is read, to Kafka's own commands too; the agent says that cannot connect to any broker, and goes on when one does."""
     # The shortest that brokers allow: for so long they wait for a consumer that could not log off.
     monkeypatch.setattr(clients, "SESSION_TIMEOUT_MS", 6_000)
     monkeypatch.setattr(clients, "STOP_TIMEOUT_S", 1.0)
@@ -268,7 +268,7 @@ async def test_transactions_leave_no_lag_and_a_dead_broker_is_told(
         broker.kill()
         # As after messages that are stored when the brokers die: their offset is to be committed.
         topic._committed = {}
-        with monkeypatch.context() as short, pytest.raises(KafkaRequestFailed, match="no broker answers"):
+        with monkeypatch.context() as short, pytest.raises(KafkaRequestFailed, match="cannot connect to any broker"):
             short.setattr(clients, "ANSWER_S", 2.0)
             async with asyncio.timeout(30):
                 while True:

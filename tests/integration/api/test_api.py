@@ -873,7 +873,7 @@ async def test_who_hands_in_more_transactions_than_a_node_takes_is_told_to_wait(
 
 async def test_too_many_listeners_are_no_fault_of_the_program(api, monkeypatch):
     def subscribe():
-        raise Overloaded("too many listeners", hint="Close other event streams")
+        raise Overloaded("too many event streams", hint="Close other event streams")
 
     monkeypatch.setattr(api.node, "subscribe", subscribe)
     async with api.client.get("/v1/events") as response:

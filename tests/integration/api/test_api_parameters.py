@@ -101,7 +101,7 @@ async def test_the_explorers_address_may_have_anything_behind_it(client):
 @pytest.mark.asyncio(loop_scope="module")
 async def test_one_value_where_one_is_asked_for(client):
     status, problem = await ask(client, "/v1/keys?member_id=carrier-a&member_id=carrier-b")
-    assert (status, problem["detail"]) == (400, "member_id: given more than once (expected one value)")
+    assert (status, problem["detail"]) == (400, "member_id: duplicate parameter (expected one value)")
     assert (await ask(client, "/v1/energy/pops?server_mw=45&pop=a=GB&pop=b=FR"))[0] == 200
 
 

@@ -169,7 +169,7 @@ async def test_a_node_that_joined_by_a_snapshot_names_ways_out() -> None:
 def test_the_port_for_peers(node: Node) -> None:
     """It speaks HTTP too, and has no chain to give."""
     node.status = 404
-    with pytest.raises(StoreError, match="the address that its log names as api"):
+    with pytest.raises(StoreError, match="API address"):
         NodeSource(node.url)
 
 

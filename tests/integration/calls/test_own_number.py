@@ -259,7 +259,7 @@ def test_a_user_records_the_calls_that_it_made_as_they_were(node: DevNode, tmp_p
     # Nor does a receipt show that she called somebody else.
     assert "not the numbers of this call" in told(anna, "/record", record(anna, one, callee=FRIEND))
     unseen = {name: value for name, value in record(anna, one).items() if name != "revealed"}
-    assert "not an array of one field or more" in told(anna, "/record", unseen)
+    assert "must be a non-empty array" in told(anna, "/record", unseen)
     assert anna._post_signed("/record", record(anna, one))["outcome"] == "stored"
     assert "another record of yours" in told(anna, "/record", record(anna, one, call_commitment="11" * 16))
 
@@ -306,7 +306,7 @@ def test_a_stolen_certificate_and_a_clock_that_is_off(node: DevNode, tmp_path: P
     thief = UserKey.make(tmp_path / "thief.pem")
     number, now_ms = hash_number(anna.chain_id, anna.digits), anna.get("/v1/registrations/own/challenge")["now_ms"]
     certificate = read_certificate(anna._certificate, number, anna.key)
-    with pytest.raises(WrongArgument, match="of another key"):
+    with pytest.raises(WrongArgument, match="for a different key"):
         read_certificate(anna._certificate, number, thief)
     ended = user(node, tmp_path, "+442071838752")
     ended._certificate = msgspec.json.encode(json.loads(ended._certificate) | {"until_ms": now_ms})  # type: ignore[arg-type]

@@ -154,7 +154,7 @@ def test_nonsense(node: LocalNode) -> None:
         with (
             relay_to(node.place.url, body) as relay,
             Client(relay.url, node.place.token, retry_s=0) as ledger,
-            pytest.raises(NodeError, match="not the answer of a ledgerd"),
+            pytest.raises(NodeError, match="the response is not from a ledgerd node"),
         ):
             ledger.submit(make_records(2))
 
@@ -162,7 +162,7 @@ def test_nonsense(node: LocalNode) -> None:
 def test_what_a_user_forgets(node: LocalNode) -> None:
     with Client(node.place.url) as ledger, pytest.raises(TokenRefused, match="ledgerctl token new"):
         ledger.submit(make_records(1))
-    with Client(f"http://{node.place.listen}") as ledger, pytest.raises(NodeError, match="Peers have another"):
+    with Client(f"http://{node.place.listen}") as ledger, pytest.raises(NodeError, match="not its peer address"):
         ledger.get("/v1/head")
     with Client(node.place.url.replace("http", "https"), retry_s=0) as ledger, pytest.raises(NoAnswer, match="no TLS"):
         ledger.get("/v1/head")
@@ -188,7 +188,7 @@ async def test_tls(node: LocalNode, tmp_path: Path) -> None:
     cases: list[tuple[Pair, Path | None, str]] = [
         (good, None, r"unable to get local issuer certificate \(found CN=.* signed by CN=Authority.*ca_file="),
         (over, trusted, "certificate has expired"),
-        (other, trusted, "Use the name that the certificate was made for"),
+        (other, trusted, "Use a host name that the certificate was issued for"),
     ]
     for pair, ca_file, words in cases:
         with tls_relay(node, pair) as url:

@@ -168,7 +168,9 @@ def test_what_does_not_fit_is_said_in_words(chain: Chain, walked: list[str], arg
 def test_the_wrong_key_is_named_before_anything_is_signed(chain: Chain, walked: list[str], tmp_path: Path) -> None:
     assert walked
     chain.run("keygen", tmp_path / "mine.pem")
-    assert "the chain does not know this key" in chain.refused("delegate", "dev=1", "--key", tmp_path / "mine.pem")
+    assert "the key is not registered on this chain" in chain.refused(
+        "delegate", "dev=1", "--key", tmp_path / "mine.pem"
+    )
     submit = chain.data / "dev" / "submit.pem"
     assert "this key may not govern" in chain.refused("delegate", "dev=1", "--key", submit)
     assert "where: Authorization" in chain.refused("delegate", "dev=1", *chain.govern, token="")
@@ -187,7 +189,7 @@ def test_what_is_proved_and_what_is_proved_absent(chain: Chain, walked: list[str
     assert chain.ctl("prove", "delegation", "dev", "dev", *genesis)["value"] == delegates["dev"]
     other = ROOT / "genesis.json"
     assert "does not prove it" in chain.refused("prove", "member", "dev", "--genesis", other)
-    assert "not an entry of the state" in chain.refused("prove", "crown", *genesis)
+    assert "invalid state entry" in chain.refused("prove", "crown", *genesis)
 
 
 def test_answers_are_as_the_document_says(chain: Chain, walked: list[str]) -> None:

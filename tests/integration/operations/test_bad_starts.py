@@ -149,10 +149,10 @@ def test_a_wrong_command_line_is_status_2() -> None:
         ('chain = "x"', ("node.toml: chain: unknown option", "expected one of genesis, data")),
         ('log_lvl = "x"', ("node.toml: log_lvl: unknown option", "expected log_level")),
         ("data = 5", ("node.toml: data: not text", "found 5")),
-        ('data = "~nobody-here/x"', ("node.toml: data: there is no such home directory", "found ~nobody-here/x")),
-        ("data = ", ("node.toml: not valid TOML: Invalid value",)),
+        ('data = "~nobody-here/x"', ("node.toml: data: home directory not found", "found ~nobody-here/x")),
+        ("data = ", ("node.toml: invalid TOML: Invalid value",)),
         ('peers = ["http://127.0.0.1:1"]', ("node.toml: peers: not a peer address", "ws://HOST:PORT")),
-        ("dev = 1.5", ("node.toml: dev: neither true nor false", "found 1.5")),
+        ("dev = 1.5", ("node.toml: dev: invalid boolean", "found 1.5")),
     ],
 )
 def test_the_configuration_file(start: Start, tmp_path: Path, text: str, parts: tuple[str, ...]) -> None:
@@ -171,7 +171,7 @@ def test_no_configuration_file(start: Start, tmp_path: Path) -> None:
     [
         ("LEDGERD_API", "8080", ("LEDGERD_API: not an address", "expected HOST:PORT", "found 8080")),
         ("LEDGERD_LOG_LEVEL", "loud", ("LEDGERD_LOG_LEVEL: not a choice", "debug | info | warning | error")),
-        ("LEDGERD_DEV", "perhaps", ("LEDGERD_DEV: neither true nor false", "found perhaps")),
+        ("LEDGERD_DEV", "perhaps", ("LEDGERD_DEV: invalid boolean", "found perhaps")),
         ("LEDGERD_ENDPOINT", "here:1", ("LEDGERD_ENDPOINT: not a peer address", "wss://HOST:PORT", "found here:1")),
     ],
 )
@@ -276,7 +276,7 @@ def test_a_key_of_another_kind(start: Start, place: ClusterNode, tmp_path: Path)
 def test_the_worlds_development_key(start: Start, tmp_path: Path) -> None:
     key = ROOT / "scripts" / "devnet" / "alpha-node.pem"
     done = start("--genesis", ROOT / "genesis.json", "--key", key, "--data", tmp_path / "data")
-    assert_refused(done, f"{key}: a development key, known to everybody, is refused outside --dev", "ledgerctl keygen")
+    assert_refused(done, f"{key}: development keys are public and can be used only with --dev", "ledgerctl keygen")
 
 
 def test_a_strangers_key(start: Start, place: ClusterNode, tmp_path: Path) -> None:
@@ -285,11 +285,11 @@ def test_a_strangers_key(start: Start, place: ClusterNode, tmp_path: Path) -> No
     done = start(*alone(place, tmp_path), "--key", tmp_path / "stranger.pem")
     assert_refused(
         done,
-        "--key: the node key belongs to no member of this chain",
+        "--key: the node key does not belong to a member of this chain",
         "expected a node key of a member",
         stranger.key_id.hex(),
-        "Start with the member's own key",
-        "One that came to the chain later needs --await-admission",
+        "Start with the member's node key",
+        "A member that joined after genesis needs --await-admission",
     )
 
 
@@ -300,7 +300,10 @@ def test_a_submit_key_that_may_not(
     keys = {"another member's": network.nodes[1].home / "submit.pem", "without the role": place.home / "node.pem"}
     done = start(*alone(place, tmp_path), "--submit-key", keys[name])
     assert_refused(
-        done, "--submit-key: not a submit key of this node's member", "a key of alpha with the submit role", "found "
+        done,
+        "--submit-key: the submit key does not belong to this node's member",
+        "a key of alpha with the submit role",
+        "found ",
     )
 
 
@@ -321,18 +324,18 @@ def test_a_malformed_secret(start: Start, place: ClusterNode, tmp_path: Path, te
     secret = tmp_path / "secret"
     secret.write_text(text)
     done = start(*alone(place, tmp_path), "--member-secret", secret)
-    assert_refused(done, f"{secret}: not a member secret", "expected 32 bytes in hex")
+    assert_refused(done, f"{secret}: invalid member secret", "expected 32 bytes in hex")
 
 
 @pytest.mark.parametrize(
     ("text", "parts"),
     [
-        ("[", ("not a tokens file",)),
-        ('{"a": 1}', ("not a tokens file", "array")),
+        ("[", ("invalid tokens file",)),
+        ('{"a": 1}', ("invalid tokens file", "array")),
         ('[{"name": "a", "sha256": "00", "roles": []}]', (": a: ", "64 hex digits")),
         ('[{"name": "a", "sha256": "%s", "roles": []}]' % ("g" * 64), (": a: ", "64 hex digits")),
         ('[{"name": "a", "sha256": "%s", "roles": ["root"]}]' % ("0" * 64), (": a: ", "settle, submit", "root")),
-        ("[" * 100_000, ("not a tokens file",)),
+        ("[" * 100_000, ("invalid tokens file",)),
     ],
     ids=["cut", "object", "short hash", "no hex", "role", "nested"],
 )
@@ -383,13 +386,13 @@ def test_a_data_directory_that_cannot_be_written(start: Start, place: ClusterNod
     (tmp_path / "file").write_text("x")
     for data in (tmp_path / "file", tmp_path / "file" / "below", Path("/proc/ledgerd")):
         done = start(*alone(place, tmp_path), "--data", data)
-        assert_refused(done, f"{data}: the directory cannot be made", "Choose a directory that this user may write")
+        assert_refused(done, f"{data}: the directory cannot be made", "Choose a directory that this user can write to")
 
 
 def test_a_read_only_disk(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     with small_disk(tmp_path / "data", mib=1, read_only=True) as data:
         done = start(*alone(place, tmp_path))
-    assert_refused(done, f"{data}: the directory cannot be written", "Choose a directory that this user may write")
+    assert_refused(done, f"{data}: the directory is not writable", "Choose a directory that this user can write to")
 
 
 def test_a_directory_of_other_things(start: Start, place: ClusterNode, tmp_path: Path) -> None:
@@ -410,7 +413,9 @@ def test_a_disk_without_room(start: Start, place: ClusterNode, tmp_path: Path) -
 
 def test_a_development_chain_that_cannot_be_written(start: Start, tmp_path: Path) -> None:
     done = start("--dev", "--data", "/proc/ledgerd", "--api", "127.0.0.1:0", "--listen", "127.0.0.1:0")
-    assert_refused(done, "/proc/ledgerd: the directory cannot be made", "Choose a directory that this user may write")
+    assert_refused(
+        done, "/proc/ledgerd: the directory cannot be made", "Choose a directory that this user can write to"
+    )
 
 
 @pytest.fixture(scope="module")
@@ -445,10 +450,10 @@ def test_another_chains_directory(start: Start, used: Cluster, network: Cluster,
     done = start(*alone(network.nodes[0], tmp_path))
     assert_refused(
         done,
-        "--data: the data directory belongs to another chain",
+        "--data: the data directory belongs to a different chain",
         f"expected chain {chain_id_of(network.genesis).hex()}",
         f"found chain {chain_id_of(used.genesis).hex()}",
-        "Use the genesis file it was started with, or another directory",
+        "Use the genesis file that it was created with, or a different directory",
     )
 
 

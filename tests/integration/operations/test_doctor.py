@@ -133,7 +133,7 @@ def test_one_that_answers_a_byte_at_a_time_is_given_up() -> None:
 
 def test_what_is_no_address_is_refused() -> None:
     done = CliRunner().invoke(app, ["doctor", "127.0.0.1:8080"])
-    assert "not the address of an API" in str(done.exception)
+    assert "invalid API URL" in str(done.exception)
 
 
 def test_an_agent_that_is_full_is_one(tmp_path: Path) -> None:

@@ -105,9 +105,9 @@ def test_the_authorities_of_a_file_are_trusted(capsys, monkeypatch, serve: Serve
 @pytest.mark.parametrize(
     ("hosts", "days", "reason", "hint"),
     [
-        (["127.0.0.1"], (-9, -1), "certificate has expired", "renews it"),
+        (["127.0.0.1"], (-9, -1), "certificate has expired", "renew the certificate"),
         (["127.0.0.1"], (5, 9), "certificate is not yet valid", "clock"),
-        (["other.test"], (-1, 9), "IP address mismatch", "Ask by a name that it is for"),
+        (["other.test"], (-1, 9), "IP address mismatch", "Use a host name that the certificate was issued for"),
     ],
 )
 def test_what_is_wrong_with_a_certificate_is_said(

@@ -134,7 +134,7 @@ def test_key_show_names_the_file_that_holds_no_key(ctl, tmp_path: Path, content:
     path.write_text(content)
     run = ctl("key", "show", path)
     assert run.status == 1
-    assert run.err.startswith("error: not a public key on P-256\n")
+    assert run.err.startswith("error: invalid P-256 public key\n")
 
 
 def test_public_keys_are_read_from_every_form(tmp_path: Path) -> None:
@@ -244,7 +244,7 @@ def test_genesis_new_takes_keys_for_each_role(ctl, tmp_path: Path) -> None:
         (["--member", "b:1"], "not a member", "--member"),
         (["--member", "b:x:02"], "not a member", "--member"),
         (["--member", "b:1:"], "a member needs a node key", "--member b"),
-        (["--member", "b:1:/no/such/file"], "the public key cannot be read", "--member b"),
+        (["--member", "b:1:/no/such/file"], "cannot read the public key", "--member b"),
         (["--member", "B:1:{a}"], "invalid format", "members[0].member_id"),
         (["--member", "b:1:{a}"], "each key must be listed once, under one member", "members.b.keys[0]"),
         (["--endpoint", "a"], "not a pair", "--endpoint"),
@@ -323,7 +323,9 @@ def test_network_new_takes_epochs_short_enough_to_be_watched(ctl, tmp_path: Path
 
 
 def test_a_sentence_that_stands_alone_is_shown_whole(capsys: pytest.CaptureFixture[str]) -> None:
-    reason = "its key has signed more than this data directory knows of: a restored backup, or a second node"
+    reason = (
+        "its key has signed more than this data directory records, which indicates a restored backup or a second node"
+    )
     print_facts({"reason": reason})
     assert " ".join(capsys.readouterr().out.split()) == f"reason {reason}"
     print_columns({"a": {"reason": reason}, "b": {"reason": reason}})
@@ -347,10 +349,10 @@ def test_two_networks_share_nothing(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("options", "what"),
     [
-        (["--members", "a,a"], "a member is named twice"),
+        (["--members", "a,a"], "a member is listed twice"),
         (["--members", "A"], "invalid format"),
         (["--members", ""], "Expected"),
-        (["--base-port", "65535"], "no such port"),
+        (["--base-port", "65535"], "invalid port"),
         (["--slot-ms", "1"], "Expected int >= 100"),
     ],
 )
@@ -426,7 +428,7 @@ def test_an_address_that_is_none_is_named(url: str) -> None:
 
 
 def test_a_token_cannot_smuggle_a_header() -> None:
-    with pytest.raises(ConfigError, match="not a token"):
+    with pytest.raises(ConfigError, match="invalid token"):
         Client(token="x\r\nHost: evil")
 
 
@@ -532,7 +534,7 @@ def test_who_lacks_a_token_is_told_how_to_get_one(status: int, advice: str) -> N
 
 @pytest.mark.parametrize("body", [b"", b"<html>", b"[]", b"{}", b"\xff"])
 def test_an_answer_that_is_not_a_nodes_is_said_to_be_none(body: bytes) -> None:
-    assert response_fault(502, body, "http://h").what == "not the answer of a ledgerd"
+    assert response_fault(502, body, "http://h").what == "the response is not from a ledgerd node"
 
 
 def test_a_node_does_not_write_the_verdict() -> None:

@@ -130,17 +130,17 @@ def test_address_and_token_that_are_set(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 WRONG = {
-    "timeout_s: not a number of seconds": lambda: Client(URL, timeout_s="30"),  # type: ignore[arg-type]
-    "retry_s: not a number of seconds": lambda: Client(URL, retry_s=-1),
+    "timeout_s: invalid number of seconds": lambda: Client(URL, timeout_s="30"),  # type: ignore[arg-type]
+    "retry_s: invalid number of seconds": lambda: Client(URL, retry_s=-1),
     "url: not an address": lambda: Client(8080),  # type: ignore[arg-type]
     "handed: not the result": lambda: Client(URL).wait_for("ab"),  # type: ignore[arg-type]
-    "handed: not the result of a submission": lambda: Client(URL).wait_for_all(5),  # type: ignore[arg-type]
-    "timeout_s: not a number of seconds .found 3": lambda: Client(URL).wait_for_all([], timeout_s="3"),  # type: ignore[arg-type]
+    "handed: expected the result of a submission": lambda: Client(URL).wait_for_all(5),  # type: ignore[arg-type]
+    "timeout_s: invalid number of seconds .found 3": lambda: Client(URL).wait_for_all([], timeout_s="3"),  # type: ignore[arg-type]
     "path: not a path": lambda: Client(URL).get(None),  # type: ignore[arg-type]
     "body: not bytes": lambda: Client(URL).post("/v1/records", {}),  # type: ignore[arg-type]
     "after: not the height": lambda: next(Client(URL).events(after="5")),  # type: ignore[arg-type]
-    "raws: a single transaction": lambda: Client(URL).submit_transactions(b"\x93"),  # type: ignore[arg-type]
-    "limit: not a number of records": lambda: next(Client(URL).records(limit="5")),  # type: ignore[arg-type]
+    "raws: expected a list of transactions, got a single one": lambda: Client(URL).submit_transactions(b"\x93"),  # type: ignore[arg-type]
+    "limit: invalid limit": lambda: next(Client(URL).records(limit="5")),  # type: ignore[arg-type]
     "tx_id: not the id": lambda: Client(URL).record(None, 0),  # type: ignore[arg-type]
     "index: not a place": lambda: Client(URL).record("ab", "0"),  # type: ignore[arg-type]
 }

@@ -80,15 +80,15 @@ def certificate_fault(message: str) -> ssl.SSLCertVerificationError:
     [
         (certificate_fault("certificate has expired"), "certificate has expired. The node's operator renews it"),
         (certificate_fault("self-signed certificate"), "ca_file="),
-        (certificate_fault("Hostname mismatch, certificate is not valid for 'a'."), "Use the name"),
-        (ssl.SSLError(1, "wrong version number"), "begins with http://"),
+        (certificate_fault("Hostname mismatch, certificate is not valid for 'a'."), "Use a host name"),
+        (ssl.SSLError(1, "wrong version number"), "Use http://"),
         (TimeoutError("timed out"), "nothing came within 3 s"),
         (ConnectionRefusedError(111, "x"), "Connection refused. Is it running"),
-        (http.client.BadStatusLine("SSH-2.0"), "speaks no HTTP"),
-        (http.client.IncompleteRead(b"{"), "its answer broke off"),
-        (http.client.RemoteDisconnected("x"), "it closed the connection"),
-        (aiohttp.ServerDisconnectedError(), "it closed the connection"),
-        (aiohttp.ClientPayloadError("x"), "its answer broke off"),
+        (http.client.BadStatusLine("SSH-2.0"), "does not speak HTTP"),
+        (http.client.IncompleteRead(b"{"), "the response was incomplete"),
+        (http.client.RemoteDisconnected("x"), "the connection was closed"),
+        (aiohttp.ServerDisconnectedError(), "the connection was closed"),
+        (aiohttp.ClientPayloadError("x"), "the response was incomplete"),
         (OSError("odd"), "the node does not answer: odd"),
     ],
 )
@@ -98,7 +98,7 @@ def test_silence_has_its_reason_and_what_to_do(error: Exception, words: str) -> 
 
 def test_authorities_to_trust(tmp_path) -> None:  # type: ignore[no-untyped-def]
     (tmp_path / "empty.pem").write_text("")
-    for name, words in (("empty.pem", "no certificate in it"), ("none.pem", "cannot be read: No such file")):
+    for name, words in (("empty.pem", "contains no certificate"), ("none.pem", "cannot be read: No such file")):
         with pytest.raises(WrongArgument, match=words):
             tls_context(tmp_path / name)
         with pytest.raises(WrongArgument, match=words):

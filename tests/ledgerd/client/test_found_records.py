@@ -62,9 +62,9 @@ def test_filters_as_a_program_has_them() -> None:
 
 
 def test_a_filter_that_there_is_not() -> None:
-    with pytest.raises(WrongArgument, match=r"mos_belov: there is no such filter \(expected mos_below\)"):
+    with pytest.raises(WrongArgument, match=r"mos_belov: unknown filter \(expected mos_below\)"):
         query_of({"mos_belov": 1})
-    with pytest.raises(WrongArgument, match="without a zone"):
+    with pytest.raises(WrongArgument, match="must have a time zone"):
         query_of({"from_": datetime(2026, 1, 1)})  # noqa: DTZ001
 
 

@@ -136,7 +136,7 @@ def test_another_chain_at_the_same_address_is_told() -> None:
 
 def test_nonsense_is_told() -> None:
     network = Network({URL: lambda _request: (200, [1])})
-    with pytest.raises(NodeError, match="not the answer of a ledgerd"):
+    with pytest.raises(NodeError, match="the response is not from a ledgerd node"):
         network.run(EventFollower(network.client_of(), None).wait_for_node())
 
 

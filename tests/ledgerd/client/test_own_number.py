@@ -50,8 +50,8 @@ def test_every_call_has_its_line_whatever_became_of_the_answer():
     said = list(CallScreener(number, refuse_callers(["+44 70", "withheld"])).run())  # type: ignore[arg-type]
     assert said == [
         "a call from +4470112233 by bravo: refused",
-        "b call from +4470112234 by bravo: refused too late: it rings",
-        "c call from withheld by bravo: it rings, for the answer did not arrive: it is down",
+        "b call from +4470112234 by bravo: rejected too late: the call is already ringing",
+        "c call from withheld by bravo: the call is ringing because the answer was not delivered: it is down",
         "d call from +4420112234 by bravo: taken",
         "d arrived: altered",
         "d ended: 486",
@@ -83,9 +83,12 @@ def test_bad_input_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]):
     files = ["--url", "http://127.0.0.1:1", "--key", str(tmp_path / "me.pem"), "--card", str(tmp_path / "none.json")]
     for wrong, said in (
         (["020 7183 8750", "sip:a@b", *files], "not a number"),
-        (["+442071838750", "sip:a@b", *files, "--receipts", str(tmp_path)], "receipts need a folder, and --genesis"),
+        (
+            ["+442071838750", "sip:a@b", *files, "--receipts", str(tmp_path)],
+            "saving receipts requires a directory and --genesis",
+        ),
         (["+442071838750", "sip:a@b", *files, "--refuse", "anna"], "not a number"),
-        (["+442071838750", "anna b", *files], "not a SIP address"),
+        (["+442071838750", "anna b", *files], "invalid SIP address"),
     ):
         assert main(["listen", *wrong]) == 2
         assert said in capsys.readouterr().err

@@ -79,8 +79,8 @@ def test_nothing_in_a_receipt_can_be_changed(one: dict[str, Any]) -> None:
 @pytest.mark.parametrize(
     ("genesis", "words"),
     [
-        (b"", "not a genesis file"),
-        (b"[]", "not a genesis file"),
+        (b"", "invalid genesis file"),
+        (b"[]", "invalid genesis file"),
         (b'{"version": 1}', "missing required field"),
         ("none.json", "cannot be read: No such file"),
     ],
@@ -92,7 +92,7 @@ def test_what_is_no_genesis(genesis: bytes | str, words: str) -> None:
 
 def test_a_genesis_with_another_id_than_its_own() -> None:
     document = json.loads(FORGED["genesis"])
-    with pytest.raises(WrongArgument, match="not the chain_id of what the file says"):
+    with pytest.raises(WrongArgument, match="the chain_id does not match the file's contents"):
         read_genesis(json.dumps({**document, "name": "other"}).encode())
 
 

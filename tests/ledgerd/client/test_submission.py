@@ -124,7 +124,7 @@ def test_a_record_that_stays_too_early_is_refused() -> None:
 
 @pytest.mark.parametrize(
     ("value", "message"),
-    [(float("nan"), ".*not JSON compliant"), ({1}, ".*set"), (datetime(2026, 1, 1), "a time without a zone")],  # noqa: DTZ001
+    [(float("nan"), ".*not JSON compliant"), ({1}, ".*set"), (datetime(2026, 1, 1), "must have a time zone")],  # noqa: DTZ001
 )
 def test_what_is_no_json_is_named_by_its_number(value: object, message: str) -> None:
     with pytest.raises(WrongArgument, match=f"^record 1: {message}"):
@@ -159,7 +159,9 @@ def test_each_record_has_its_own_outcome() -> None:
 
 @pytest.mark.parametrize("body", [b"<html>", {"results": []}, {"results": [1, 2]}, {"results": None}, []])
 def test_nonsense_is_no_answer(body: object) -> None:
-    with pytest.raises(Exception, match=r"http://a:1/v1/ingest/x: not the answer of a ledgerd \(found status 201"):
+    with pytest.raises(
+        Exception, match=r"http://a:1/v1/ingest/x: the response is not from a ledgerd node \(found status 201"
+    ):
         handed_in(Network({URL: lambda _request: (201, body)}), [1, 2])
 
 

@@ -23,7 +23,7 @@ def test_an_age_is_written_as_people_do(text: str, hours: int) -> None:
 
 @pytest.mark.parametrize("text", ["", "400", "0d", "-1d", "1.5d", "5m", "two days", "1d2h"])
 def test_another_age_is_refused(text: str) -> None:
-    with pytest.raises(ConfigError, match="days or hours, as 400d"):
+    with pytest.raises(ConfigError, match="e.g. 400d"):
         load_config({}, {"LEDGERD_RETENTION": text})
 
 

@@ -659,23 +659,23 @@ def test_topics_are_told_with_what_is_wrong() -> None:
     watches = {
         "a": CdrSourceAnswer(12, "messages", "", 3),
         "b": CdrSourceAnswer(0, "messages", "", 0),
-        "c": CdrSourceAnswer(0, "messages", "kafka://b/c: no broker answers", 0),
+        "c": CdrSourceAnswer(0, "messages", "kafka://b/c: cannot connect to any broker", 0),
         "files": CdrSourceAnswer(1, "files", ""),
     }
     agent = AgentAnswers("http://agent:8090", changed(HEALTH, watches=watches), ("c",))
     found = {each.what: (each.level, each.todo) for each in findings_of_agent(agent)}
-    assert found["nothing can be read from watch.c"] == (Level.BAD, "kafka://b/c: no broker answers")
+    assert found["nothing can be read from watch.c"] == (Level.BAD, "kafka://b/c: cannot connect to any broker")
     assert found["topic a: 3 partitions, 12 messages to be read"] == (Level.OK, "")
     assert found["topic b: no partition is left for this agent"][0] is Level.WARN
     assert len([what for what in found if what.startswith("topic ")]) == 2
 
 
 def test_a_topic_for_final_records_is_looked_at() -> None:
-    for problem, level in (("", Level.OK), ("no broker answers", Level.BAD)):
+    for problem, level in (("", Level.OK), ("cannot connect to any broker", Level.BAD)):
         status = {"handing_on": KafkaExportAnswer("kafka://b/final", HEIGHT - 7, problem)}
         findings = [each for each in examine(Answers(four(status=status))) if each.check == "topic"]
         assert {each.level for each in findings} == {level}
-        assert ("7 blocks behind: no broker answers" in findings[0].what) == bool(problem)
+        assert ("7 blocks behind: cannot connect to any broker" in findings[0].what) == bool(problem)
 
 
 def test_a_topic_that_lacks_most_final_records_is_not_well() -> None:

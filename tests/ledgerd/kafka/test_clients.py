@@ -43,12 +43,12 @@ async def test_a_client_ends_whatever_the_brokers_do(stop, closed: int, monkeypa
 
 
 WORDS = {
-    "no broker answers": (errors.KafkaConnectionError(), TimeoutError(), ConnectionRefusedError()),
+    "cannot connect to any broker": (errors.KafkaConnectionError(), TimeoutError(), ConnectionRefusedError()),
     "the brokers' certificate is not trusted": (ssl.SSLCertVerificationError(),),
-    "the brokers do not accept this user name and password": (errors.SaslAuthenticationFailed(),),
-    "the brokers do not know this sasl.mechanism": (errors.UnsupportedSaslMechanismError(),),
-    "there is no such topic, or this user may not see it": (errors.UnknownTopicOrPartitionError(),),
-    "the brokers refuse: MessageSizeTooLargeError": (errors.MessageSizeTooLargeError("1 MB"),),
+    "the brokers rejected the user name or password": (errors.SaslAuthenticationFailed(),),
+    "the brokers do not support this sasl.mechanism": (errors.UnsupportedSaslMechanismError(),),
+    "the topic does not exist, or this user cannot access it": (errors.UnknownTopicOrPartitionError(),),
+    "the brokers returned an error: MessageSizeTooLargeError": (errors.MessageSizeTooLargeError("1 MB"),),
 }
 
 
@@ -78,5 +78,5 @@ async def test_messages_that_no_broker_acknowledges_are_told(monkeypatch: pytest
 
     publishing = producer.Producer(ADDRESS, None)
     publishing._producer = Unanswered()
-    with pytest.raises(KafkaRequestFailed, match="no broker answers"):
+    with pytest.raises(KafkaRequestFailed, match="cannot connect to any broker"):
         await publishing.publish([producer.ProducerMessage(b"key", b"value")])

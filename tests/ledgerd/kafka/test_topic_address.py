@@ -13,16 +13,16 @@ GOOD = {
     " KAFKA://[::1]:9094, 10.0.0.1/x ": TopicAddress(("[::1]:9094", "10.0.0.1:9092"), "x"),
 }
 BAD = {
-    "http://b1:9092/cdrs": "not the address of a topic",
-    "kafka://b1:9092": "it names no topic",
-    "kafka://b1:9092/": "it names no topic",
-    "kafka:///cdrs": "not the address of a broker",
-    "kafka://b1:x/cdrs": "not the address of a broker",
-    "kafka://b1,,b2/cdrs": "not the address of a broker",
-    "kafka://b1/a/b": "not the name of a topic",
-    "kafka://b1/a?group=x": "not the name of a topic",
-    "kafka://b1/..": "not the name of a topic",
-    "kafka://me:hunter2@b1/cdrs": "a password in an address",
+    "http://b1:9092/cdrs": "invalid topic address",
+    "kafka://b1:9092": "the address has no topic",
+    "kafka://b1:9092/": "the address has no topic",
+    "kafka:///cdrs": "invalid broker address",
+    "kafka://b1:x/cdrs": "invalid broker address",
+    "kafka://b1,,b2/cdrs": "invalid broker address",
+    "kafka://b1/a/b": "invalid topic name",
+    "kafka://b1/a?group=x": "invalid topic name",
+    "kafka://b1/..": "invalid topic name",
+    "kafka://me:hunter2@b1/cdrs": "must not contain a password",
 }
 
 

@@ -34,7 +34,7 @@ async def test_what_is_beyond_the_allowance_is_refused_until_the_next_day(place:
     with pytest.raises(AllowanceExceeded, match="daily allowance") as caught:
         await node.driver.submit(refused)
     assert caught.value.until_ms == (now_ms() // DAY_MS + 1) * DAY_MS
-    assert "It goes on at" in caught.value.hint
+    assert "Retry after" in caught.value.hint
     # Others have their own, and what is known here is no news.
     assert await node.driver.submit(place.transaction(4, member=1)[1])
     # What no block will hold takes room on the disk all the same, until the day is over.

@@ -167,7 +167,7 @@ async def keep(place: Place, *some: DecisionConsents) -> bool:
     ("decision", "told"),
     [
         (replace(FIRST, number=2), "wrong decision number"),
-        (replace(FIRST, first_epoch=0, last_epoch=0), "the time of this decision is over"),
+        (replace(FIRST, first_epoch=0, last_epoch=0), "the decision has expired"),
     ],
 )
 async def test_who_hands_in_what_can_take_no_effect_is_told(decision: Decision, told: str) -> None:

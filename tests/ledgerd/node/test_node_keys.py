@@ -54,7 +54,7 @@ def test_a_key_that_may_have_come_up_since() -> None:
 @pytest.mark.parametrize(
     ("keys", "words"),
     [
-        ((STRANGER,), "belongs to no member"),
+        ((STRANGER,), "does not belong to a member"),
         ((submit_key(1),), "has ended"),
         ((producer_key(1), producer_key(2)), "different members"),
     ],
@@ -112,7 +112,7 @@ def test_a_key_that_is_revoked_meets_nobody_once_it_is_out_of_office(capsys: pyt
             False,
             member_name(2),
         )
-    assert capsys.readouterr().err.count("node key has ended") == 1
+    assert capsys.readouterr().err.count("node key has been revoked") == 1
 
 
 def test_who_withdraws_meets_peers_still() -> None:

@@ -141,7 +141,7 @@ async def test_what_no_peer_has_stays_as_it_is(
     path = tmp_path / "data" / "segments" / "00000000.seg"
     damage(path, 4)
     found(store)
-    with pytest.raises(StoreError, match="no peer has what was damaged"):
+    with pytest.raises(StoreError, match="no peer has the damaged transactions"):
         await mender(store, genesis, Peers({b"nothing": {}})).repair(0)
     assert store.damage is not None
     readable = 0

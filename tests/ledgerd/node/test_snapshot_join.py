@@ -42,7 +42,7 @@ async def test_a_snapshot_goes_from_one_store_to_another() -> None:
     store, rows = MemoryStore(), governed_rows()
     joining = SnapshotJoin(GENESIS, store)
     assert is_empty(store)
-    assert joining.progress.sentence() == "no peer sends this node a snapshot: no peer is connected"
+    assert joining.progress.sentence() == "no peer is sending a snapshot: no peer is connected"
     wires = Wires(joining, {LIAR: store_of(rows), GIVER: store_of(rows)})
     desks = [asyncio.create_task(desk.run()) for desk in wires.desks.values()]
     for peer in wires.desks:
@@ -63,7 +63,7 @@ async def test_a_snapshot_goes_from_one_store_to_another() -> None:
     height = status_of(store).final_height
     assert (
         joining.progress.sentence()
-        == f"this node joins by a snapshot of block {height}: 100% of the record keys are received"
+        == f"this node is joining from a snapshot at block {height}: 100% of the record keys are received"
     )
 
 

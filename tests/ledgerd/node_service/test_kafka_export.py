@@ -127,7 +127,7 @@ async def test_nothing_is_left_out_after_any_crash(chain: tuple[Genesis, Store],
     whole, topic, chance = Topic(), Topic(), random.Random(seed)
     await all_of(started(chain, whole, address=TopicAddress(("b:9092",), "whole")))
     one = started(chain, topic)
-    failures = ["the brokers refuse", EOFError(), StoreFull("the disk is full"), "", ""]
+    failures = ["the brokers returned an error", EOFError(), StoreFull("the disk is full"), "", ""]
     for _ in range(30):
         topic.failure = chance.choice(failures)
         try:

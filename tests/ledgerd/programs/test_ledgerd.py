@@ -51,7 +51,7 @@ async def test_a_snapshot_need_not_know_who_joins_by_it(tmp_path: Path) -> None:
         listen=anywhere,
         api=anywhere,
     )
-    with pytest.raises(ConfigError, match="belongs to no member"):
+    with pytest.raises(ConfigError, match="does not belong to a member"):
         async with running_node(config):
             pass
     async with running_node(replace(config, initial_sync="snapshot")) as running:

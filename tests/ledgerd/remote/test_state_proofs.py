@@ -168,7 +168,7 @@ def test_another_genesis_refuses_it(bench: Bench) -> None:
 
 def test_whatever_is_no_answer(bench: Bench) -> None:
     for nonsense in (None, [], "x", 5, {}, {"final": None}):
-        with pytest.raises(InvalidProof, match="not the answer of a node"):
+        with pytest.raises(InvalidProof, match="invalid response from the node"):
             check(bench, nonsense)
 
 

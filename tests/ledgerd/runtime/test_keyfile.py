@@ -71,7 +71,7 @@ def test_a_token_in_the_place_of_its_hash_is_not_quoted(tmp_path: Path) -> None:
     """The error goes into a log."""
     path = tmp_path / "tokens.json"
     path.write_bytes(b'[{"name": "a", "sha256": "lt_secret", "roles": []}]')
-    with pytest.raises(ConfigError, match="not the hash of a token") as caught:
+    with pytest.raises(ConfigError, match="invalid token hash") as caught:
         read_tokens(path)
     assert "lt_secret" not in caught.value.sentence()
 

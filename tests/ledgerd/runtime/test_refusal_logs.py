@@ -30,8 +30,8 @@ NUMBER = "+442071838750"
         ),
         (FieldError("unknown field", where="alice"), {"code": "field", "reason": "unknown field"}),
         (
-            FieldError("there is no such parameter", where="x"),
-            {"code": "field", "reason": "there is no such parameter"},
+            FieldError("unknown parameter", where="x"),
+            {"code": "field", "reason": "unknown parameter"},
         ),
         (FieldError("missing field", where=f"private.{NUMBER}"), {"code": "field", "reason": "missing field"}),
         (FieldError("missing field", where="x442071838750"), {"code": "field", "reason": "missing field"}),

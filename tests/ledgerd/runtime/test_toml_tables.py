@@ -20,7 +20,7 @@ def test_text_of_every_editor(encoding, line_end):
 
 
 def test_letters_of_windows_are_named_by_their_line():
-    with pytest.raises(ConfigError, match="Save it anew as UTF-8") as caught:
+    with pytest.raises(ConfigError, match="Save the file as UTF-8") as caught:
         toml_text(b"a = 1\r\nb = '\xfc'\r\n", "pbx.toml")
     assert caught.value.where == "pbx.toml: line 2"
 

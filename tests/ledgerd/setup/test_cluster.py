@@ -28,5 +28,5 @@ def test_a_home_for_a_member_to_come_joins_the_others(tmp_path: Path) -> None:
 
 def test_a_home_that_is_there_is_not_written_over(tmp_path: Path) -> None:
     cluster = make_cluster(tmp_path / "network", ["alpha"], genesis_time_ms=1_000)
-    with pytest.raises(ConfigError, match="Choose another directory"):
+    with pytest.raises(ConfigError, match="Choose a different directory"):
         add_member_node(cluster, "alpha")

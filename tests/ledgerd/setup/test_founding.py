@@ -19,7 +19,7 @@ def test_a_genesis_that_no_node_would_read_is_refused(monkeypatch: pytest.Monkey
     monkeypatch.setattr(founding, "GENESIS_BYTES_MAX", size)
     assert genesis_from_json(genesis_to_json(make_genesis("settlement-1", FOUNDERS, genesis_time_ms=0))) == genesis
     monkeypatch.setattr(founding, "GENESIS_BYTES_MAX", size - 1)
-    with pytest.raises(ConfigError, match="too large for a genesis file") as caught:
+    with pytest.raises(ConfigError, match="the genesis file would be too large") as caught:
         make_genesis("settlement-1", FOUNDERS, genesis_time_ms=0)
     assert caught.value.actual == f"{size} bytes with 3 members"
     assert "fewer members" in caught.value.hint

@@ -347,16 +347,16 @@ async def test_what_a_witness_refuses(log: Log) -> None:
         setattr(log.witness, field_name, kept)
     await log.cosign_newest_note()
     log.witness.root = bytes(32)
-    with pytest.raises(WitnessRefused, match="does not extend the one it saw"):
+    with pytest.raises(WitnessRefused, match="does not extend the one that the witness saw"):
         await log.cosign_newest_note()
     log.witness.size = 99
-    with pytest.raises(WitnessRefused, match="a larger history already"):
+    with pytest.raises(WitnessRefused, match="already cosigned a longer history"):
         await log.cosign_newest_note()
-    with pytest.raises(WitnessRefused, match="is not signed by it"):
+    with pytest.raises(WitnessRefused, match="is not signed by the witness"):
         stranger = WitnessClient(log.witness_url, LogKey.generate().note_key(WITNESS_NAME, COSIGNATURE))
         log.witness.size, log.witness.root = 0, merkle.EMPTY_ROOT
         await log.cosign_newest_note(stranger)
-    with pytest.raises(WitnessRefused, match="it does not answer"):
+    with pytest.raises(WitnessRefused, match="cannot connect to the witness"):
         await log.cosign_newest_note(WitnessClient("http://127.0.0.1:1/x", log.witness.note_key))
 
 
@@ -453,7 +453,7 @@ async def test_from_the_command_line_again_and_again(log: Log, tmp_path: Path) -
             said = [await asyncio.to_thread(process.stdout.readline)]
             log.witness.origin = "another"
             async with asyncio.timeout(30):
-                while "error: it does not know this chain" not in errors.read_text():  # noqa: ASYNC110 - a file
+                while "error: the witness does not know this chain" not in errors.read_text():  # noqa: ASYNC110 - a file
                     await asyncio.sleep(0.05)
             log.witness.origin = log_name_of(log.cluster.peers[0].engine.chain_id)
             said.append(await asyncio.to_thread(process.stdout.readline))

@@ -181,7 +181,7 @@ async def test_a_page_of_another_query_is_refused(api):
 
 
 SENSELESS: list[tuple[dict[str, Any], str]] = [
-    ({"carier": MEMBER}, "carier: there is no such parameter (expected carrier)"),
+    ({"carier": MEMBER}, "carier: unknown parameter (expected carrier)"),
     ({"carrier": "carrer-b"}, "carrier: unknown carrier (expected carrier-b)"),
     ({"service": "voise"}, "service: unknown service (expected voice, found voise)"),
     ({"leg": "x"}, "leg: unknown leg (expected one of originating, terminating, transit, found x)"),
@@ -230,7 +230,7 @@ async def test_a_chain_without_records_has_an_empty_page():
 async def test_a_parameter_given_twice_is_refused(api):
     async with api.client.get("/v1/records?leg=transit&leg=originating") as response:
         problem = await response.json(content_type=None)
-        assert (response.status, problem["detail"]) == (400, "leg: given more than once (expected one value)")
+        assert (response.status, problem["detail"]) == (400, "leg: duplicate parameter (expected one value)")
 
 
 async def test_a_plus_sign_that_an_address_lost_is_read(api):
@@ -272,7 +272,7 @@ async def test_an_export_names_where_the_next_part_begins(api, monkeypatch, tmp_
 
 async def test_an_export_that_makes_no_sense_is_refused(api):
     for query, detail in (
-        ("limit=5", "limit: there is no such parameter (expected one of "),
+        ("limit=5", "limit: unknown parameter (expected one of "),
         ("after=-1", "after: invalid height (expected a non-negative integer, found -1)"),
         ("to_height=9999", "to_height: this node has not reached this height (expected at most "),
     ):

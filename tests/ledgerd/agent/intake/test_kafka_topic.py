@@ -209,7 +209,7 @@ async def test_a_commit_that_no_broker_answers_is_told(monkeypatch: pytest.Monke
     topic = await joined(cluster, disk)
     cluster.put(0, cdr("a"))
     cluster.is_hanging = True
-    with pytest.raises(KafkaRequestFailed, match="no broker answers"):
+    with pytest.raises(KafkaRequestFailed, match="cannot connect to any broker"):
         await read_all(topic)
     cluster.is_hanging = False
     cluster.put(0, cdr("b"))
@@ -270,8 +270,8 @@ async def test_damaged_messages_cost_themselves_alone() -> None:
 
 
 FAULTS = {
-    "no broker answers": KafkaConnectionError(),
-    "this user may not be in the group agents": GroupAuthorizationFailedError("agents"),
+    "cannot connect to any broker": KafkaConnectionError(),
+    "this user is not authorised to join the group agents": GroupAuthorizationFailedError("agents"),
 }
 
 
@@ -293,7 +293,7 @@ async def test_what_the_cluster_refuses_is_told_and_tried_again(what: str) -> No
 
 async def test_a_topic_that_is_not_there_is_not_made() -> None:
     cluster = Cluster(topics={"others"})
-    with pytest.raises(KafkaRequestFailed, match="there is no such topic"):
+    with pytest.raises(KafkaRequestFailed, match="the topic does not exist"):
         await agent(cluster, Disk()).poll()
     assert cluster.members == []
 
@@ -304,7 +304,7 @@ async def test_brokers_that_fall_silent_are_noticed(monkeypatch: pytest.MonkeyPa
     await read_all(topic)
     cluster.is_silent = True
     monkeypatch.setattr(kafka_topic, "SILENT_MS", -1)
-    with pytest.raises(KafkaRequestFailed, match="no broker answers"):
+    with pytest.raises(KafkaRequestFailed, match="cannot connect to any broker"):
         await topic.poll()
     assert len(cluster.members) == 1, "it still belongs to the group"
 
@@ -319,7 +319,7 @@ async def test_the_other_watches_go_on_and_the_error_is_kept_for_people() -> Non
         await asyncio.sleep(0)
         if cluster.members and not cluster.members[0].positions:
             await cluster.rebalance()
-    assert broken.counters.error.startswith("kafka://b1:9092/cdrs: no broker answers")
+    assert broken.counters.error.startswith("kafka://b1:9092/cdrs: cannot connect to any broker")
     await watches.stop()
     assert cluster.members == []
 

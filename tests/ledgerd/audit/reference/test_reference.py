@@ -203,7 +203,7 @@ def test_a_receipt_and_a_genesis_are_utf_8(encoding: str, holds: bool) -> None:
         return
     with pytest.raises(Unusable):
         verify_receipt(case["file"].encode(), genesis_text.encode(encoding))
-    with pytest.raises(ConfigError, match="not valid JSON"):
+    with pytest.raises(ConfigError, match="invalid JSON"):
         genesis_from_json(genesis_text.encode(encoding))
 
 
@@ -213,7 +213,7 @@ def test_a_name_that_is_none_stays_on_its_line(name: str) -> None:
     case = RECEIPTS["receipts"][0]
     genesis_json = RECEIPTS["genesis"][case["genesis"]].encode()
     twice = f",{json.dumps(name)}:1,{json.dumps(name)}:2}}".encode()
-    for end, what in ((f",{json.dumps(name)}:1}}".encode(), "unknown field"), (twice, "given twice")):
+    for end, what in ((f",{json.dumps(name)}:1}}".encode(), "unknown field"), (twice, "duplicate field")):
         data = case["file"].encode().rstrip()[:-1] + end
         with pytest.raises(InvalidProof) as caught:
             audit_receipt(data, genesis_from_json(genesis_json))

@@ -369,9 +369,9 @@ def test_what_is_said_of_a_proposal_that_was_carried_out() -> None:
 
 
 def test_what_is_said_of_a_transaction_that_was_not_final() -> None:
-    assert "no block took it" in not_final_error(TransactionProgress("expired", None), "ab", "then").what
+    assert "the transaction expired" in not_final_error(TransactionProgress("expired", None), "ab", "then").what
     error = not_final_error(TransactionProgress("stored", None), "ab", "then")
-    assert (error.what, error.actual) == ("not final in time", "stored")
+    assert (error.what, error.actual) == ("timed out waiting for finality", "stored")
 
 
 def test_keys_by_id_or_by_file() -> None:

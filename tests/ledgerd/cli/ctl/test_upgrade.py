@@ -80,8 +80,8 @@ def test_wishes_that_make_no_sense(wish: RuleChangeRequest, where: str) -> None:
 @pytest.mark.parametrize(
     ("text", "sentence"),
     [
-        ("heartbeat_slots", "--set: no value is given (expected NAME=VALUE, found heartbeat_slots)"),
-        ("heartbeat_slots=2m", "--set heartbeat_slots: not a whole number (found 2m)"),
+        ("heartbeat_slots", "--set: a value is required (expected NAME=VALUE, found heartbeat_slots)"),
+        ("heartbeat_slots=2m", "--set heartbeat_slots: must be an integer (found 2m)"),
         ("heartbeat_slots=-1", "--set heartbeat_slots: Expected int >= 1"),
     ],
 )
@@ -101,7 +101,7 @@ def test_written_rules_come_and_go() -> None:
     other = WrittenRule("short", RuleEffect.REFUSE, "end_ms < 8")
     assert make_decision(state, NOTHING._replace(written=(other,))).written == [other]
     assert make_decision(state, NOTHING._replace(dropped=("short",))).written == []
-    with pytest.raises(ConfigError, match="no such rule"):
+    with pytest.raises(ConfigError, match="unknown rule"):
         make_decision(state, NOTHING._replace(dropped=("long",)))
     with pytest.raises(ConfigError, match="changes nothing"):
         make_decision(state, NOTHING._replace(written=(short,)))
@@ -154,7 +154,7 @@ def test_a_consent_that_is_not_counted() -> None:
     decision = Decision(1, 2, None, None, 0, 9)
     signer.known = [{"decision_id": decision_id_of(WORLD.chain_id, decision).hex(), "wanted_by": ["beta"]}]
     submit_signature(signer, decision, is_withdrawal=True)
-    with pytest.raises(ConfigError, match="taken back"):
+    with pytest.raises(ConfigError, match="was withdrawn"):
         submit_signature(signer, decision)
     signer.known[0]["wanted_by"].append("alpha")
     submit_signature(signer, decision)
@@ -198,8 +198,8 @@ def test_what_people_see() -> None:
     state = state_of() | {"at": {"slot": 405, "time_ms": 1_795_514_400_000}}
     assert _decision_lines(one, state)[1:] == [
         "decision 5d01",
-        "  changes       version 2 of the protocol, in place of 1",
-        f"  changes       heartbeat_slots 77, in place of {WORLD.genesis.parameters.heartbeat_slots}",
+        "  changes       protocol version 2 instead of 1",
+        f"  changes       heartbeat_slots 77 instead of {WORLD.genesis.parameters.heartbeat_slots}",
         "  takes effect  between 2026-11-24 10:00:05 UTC and 2026-11-24 10:01:45 UTC; waits for consents",
         "  wanted by     alpha, beta: 200 of 400, 267 are needed",
         "  can follow    alpha",
@@ -223,18 +223,18 @@ def test_whoever_signs_sees_what_becomes_of_each_rule() -> None:
         "rule old: a call is marked if end_ms < 99",
         "rule added: a call is refused if end_ms < 8",
     ]
-    assert changes(written=[old]) == ["rule same: it ends"]
-    assert changes(written=[old, same]) == ["nothing that is not in force already"]
+    assert changes(written=[old]) == ["rule same: removed"]
+    assert changes(written=[old, same]) == ["no change from the rules in force"]
     pin = default_rule_set_pin("lifecycle")
     state["rules"] = to_readable(pin)
     module, table = pin.modules[0], pin.tables[0]
     other = replace(module, version=9, parameters=[RuleParameter("packet_slack", 5)])
     wanted = RuleSetPin([other, *pin.modules[2:]], [replace(table, sha256=bytes(32)), *pin.tables[2:]])
     assert changes(rules=wanted) == [
-        f"module {module.module}: version 9 with packet_slack 5, in place of version {module.version}",
-        f"module {pin.modules[1].module}: none, in place of version {pin.modules[1].version}",
+        f"module {module.module}: version 9 with packet_slack 5 instead of version {module.version}",
+        f"module {pin.modules[1].module}: none instead of version {pin.modules[1].version}",
         f"table {table.table_id}: other contents",
-        f"table {pin.tables[1].table_id}: it ends",
+        f"table {pin.tables[1].table_id}: removed",
     ]
     added_table = replace(table, table_id="a-later-one")
     assert changes(rules=replace(pin, tables=[*pin.tables, added_table])) == ["table a-later-one: it is new"]

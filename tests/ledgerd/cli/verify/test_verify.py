@@ -107,7 +107,7 @@ def test_a_receipt_of_another_chain(run: Run, receipt: Path, genesis: Genesis, t
     other = tmp_path / "other.json"
     other.write_bytes(genesis_to_json(msgspec.structs.replace(genesis, name="another")))
     status, out, _ = run("receipt", receipt, "--genesis", other)
-    verdict = "NOT OK: receipt, field chain_id: the receipt is of another chain than the genesis file (expected "
+    verdict = "NOT OK: receipt, field chain_id: the receipt is for a different chain from the genesis file (expected "
     assert (status, out.startswith(verdict)) == (1, True)
 
 
@@ -262,7 +262,7 @@ def test_the_genesis_file_beside_the_target_is_found(
         (["chain", "BACKUP"], "It is a backup: put it into a new directory with ledgerctl restore"),
         (["chain", "DATA"], "no genesis file"),
         (["chain", "DATA", "--genesis", "missing.json"], "missing.json: cannot be read"),
-        (["chain", "DATA", "--genesis", "TEXT"], "not valid JSON"),
+        (["chain", "DATA", "--genesis", "TEXT"], "invalid JSON"),
         (
             ["chain", "EXPORT", "--since", "12"],
             "--since: no such file, and not a block (expected HEIGHT:ID or FILE, found 12). --save-checkpoint FILE",
@@ -282,7 +282,7 @@ def test_the_genesis_file_beside_the_target_is_found(
         (["archive", "RECEIPT"], "not an archive file. Use ledger-verify receipt"),
         (["note", "TEXT"], "not a note of a ledgerd log"),
         (["compare", "http://a"], "nothing to compare"),
-        (["compare", "EXPORT", "EXPORT"], "not the address of an API"),
+        (["compare", "EXPORT", "EXPORT"], "invalid API URL"),
         (["compare", "http://127.0.0.1:1", "http://127.0.0.1:2", "--genesis", "GENESIS"], "the node does not answer"),
         (["consistency", "http://127.0.0.1:1"], "say what you saw earlier"),
         (["consistency", "http://127.0.0.1:1", "--since", f"1:{'00' * 32}"], "no genesis file"),

@@ -44,13 +44,16 @@ def make_engine(number: int = 0) -> Engine:
     [
         (
             SigningWait(SigningStatus.AWAITING_REPORTS, reports=2),
-            "2 more producers to tell what they have seen it sign",
+            "2 more producers to report which of its signatures they have seen",
         ),
-        (SigningWait(SigningStatus.AWAITING_REPORTS, reports=1), "1 more producer to tell what they have seen it sign"),
+        (
+            SigningWait(SigningStatus.AWAITING_REPORTS, reports=1),
+            "1 more producer to report which of its signatures they have seen",
+        ),
         (SigningWait(SigningStatus.AWAITING_REPORTS, height=70), "block 70, which is final at its peers"),
         (
             SigningWait(SigningStatus.NEW, reports=1, until_slot=90),
-            "1 more producer to tell what they have seen it sign",
+            "1 more producer to report which of its signatures they have seen",
         ),
         (
             SigningWait(SigningStatus.NEW, final_slot=81, until_slot=90),
@@ -60,7 +63,7 @@ def make_engine(number: int = 0) -> Engine:
         (
             SigningWait(SigningStatus.RECORD_OUTDATED, reports=1, height=70, until_slot=90),
             (
-                "1 more producer to tell what they have seen it sign, and block 70, which is final at its peers, "
+                "1 more producer to report which of its signatures they have seen, and block 70, which is final at its peers, "
                 "and slot 90"
             ),
         ),
