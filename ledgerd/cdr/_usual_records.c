@@ -24,7 +24,7 @@ enum {
 /* The same for what one observer heard, from HEARD on; first both sides together, then the caller, then the callee. */
 enum { SAMPLES, MEAN, WORST = MEAN + 4, BEST = WORST + 4, WORST_AT = BEST + 4, BEST_AT, FIGURES };
 enum { MOS, LOSS, JITTER, ROUND_TRIP }; /* of each reading */
-enum { OBSERVERS = 3, SIP_REASON = HEARD + OBSERVERS * FIGURES + 2, LEG = SIP_REASON + 6 };
+enum { OBSERVERS = 3, DURATION = HEARD + OBSERVERS * FIGURES, SIP_REASON = DURATION + 2, LEG = SIP_REASON + 6 };
 static const int observers[OBSERVERS] = {3, 1, 2}; /* ledger.cdr.Observer */
 
 static const char *const legs[] = {"originating", "terminating", "transit"}; /* ledger.cdr.Leg, from 1 */
@@ -46,10 +46,10 @@ typedef struct {
     PyObject_HEAD
     Fields fields;
     PyObject *kept; /* what all the following belongs to */
-    PyObject *party_of, *cause_of, *codecs_of, *is_emergency_call; /* functions */
+    PyObject *party_of, *callee_of, *cause_of, *codecs_of, *is_emergency_call; /* functions */
     Part by_code, order; /* who released a call that failed, by its SIP code; whose ears count first on each leg */
     int leg, has_region, has_energy; /* the leg of calls that do not tell theirs */
-    Number packets_per_ms_max, packet_octets_max, octets_max, ringing_ms_max, energy_mj_max, co2_ug_max;
+    Number packets_per_ms_max, packet_octets_max, octets_max, ringing_ms_max, energy_mj_max, co2_ug_max, tolerance_ms;
     Number overlong_ms, ratable_ms, sample_ms; /* ledger.rules.record_flags */
     Energy energy;
 } Maker;
@@ -206,6 +206,15 @@ static int read_call(const Maker *self, const Part *values, Call *call) {
     for (int i = 0; i < OBSERVERS * FIGURES; i++)
         if ((call->figures[i] = figure_of(&values[HEARD + i], &known[HEARD + i])) < NONE) return 0;
     return !values[MORE].size || read_more(self, values, call);
+}
+
+/* Tell whether the stated duration of an answered call contradicts its times, which needs a warning. */
+static int contradicts_duration(const Maker *self, const Part *duration, const Call *call) {
+    if (!call->answer_ms || !duration->size) return 0;
+    const char *point = memchr(duration->at, '.', duration->size);
+    size_t size = point ? (size_t)(point - duration->at) : duration->size;
+    Number seconds = size <= 10 ? digits_of(duration->at, size) : NONE;
+    return seconds < 0 || llabs(1000 * seconds - (call->end_ms - call->answer_ms)) > self->tolerance_ms;
 }
 
 /* Return who ended the call. Texts with equal escapes are equal. */
@@ -438,6 +447,16 @@ static PyObject *party_in(const Maker *self, const Part *uri) {
     return encoded;
 }
 
+/* Return the callee, by To and the Request-URI, in the one spelling that the vault has. */
+static PyObject *callee_in(const Maker *self, const Part *to, const Part *request_uri) {
+    if (!is_sent_elsewhere(to, request_uri)) return party_in(self, to);
+    PyObject *party = PyObject_CallFunction(self->callee_of, "s#s#", to->at, (Py_ssize_t)to->size, request_uri->at,
+                                            (Py_ssize_t)request_uri->size);
+    PyObject *encoded = party ? PyUnicode_AsUTF8String(party) : NULL;
+    Py_XDECREF(party);
+    return encoded;
+}
+
 /* Tell whether a call went to an emergency service; -1 with an exception. */
 static int is_emergency_call(const Maker *self, const Part *callee, const Part *request_uri) {
     size_t short_end = strlen("sips:") + 6 + 1; /* by here the host begins where a short number was called */
@@ -511,7 +530,9 @@ static PyObject *private_values(const Maker *self, const Part *values, const Par
     static const int order[] = {CALLER, CALLEE, CALL_ID, FROM_TAG, TO_TAG, SOURCE_ADDRESS};
     for (int i = 0; i < PRIVATE_FIELDS - 1; i++) {
         const Part *text = &texts[order[i]];
-        PyObject *one = i < 2 ? party_in(self, text) : PyBytes_FromStringAndSize(text->at, text->size);
+        PyObject *one = order[i] == CALLER   ? party_in(self, text)
+                        : order[i] == CALLEE ? callee_in(self, text, &texts[REQUEST_URI])
+                                             : PyBytes_FromStringAndSize(text->at, text->size);
         if (!one) return Py_DECREF(found), NULL;
         PyList_SET_ITEM(found, i, one);
     }
@@ -534,7 +555,7 @@ static PyObject *make_one(Maker *self, const char *document, size_t size, char *
         texts[i] = plain(&values[i], room);
         if (values[i].is_escaped) room += texts[i].size;
     }
-    if ((call.answer_ms && !texts[BYE_FROM].size) || is_sent_elsewhere(&texts[CALLEE], &texts[REQUEST_URI])) return NULL;
+    if ((call.answer_ms && !texts[BYE_FROM].size) || contradicts_duration(self, &values[DURATION], &call)) return NULL;
     if (is_emergency_call(self, &texts[CALLEE], &texts[REQUEST_URI])) return NULL;
     char tail[TAIL_BYTES_MAX], *end = write_tail(self, tail, values, texts, &call);
     if (!end) return NULL;
@@ -583,10 +604,11 @@ static int begin_maker(Maker *self, PyObject *arguments, PyObject *keywords) {
     PyObject *fields, *energy;
     Py_ssize_t sizes[4] = {0};
     Energy *own = &self->energy;
-    if (!PyArg_ParseTuple(arguments, "O!(OOOO)y#y#ip(LLLLLL)(LLL)O!", &PyTuple_Type, &fields, &self->party_of, &self->cause_of,
+    if (!PyArg_ParseTuple(arguments, "O!(OOOOO)y#y#ip(LLLLLLL)(LLL)O!", &PyTuple_Type, &fields, &self->party_of,
+                          &self->callee_of, &self->cause_of,
                           &self->codecs_of, &self->is_emergency_call, &self->by_code.at, &sizes[0], &self->order.at, &sizes[1],
                           &self->leg, &self->has_region, &self->packets_per_ms_max, &self->packet_octets_max,
-                          &self->octets_max, &self->ringing_ms_max, &self->energy_mj_max, &self->co2_ug_max,
+                          &self->octets_max, &self->ringing_ms_max, &self->energy_mj_max, &self->co2_ug_max, &self->tolerance_ms,
                           &self->overlong_ms, &self->ratable_ms, &self->sample_ms, &PyTuple_Type, &energy))
         return -1;
     Py_XSETREF(self->kept, Py_NewRef(arguments));
@@ -623,7 +645,7 @@ static PyType_Slot maker_slots[] = {
     {0, NULL},
 };
 
-static PyType_Spec maker_spec = {"ledgerd.cdr._usual_records.RecordDrafter", sizeof(Maker), 0, Py_TPFLAGS_DEFAULT,
+static PyType_Spec maker_spec = {"ledgerd.cdr._usual_records.CdrDrafter", sizeof(Maker), 0, Py_TPFLAGS_DEFAULT,
                                  maker_slots};
 
 /* -- checking a document before it is stored --------------------------------------------------------------------- */
@@ -696,7 +718,7 @@ static int add_type(PyObject *module, const char *name, PyType_Spec *spec) {
 }
 
 static int fill_module(PyObject *module) {
-    return add_type(module, "RecordDrafter", &maker_spec) < 0 ? -1 : add_type(module, "CdrChecker", &checker_spec);
+    return add_type(module, "CdrDrafter", &maker_spec) < 0 ? -1 : add_type(module, "CdrChecker", &checker_spec);
 }
 
 static PyModuleDef_Slot slots[] = {{Py_mod_exec, fill_module}, {0, NULL}};

@@ -3,18 +3,22 @@ from collections.abc import Callable
 from ledgerd.cdr.kamailio_records import DraftRecord
 from ledgerd.cdr.platforms.kamailio.cdr_fields import Field
 
-class RecordDrafter:
+class CdrDrafter:
     def __init__(
         self,
         fields: tuple[Field, ...],
         functions: tuple[
-            Callable[[str], str], Callable[[str], int], Callable[[str], bytes], Callable[[str, str], bool]
+            Callable[[str], str],
+            Callable[[str, str], str],
+            Callable[[str], int],
+            Callable[[str], bytes],
+            Callable[[str, str], bool],
         ],
         released_by_code: bytes,
         order: bytes,
         leg: int,
         has_region: bool,
-        most: tuple[int, int, int, int, int, int],
+        most: tuple[int, int, int, int, int, int, int],
         usual: tuple[int, int, int],
         energy: tuple[int | bytes, ...],
         /,

@@ -20,14 +20,15 @@ from ledger.rules.record_flags import OVERLONG_MS, RATABLE_MS, SAMPLE_MS
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.emergency import is_emergency_call
 from ledgerd.cdr.energy_profile import EnergyProfile
-from ledgerd.cdr.numbers import normalize_party
+from ledgerd.cdr.numbers import find_callee, normalize_party
 from ledgerd.cdr.platforms.codec_names import NAMES_REMEMBERED, find_codecs
 from ledgerd.cdr.platforms.hangup_causes import released_by_code
-from ledgerd.cdr.platforms.kamailio.cdr_fields import FIELD_OBSERVERS, FIELDS, RINGING_MS_MAX, reason_cause
+from ledgerd.cdr.platforms.kamailio.cdr_fields import FIELD_OBSERVERS, FIELDS, RINGING_MS_MAX, Field, reason_cause
 from ledgerd.cdr.record_quality import OBSERVER_ORDER
+from ledgerd.cdr.redundant_figures import TOLERANCE_MS
 
 try:
-    from ledgerd.cdr._usual_records import RecordDrafter as _Native
+    from ledgerd.cdr._usual_records import CdrDrafter as _Native
 except ImportError:
     IS_NATIVE = False
 else:
@@ -56,10 +57,13 @@ DraftRecords = Callable[[list[bytes]], list[DraftRecord | None]]
 """Returns a draft for each document; None for one that needs the general parser."""
 
 
-def make_drafter(profile: CarrierProfile, method: QualityMethod) -> DraftRecords | None:
+def make_drafter(
+    profile: CarrierProfile, method: QualityMethod, extra_fields: tuple[Field, ...] = ()
+) -> DraftRecords | None:
     """Return a function that converts CDRs to ``DraftRecord`` objects.
 
-    Returns None if the C code is missing or does not support these settings.
+    extra_fields: fields that CDRs may have besides FIELDS. Returns None if the C code is missing or does not support
+    these settings.
     """
     if not IS_NATIVE or method is not QualityMethod.RTPENGINE_10:
         return None
@@ -67,9 +71,10 @@ def make_drafter(profile: CarrierProfile, method: QualityMethod) -> DraftRecords
         return None
     region = profile.region
     make: DraftRecords = _Native(
-        FIELDS,
+        FIELDS + extra_fields,
         (
             partial(normalize_party, region=region),
+            lambda to, request_uri: normalize_party(find_callee(to, request_uri, region), region),
             reason_cause,
             _encode_codecs,
             partial(is_emergency_call, region=region),
@@ -83,7 +88,7 @@ def make_drafter(profile: CarrierProfile, method: QualityMethod) -> DraftRecords
         ),
         profile.leg,
         bool(region),
-        (PACKETS_PER_MS_MAX, PACKET_OCTETS_MAX, OCTETS_MAX, RINGING_MS_MAX, ENERGY_MJ_MAX, CO2_UG_MAX),
+        (PACKETS_PER_MS_MAX, PACKET_OCTETS_MAX, OCTETS_MAX, RINGING_MS_MAX, ENERGY_MJ_MAX, CO2_UG_MAX, TOLERANCE_MS),
         (OVERLONG_MS, RATABLE_MS, SAMPLE_MS),
         () if profile.energy is None else _encode_energy(profile.energy),
     ).make

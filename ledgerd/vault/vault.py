@@ -18,7 +18,7 @@ import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
-from itertools import count, repeat
+from itertools import compress, count, repeat
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -316,20 +316,21 @@ class Vault:
         """Close the files. May be called twice."""
         self._files.close()
 
-    def _encrypt(self, entries: Sequence[EncodedEntry], positions: Sequence[RowPosition]) -> list[Row]:
+    def _encrypt(self, entries: list[EncodedEntry], positions: list[RowPosition]) -> list[Row]:
         """Return the encrypted rows of ``entries``, which are at ``positions``. Their keys are already durable."""
         periods = [month_of(entry.setup_ms) for entry in entries]
+        if len(set(periods)) == 1:
+            return self._encrypt_month(periods[0], entries, positions)
         made: dict[str, Iterator[Row]] = {}
         for period in dict.fromkeys(periods):
-            # Nearly always, all entries are of the same month.
-            own = [one for one, its_period in zip(entries, periods, strict=True) if its_period == period]
-            own_positions = [
-                place for place, its_period in zip(positions, periods, strict=True) if its_period == period
-            ]
-            subjects = {entry.caller_subject for entry in own if entry.rest}
-            subjects.update([entry.callee_subject for entry in own if entry.rest])
-            # A crash after this leaves keys that open nothing yet.
-            keys = self._files.key_file(period).ensure_keys(subjects) if subjects else {}
-            nonces = secrets.token_bytes(NONCES_BYTES * len(own))
-            made[period] = iter(seal_rows(own, keys, period, own_positions, nonces))
+            is_own = [its_period == period for its_period in periods]
+            own, own_positions = list(compress(entries, is_own)), list(compress(positions, is_own))
+            made[period] = iter(self._encrypt_month(period, own, own_positions))
         return [next(made[period]) for period in periods]
+
+    def _encrypt_month(self, period: str, entries: list[EncodedEntry], positions: list[RowPosition]) -> list[Row]:
+        subjects = {entry.caller_subject for entry in entries if entry.rest}
+        subjects.update([entry.callee_subject for entry in entries if entry.rest])
+        # A crash after this leaves keys that open nothing yet.
+        keys = self._files.key_file(period).ensure_keys(subjects) if subjects else {}
+        return seal_rows(entries, keys, period, positions, secrets.token_bytes(NONCES_BYTES * len(entries)))

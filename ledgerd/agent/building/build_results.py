@@ -56,7 +56,10 @@ def national_number_warning(private: Sequence[bytes], profile: CarrierProfile) -
 
     private: the private fields, the caller first and then the callee.
     """
-    return "" if profile.region or not any(map(is_national_number, private[:2])) else UNREAD_NUMBER
+    caller, callee = private[0], private[1]
+    if profile.region or caller[:1] == b"+" == callee[:1]:
+        return ""
+    return UNREAD_NUMBER if is_national_number(caller) or is_national_number(callee) else ""
 
 
 def content_hash_input(platform: str, raw: str) -> str:

@@ -6,11 +6,11 @@ Unusual CDRs, transit calls, and CDRs that ``ledgerd.cdr.kamailio_records`` does
 
 from __future__ import annotations
 
-import re
 import secrets
-import struct
 from collections.abc import Sequence
 from typing import Final
+
+import msgspec
 
 from ledger.batch_crypto import hmac_each
 from ledger.cdr import CALL_COMMITMENT_BYTES, CallRecord, Leg, read_records, record_keys_of_calls
@@ -20,23 +20,20 @@ from ledger.partner_references import ORIGIN_SINCE
 from ledger.rules.record_flags import flags_of
 from ledgerd.agent.building.build_results import BuiltRecord, content_hash_input, national_number_warning
 from ledgerd.cdr.builder import CarrierProfile
-from ledgerd.cdr.kamailio_records import DraftRecord, DraftRecords, make_drafter
+from ledgerd.cdr.kamailio_records import DraftRecord, make_drafter
 from ledgerd.cdr.partner_references import LINKS_SINCE_VERSION, PartnerReferences
-from ledgerd.cdr.platforms.base import Adapter
+from ledgerd.cdr.platforms.base import Adapter, decode_or_none
 from ledgerd.cdr.platforms.kamailio import adapter as kamailio
 from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
+from ledgerd.cdr.platforms.kamailio.cdr_fields import Field
+from ledgerd.cdr.platforms.kamailio.extra_fields import add_extra_fields
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.cdr.redundant_figures import TOLERANCE_MS
 from ledgerd.vault.compression import compress
 from ledgerd.vault.keyed_hashes import KeyedHashes
 from ledgerd.vault.record_rows import EncodedEntry
 
 _COMMITMENT: Final = b"\xc4\x10"
 """The MessagePack header that precedes the 16 bytes of a call's commitment in an encoded record."""
-_DURATION: Final = re.compile(rb'"duration":"([^".]{1,10})')
-_ANSWER_AT: Final = 9
-_ANSWER_AND_END: Final = struct.Struct(">xQxQ")
-"""The times in the tail of a draft follow the setup time, each after a type byte. An unanswered call has a 0."""
 
 
 class KamailioRecordBuilder:
@@ -46,9 +43,9 @@ class KamailioRecordBuilder:
         self, adapter: Adapter | None, profile: CarrierProfile, member_id: str, names: KeyedHashes, version: int
     ) -> None:
         """version: the chain's version of the protocol."""
-        self._make: DraftRecords | None = None
-        if isinstance(adapter, KamailioAdapter):
-            self._make = make_drafter(profile, adapter.method)
+        self._method = adapter.method if isinstance(adapter, KamailioAdapter) else None
+        self._make = None if self._method is None else make_drafter(profile, self._method)
+        self._extra_fields: tuple[Field, ...] = ()
         self._profile = profile
         self._record_key = profile.record_key
         self._linking = profile.linking if version >= LINKS_SINCE_VERSION else None
@@ -68,8 +65,7 @@ class KamailioRecordBuilder:
         The records are not yet checked against the chain's rules. A document that ``RecordBuilder`` has to build has no
         encoded record, and its result is None.
         """
-        drafts = self._make(list(documents)) if self._make is not None else []
-        drafts = [None if draft is None or _may_contradict_duration(draft) else draft for draft in drafts]
+        drafts = self._draft_in_c(list(documents))
         if self._linking is not None and len(self._linking.partners) > 1:
             drafts = [
                 None if draft is None or _has_two_partners(self._linking, draft[0]) else draft for draft in drafts
@@ -119,15 +115,20 @@ class KamailioRecordBuilder:
         )
         return datas, [None if draft is None else next(made) for draft in drafts]
 
-
-def _may_contradict_duration(draft: DraftRecord) -> bool:
-    """Return whether a CDR's ``duration`` may need a warning, which only ``RecordBuilder`` gives."""
-    private, tail = draft[0], draft[5]
-    stated = _DURATION.search(private[6])
-    if stated is None or not tail[_ANSWER_AT]:
-        return False
-    answer_ms, end_ms = _ANSWER_AND_END.unpack_from(tail, _ANSWER_AT)
-    return not stated[1].isdigit() or abs(1000 * int(stated[1]) - (end_ms - answer_ms)) > TOLERANCE_MS
+    def _draft_in_c(self, documents: list[bytes]) -> list[DraftRecord | None]:
+        """Return the drafts of documents. If the first unusual one has new extra fields, try again with these."""
+        if self._make is None or self._method is None:
+            return []
+        drafts = self._make(documents)
+        if all(drafts):
+            return drafts
+        names = decode_or_none(documents[drafts.index(None)], dict[str, msgspec.Raw]) or ()
+        extra_fields = add_extra_fields(self._extra_fields, names)
+        if extra_fields == self._extra_fields:
+            return drafts
+        self._extra_fields = extra_fields
+        self._make = make_drafter(self._profile, self._method, extra_fields) or self._make
+        return self._make(documents)
 
 
 def _has_two_partners(linking: PartnerReferences, private: list[bytes]) -> bool:

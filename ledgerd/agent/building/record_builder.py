@@ -11,6 +11,7 @@ import contextlib
 import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final, NamedTuple, cast
 
 from ledger.cdr import CallRecord, Leg, Service, call_commitments
@@ -47,6 +48,7 @@ from ledgerd.vault.record_rows import EncodedEntry
 
 CHUNK_DOCUMENTS: Final = 250
 """The number of documents that are built together. Their data fits into a core's cache from one step to the next."""
+_KAMAILIO: Final = int(DocumentKind.KAMAILIO)
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,10 +69,11 @@ class BuilderSettings(NamedTuple):
 
 
 class RecordBuilder:
-    """Builds records for one member. Keeps nothing from one document to the next.
+    """Builds records for one member. No result depends on an earlier document.
 
     Attributes:
         settings: from these and the chain's rules, a worker process can create an equal builder.
+        is_mostly_ordinary: most of the latest documents were built in C.
     """
 
     def __init__(
@@ -84,6 +87,7 @@ class RecordBuilder:
     ) -> None:
         """adapters: the adapter for each kind of document."""
         self.settings = BuilderSettings(dict(adapters), profile, member_id, times)
+        self.is_mostly_ordinary = False
         self._adapters = adapters
         self._profile = profile
         self._profiles: dict[tuple[Leg | None, Service | None], CarrierProfile] = {(None, None): profile}
@@ -102,24 +106,27 @@ class RecordBuilder:
         for first in range(0, len(frames), CHUNK_DOCUMENTS):
             chunk = frames[first : first + CHUNK_DOCUMENTS]
             quick = self._build_ordinary(chunk, now_ms)
-            if None not in quick:
+            unusual = [frame for frame, made in zip(chunk, quick, strict=True) if made is None]
+            self.is_mostly_ordinary = 4 * len(unusual) < len(chunk)
+            if not unusual:
                 outcomes += cast("list[BuiltRecord]", quick)
                 continue
-            rest = iter(
-                self._build_unusual([frame for frame, made in zip(chunk, quick, strict=True) if not made], now_ms)
-            )
+            rest = iter(self._build_unusual(unusual, now_ms))
             outcomes += [next(rest) if made is None else made for made in quick]
         return outcomes
 
     def _build_ordinary(self, frames: Sequence[Frame], now_ms: int) -> Sequence[BuiltRecord | None]:
         """Return the build results of ordinary documents, None for each that ``_build_unusual`` has to build."""
-        if self._quick is not None and all(frame.kind == DocumentKind.KAMAILIO for frame in frames):
-            datas, made = self._quick.draft([frame.document for frame in frames])
-            rules, parameters = self._chain.rules, self._chain.parameters
-            # If one of them is invalid, the general procedure finds out which.
-            if datas and are_encoded_records_valid(datas, rules=rules, parameters=parameters, now_ms=now_ms):
-                return made
-        return [None] * len(frames)
+        if self._quick is None or not any(frame.kind == _KAMAILIO for frame in frames):
+            return [None] * len(frames)
+        datas, made = self._quick.draft([frame.document if frame.kind == _KAMAILIO else b"" for frame in frames])
+        check = partial(
+            are_encoded_records_valid, rules=self._chain.rules, parameters=self._chain.parameters, now_ms=now_ms
+        )
+        if not datas or check(datas):
+            return made
+        # The general procedure finds out what is wrong with the invalid ones.
+        return [record if record is not None and check([record.data]) else None for record in made]
 
     def _build_unusual(self, frames: Sequence[Frame], now_ms: int) -> list[BuildResult]:
         found = [self._read_call(frame) for frame in frames]

@@ -46,17 +46,17 @@ class FigureMonitor:
         """Add valid documents of a source; log a warning when it comes into doubt."""
         self._add_calls(adapter.name, [one.source or self._sample(adapter, one.document) for one in documents])
 
-    def add_ordinary(self, adapter: Adapter, document: bytes) -> None:
-        """Add a document that was accepted without parsing."""
-        if (parsed := self._sample(adapter, document)) is not None:
-            self._add_calls(adapter.name, [parsed])
+    def add_ordinary(self, adapter: Adapter, *documents: bytes) -> None:
+        """Add documents that were accepted without parsing."""
+        before = self._unparsed[adapter.name]
+        self._unparsed[adapter.name] += len(documents)
+        if before < SAMPLED_FIRST or before % SAMPLE_INTERVAL + len(documents) >= SAMPLE_INTERVAL:
+            sampled = [document for count, document in enumerate(documents, before + 1) if _is_sampled(count)]
+            self._add_calls(adapter.name, [_parse(adapter, document) for document in sampled])
 
     def _sample(self, adapter: Adapter, document: bytes) -> Source | None:
         count = self._unparsed[adapter.name] = self._unparsed[adapter.name] + 1
-        if (count <= SAMPLED_FIRST or count % SAMPLE_INTERVAL == 0) and adapter.is_ordinary(document):
-            with suppress(LedgerError):  # reported when its record is built
-                return adapter.parse(document)
-        return None
+        return _parse(adapter, document) if _is_sampled(count) and adapter.is_ordinary(document) else None
 
     def _add_calls(self, source: str, parsed: Iterable[Source | None]) -> None:
         calls = [call for call in parsed if isinstance(call, SourceCall) and call.answer_ms]
@@ -71,3 +71,13 @@ class FigureMonitor:
             self._warned.add(source)
             counts = self.in_doubt[source]
             self._log.warning("times and durations disagree in most calls", source=source, **counts, hint=ADVICE)
+
+
+def _is_sampled(count: int) -> bool:
+    return count <= SAMPLED_FIRST or count % SAMPLE_INTERVAL == 0
+
+
+def _parse(adapter: Adapter, document: bytes) -> Source | None:
+    with suppress(LedgerError):  # reported when its record is built
+        return adapter.parse(document)
+    return None

@@ -161,7 +161,7 @@ _ONE_STORED: Final = IntakeResult(is_array=False, kept=1)
 class _Post(NamedTuple):
     """The documents of a post in the format that platforms usually send."""
 
-    found: list[FoundDocument]
+    documents: list[bytes]
     is_array: bool
 
 
@@ -208,9 +208,14 @@ class Intake:
             self._write_post(int(adapter.kind), [body], (), _ONE_STORED, answer)
             return
         post = self._split_usual_post(adapter, body) if is_unmarked else None
+        if post is not None and all(map(adapter.is_ordinary, post.documents)):
+            self.figures.add_ordinary(adapter, *post.documents)
+            result = IntakeResult(post.is_array, len(post.documents))
+            self._write_post(int(adapter.kind), post.documents, (), result, answer)
+            return
         found = []
-        if post is not None and len(post.found) <= TURN_RECORDS:
-            found = [validate_document(adapter, one) for one in post.found]
+        if post is not None and len(post.documents) <= TURN_RECORDS:
+            found = [validate_document(adapter, FoundDocument(document)) for document in post.documents]
         if post is None or not found or any(one.fault for one in found):
             task = asyncio.create_task(self._store_post(adapter, body, post, answer))
             self._tasks.add(task)
@@ -230,7 +235,7 @@ class Intake:
         result: IntakeResult,
         answer: Callable[[IntakeResult | Exception], None],
     ) -> None:
-        """Write a few valid documents with the next disk sync, and then call ``answer`` with ``result``."""
+        """Write valid documents with the next disk sync, and then call ``answer`` with ``result``."""
 
         def finish(failure: Exception | None) -> None:
             if failure is not None:
@@ -260,7 +265,7 @@ class Intake:
             documents, is_array = adapter.split(body)
         except (EncodingError, UnicodeDecodeError):
             return None
-        return _Post([FoundDocument(document) for document in documents], is_array)
+        return _Post(documents, is_array) if documents else None
 
     async def _store_post(
         self, adapter: Adapter, body: bytes, post: _Post | None, answer: Callable[[IntakeResult | Exception], None]
@@ -268,7 +273,7 @@ class Intake:
         """Store the documents of a long or unusual post."""
         result: IntakeResult | Exception
         try:
-            found = await _validate_all(adapter, post.found) if post is not None else []
+            found = await _validate_all(adapter, list(map(FoundDocument, post.documents))) if post is not None else []
             if post is not None and found and all(one.fault is None for one in found):
                 await self.keep(adapter, found, are_good=True)
                 result = IntakeResult(post.is_array, len(found), warnings=missing_party_warnings(found))

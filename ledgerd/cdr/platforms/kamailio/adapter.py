@@ -17,7 +17,7 @@ A valid CDR is read in a single pass. Any other is read again by ``kamailio_tole
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -25,7 +25,14 @@ import msgspec
 from ledger.cdr import OCTETS_MAX, Observer, QualityMethod
 from ledger.commitment import PRIVATE_TEXT_MAX
 from ledger.errors import FieldError
-from ledgerd.cdr.platforms.base import COUNTER_MAX, U32_MAX, Adapter, DocumentKind, decimal_seconds_to_ms
+from ledgerd.cdr.platforms.base import (
+    COUNTER_MAX,
+    U32_MAX,
+    Adapter,
+    DocumentKind,
+    decimal_seconds_to_ms,
+    decode_or_none,
+)
 from ledgerd.cdr.platforms.fields import NO_NUMBER, RTP_HEADER_OCTETS, UNSET
 from ledgerd.cdr.platforms.hangup_causes import TIMER_EXPIRED, parse_sip_status
 from ledgerd.cdr.platforms.kamailio.cdr_fields import (
@@ -34,10 +41,10 @@ from ledgerd.cdr.platforms.kamailio.cdr_fields import (
     JITTER_MS_MAX,
     LOSS_PERCENT_MAX,
     MORE,
-    NUMBERS,
     PPM_PER_PERCENT,
     RINGING_MS_MAX,
     US_PER_MS,
+    Field,
     FieldKind,
     find_released_by,
     is_usual_time,
@@ -45,6 +52,7 @@ from ledgerd.cdr.platforms.kamailio.cdr_fields import (
     parse_mos_milli,
     reason_cause,
 )
+from ledgerd.cdr.platforms.kamailio.extra_fields import add_extra_fields
 from ledgerd.cdr.platforms.kamailio.tolerant import (
     BY_PARAMETER,
     NOT_TEXT,
@@ -63,12 +71,9 @@ from ledgerd.cdr.redundant_figures import compare_durations
 try:
     from ledgerd.cdr._usual_records import CdrChecker
 except ImportError:
-
-    def _is_ordinary(_document: bytes, /) -> bool:
-        return False
-
+    _IS_NATIVE = False
 else:
-    _is_ordinary = CdrChecker(FIELDS).is_ordinary
+    _IS_NATIVE = True
 
 NAME: Final = "kamailio"
 
@@ -95,6 +100,11 @@ _QUALITIES: Final = tuple(
 )
 """For each observer: the field with the number of reports, and the fields of the mean, lowest and highest reading."""
 
+_UNKNOWN: Final[Mapping[str, int | None]] = dict.fromkeys(("", "-1"))
+_LOSS_PPM: Final = {**_UNKNOWN, **{str(percent): percent * PPM_PER_PERCENT for percent in range(LOSS_PERCENT_MAX + 1)}}
+_JITTER_US: Final = {**_UNKNOWN, **{str(jitter_ms): jitter_ms * US_PER_MS for jitter_ms in range(1_000)}}
+"""With ``_LOSS_PPM``, the usual values by their text. A CDR has eighteen, and parsing them takes longer."""
+
 _OTHER_NAMES: Final = {
     "call_id": frozenset({"callid", "call-id", "Call-ID"}),
     "from_tag": frozenset({"fromtag", "ftag", "from-tag"}),
@@ -116,6 +126,28 @@ _BESIDE_MEAN: Final = frozenset(
 """Fields that may be missing beside a mean MOS."""
 
 
+class _Checker:
+    """Recognises ordinary CDRs in C. It is not part of the adapter, which has to be sent to worker processes."""
+
+    def __init__(self) -> None:
+        self._use_fields(())
+
+    def learn_fields(self, document: bytes) -> None:
+        """Accept the extra fields of this valid CDR from now on."""
+        extra_fields = add_extra_fields(self._extra_fields, decode_or_none(document, dict[str, msgspec.Raw]) or ())
+        if extra_fields != self._extra_fields:
+            self._use_fields(extra_fields)
+
+    def _use_fields(self, extra_fields: tuple[Field, ...]) -> None:
+        self._extra_fields = extra_fields
+        self.is_ordinary: Callable[[bytes], bool] = (
+            CdrChecker(FIELDS + extra_fields).is_ordinary if _IS_NATIVE else lambda _document: False
+        )
+
+
+_CHECKER: Final = _Checker()
+
+
 class KamailioAdapter(Adapter):
     """Reads ``acc_json`` CDRs; each is one call."""
 
@@ -132,11 +164,15 @@ class KamailioAdapter(Adapter):
 
     def is_ordinary(self, body: bytes) -> bool:
         """Return whether a post is a single valid CDR with the usual fields; always False without the C module."""
-        return _is_ordinary(body)
+        return _CHECKER.is_ordinary(body)
 
     def validate_or_parse(self, document: bytes) -> Source | None:
         """Check whether ``parse`` would accept a CDR; an ordinary one is not parsed, because the proxy is waiting."""
-        return None if _is_ordinary(document) else super().validate_or_parse(document)
+        if _CHECKER.is_ordinary(document):
+            return None
+        source = super().validate_or_parse(document)
+        _CHECKER.learn_fields(document)
+        return source
 
     def read_document(self, document: bytes) -> SourceCall:
         """Parse a CDR into a call."""
@@ -266,14 +302,11 @@ def _required(values: Mapping[str, str], name: str) -> str:
 def _integer(values: Mapping[str, str], name: str, most: int) -> int | None:
     """Return an integer field from 0 to ``most``; None if it is not set, or ``-1`` as rtpengine writes for unknown."""
     value = values.get(name, "")
-    number = NUMBERS.get(value, -1)
-    if number is None or 0 <= number <= most:
+    if value.isdecimal() and value.isascii() and len(value) <= INTEGER_DIGITS_MAX and (number := int(value)) <= most:
         return number
-    if value.isascii() and value.isdecimal() and len(value) <= INTEGER_DIGITS_MAX:
-        number = int(value)
-        if number <= most:
-            return number
-    raise FieldError("not such a number", where=name, expected=f"0 to {most}", actual=value)
+    if value in _UNKNOWN:
+        return None
+    raise FieldError("invalid number", where=name, expected=f"0 to {most}", actual=value)
 
 
 def _scaled(values: Mapping[str, str], name: str, most: int, factor: int) -> int | None:
@@ -385,8 +418,11 @@ def _reading(values: Mapping[str, str], names: Sequence[str]) -> SourceQualityRe
         if mos_milli == 0:
             return None
         raise FieldError("not a MOS", where=mos_name, expected="1.0 to 5.0", actual=mos)
-    loss_ppm = _scaled(values, loss_name, LOSS_PERCENT_MAX, PPM_PER_PERCENT)
-    jitter_us = _scaled(values, jitter_name, JITTER_MS_MAX, US_PER_MS)
+    try:
+        loss_ppm, jitter_us = _LOSS_PPM[text(loss_name, "")], _JITTER_US[text(jitter_name, "")]
+    except KeyError:
+        loss_ppm = _scaled(values, loss_name, LOSS_PERCENT_MAX, PPM_PER_PERCENT)
+        jitter_us = _scaled(values, jitter_name, JITTER_MS_MAX, US_PER_MS)
     at_ms = None
     if moment := text(at_name):
         at_ms = parse_moment_ms(moment)
