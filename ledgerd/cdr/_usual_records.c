@@ -680,6 +680,30 @@ static PyObject *check_one(Checker *self, PyObject *document) {
     return PyBool_FromLong(is_ordinary(self, text, size));
 }
 
+/* Return the documents of an array if all are ordinary, else None. One with a brace in a text is not found here. */
+static PyObject *split_array(Checker *self, PyObject *body) {
+    char *text;
+    Py_ssize_t size;
+    if (PyBytes_AsStringAndSize(body, &text, &size) < 0) return NULL;
+    const char *end = text + size, *at = skip_space(text, end);
+    if (at == end || *at != '[') Py_RETURN_NONE;
+    PyObject *documents = PyList_New(0);
+    if (!documents) return NULL;
+    do {
+        const char *begin = skip_space(at + 1, end), *brace = memchr(begin, '}', end - begin);
+        if (!brace || !is_ordinary(self, begin, brace + 1 - begin)) goto unusual;
+        PyObject *document = PyBytes_FromStringAndSize(begin, brace + 1 - begin);
+        int status = document ? PyList_Append(documents, document) : -1;
+        Py_XDECREF(document);
+        if (status < 0) return Py_DECREF(documents), NULL;
+        at = skip_space(brace + 1, end);
+    } while (at < end && *at == ',');
+    if (at < end && *at == ']' && skip_space(at + 1, end) == end) return documents;
+unusual:
+    Py_DECREF(documents);
+    Py_RETURN_NONE;
+}
+
 static int begin_checker(Checker *self, PyObject *arguments, PyObject *keywords) {
     PyObject *fields;
     if (!PyArg_ParseTuple(arguments, "O!", &PyTuple_Type, &fields)) return -1;
@@ -695,7 +719,11 @@ static void free_checker(Checker *self) {
     Py_DECREF(type);
 }
 
-static PyMethodDef checker_methods[] = {{"is_ordinary", (PyCFunction)check_one, METH_O, NULL}, {NULL, NULL, 0, NULL}};
+static PyMethodDef checker_methods[] = {
+    {"is_ordinary", (PyCFunction)check_one, METH_O, NULL},
+    {"split_array", (PyCFunction)split_array, METH_O, NULL},
+    {NULL, NULL, 0, NULL},
+};
 
 static PyType_Slot checker_slots[] = {
     {Py_tp_new, PyType_GenericNew},
@@ -705,7 +733,7 @@ static PyType_Slot checker_slots[] = {
     {0, NULL},
 };
 
-static PyType_Spec checker_spec = {"ledgerd.cdr._usual_records.CdrChecker", sizeof(Checker), 0, Py_TPFLAGS_DEFAULT,
+static PyType_Spec checker_spec = {"ledgerd.cdr._usual_records.PostChecker", sizeof(Checker), 0, Py_TPFLAGS_DEFAULT,
                                    checker_slots};
 
 /* -- the module -------------------------------------------------------------------------------------------------- */
@@ -718,7 +746,7 @@ static int add_type(PyObject *module, const char *name, PyType_Spec *spec) {
 }
 
 static int fill_module(PyObject *module) {
-    return add_type(module, "CdrDrafter", &maker_spec) < 0 ? -1 : add_type(module, "CdrChecker", &checker_spec);
+    return add_type(module, "CdrDrafter", &maker_spec) < 0 ? -1 : add_type(module, "PostChecker", &checker_spec);
 }
 
 static PyModuleDef_Slot slots[] = {{Py_mod_exec, fill_module}, {0, NULL}};

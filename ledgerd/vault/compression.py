@@ -12,8 +12,10 @@ from __future__ import annotations
 
 import sys
 import threading
+from collections.abc import Iterable
 from functools import cache
 from importlib.resources import files
+from itertools import repeat
 from typing import Final
 
 if sys.version_info >= (3, 14):
@@ -46,12 +48,17 @@ def _dictionary(number: int) -> zstd.ZstdDict:
 
 def compress(data: bytes) -> bytes:
     """Compress the fields of a private part, encoded as a MessagePack array."""
+    return compress_each([data])[0]
+
+
+def compress_each(parts: Iterable[bytes]) -> list[bytes]:
+    """Return the result of ``compress`` for each private part."""
     compressor = getattr(_thread_state, "compressor", None)
     if compressor is None:
         compressor = _thread_state.compressor = zstd.ZstdCompressor(
             level=COMPRESSION_LEVEL, zstd_dict=_dictionary(DICTIONARY_LATEST)
         )
-    return _LATEST_BYTE + compressor.compress(data, zstd.ZstdCompressor.FLUSH_FRAME)
+    return list(map(_LATEST_BYTE.__add__, map(compressor.compress, parts, repeat(zstd.ZstdCompressor.FLUSH_FRAME))))
 
 
 def decompress(data: bytes) -> bytes:

@@ -16,6 +16,7 @@ import re
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from operator import itemgetter
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
@@ -46,6 +47,8 @@ MERGED_PER_ADDED: Final = 64
 """Number of entries that each merge in progress copies for each new entry."""
 LOOKUP_KEYS_MAX: Final = 4_096
 """Number of keys whose pages are in memory at once."""
+
+_mark_of: Final[Callable[[bytes], bytes]] = itemgetter(slice(-MARK_BYTES, None))
 
 Notify = Callable[[str], None]
 """Is called with a sentence about work that takes long, for the operator."""
@@ -111,11 +114,11 @@ class HashIndex:
         The result may include positions of deleted items and, very rarely, of other keys: the caller has to compare.
         """
         self.load()
-        by_mark: dict[bytes, tuple[bytes, ...]] = {key[-MARK_BYTES:]: (key,) for key in keys}
+        by_mark: dict[bytes, tuple[bytes, ...]] = dict(zip(map(_mark_of, keys), zip(keys), strict=True))
         if len(by_mark) < len(keys):
             by_mark = dict.fromkeys(by_mark, ())
             for key in dict.fromkeys(keys):
-                by_mark[key[-MARK_BYTES:]] += (key,)
+                by_mark[_mark_of(key)] += (key,)
         with self._converted_errors():
             try:
                 matches = self._find_marks(list(by_mark))
@@ -143,7 +146,12 @@ class HashIndex:
 
     def add(self, keys: Sequence[bytes], last: int) -> None:
         """Add the keys that the source has durably stored at consecutive positions up to ``last``."""
-        self._add_to_tail(enumerate(keys, last + 1 - len(keys)))
+        positions = range(last + 1 - len(keys), last + 1)
+        new = dict(zip(map(_mark_of, keys), zip(positions), strict=True))
+        if len(new) == len(keys) and self._tail.keys().isdisjoint(new):
+            self._tail |= new
+        else:
+            self._add_to_tail(zip(positions, keys, strict=True))
         self.last = last
         self._merge_budget += MERGED_PER_ADDED * len(keys)
 
@@ -183,18 +191,18 @@ class HashIndex:
 
     def _find_marks(self, marks: list[bytes]) -> list[tuple[int, bytes]]:
         matches = []
-        for start in range(0, len(marks), LOOKUP_KEYS_MAX):
+        for start in range(0, len(marks) if self._runs else 0, LOOKUP_KEYS_MAX):
             some = marks[start : start + LOOKUP_KEYS_MAX]
             numbers = list(map(int.from_bytes, some))
             for run in self._runs:
                 matches += run.find(some, numbers)
         tail = self._tail
-        return matches + [(position, mark) for mark in marks if mark in tail for position in tail[mark]]
+        return matches + [(position, mark) for mark in filter(tail.__contains__, marks) for position in tail[mark]]
 
     def _add_to_tail(self, items: Iterable[tuple[int, bytes]]) -> None:
         tail = self._tail
         for position, key in items:
-            mark = key[-MARK_BYTES:]
+            mark = _mark_of(key)
             tail[mark] = (*tail[mark], position) if mark in tail else (position,)
 
     def _write_tail(self) -> None:
@@ -282,7 +290,7 @@ class HashIndex:
         while self.last - self._covered > 2 * TAIL_POSITIONS_MAX:
             last = min(self._covered + REBUILD_POSITIONS, self.last)
             items = self._source.keys_between(self._covered + 1, last)
-            self._append_run([key[-MARK_BYTES:] + at.to_bytes(POSITION_BYTES) for at, key in items], last)
+            self._append_run([_mark_of(key) + at.to_bytes(POSITION_BYTES) for at, key in items], last)
             self._merge(None)
         self._add_to_tail(self._source.keys_between(self._covered + 1, self.last))
 

@@ -79,7 +79,11 @@ class Run:
                 pages = read_each(handle, PAGE_BYTES, homes)
                 if set(map(crc32, pages, homes)) != {_CRC_RESIDUE}:
                     raise DamagedRun(self.path)
-                hits = [at for at, page in enumerate(pages) if page.find(marks[at]) > 0 or page[0] & _CONTINUED]
+                hits = [
+                    at
+                    for at, offset in enumerate(map(bytes.find, pages, marks))
+                    if offset >= 0 or pages[at][0] & _CONTINUED
+                ]
                 for at in hits:
                     matches += [(position, marks[at]) for position in _positions_in(pages[at], marks[at])]
                 continued = [at for at in hits if pages[at][0] & _CONTINUED]

@@ -152,11 +152,11 @@ class KeyFile:
         line yet, so the next new key overwrites the line.
         """
         keys = {subject: self._ready[subject] for subject in self._ready.keys() & subjects}
-        uncached = subjects - keys.keys()
+        uncached = subjects.difference(keys)
         others = {subject: self._ready_before[subject] for subject in self._ready_before.keys() & uncached}
-        lines = self._find_lines(uncached - others.keys())
+        lines = self._find_lines(uncached.difference(others))
         others |= {subject: self._unwrap_key(line) + name for subject, name, line in lines}
-        if new := list(uncached - others.keys()):
+        if new := list(uncached.difference(others)):
             others |= self._create_keys(new)
         if len(self._ready) + len(others) > KEYS_CACHED_MAX:
             # The keys of parties who call again move to the new dictionary; others are read again when needed.

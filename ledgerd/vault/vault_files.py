@@ -41,7 +41,7 @@ PAGE_BYTES: Final = 16_384
 CHECKPOINT_BYTES: Final = 16 * 1024 * 1024
 """Size at which the write-ahead log is copied into the database. By default, nearly every large commit would do so."""
 
-ROLLBACK_JOURNAL_RECORDS_MIN: Final = 2_000
+ROLLBACK_JOURNAL_RECORDS_MIN: Final = 1_000
 """Commits of at least this many records use a rollback journal: they are written once, and wait for the disk three
 times."""
 WRITE_AHEAD_RECORDS_MAX: Final = 200

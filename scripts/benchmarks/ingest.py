@@ -50,6 +50,38 @@ NUMBER = "123456789012"
 CALLER = "210987654321"
 """What stands in the CDR for them."""
 CALL_AGE_S = 600
+_SIGNALLING = {
+    "from_tag": "fe6f1a6b3",
+    "to_tag": "7c01d9e2a",
+    "cseq": "102",
+    "src_ip": "192.0.2.1",
+    "dst_ip": "192.0.2.20",
+    "sip_code": "200",
+    "sip_reason": "OK",
+    "reason": "Q.850;cause=16",
+    "bye_from": "fe6f1a6b3",
+    **dict.fromkeys(("headers", "final_time", "announcement", "leg"), ""),
+}
+_MEDIA = {"codec": "PCMA/8000", "packets": "4498", "octets": "773656"}
+_QUALITY = {
+    "mos_avg": "4.2",
+    "loss_avg": "1",
+    "jitter_avg": "6",
+    "rtt_avg": "47500",
+    "mos_samples": "18",
+    "mos_min": "4.1",
+    "mos_min_at": "0:15",
+    "mos_max": "4.3",
+    "mos_max_at": "0:05",
+}
+_EXTREMES = {
+    "loss_min": "3",
+    "jitter_min": "9",
+    "rtt_min": "61000",
+    "loss_max": "0",
+    "jitter_max": "4",
+    "rtt_max": "42000",
+}
 
 
 def run() -> list[Figure]:
@@ -112,7 +144,7 @@ class Bench:
         self._other_cores = set(cores[:-1]) or self._own_core
         os.sched_setaffinity(0, self._other_cores)
         now_ms = time.time_ns() // 1_000_000
-        self._chain = make_development_chain(NodeConfig(data=directory), now_ms)
+        self.chain = make_development_chain(NodeConfig(data=directory), now_ms)
         self._now_s = now_ms // 1000
         self._numbers = 0
         self._outage_peak = 0
@@ -140,7 +172,7 @@ class Bench:
 
     def intake_figures(self, bare: Rounds, syncs: float) -> list[Figure]:
         """Return how fast an agent takes CDRs in while the ledger is away."""
-        with self._agent("intake", NOBODY) as (process, url):
+        with self.agent("intake", NOBODY) as (process, url):
             found = self._loads(url, process.pid)
         array, single = found.arrays, found.single
         return [
@@ -175,10 +207,10 @@ class Bench:
 
     def building_figures(self) -> list[Figure]:
         """Return how fast an agent takes CDRs in that builds and hands in meanwhile, with a ledger in reach."""
-        beside = self._started("benchmarks.ingest_ledger", cores=self._other_cores)
-        with beside as (_, ledger), self._agent("building", ledger) as (process, url):
+        beside = self.ledger()
+        with beside as (_, ledger), self.agent("building", ledger) as (process, url):
             self._load(url, process.pid, cdrs=1, connections=1, seconds=0.0)
-            _await_metric(url, "ledger_agent_final_records_total", 1)
+            await_metric(url, "ledger_agent_final_records_total", 1)
             single = self._singles(url, process.pid)
             built = metric(url, BUILT)
         return [
@@ -203,25 +235,25 @@ class Bench:
     def outage_figures(self) -> list[Figure]:
         """Return how fast the calls of an outage are built while it lasts, and handed in and final after it."""
         with contextlib.ExitStack() as stack:
-            with self._started("benchmarks.ingest_ledger", cores=self._other_cores) as (_, ledger):
-                process, url = stack.enter_context(self._agent("outage", ledger))
+            with self.ledger() as (_, ledger):
+                process, url = stack.enter_context(self.agent("outage", ledger))
                 self._load(url, process.pid, cdrs=1, connections=1, seconds=0.0)
                 # With the first that is final, the ledger has told the time.
-                before = _await_metric(url, "ledger_agent_final_records_total", 1)
+                before = await_metric(url, "ledger_agent_final_records_total", 1)
             taken = before
             while taken < OUTAGE_RECORDS:
                 self._load(url, process.pid, cdrs=ARRAY_CDRS, connections=ARRAY_CONNECTIONS)
                 taken = metric(url, "ledger_agent_spooled_records_total")
             built, started_s, core_s = metric(url, BUILT), time.perf_counter(), cpu_s(process.pid)
             left = taken - built
-            _await_metric(url, BUILT, taken)
+            await_metric(url, BUILT, taken)
             build_s, build_core_s = time.perf_counter() - started_s, cpu_s(process.pid) - core_s
             port = str(urlsplit(ledger).port)
-            stack.enter_context(self._started("benchmarks.ingest_ledger", port, cores=self._other_cores))
+            stack.enter_context(self.ledger(port))
             started_s, core_s = time.perf_counter(), cpu_s(process.pid)
-            final = _await_metric(url, "ledger_agent_final_records_total", taken)
+            final = await_metric(url, "ledger_agent_final_records_total", taken)
             took_s, core_s = time.perf_counter() - started_s, cpu_s(process.pid) - core_s
-            dead, self._outage_peak = metric(url, "ledger_agent_dead_letters"), _peak_bytes(process.pid)
+            dead, self._outage_peak = metric(url, "ledger_agent_dead_letters"), peak_bytes(process.pid)
         if dead or final != taken:
             raise RuntimeError(f"{final} of {taken} records are final and {dead} are dead letters")
         replayed = final - before
@@ -247,9 +279,9 @@ class Bench:
     def memory_figure(self) -> Figure:
         """Return the most memory of an agent with a long backlog: through an outage, or when nothing is built."""
         self._fill("memory", MEMORY_RECORDS)
-        with self._agent("memory", NOBODY) as (process, url):
+        with self.agent("memory", NOBODY) as (process, url):
             self._load(url, process.pid, cdrs=ARRAY_CDRS, connections=ARRAY_CONNECTIONS)
-            peak, backlog = _peak_bytes(process.pid), metric(url, "ledger_agent_backlog_records")
+            peak, backlog = peak_bytes(process.pid), metric(url, "ledger_agent_backlog_records")
         note = f"{peak / MIB:.0f} MB with {backlog:,} waiting as they came"
         return Figure(
             "agent_rss_mb",
@@ -263,45 +295,32 @@ class Bench:
 
     # -- documents ---------------------------------------------------------------------------------------------------
 
-    def _cdr(self) -> str:
-        """Return a CDR as Kamailio writes it, of a call that ended some minutes ago."""
+    def cdr(self) -> str:
+        """Return the CDR of an answered call that ended some minutes ago, as docs/kamailio/kamailio.cfg writes it."""
         end_s = self._now_s - CALL_AGE_S
-        caller, callee = f"sip:+883{CALLER}@example.net", "sip:+12025550123@example.net"
-        quality = {
-            "mos_avg": "4.3",
-            "mos_min": "4.3",
-            "mos_min_at": "0:03",
-            "mos_max": "4.4",
-            "mos_samples": "4",
-            "loss_avg": "0",
-            "jitter_avg": "8",
-            "rtt_avg": "274",
+        fields = {
+            "start_time": f"{end_s - 90}.494",
+            "end_time": f"{end_s}.521",
+            "duration": "90.027",
+            "setup_time": f"{end_s - 95}.120000",
+            "call_id": f"{NUMBER}@192.0.2.1",
+            "from": f"sip:+883{CALLER}@example.net",
+            "to": f"sip:+883{NUMBER}@example.org",
+            "ruri": f"sip:+883{NUMBER}@192.0.2.20",
         }
-        return json.dumps(
-            {
-                "start_time": f"{end_s - 90}.494",
-                "end_time": f"{end_s}.521",
-                "duration": "90.027",
-                "call_id": NUMBER,
-                "from_tag": "fe6f1a6b3",
-                "from": caller,
-                "to": callee,
-                "ruri": callee,
-                "src_ip": "192.0.2.1",
-                "setup_ts": str(end_s - 95),
-                "sip_code": "200",
-                "bye_from": "fe6f1a6b3",
-                **quality,
-            }
-        )
+        for suffix in ("", "_a", "_b"):
+            fields |= {name + suffix: value for name, value in _QUALITY.items()}
+        for suffix in ("_a", "_b"):
+            fields |= {name + suffix: value for name, value in (_MEDIA | _EXTREMES).items()}
+        return json.dumps(fields | _SIGNALLING | {"mos_more": ";".join(map("=".join, _EXTREMES.items()))})
 
     def _document(self, number: int) -> bytes:
-        return template_of(self._cdr(), NUMBER, CALLER) % numbers_of(number)
+        return template_of(self.cdr(), NUMBER, CALLER) % numbers_of(number)
 
     def _fill(self, name: str, count: int) -> None:
         """Put documents into a spool, as an agent would have."""
         group_records = GROUP_BYTES_MAX // (HEADER_BYTES + len(self._document(0)))
-        template = template_of(self._cdr(), NUMBER, CALLER)
+        template = template_of(self.cdr(), NUMBER, CALLER)
         spool = Spool(self._directory / name)
         try:
             for start in range(0, count, group_records):
@@ -313,9 +332,14 @@ class Bench:
 
     # -- processes ---------------------------------------------------------------------------------------------------
 
+    def ledger(self, *port: str) -> contextlib.AbstractContextManager[tuple[subprocess.Popen[str], str]]:
+        """Run a ledger that says final at once; yield its process and its address."""
+        return self._started("benchmarks.ingest_ledger", *port, cores=self._other_cores)
+
     @contextlib.contextmanager
-    def _agent(self, name: str, ledger: str) -> Iterator[tuple[subprocess.Popen[str], str]]:
-        files = self._chain.config
+    def agent(self, name: str, ledger: str) -> Iterator[tuple[subprocess.Popen[str], str]]:
+        """Run an agent whose spool is the folder ``name``; yield its process and its address."""
+        files = self.chain.config
         home = self._directory / "dev"
         arguments = {
             "listen": "127.0.0.1:0",
@@ -370,8 +394,8 @@ class Bench:
             host=address.hostname,
             port=address.port,
             path="/v1/ingest/kamailio",
-            token=self._chain.token,
-            cdr=self._cdr(),
+            token=self.chain.token,
+            cdr=self.cdr(),
             number=NUMBER,
             caller=CALLER,
             first=MEMORY_RECORDS + self._numbers,
@@ -406,7 +430,7 @@ def metric(url: str, name: str) -> int:
     return next((int(float(line.split()[1])) for line in lines if line.startswith(f"{name} ")), 0)
 
 
-def _await_metric(url: str, name: str, value: int) -> int:
+def await_metric(url: str, name: str, value: int) -> int:
     """Return a figure of an agent when it has come to ``value``, or after a long time."""
     until_s = time.perf_counter() + OUTAGE_S
     while (found := metric(url, name)) < value and time.perf_counter() < until_s:
@@ -414,7 +438,7 @@ def _await_metric(url: str, name: str, value: int) -> int:
     return found
 
 
-def _peak_bytes(pid: int) -> int:
+def peak_bytes(pid: int) -> int:
     """Return the most memory of a process that was ever resident."""
     status = Path(f"/proc/{pid}/status").read_text()
     return int(status.partition("VmHWM:")[2].split()[0]) * 1024

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Sequence
+from itertools import repeat
 from typing import Final
 
 import msgspec
@@ -28,7 +29,7 @@ from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
 from ledgerd.cdr.platforms.kamailio.cdr_fields import Field
 from ledgerd.cdr.platforms.kamailio.extra_fields import add_extra_fields
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.vault.compression import compress
+from ledgerd.vault.compression import compress_each
 from ledgerd.vault.keyed_hashes import KeyedHashes
 from ledgerd.vault.record_rows import EncodedEntry
 
@@ -74,20 +75,19 @@ class KamailioRecordBuilder:
         if not found:
             return [], [None] * len(documents)
         names, heads = self._names, self._heads
-        private = [own for own, *_ in found]
+        # Transposed, so that each step below is one call for all records.
+        private, identities, setups_ms, legs, may_have_flags, tails = map(list, zip(*found, strict=True))
+        callers, callees, call_ids, _, _, _, raws = map(list, zip(*private, strict=True))
         # Generated at once, because asking the system for random bytes for each record takes as long as its encryption.
         parts = encode_private_parts(private, secrets.token_bytes(SALTS_BYTES * len(found)))
-        known_as = hmac_each(self._record_key, b"", [name for _, name, *_ in found], CALL_COMMITMENT_BYTES)
-        datas = [
-            b"".join((heads[leg], part[3], _COMMITMENT, name, tail))
-            for part, name, (_, _, _, leg, _, tail) in zip(parts, known_as, found, strict=True)
-        ]
-        callers, callees, calls = ([own[place] for own in private] for place in range(3))
-        keys = record_keys_of_calls(
-            self._member_id, [(name, draft[3]) for name, draft in zip(known_as, found, strict=True)]
+        caller_fields, callee_fields, other_fields, commitments = zip(*parts, strict=True)
+        known_as = hmac_each(self._record_key, b"", identities, CALL_COMMITMENT_BYTES)
+        datas = list(
+            map(b"".join, zip(map(heads.__getitem__, legs), commitments, repeat(_COMMITMENT), known_as, tails))
         )
+        keys = record_keys_of_calls(self._member_id, list(zip(known_as, legs, strict=True)))
         if self._linking is not None:
-            known = [_call_for_partner_references(own, setup_ms) for own, _, setup_ms, *_ in found]
+            known = list(map(_call_for_partner_references, private, setups_ms))
             # The records were just encoded in canonical form, so this need not be checked.
             records = [decode_noncanonical(data, CallRecord) for data in datas]
             linked = self._linking.add_references(records, keys, known, callees, callers if self._has_origins else ())
@@ -98,21 +98,20 @@ class KamailioRecordBuilder:
         entries = map(
             EncodedEntry,
             keys,
-            [setup_ms for _, _, setup_ms, *_ in found],
-            names.content_hashes([own[6] for own in private], self._known_by),
+            setups_ms,
+            names.content_hashes(raws, self._known_by),
             names.party_hashes(callers),
             names.party_hashes(callees),
-            [part[0] for part in parts],
-            [part[1] for part in parts],
-            [compress(part[2]) for part in parts],
-            names.short_call_id_hashes(calls),
+            caller_fields,
+            callee_fields,
+            compress_each(other_fields),
+            names.short_call_id_hashes(call_ids),
         )
-        made = (
-            BuiltRecord(
-                data, entry, national_number_warning(draft[0], self._profile), _flag_names(data) if draft[4] else []
-            )
-            for data, entry, draft in zip(datas, entries, found, strict=True)
-        )
+        warnings = map(national_number_warning, private, repeat(self._profile))
+        flags = [
+            _flag_names(data) if is_possible else [] for data, is_possible in zip(datas, may_have_flags, strict=True)
+        ]
+        made = map(BuiltRecord, datas, entries, warnings, flags)
         return datas, [None if draft is None else next(made) for draft in drafts]
 
     def _draft_in_c(self, documents: list[bytes]) -> list[DraftRecord | None]:

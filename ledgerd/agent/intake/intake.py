@@ -207,12 +207,11 @@ class Intake:
             self.figures.add_ordinary(adapter, body)
             self._write_post(int(adapter.kind), [body], (), _ONE_STORED, answer)
             return
-        post = self._split_usual_post(adapter, body) if is_unmarked else None
-        if post is not None and all(map(adapter.is_ordinary, post.documents)):
-            self.figures.add_ordinary(adapter, *post.documents)
-            result = IntakeResult(post.is_array, len(post.documents))
-            self._write_post(int(adapter.kind), post.documents, (), result, answer)
+        if is_unmarked and len(body) <= PLAIN_BYTES_MAX and (documents := adapter.split_ordinary(body)):
+            self.figures.add_ordinary(adapter, *documents)
+            self._write_post(int(adapter.kind), documents, (), IntakeResult(is_array=True, kept=len(documents)), answer)
             return
+        post = self._split_usual_post(adapter, body) if is_unmarked else None
         found = []
         if post is not None and len(post.documents) <= TURN_RECORDS:
             found = [validate_document(adapter, FoundDocument(document)) for document in post.documents]
@@ -265,7 +264,7 @@ class Intake:
             documents, is_array = adapter.split(body)
         except (EncodingError, UnicodeDecodeError):
             return None
-        return _Post(documents, is_array) if documents else None
+        return _Post(documents, is_array)
 
     async def _store_post(
         self, adapter: Adapter, body: bytes, post: _Post | None, answer: Callable[[IntakeResult | Exception], None]

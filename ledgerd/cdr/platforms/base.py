@@ -196,6 +196,10 @@ class Adapter:
         """
         return False
 
+    def split_ordinary(self, _body: bytes) -> list[bytes] | None:
+        """Return the documents of a post if it is certainly an array of ordinary ones (``is_ordinary``), else None."""
+        return None
+
     def validate_or_parse(self, document: bytes) -> Source | None:
         """Check whether ``parse`` would accept a document. Raises EncodingError or FieldError if not.
 

@@ -75,6 +75,21 @@ static int find_field(Fields *self, const Part *name, int place) {
     return -1;
 }
 
+/* Return what is behind the ``place``-th name of a document, and which field it is; NULL for a name that is no text. */
+static const char *scan_name(Fields *self, const char *at, const char *end, int place, int *field) {
+    if (place < self->count) {
+        const Field *expected = &self->known[*field = self->expected[place]];
+        size_t size = expected->size;
+        if ((size_t)(end - at) > size + 1 && *at == '"' && at[size + 1] == '"' && !memcmp(at + 1, expected->name, size))
+            return at + size + 2;
+    }
+    Part name;
+    at = scan_text(at, end, &name);
+    if (!at || name.is_escaped) return NULL;
+    *field = find_field(self, &name, place);
+    return at;
+}
+
 /* Find the value of each field; return what is behind the object, NULL where it is no flat one of known fields, each once.
  */
 static const char *scan_members(Fields *self, const char *at, const char *end, Part *values) {
@@ -82,10 +97,9 @@ static const char *scan_members(Fields *self, const char *at, const char *end, P
     at = skip_space(at, end);
     if (at >= end || *at != '{') return NULL;
     do {
-        Part name;
-        at = scan_text(skip_space(at + 1, end), end, &name);
-        if (!at || name.is_escaped) return NULL;
-        int field = find_field(self, &name, place++);
+        int field;
+        at = scan_name(self, skip_space(at + 1, end), end, place++, &field);
+        if (!at) return NULL;
         at = skip_space(at, end);
         if (field < 0 || values[field].at || at >= end || *at != ':') return NULL;
         at = scan_text(skip_space(at + 1, end), end, &values[field]);

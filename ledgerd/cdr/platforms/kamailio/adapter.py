@@ -27,6 +27,7 @@ from ledger.commitment import PRIVATE_TEXT_MAX
 from ledger.errors import FieldError
 from ledgerd.cdr.platforms.base import (
     COUNTER_MAX,
+    DOCUMENTS_PER_BODY_MAX,
     U32_MAX,
     Adapter,
     DocumentKind,
@@ -69,7 +70,7 @@ from ledgerd.cdr.platforms.quality.rtpengine_formulas import method_of_options
 from ledgerd.cdr.redundant_figures import compare_durations
 
 try:
-    from ledgerd.cdr._usual_records import CdrChecker
+    from ledgerd.cdr._usual_records import PostChecker
 except ImportError:
     _IS_NATIVE = False
 else:
@@ -130,6 +131,8 @@ class _Checker:
     """Recognises ordinary CDRs in C. It is not part of the adapter, which has to be sent to worker processes."""
 
     def __init__(self) -> None:
+        self.is_ordinary: Callable[[bytes], bool] = lambda _document: False
+        self.split_array: Callable[[bytes], list[bytes] | None] = lambda _body: None
         self._use_fields(())
 
     def learn_fields(self, document: bytes) -> None:
@@ -140,9 +143,9 @@ class _Checker:
 
     def _use_fields(self, extra_fields: tuple[Field, ...]) -> None:
         self._extra_fields = extra_fields
-        self.is_ordinary: Callable[[bytes], bool] = (
-            CdrChecker(FIELDS + extra_fields).is_ordinary if _IS_NATIVE else lambda _document: False
-        )
+        if _IS_NATIVE:
+            native = PostChecker(FIELDS + extra_fields)
+            self.is_ordinary, self.split_array = native.is_ordinary, native.split_array
 
 
 _CHECKER: Final = _Checker()
@@ -165,6 +168,11 @@ class KamailioAdapter(Adapter):
     def is_ordinary(self, body: bytes) -> bool:
         """Return whether a post is a single valid CDR with the usual fields; always False without the C module."""
         return _CHECKER.is_ordinary(body)
+
+    def split_ordinary(self, body: bytes) -> list[bytes] | None:
+        """Return the documents of an array of ordinary CDRs, None for any other post."""
+        documents = _CHECKER.split_array(body)
+        return documents if documents and len(documents) <= DOCUMENTS_PER_BODY_MAX else None
 
     def validate_or_parse(self, document: bytes) -> Source | None:
         """Check whether ``parse`` would accept a CDR; an ordinary one is not parsed, because the proxy is waiting."""

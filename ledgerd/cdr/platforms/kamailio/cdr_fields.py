@@ -7,7 +7,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from enum import IntEnum
 from functools import lru_cache
 from typing import Final, NamedTuple
@@ -41,12 +40,6 @@ JITTER_MS_MAX: Final = U32_MAX // 1000
 PPM_PER_PERCENT: Final = 10_000
 US_PER_MS: Final = 1_000
 
-
-NUMBERS: Final[Mapping[str, int | None]] = {
-    **{str(number): number for number in range(REMEMBERED + 1)},
-    **dict.fromkeys(("", "-1")),
-}
-"""The values of small numbers by their text. Looking them up is faster than parsing them."""
 
 is_usual_time: Final = re.compile(r"[12][0-9]{9}(?:\.[0-9]{1,9})?", re.ASCII).fullmatch
 """Matches seconds since 1970 with ten digits. Such texts can be compared without converting them to numbers."""
