@@ -14,7 +14,7 @@ import threading
 import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from decimal import Decimal
 from functools import partial
 from pathlib import Path
@@ -31,10 +31,11 @@ from ledgerd.remote.exported_chain import height_since, open_export
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.ledger.agreed_terms import AgreedTerms, read_agreed_terms
+from ledgerd.settlement.ledger.day_closing import DayCloser
 from ledgerd.settlement.ledger.reference_key_deletion import delete_requested_reference_keys
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.live.account_calls import read_events
-from ledgerd.settlement.live.call_database import FILE_NAME, CallDatabase
+from ledgerd.settlement.live.call_database import FILE_NAME, CallDatabase, ReadPosition
 from ledgerd.settlement.live.live_matching import LiveMatcher
 from ledgerd.settlement.live.partner_records import BlockRecords, ChainEvent, RecordsToMatchReader, RecordToMatch
 from ledgerd.settlement.live.rereading import finish_rereading, reread_height, start_rereading
@@ -56,6 +57,8 @@ LOOK_S: Final = 1.0
 AGAIN_S: Final = 2.0
 TERMS_RETRY_S: Final = 30.0
 """Interval at which missing terms of agreements are requested again."""
+IDLE_MS: Final = 60_000
+"""After this long without records, the database releases its cache."""
 OPEN_S: Final = 10.0
 PAUSE_S: Final = 0.1
 HEALTH_BYTES: Final = 1_000
@@ -74,6 +77,8 @@ class SettleSettings:
     agents: Sequence[Client]
     wait_ms: int
     """Time to wait for the partner's record of a call."""
+    look_s: float = field(default=LOOK_S, kw_only=True)
+    """Interval of requests to the node, if no events arrive."""
     metrics: Address | None = None
     """Address for Prometheus."""
     alert_over: Decimal | None = None
@@ -107,6 +112,13 @@ class SettlementFollower:
         """Whether the terms of agreements may have changed since they were read."""
         self.is_incomplete = False
         """Whether the terms of some agreements are missing."""
+        self._closer = DayCloser(self._settlement, self.tables)
+        self._read_height: int | None = None
+        """The node's final block when the last step ended; None if that step left something to do."""
+        self._overdue_ms: int | None = None
+        """When the next waiting record becomes a difference."""
+        self._release_ms = 0
+        """When cached data is next released, unless records arrive."""
         self.progress = ServiceStatus()
         self.caught_up = threading.Event()
         """Set once all final blocks have been read for the first time."""
@@ -114,6 +126,7 @@ class SettlementFollower:
     def reload_terms(self) -> None:
         """Read the terms of all agreements again in the next step."""
         self._is_stale = True
+        self._settlement.forget_lists()
 
     def catch_up(self) -> None:
         """Process all final blocks. Raises LedgerError; earlier results are kept."""
@@ -132,6 +145,21 @@ class SettlementFollower:
         # Without an agreement no blocks are read, and any new one may have the first.
         self._is_stale |= not self._links and final_height != self.progress.final_height
         self.progress.final_height = final_height
+        self._is_stale |= self._settlement.key_store.read_reference_keys() != self._links
+        is_overdue = self._overdue_ms is not None and self._overdue_ms <= now_ms()
+        if self._is_stale or is_overdue or final_height != self._read_height:
+            self._read_height = None
+            self._process_changes(client, final_height)
+            self._overdue_ms = self.tables.partner_record_due_ms()
+            self._read_height = final_height
+        if self._links:
+            self.progress.caught_up_ms = now_ms()
+            self._closer.take_step({link.member_id for link in self._links})
+        if now_ms() >= self._release_ms:
+            self._release_ms = now_ms() + IDLE_MS
+            self.tables.release_memory()
+
+    def _process_changes(self, client: Client, final_height: int) -> None:
         self._apply_terms(client)
         if not self._links:
             return
@@ -144,7 +172,6 @@ class SettlementFollower:
         # Reading blocks again may have shown which offer was accepted.
         if not self._is_stale:
             self.tables.mark_synced(self.tables.read_position().height)
-        self.progress.caught_up_ms = now_ms()
 
     def _apply_terms(self, client: Client) -> None:
         """Read the agreements and messages if they may have changed, and then the calls that they affect."""
@@ -180,6 +207,7 @@ class SettlementFollower:
             self.tables, agreed.terms, first_days, partial(height_since, client), partial(self._check_block, client)
         )
         self._agreed, self._links = agreed, links
+        self._closer.note_messages()
         self._is_stale, self.is_incomplete = False, bool(agreed.problems) or not links
 
     def _check_block(self, client: Client, height: int) -> None:
@@ -230,6 +258,8 @@ class SettlementFollower:
         self, records: Sequence[RecordToMatch], height: int, time_ms: int, events: Sequence[ChainEvent] = ()
     ) -> None:
         differences = self._matching.add_records(records, height, time_ms, events)
+        if records:
+            self._release_ms = now_ms() + IDLE_MS
         for one in differences[:TOLD_MAX]:
             self._log.info("billing difference found", **_log_fields_of(one))
         if len(differences) > TOLD_MAX:
@@ -266,18 +296,33 @@ def retry_until_answered(open_: Callable[[], SettlementClient]) -> SettlementCli
             time.sleep(AGAIN_S)
 
 
+class SettlementControl:
+    """Lets another thread stop the service, and read its metrics while it runs."""
+
+    def __init__(self) -> None:
+        self.woken, self.stopped = threading.Event(), threading.Event()
+        self.metrics: SettlementMetrics | None = None
+
+    def stop(self) -> None:
+        """Make the service end after its present step."""
+        self.stopped.set()
+        self.woken.set()
+
+
 def run_settle(settings: SettleSettings) -> int:
     """Run the service until SIGTERM or SIGINT; return the exit status. Raises LedgerError if it cannot start."""
-    log, woken, stopped = get_log("ledger-settle"), threading.Event(), threading.Event()
-
-    def stop(_number: int, _frame: object) -> None:
-        stopped.set()
-        woken.set()
-
+    control = SettlementControl()
     for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, stop)
+        signal.signal(number, lambda _number, _frame: control.stop())
     # By default, other users could read DuckDB's files, which show who was called when.
     os.umask(0o077)
+    serve_settlement(settings, control)
+    return 0
+
+
+def serve_settlement(settings: SettleSettings, control: SettlementControl) -> None:
+    """Run the service in this thread until ``control.stop`` is called. Raises LedgerError if it cannot start."""
+    log, woken, stopped = get_log("ledger-settle"), control.woken, control.stopped
     following = SettlementFollower(settings)
     try:
         pages = PageService(
@@ -286,8 +331,9 @@ def run_settle(settings: SettleSettings) -> int:
         posts = AlertSender(settings.folder, settings.webhook)
         following.progress.alerts = posts.counts
         start_tasks(_periodic_tasks(settings, following, posts), stopped)
+        control.metrics = SettlementMetrics(following.tables, following.progress)
         if settings.metrics is not None:
-            serve_metrics(SettlementMetrics(following.tables, following.progress), settings.metrics)
+            serve_metrics(control.metrics, settings.metrics)
         with serve_socket(settings.folder, following.tables, pages):
             position = following.tables.read_position()
             log.info(
@@ -300,11 +346,11 @@ def run_settle(settings: SettleSettings) -> int:
                 log.warning("no agent configured: calls have no routes and prices", option="--agent")
             for client in settings.settlement.signer.clients:
                 threading.Thread(target=_wake_after_final_blocks, args=(client, woken, stopped), daemon=True).start()
-            _follow_chain(following, woken, stopped)
+            _follow_chain(following, woken, stopped, settings.look_s)
     finally:
+        control.metrics = None
         following.tables.close()
     log.info("stopped")
-    return 0
 
 
 def _periodic_tasks(
@@ -319,21 +365,27 @@ def _periodic_tasks(
         following.caught_up.wait()
         delete_requested_reference_keys(settlement, tables, now_ms())
 
+    alerted_at: ReadPosition | None = None
+
+    def alert_differences(over: Decimal) -> None:
+        nonlocal alerted_at
+        if (position := tables.read_position()) != alerted_at:
+            send_difference_alerts(tables, settlement.member_id, over, alerts, now_ms())
+            alerted_at = position
+
     yield PeriodicTask(disputes, 30.0, "disputes: reading failed")
     yield PeriodicTask(CallPriceSender(settlement, tables).send_new_call_prices, 60.0, "price notices: sending failed")
     yield PeriodicTask(delete_links, 300.0, "link key deletion: checking partners' requests failed")
     if limit is not None:
-        yield PeriodicTask(
-            lambda: send_difference_alerts(tables, settlement.member_id, limit, alerts, now_ms()),
-            5.0,
-            "settlement: reading calls failed",
-        )
+        yield PeriodicTask(partial(alert_differences, limit), 5.0, "settlement: reading calls failed")
     if settings.balances is not None:
         balances = AutomaticBalances(settlement, tables, alerts, settings.balances, settings.tolerance)
         yield PeriodicTask(balances.process_due_periods, 60.0, "balances: checking failed")
 
 
-def _follow_chain(following: SettlementFollower, woken: threading.Event, stopped: threading.Event) -> None:
+def _follow_chain(
+    following: SettlementFollower, woken: threading.Event, stopped: threading.Event, look_s: float
+) -> None:
     log, waited_s = get_log("ledger-settle"), 0.0
     while not stopped.is_set():
         woken.clear()
@@ -344,10 +396,11 @@ def _follow_chain(following: SettlementFollower, woken: threading.Event, stopped
             log.warning("settlement: reading calls failed", error=error.sentence())
             stopped.wait(AGAIN_S)
             continue
-        waited_s = 0.0 if waited_s >= TERMS_RETRY_S else waited_s + LOOK_S
+        waited_s = 0.0 if waited_s >= TERMS_RETRY_S else waited_s + look_s
         if following.is_incomplete and not waited_s:
             following.reload_terms()
-        woken.wait(LOOK_S)
+        if not stopped.is_set():
+            woken.wait(look_s)
 
 
 def _wake_after_final_blocks(client: Client, woken: threading.Event, stopped: threading.Event) -> None:

@@ -275,21 +275,15 @@ def current_user() -> str:
 
 @contextmanager
 def open_database_copy(folder: Path, settlement: SettlementClient | None = None) -> Iterator[DatabaseReader]:
-    """Open a temporary copy of the database of ``ledger-settle run``, which may be running.
+    """Open the database of ``ledger-settle run``, which may be running.
 
     settlement: wait until the service has read the blocks that are final now.
     """
-    from ledgerd.settlement.live.call_database import open_read_only
-    from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
+    from ledgerd.settlement.service.database_socket import open_database
 
     height = 0 if settlement is None else settlement.signer.get("/v1/head")["final"]["height"]
-    path = folder / request_database(folder, DatabaseRequest(copy=True, height=height)).copy
-    try:
-        with open_read_only(path) as tables:
-            tables.as_of_height = height or None
-            yield tables
-    finally:
-        path.unlink(missing_ok=True)
+    with open_database(folder, height) as tables:
+        yield tables
 
 
 for _command in (review, send, agree, show):

@@ -10,44 +10,26 @@ Source: docs/spec/protocol.md, "Statements".
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from hashlib import sha256
-from typing import Annotated, Final, Literal, NamedTuple
+from pathlib import Path
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
-from ledger.batch_crypto import hmac_each
 from ledger.codec import U32, Bytes32, Count, MemberId, Wire, encode
 from ledger.crypto import hmac_sha256
 from ledger.errors import FieldError, InvalidProof
 from ledger.state.agreements import pair_of
 from ledger.state_entries import AgreementNumber, Day
-from ledgerd.settlement.documents.sum_tree import Path, SumNode, make_leaves, path_of, root_from_path, root_of
+from ledgerd.settlement.documents import sum_tree
+from ledgerd.settlement.documents.call_trees import build_call_trees
+from ledgerd.settlement.documents.sum_tree import SALT_BYTES, CallRow, SumNode, make_leaves, root_from_path, split_call
 from ledgerd.settlement.documents.terms import Destination
 from ledgerd.settlement.periods import DAYS_MAX, Days
 
 CREDITS_MAX: Final = 64
 _STATEMENT, _LINES = b"ledgerd/settlement/statement/1\0", b"ledgerd/settlement/lines/1\0"
-_SHARE_BYTES: Final = 8
-_SALT_BYTES: Final = 32 - 2 * _SHARE_BYTES
-
-
-class PricedCall(NamedTuple):
-    """An answered call and its price, as one carrier recorded it."""
-
-    record: str
-    """``TX_ID/INDEX``."""
-    charged_by: int
-    """The carrier that charges for the call: 0 or 1 in the order of their names."""
-    destination: str
-    talk_ms: int
-    amount: int
-    """In 10^-4 of the currency."""
-
-    @property
-    def seconds(self) -> int:
-        """Return the talk time in seconds, rounded up."""
-        return -(-self.talk_ms // 1000)
 
 
 class StatementLine(Wire, frozen=True):
@@ -103,13 +85,6 @@ class Statement(Wire, frozen=True):
     """The results of disputes, sorted by dispute id."""
 
 
-class StatementWithLines(NamedTuple):
-    """A statement with the totals by destination that each carrier charges."""
-
-    statement: Statement
-    lines: tuple[list[StatementLine], list[StatementLine]]
-
-
 class CallProof(Wire, frozen=True):
     """A proof that a call is part of the total of a statement.
 
@@ -122,11 +97,11 @@ class CallProof(Wire, frozen=True):
     destination: Destination
     seconds: Count
     amount: Count
-    salt: Annotated[bytes, Meta(min_length=_SALT_BYTES, max_length=_SALT_BYTES)]
+    salt: Annotated[bytes, Meta(min_length=SALT_BYTES, max_length=SALT_BYTES)]
     first_seconds: Count
     """The seconds in the first of the call's two leaves; the others are in the second."""
     first_amount: Count
-    paths: Annotated[list[Path], Meta(min_length=2, max_length=2)]
+    paths: Annotated[list[sum_tree.Path], Meta(min_length=2, max_length=2)]
 
 
 def new_period(
@@ -148,66 +123,58 @@ def statement_digest(statement: Statement) -> bytes:
     return sha256(_STATEMENT + encode(statement)).digest()
 
 
-def day_secret(secret: bytes, day: int) -> bytes:
-    """Return the secret of one day in a statement of several days."""
-    return hmac_sha256(secret, b"day" + day.to_bytes(4))
+def _day_secrets(period: StatementPeriod, secret: bytes) -> list[bytes]:
+    """Return the secret of each day of a statement."""
+    days = range(period.first_day, period.last_day + 1)
+    return [secret] if len(days) == 1 else [hmac_sha256(secret, b"day" + day.to_bytes(4)) for day in days]
 
 
-def make_day_statement(period: StatementPeriod, calls: Sequence[PricedCall], secret: bytes) -> StatementWithLines:
-    """Return the statement of one day.
+def make_statement(
+    period: StatementPeriod,
+    calls: Iterable[list[CallRow]],
+    lines: Sequence[Sequence[StatementLine]],
+    secret: bytes,
+    directory: Path | None = None,
+) -> Statement:
+    """Return the statement of some calls, without credits. Raises StoreError.
 
-    secret: 32 random bytes, from which all salts are derived; the partner gets them with the statement.
+    calls: in batches. lines: the totals by destination that each carrier charges. secret: 32 random bytes, from which
+    all salts are derived; the partner gets them with the statement. directory: for a temporary file.
     """
-    totals, lines = list[SumNode](), list[list[StatementLine]]()
-    for side in (0, 1):
-        charged = [call for call in calls if call.charged_by == side]
-        totals.append(root_of(_call_leaves(charged, secret)))
-        lines.append(_sum_lines(StatementLine(call.destination, 1, call.seconds, call.amount) for call in charged))
-    return _make_statement(period, totals, lines, secret)
+    totals = build_call_trees(calls, _day_secrets(period, secret), directory).totals
+    charges = [Charge(totals[side], _lines_digest(secret, side, lines[side])) for side in (0, 1)]
+    return Statement(1, hmac_sha256(secret, b"statement"), period, charges, [])
 
 
-def merge_day_statements(
-    period: StatementPeriod, days: Sequence[StatementWithLines], secret: bytes
-) -> StatementWithLines:
-    """Return the statement of a longer period from the statements of its days, which must be sorted.
-
-    Raises FieldError if a day is not in the period or not in order.
-    """
-    last = period.first_day - 1
-    for account in days:
-        day = account.statement.period
-        if day.first_day <= last or day.last_day > period.last_day or _without_days(day) != _without_days(period):
-            raise FieldError("no day of this period, or not in order", where="days", actual=day.first_day)
-        last = day.last_day
-    totals = [root_of([account.statement.charges[side].total for account in days]) for side in (0, 1)]
-    lines = [_sum_lines(line for account in days for line in account.lines[side]) for side in (0, 1)]
-    return _make_statement(period, totals, lines, secret)
+def _lines_digest(secret: bytes, side: int, lines: Sequence[StatementLine]) -> bytes:
+    """Return the digest of the totals by destination. It is salted, so that nobody can find the totals by trying."""
+    ordered = sorted(lines, key=lambda line: line.destination)
+    return sha256(_LINES + encode([hmac_sha256(secret, b"lines"), side, ordered])).digest()
 
 
 # -- proofs of single calls ----------------------------------------------------------------------------------------
 
 
-def prove_call(
-    record: str, calls: Sequence[PricedCall], secret: bytes, *, days: Sequence[Statement] = (), day: int = 0
-) -> CallProof:
-    """Return the proof that a call is part of a statement's total.
+def prove_calls(
+    statement: Statement,
+    calls: Iterable[list[CallRow]],
+    secret: bytes,
+    records: Collection[str],
+    directory: Path | None = None,
+) -> dict[str, CallProof]:
+    """Return proofs that the calls with some records are part of a statement's totals, by record. Raises StoreError.
 
-    record: the record of the call, as ``TX_ID/INDEX``. calls, secret: all calls of the day, and the secret of its
-    statement. days, day: for a statement of several days, the statements of all days, and the index of the call's day.
-    Raises KeyError if no call has this record.
+    calls: all calls of the statement. Those of a carrier get no proofs if they result in another total.
     """
-    call = next((call for call in calls if call.record == record), None)
-    if call is None:
-        raise KeyError(record)
-    leaves = _call_leaves([each for each in calls if each.charged_by == call.charged_by], secret)
-    above = path_of([each.charges[call.charged_by].total for each in days], day) if days else []
-    ((salt, seconds, amount),) = _split_between_leaves([call], secret)
-    tx_id, _, index = record.partition("/")
-    side: Literal[0, 1] = 1 if call.charged_by else 0
-    values = bytes.fromhex(tx_id), int(index), call.destination, call.seconds, call.amount
-    proof = CallProof(side, *values, salt, seconds, amount, [[], []])
-    paths = [path_of(leaves, leaves.index(leaf)) + above for leaf in _proof_leaves(proof)]
-    return CallProof(side, *values, salt, seconds, amount, paths)
+    secrets, proofs = _day_secrets(statement.period, secret), {}
+    trees = build_call_trees(calls, secrets, directory, records)
+    for (tree, record, destination, seconds, amount), paths in trees.proven:
+        side: Literal[0, 1] = 1 if tree % 2 else 0
+        if trees.totals[side] == statement.charges[side].total:
+            tx_id, _, index = record.partition("/")
+            values = bytes.fromhex(tx_id), int(index), destination, seconds, amount
+            proofs[record] = CallProof(side, *values, *split_call(secrets[tree // 2], record, seconds, amount), paths)
+    return proofs
 
 
 def verify_call_proof(proof: CallProof, statement: Statement) -> None:
@@ -215,76 +182,11 @@ def verify_call_proof(proof: CallProof, statement: Statement) -> None:
     if proof.first_seconds > proof.seconds or proof.first_amount > proof.amount:
         raise InvalidProof("a part of the call is more than the call", where="first_seconds, first_amount")
     total = statement.charges[proof.charged_by].total
-    for number, (leaf, path) in enumerate(zip(_proof_leaves(proof), proof.paths, strict=True)):
+    content = proof.salt, proof.tx_id, proof.index, proof.destination
+    leaves = make_leaves(content, (proof.seconds, proof.amount), (proof.first_seconds, proof.first_amount))
+    for number, (leaf, path) in enumerate(zip(leaves, proof.paths, strict=True)):
         root = root_from_path(leaf, path)
         if root != total:
             raise InvalidProof(
                 "the call is not in this total", where=f"paths[{number}]", expected=total.digest, actual=root.digest
             )
-
-
-def _proof_leaves(proof: CallProof) -> list[SumNode]:
-    """Return the two leaves of the Merkle tree into which the call of a proof is split."""
-    content = _leaf_content(proof.salt, proof.tx_id, proof.index, proof.destination)
-    first = (1, proof.first_seconds, proof.first_amount)
-    second = (0, proof.seconds - proof.first_seconds, proof.amount - proof.first_amount)
-    return [make_leaves([content], [sums])[0] for sums in (first, second)]
-
-
-def _call_leaves(calls: Sequence[PricedCall], secret: bytes) -> list[SumNode]:
-    contents, sums = list[bytes](), list[tuple[int, int, int]]()
-    for call, (salt, seconds, amount) in zip(calls, _split_between_leaves(calls, secret), strict=True):
-        tx_id, _, index = call.record.partition("/")
-        contents += [_leaf_content(salt, bytes.fromhex(tx_id), int(index), call.destination)] * 2
-        sums += [(1, seconds, amount), (0, call.seconds - seconds, call.amount - amount)]
-    return make_leaves(contents, sums)
-
-
-def _leaf_content(salt: bytes, tx_id: bytes, index: int, destination: str) -> bytes:
-    return encode([salt, tx_id, index, destination])
-
-
-def _split_between_leaves(calls: Sequence[PricedCall], secret: bytes) -> list[tuple[bytes, int, int]]:
-    """Split each call's seconds and amount at random between two leaves of the Merkle tree.
-
-    Returns for each call the salt of its leaves, and the seconds and amount in the first one.
-    """
-    drawn = hmac_each(secret, b"call", [call.record.encode() for call in calls], 32)
-    return [
-        (
-            each[:_SALT_BYTES],
-            int.from_bytes(each[_SALT_BYTES:-_SHARE_BYTES]) % (call.seconds + 1),
-            int.from_bytes(each[-_SHARE_BYTES:]) % (call.amount + 1),
-        )
-        for call, each in zip(calls, drawn, strict=True)
-    ]
-
-
-# -- lines and totals ----------------------------------------------------------------------------------------------
-
-
-def _make_statement(
-    period: StatementPeriod, totals: Sequence[SumNode], lines: Sequence[list[StatementLine]], secret: bytes
-) -> StatementWithLines:
-    charges = [Charge(totals[side], _lines_digest(secret, side, lines[side])) for side in (0, 1)]
-    return StatementWithLines(
-        Statement(1, hmac_sha256(secret, b"statement"), period, charges, []), (lines[0], lines[1])
-    )
-
-
-def _lines_digest(secret: bytes, side: int, lines: Sequence[StatementLine]) -> bytes:
-    """Return the digest of the totals by destination. It is salted, so that nobody can find the totals by trying."""
-    return sha256(_LINES + encode([hmac_sha256(secret, b"lines"), side, lines])).digest()
-
-
-def _sum_lines(lines: Iterable[StatementLine]) -> list[StatementLine]:
-    """Return one line for each destination, with the totals of its lines."""
-    sums: dict[str, tuple[int, int, int]] = {}
-    for line in lines:
-        calls, seconds, amount = sums.get(line.destination, (0, 0, 0))
-        sums[line.destination] = calls + line.calls, seconds + line.seconds, amount + line.amount
-    return [StatementLine(destination, *sums[destination]) for destination in sorted(sums)]
-
-
-def _without_days(period: StatementPeriod) -> tuple[object, ...]:
-    return period.chain_id, period.members, period.agreement, period.made_by, period.currency

@@ -4,7 +4,7 @@ docs/operate/settlement-service.md, "The tables", documents the views ``call``, 
 other tables are internal:
 
     settled    calls with a final outcome
-    record     records that wait for the partner's record, and for some time also matched ones
+    record     records for which the other carrier has none yet
     seen       every record that was added, as it is on the chain: to find duplicates, and calls by their Call-ID
     event      the transactions of agreements and statements with partners
     calendar   the first day and time zone of each agreement
@@ -13,7 +13,8 @@ other tables are internal:
     about      member, chain, and the last block that was read
     unmatched  number of our own records that name no partner, by day and reason
     quality    sums of the MOS of our own records, by day, partner, trunk and destination
-    call_row   all calls, with a time column that finds the latest ones quickly
+    closed_day the sums of days that no longer change, and ``closed_record`` the calls that they have singly
+    call_row   all calls, with the stored times by which DuckDB skips the rest: ``start_ms`` and ``arrived_ms``
 
 A record that waits longer than ``about.wait_ms`` is a difference, until the partner's record arrives. New blocks are
 added in one transaction, so the service continues where it stopped after a crash.
@@ -21,24 +22,32 @@ added in one transaction, so the service continues where it stopped after a cras
 
 from __future__ import annotations
 
+import tempfile
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from threading import Lock
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from ledger.errors import ConfigError, StoreError, StoreLocked
 from ledger.partner_references import ReferenceSecret
 from ledger.time_units import DAY_MS
+from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.live.duplicates import DuplicateFinder
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
 FORMAT_VERSION: Final = 3
-MEMORY_MIB: Final = 512
+MEMORY_MIB: Final = 384
+IDLE_MEMORY_MIB: Final = 8
+BATCH_ROWS: Final = 1_024
 FILE_NAME: Final = "calls.duckdb"
+KEYS_SUFFIX: Final = ".index"
+"""Of the file by which duplicates are found."""
 COPY_STORAGE_VERSION: Final = "v1.0.0"
 """The format of copies. DuckDB 1.1 and later can open them."""
 FOR_EVER_MS: Final = 9_000_000_000_000
@@ -47,8 +56,8 @@ RECORD_COLUMNS: Final = {
     "id": "BIGINT", "partner": "VARCHAR", "agreement": "BIGINT", "is_ours": "BOOLEAN", "place": "VARCHAR",
     "start_ms": "BIGINT", "answer_ms": "BIGINT", "talk_ms": "BIGINT", "call_key": "BIGINT", "number_key": "BIGINT",
     "final_ms": "BIGINT", "direction": "VARCHAR", "prefix": "VARCHAR", "number": "BIGINT", "first_minute": "BIGINT",
-    "minutes": "BIGINT[]", "announced_key": "BIGINT", "trunk": "VARCHAR", "origin": "BIGINT", "mos_milli": "BIGINT",
-    "mos_scale": "VARCHAR", "is_timed_out": "BOOLEAN", "height": "BIGINT", "is_corrected": "BOOLEAN",
+    "minutes": "BIGINT[]", "announced_key": "BIGINT", "trunk": "VARCHAR", "origin": "BIGINT",
+    "is_timed_out": "BOOLEAN", "height": "BIGINT", "is_corrected": "BOOLEAN",
     "transit_key": "BIGINT",
 }  # fmt: skip
 """Columns of the table ``record``; ``direction`` to ``trunk`` are only set for our own records."""
@@ -91,17 +100,20 @@ CREATE TABLE applied (partner VARCHAR, key VARCHAR);
 CREATE TABLE reread (partner VARCHAR, from_ms BIGINT, until_ms BIGINT, first_day BIGINT, last_day BIGINT);
 CREATE TABLE known_number (partner VARCHAR, place VARCHAR, start_ms BIGINT, prefix VARCHAR, direction VARCHAR,
     trunk VARCHAR);
+CREATE TABLE closed_day (partner VARCHAR, day BIGINT, sums BLOB);
+CREATE TABLE closed_record (partner VARCHAR, record VARCHAR);
 """
 )
 """The table ``applied`` begins empty, so the service reads all calls again whose keys it still has."""
-_PUBLIC_COLUMNS: Final = "* EXCLUDE (found_ms, billed_ms, height_ours, height_theirs, is_corrected, transit_key)"
+PUBLIC_COLUMNS: Final = """partner, outcome, why, direction, start, prefix, destination, seconds_ours, seconds_theirs,
+    price_ours, price_theirs, worth, currency, record_ours, record_theirs, agreement, found, trunk"""
 """The columns of ``call_row`` that the view ``call`` has."""
 _VIEWS: Final = f"""
 CREATE OR REPLACE VIEW left_out AS
     SELECT CAST(epoch_ms(day * 86400000) AS DATE) AS day, why, records, seconds FROM unmatched;
 CREATE OR REPLACE VIEW call_row AS
     WITH every AS (
-        SELECT * FROM settled
+        SELECT *, found_ms AS arrived_ms FROM settled
         UNION ALL
         SELECT partner, CASE WHEN final_ms + wait_ms > time_ms THEN 'waiting' WHEN is_ours THEN 'only-ours'
                 ELSE 'only-theirs' END, NULL, direction, start_ms, prefix, destination,
@@ -110,8 +122,8 @@ CREATE OR REPLACE VIEW call_row AS
             CASE WHEN is_ours THEN place END, CASE WHEN NOT is_ours THEN place END, agreement,
             CASE WHEN final_ms + wait_ms > time_ms THEN final_ms ELSE final_ms + wait_ms END, trunk, 0,
             CASE WHEN is_ours THEN record.height END, CASE WHEN NOT is_ours THEN record.height END, is_corrected,
-            transit_key
-        FROM record, about WHERE is_open
+            transit_key, final_ms
+        FROM record, about
     )
     SELECT partner, outcome, why, direction, epoch_ms(start_ms) AS start, prefix, destination,
         (talk_ms_ours + 999) // 1000 AS seconds_ours, (talk_ms_theirs + 999) // 1000 AS seconds_theirs,
@@ -122,9 +134,9 @@ CREATE OR REPLACE VIEW call_row AS
         currency, record_ours, record_theirs, agreement, epoch_ms(found_ms) AS found, trunk, found_ms,
         -- The start by the clock of the carrier that charges. shift_ms: how much later the partner's record begins.
         start_ms + CASE WHEN direction = 'outgoing' THEN coalesce(shift_ms, 0) ELSE 0 END AS billed_ms,
-        height_ours, height_theirs, is_corrected, transit_key
+        height_ours, height_theirs, is_corrected, transit_key, start_ms, arrived_ms
     FROM every;
-CREATE OR REPLACE VIEW call AS SELECT {_PUBLIC_COLUMNS} FROM call_row;
+CREATE OR REPLACE VIEW call AS SELECT {PUBLIC_COLUMNS} FROM call_row;
 CREATE OR REPLACE VIEW difference AS SELECT * FROM call WHERE outcome NOT IN ('matched', 'waiting');
 """
 SYNC_POLL_S: Final = 0.05
@@ -139,18 +151,42 @@ class ReadPosition(NamedTuple):
     """The last ``id`` in the table ``record``."""
 
 
-class DatabaseReader:
-    """Reads the database of ``ledger-settle run``. Its methods can be called from any thread.
+class QueryCursor(Protocol):
+    """The part of a DuckDB connection that readers use."""
+
+    @property
+    def description(self) -> Sequence[tuple[Any, ...]]:
+        """Return the columns of the last query, each with its name first."""
+
+    def execute(self, query: str, parameters: Sequence[Any] | Mapping[str, Any] = (), /) -> QueryCursor:
+        """Start a query."""
+
+    def fetchall(self) -> list[Any]:
+        """Return all remaining rows."""
+
+    def fetchmany(self, size: int, /) -> list[Any]:
+        """Return the next rows."""
+
+
+class DatabaseReader(ABC):
+    """Reads the database of ``ledger-settle run``, which is attached as ``book``. Any thread can use it.
 
     Attributes:
-        db: the DuckDB connection, to which the database's file is attached as ``book``.
-        as_of_height: for a copy, the final block when it was requested; None for the database itself.
+        as_of_height: for a command, the final block when it began, for which it has already waited; otherwise None.
     """
 
-    def __init__(self, db: DuckDBPyConnection) -> None:
-        self.db = db
+    def __init__(self) -> None:
         self.as_of_height: int | None = None
-        self._copying = Lock()
+        self._is_current_format = False
+
+    @abstractmethod
+    def cursor(self) -> AbstractContextManager[QueryCursor]:
+        """Return a connection for one query."""
+
+    @contextmanager
+    def _begin(self) -> Iterator[QueryCursor]:
+        with self.cursor() as cursor:
+            yield cursor.execute("BEGIN; FROM book.about")
 
     def read_position(self) -> ReadPosition:
         """Return the last block that was read."""
@@ -159,7 +195,9 @@ class DatabaseReader:
     @property
     def is_current_format(self) -> bool:
         """Return False for the database of an earlier release that this release's service has not opened yet."""
-        return self.fetch_rows("SELECT format FROM book.about") == [(FORMAT_VERSION,)]
+        if not self._is_current_format:
+            self._is_current_format = self.fetch_rows("SELECT format FROM book.about") == [(FORMAT_VERSION,)]
+        return self._is_current_format
 
     def wait_until_synced(self, height: int, timeout_s: float) -> bool:
         """Return whether the calls reflect all records and messages up to a block; wait for that if necessary."""
@@ -174,18 +212,20 @@ class DatabaseReader:
     @contextmanager
     def snapshot(self) -> Iterator[DatabaseReader]:
         """Yield a reader for one thread, all of whose queries see the database as it is now."""
-        with self.db.cursor() as cursor:
-            cursor.execute("BEGIN; FROM book.about")
+        with self._begin() as cursor:
             yield _Snapshot(cursor)
-
-    def cursor(self) -> AbstractContextManager[DuckDBPyConnection]:
-        """Return a connection for one query."""
-        return self.db.cursor()
 
     def fetch_rows(self, query: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> list[Any]:
         """Return the result of a query."""
         with self.cursor() as cursor:
             return cursor.execute(query, values).fetchall()
+
+    def fetch_batches(self, query: str, values: Sequence[Any] | Mapping[str, Any] = ()) -> Iterator[list[Any]]:
+        """Yield the result of a query in parts. A snapshot cannot run other queries meanwhile."""
+        with self.cursor() as cursor:
+            cursor.execute(query, values)
+            while rows := cursor.fetchmany(BATCH_ROWS):
+                yield rows
 
     def differences(
         self, after_ms: int = 0, until_ms: int = FOR_EVER_MS, *, partner: str = "", limit: int = 0
@@ -194,7 +234,9 @@ class DatabaseReader:
 
         limit: return at most this many, the latest ones; 0: all.
         """
-        query = f"""SELECT {_PUBLIC_COLUMNS} FROM book.call_row WHERE found_ms > ? AND found_ms <= ?
+        ((wait_ms,),) = self.fetch_rows("SELECT wait_ms FROM book.about")
+        arrived = f"AND arrived_ms > {after_ms - wait_ms}" if self.is_current_format else ""
+        query = f"""SELECT {PUBLIC_COLUMNS} FROM book.call_row WHERE found_ms > ? AND found_ms <= ? {arrived}
                 AND outcome NOT IN ('matched', 'waiting') AND (? = '' OR partner = ?)
             ORDER BY found DESC, start DESC, partner, record_ours, record_theirs
             {f"LIMIT {limit}" if limit else ""}"""
@@ -208,11 +250,39 @@ class DatabaseReader:
             rows = found.fetchall()
         return [{name: _with_zone(value) for name, value in zip(names, row, strict=True)} for row in rows]
 
+
+class _Snapshot(DatabaseReader):
+    """Runs all queries in the transaction of one connection."""
+
+    def __init__(self, cursor: QueryCursor) -> None:
+        super().__init__()
+        self._cursor = cursor
+
+    def cursor(self) -> AbstractContextManager[QueryCursor]:
+        return nullcontext(self._cursor)
+
+
+class LocalReader(DatabaseReader):
+    """Reads a database that this process has open.
+
+    Attributes:
+        db: the DuckDB connection.
+    """
+
+    def __init__(self, db: DuckDBPyConnection) -> None:
+        super().__init__()
+        self.db = db
+        self._copying = Lock()
+
+    def cursor(self) -> AbstractContextManager[DuckDBPyConnection]:
+        """Return a connection for one query."""
+        return self.db.cursor()
+
     def copy_to(self, path: Path) -> None:
         """Write a copy of the database that other programs can open. Raises StoreError."""
         import duckdb
 
-        with self._copying, self.db.cursor() as cursor:
+        with self._copying, self.cursor() as cursor:
             try:
                 cursor.execute(f"ATTACH '{_quote(str(path))}' AS copied (STORAGE_VERSION '{COPY_STORAGE_VERSION}')")
                 path.chmod(0o600)
@@ -228,31 +298,24 @@ class DatabaseReader:
         self.db.close()
 
 
-class _Snapshot(DatabaseReader):
-    """Runs all queries in the transaction of one connection."""
-
-    def cursor(self) -> AbstractContextManager[DuckDBPyConnection]:
-        return nullcontext(self.db)
-
-
 @contextmanager
-def open_read_only(path: Path) -> Iterator[DatabaseReader]:
+def open_read_only(path: Path) -> Iterator[LocalReader]:
     """Open the database of a service that is not running. Raises StoreLocked if it is open elsewhere, StoreError."""
     import duckdb
 
-    with duckdb.connect() as db:
+    with tempfile.TemporaryDirectory(prefix="ledger-settle-") as spill, _connect(spill) as db:
         try:
-            db.execute(f"SET GLOBAL TimeZone = 'UTC'; ATTACH '{_quote(str(path))}' AS book (READ_ONLY)")
+            db.execute(f"ATTACH '{_quote(str(path))}' AS book (READ_ONLY)")
             # A file that was created just before a crash has no tables.
             db.execute("FROM book.about")
         except duckdb.Error as error:
             if "lock" in str(error):
                 raise StoreLocked("another process has the database open", where=str(path)) from None
             raise StoreError(f"cannot be opened: {_first_line(error)}", where=str(path)) from None
-        yield DatabaseReader(db)
+        yield LocalReader(db)
 
 
-class CallDatabase(DatabaseReader):
+class CallDatabase(LocalReader):
     """The database of ``ledger-settle run``, opened for writing.
 
     Attributes:
@@ -266,16 +329,21 @@ class CallDatabase(DatabaseReader):
         """
         import duckdb
 
-        super().__init__(duckdb.connect())
         where = ":memory:" if path is None else str(path)
+        super().__init__(_connect(f"{where}.spill"))
+        self.wait_ms = wait_ms
+        self._keys_path = None if path is None else path.with_name(path.name + KEYS_SUFFIX)
+        self._duplicates: DuplicateFinder | None = None
+        self._changed_ms: dict[tuple[str, int], int] = {}
+        self._closed: set[tuple[str, int]] | None = None
+        """The partners and days in the table ``closed_day``, once they have been read."""
+        self._cursors, self._cursors_lock = 0, Lock()
         self._deleted = None if path is None else path.with_name(f"{path.name}.deleted")
         """Path of an empty file, which exists while the database file still contains deleted data."""
         try:
             if path is not None and self._deleted is not None and self._deleted.exists():
                 _compact(path)
                 self._deleted.unlink()
-            self.db.execute(f"""SET memory_limit = '{MEMORY_MIB}MiB'; SET GLOBAL TimeZone = 'UTC'; SET threads = 1;
-                SET autoinstall_known_extensions = false; SET temp_directory = '{_quote(where)}.spill'""")
             self.db.execute(f"ATTACH '{_quote(where)}' AS book")
             self._create_or_check_tables(where, chain_id.hex(), member_id)
             self.db.execute("UPDATE book.about SET wait_ms = ?", [wait_ms])
@@ -303,8 +371,10 @@ class CallDatabase(DatabaseReader):
         ((form, chain, member),) = self.db.execute("SELECT format, chain_id, member FROM book.about").fetchall()
         if form < FORMAT_VERSION and (chain, member) == (chain_id, member_id):
             changes = f"{_SINCE_FORMAT_1 if form == 1 else ''}{_SINCE_FORMAT_2}"
-            self.db.execute(f"USE book; BEGIN; {changes} UPDATE about SET format = {FORMAT_VERSION}")
-            self.db.execute(f"{_VIEWS} COMMIT; USE memory")
+            # Earlier formats kept matched records for some time. DuckDB cannot alter a table that it has just changed.
+            self.db.execute("DELETE FROM book.record WHERE NOT is_open")
+            self.db.execute(f"USE book; BEGIN; {changes} ALTER TABLE record DROP COLUMN is_open")
+            self.db.execute(f"UPDATE about SET format = {FORMAT_VERSION}; {_VIEWS} COMMIT; USE memory")
             form = FORMAT_VERSION
         if (form, chain, member) != (FORMAT_VERSION, chain_id, member_id):
             raise ConfigError(
@@ -314,6 +384,77 @@ class CallDatabase(DatabaseReader):
                 actual=f"{member} on chain {chain[:16]}, format {form}",
                 hint="Move the file away: it is created again from the chain",
             )
+
+    @property
+    def duplicates(self) -> DuplicateFinder:
+        """Return what finds duplicates among new records. Raises sqlite3.Error."""
+        if self._duplicates is None:
+            self._duplicates = DuplicateFinder(self.db, self._keys_path)
+        return self._duplicates
+
+    def close(self) -> None:
+        """Close the database."""
+        if self._duplicates is not None:
+            self._duplicates.close()
+        super().close()
+
+    @contextmanager
+    def cursor(self) -> Iterator[DuckDBPyConnection]:
+        """Yield a connection for one query."""
+        with self._cursors_lock:
+            self._cursors += 1
+        try:
+            with self.db.cursor() as cursor:
+                yield cursor
+        finally:
+            with self._cursors_lock:
+                self._cursors -= 1
+
+    def release_memory(self) -> None:
+        """Give back the memory in which DuckDB caches the file, unless a query is running. Only for the writer."""
+        import duckdb
+
+        with self._cursors_lock:
+            if self._cursors:
+                return
+            ((used,),) = self.db.execute("SELECT sum(memory_usage_bytes) FROM duckdb_memory()").fetchall()
+            if used > IDLE_MEMORY_MIB << 20:
+                # This fails if too much of the memory is in use, which does no harm.
+                with suppress(duckdb.Error):
+                    self.db.execute(f"CHECKPOINT book; SET memory_limit = '{IDLE_MEMORY_MIB}MiB'")
+                self.db.execute(f"SET memory_limit = '{MEMORY_MIB}MiB'")
+
+    def closed_days(self, partner: str) -> set[int]:
+        """Return the days with a partner whose sums are stored."""
+        return {day for name, day in self._read_closed() if name == partner}
+
+    def _read_closed(self) -> set[tuple[str, int]]:
+        if self._closed is None:
+            self._closed = set(self.db.execute("SELECT partner, day FROM book.closed_day").fetchall())
+        return self._closed
+
+    def changed_ms(self, partner: str, day: int) -> int:
+        """Return when the calls of an open day last changed; 0 if not since the database was opened."""
+        return self._changed_ms.get((partner, day), 0)
+
+    def store_day_sums(self, partner: str, day: int, sums: bytes) -> None:
+        """Close a day with a partner. Raises StoreError."""
+        with self.transaction():
+            self._read_closed().add((partner, day))
+            self.db.execute("INSERT INTO book.closed_day VALUES (?, ?, ?)", [partner, day, sums])
+        self._changed_ms.pop((partner, day), None)
+
+    def reopen_days(self, days: set[tuple[str, int]]) -> None:
+        """Note in the present transaction that calls have changed. days: each with its partner."""
+        self._changed_ms.update(dict.fromkeys(days, now_ms()))
+        self.delete_day_sums(days)
+
+    def delete_day_sums(self, days: set[tuple[str, int]]) -> None:
+        """Delete the sums of some days in the present transaction. days: each with its partner."""
+        closed = self._read_closed()
+        if names := [f"{day} {partner}" for partner, day in days & closed]:
+            self.db.execute("DELETE FROM book.closed_day WHERE day || ' ' || partner IN (SELECT unnest(?))", [names])
+            closed.difference_update(days)
 
     def delete_prefixes_without_key(self, links: Sequence[ReferenceSecret]) -> None:
         """Delete the first digits of called numbers for days whose partner-reference keys were deleted.
@@ -352,27 +493,35 @@ class CallDatabase(DatabaseReader):
             yield
             self.db.execute("COMMIT")
         except BaseException as error:
+            self._closed = None
             with suppress(Exception):
                 self.db.execute("ROLLBACK")
             if isinstance(error, duckdb.Error):
-                raise StoreError(f"the tables of calls cannot be written: {_first_line(error)}") from None
+                raise StoreError(f"cannot write to the settlement database: {_first_line(error)}") from None
             raise
 
     def partner_record_due_ms(self) -> int | None:
         """Return when the next waiting record becomes a difference, None if none is waiting."""
-        query = """SELECT min(final_ms + wait_ms) FROM book.record, book.about
-            WHERE is_open AND final_ms + wait_ms > time_ms"""
-        ((due_ms,),) = self.db.execute(query).fetchall()
+        query = "SELECT min(final_ms) + $1 FROM book.record WHERE final_ms > $2 - $1"
+        ((due_ms,),) = self.db.execute(query, [self.wait_ms, self.read_position().time_ms]).fetchall()
         return None if due_ms is None else int(due_ms)
+
+
+def _connect(spill_directory: str) -> DuckDBPyConnection:
+    """Return a connection to a new instance of DuckDB with one thread and limited memory."""
+    import duckdb
+
+    limits = {"threads": "1", "memory_limit": f"{MEMORY_MIB}MiB", "temp_directory": spill_directory}
+    db = duckdb.connect(config={**limits, "autoinstall_known_extensions": False})
+    db.execute("SET GLOBAL TimeZone = 'UTC'")
+    return db
 
 
 def _compact(path: Path) -> None:
     """Replace the database file with a copy, which does not contain deleted data."""
-    import duckdb
-
     made = path.with_name(f"{path.name}.new")
     made.unlink(missing_ok=True)
-    with duckdb.connect() as db:
+    with _connect(f"{path}.spill") as db:
         db.execute(f"ATTACH '{_quote(str(path))}' AS old; CHECKPOINT old; ATTACH '{_quote(str(made))}' AS made")
         db.execute("COPY FROM DATABASE old TO made; DETACH made; DETACH old")
     made.chmod(0o600)

@@ -5,12 +5,13 @@ Source: docs/settle/disputes.md, "Open a dispute".
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 from decimal import Decimal
 from typing import Any, Final, Literal, NamedTuple
 
 from ledger.state_entries import DisputeReason
+from ledger.time_units import DAY_MS
 from ledgerd.settlement.documents.claims import CallSide, DisputedCall
 from ledgerd.settlement.live.account_calls import billable_sql
 from ledgerd.settlement.live.call_database import DatabaseReader
@@ -27,6 +28,7 @@ _BY_REASON: Final = {
     DisputeReason.MIDNIGHT: f"CAST(start AS DATE) <> CAST(start + to_seconds({_LONGER}) AS DATE)",
 }
 """SQL condition for the calls that a reason is about. Other reasons are not about single calls."""
+_IS_UNKNOWN_TO_PARTNER: Final = "(record_theirs IS NULL OR why = 'called number')"
 OUTCOMES: Final = ("differs", "only-ours", "only-theirs")
 
 
@@ -91,24 +93,31 @@ def select_calls(
         if value:
             wanted += f" AND lower({name}) = ${name}"
             values[name] = value.lower()
-    rows = _read_rows(tables, partner, days, wanted, values)
+    rows = tables.fetch_rows(_differing_sql(tables, partner, days, wanted), {"partner": partner, **values})
     fresh = [row for row in rows if not is_taken(row[:2], (row[4] or 0, row[5] or 0))]
     calls = [call for row in fresh if (call := _make_disputed_call(row, own)) is not None]
     calls.sort(key=lambda call: (-abs(call.gain_for(own)), _first_record(call)))
     return SelectedCalls(calls, len(fresh) - len(calls))
 
 
-def read_calls_unknown_to_partner(
+def iter_calls_unknown_to_partner(
     tables: DatabaseReader, partner: str, days: Days, *, own: Literal[0, 1]
-) -> list[DisputedCall]:
-    """Return the calls whose destination the partner does not know, the most expensive first.
+) -> Iterator[DisputedCall]:
+    """Yield the calls whose destination the partner does not know, the most expensive first.
 
     The partner has no record of these calls, or one with another called number.
     """
-    rows = _read_rows(tables, partner, days, "(record_theirs IS NULL OR why = 'called number')", {})
-    calls = [_make_disputed_call((row[0], None, *row[2:]), own) for row in rows]
-    known = [call for call in calls if call is not None]
-    return sorted(known, key=lambda call: (-abs(call.gain_for(own)), _first_record(call)))
+    query = _differing_sql(tables, partner, days, _IS_UNKNOWN_TO_PARTNER)
+    for rows in tables.fetch_batches(f"{query} ORDER BY price_ours DESC, record_ours", {"partner": partner}):
+        yield from filter(None, (_make_disputed_call((row[0], None, *row[2:]), own) for row in rows))
+
+
+def find_partners_lacking_prices(tables: DatabaseReader, after_ms: int) -> dict[str, int]:
+    """Return the partners that lack the destination of a call found after a time, each with the first such day."""
+    ((wait_ms,),) = tables.fetch_rows("SELECT wait_ms FROM book.about")
+    query = f"""SELECT partner, min(billed_ms) // {DAY_MS} FROM book.call_row WHERE arrived_ms > ? AND found_ms > ?
+        AND outcome NOT IN ('matched', 'waiting') AND {_IS_UNKNOWN_TO_PARTNER} GROUP BY partner"""
+    return dict(tables.fetch_rows(query, [after_ms - wait_ms, after_ms]))
 
 
 def read_recorded_calls(tables: DatabaseReader, partner: str, records: Sequence[str]) -> dict[str, RecordedCall]:
@@ -127,20 +136,12 @@ def _make_record_values(record: str | None, seconds: int | None, price: Decimal 
     return record, seconds, None if price is None else to_call_units(price)
 
 
-def _read_rows(
-    tables: DatabaseReader, partner: str, days: Days, condition_sql: str, values: Mapping[str, str]
-) -> list[tuple[Any, ...]]:
-    """Return the answered calls of a period that only one carrier recorded, or the two differently.
-
-    condition_sql: a further condition. values: its parameters.
-    """
-    return tables.fetch_rows(
-        f"""SELECT record_ours, record_theirs, direction, coalesce(nullif(destination, ''), left(prefix, 6), ''),
+def _differing_sql(tables: DatabaseReader, partner: str, days: Days, condition_sql: str) -> str:
+    """Return the query for the answered calls of a period that only one carrier recorded, or the two differently."""
+    return f"""SELECT record_ours, record_theirs, direction, coalesce(nullif(destination, ''), left(prefix, 6), ''),
             seconds_ours, seconds_theirs, price_ours, price_theirs
         FROM book.call_row WHERE {billable_sql(tables, partner, days)} AND outcome NOT IN ('matched', 'waiting')
-            AND {condition_sql}""",
-        {"partner": partner, **values},
-    )
+            AND {condition_sql}"""
 
 
 def _make_disputed_call(row: tuple[Any, ...], own: Literal[0, 1]) -> DisputedCall | None:

@@ -50,10 +50,11 @@ from ledgerd.settlement.live.overview import (
     read_latest_month,
     read_month_balances,
     read_partner_differences,
+    read_recent_months,
     read_top_differences,
     read_unpriced_calls,
 )
-from ledgerd.settlement.live.transit_margin import read_recent_months, read_transit_routes
+from ledgerd.settlement.live.transit_margin import MONTHS_MAX, read_transit_routes
 from ledgerd.settlement.periods import Days, format_period, parse_period_days
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.page_agreements import AgreementPages
@@ -274,7 +275,7 @@ class PageService:
     def _read_transit(self, request: WebPageRequest) -> dict[str, Any]:
         days = self._days_or_latest_month(request.days)
         routes = read_transit_routes(self._tables, days)
-        return {"period": format_period(days), "months": read_recent_months(self._tables), "routes": routes}
+        return {"period": format_period(days), "months": read_recent_months(self._tables, MONTHS_MAX), "routes": routes}
 
     def _days_or_latest_month(self, days: Days) -> Days:
         if days != NO_DAYS:
