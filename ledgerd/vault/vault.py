@@ -18,7 +18,7 @@ import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
-from itertools import compress, count, repeat
+from itertools import chain, compress, count, repeat
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -56,8 +56,10 @@ NUMBER_MAX: Final = (1 << 63) - 1
 _INSERT: Final = """
 INSERT INTO record
     (record_key, content, period, caller, callee, caller_body, callee_body, rest_body, tx_id, tx_index)
-VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)
-"""
+VALUES """
+_INSERT_VALUES: Final = "(?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
+INSERT_ROWS: Final = 50
+"""Number of rows in one INSERT. Each statement updates ``sqlite_sequence`` and releases the interpreter lock."""
 _BY_NUMBER_AND_KEY: Final = "number = ? AND record_key = ?"
 """Selects a record by number and key. ``RecordKeyIndex.find`` may return pairs without a record."""
 
@@ -171,7 +173,7 @@ class Vault:
             with self._files.transaction() as db:
                 # Replaced, not changed: it gets a new number, so that no earlier erasure affects it.
                 db.executemany(f"DELETE FROM record WHERE {_BY_NUMBER_AND_KEY}", replaced)  # noqa: S608 - names only
-                db.executemany(_INSERT, rows)
+                _insert_rows(db, rows)
                 update = f"UPDATE record SET tx_id = ?, tx_index = ? WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
                 db.executemany(update, [(*at[key], number, key) for number, key in placed])
                 if rows:
@@ -334,3 +336,11 @@ class Vault:
         # A crash after this leaves keys that open nothing yet.
         keys = self._files.key_file(period).ensure_keys(subjects) if subjects else {}
         return seal_rows(entries, keys, period, positions, secrets.token_bytes(NONCES_BYTES * len(entries)))
+
+
+def _insert_rows(db: sqlite3.Connection, rows: list[Row]) -> None:
+    grouped = len(rows) - len(rows) % INSERT_ROWS
+    groups = (list(chain.from_iterable(rows[at : at + INSERT_ROWS])) for at in range(0, grouped, INSERT_ROWS))
+    if grouped:
+        db.executemany(_INSERT + ", ".join([_INSERT_VALUES] * INSERT_ROWS), groups)
+    db.executemany(_INSERT + _INSERT_VALUES, rows[grouped:])

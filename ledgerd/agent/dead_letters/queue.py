@@ -241,13 +241,14 @@ class DeadLetterQueue:
             self._reopen_if_replaced()
             if self._fd < 0:
                 return
-            size = os.fstat(self._fd).st_size - self._end
-            data = os.pread(self._fd, size, self._end)
+            # Line by line, because the file may be larger than the memory.
+            with os.fdopen(self._fd, "rb", closefd=False) as file:
+                file.seek(self._end)
+                while (line := file.readline()).endswith(b"\n"):
+                    self._apply_line(line, self._end)
+                    self._end += len(line)
         except OSError as error:
             raise store_error_of(error, self._path) from error
-        for line in data[: data.rfind(b"\n") + 1].splitlines(keepends=True):
-            self._apply_line(line, self._end)
-            self._end += len(line)
 
     def _reopen_if_replaced(self) -> None:
         """Open the file again if another process has replaced it, as a starting agent does."""

@@ -75,6 +75,7 @@ ODD = (
     *("sip:999@gw.test", "urn:service:sos.fire", "tel:+44-20-7183-8750", "sip:anna%ff@host.test", "02071838750"),
     *("sip:+442071838750@gw.test;user=phone", "sip:+4420718387501234567@gw.test", 'a"b\\c', "SIPS:+442071838750"),
     *("loss_min=0;jitter_min=2;rtt_max=7", "loss_max=x", "rtt_min=;=;jitter_max", "G729", "Q.850;cause=34"),
+    *("sip:02071838750@gw.test", "sip:990442071838750@gw.test", "sip:%2B442071838750@gw.test", "99999999999", "3600.5"),
 )
 
 
@@ -145,9 +146,68 @@ def test_ordinary_posts_are_accepted_by_python_too(documents: list[bytes], monke
     changed.append(whole.replace(b'"call_id"', b'"call_id": "", "call_id"'))
     ordinary = [document for document in changed if adapter.is_ordinary(document)]
     assert len(changed) / 4 < len(ordinary) < len(changed)
-    monkeypatch.setattr(kamailio, "_is_ordinary", lambda _: False)
+    monkeypatch.setattr(kamailio._CHECKER, "is_ordinary", lambda _: False)
+    monkeypatch.setattr(kamailio._CHECKER, "learn_fields", lambda _: None)
     assert all(adapter.split(document) == ([document], False) for document in ordinary)
     assert all(map(adapter.validate_or_parse, ordinary))
+
+
+def test_an_array_of_ordinary_cdrs_is_split_as_by_the_json_decoder(documents: list[bytes]) -> None:
+    adapter, (first, second) = KamailioAdapter(), documents[:2]
+    for form in (b"[%b,%b]", b" [\n%b ,\r\n\t%b\n]\n"):
+        assert adapter.split_ordinary(form % (first, second)) == adapter.split(form % (first, second))[0]
+    forms = (b"[%b%b]", b"[%b,%b", b"[%b,%b,]", b"[%b,%b]x", b"[%b,,%b]", b"%b,%b]", b"[%b,{},%b]", b"[[%b,%b]]")
+    assert [adapter.split_ordinary(form % (first, second)) for form in forms] == [None] * len(forms)
+    assert [adapter.split_ordinary(body) for body in (b"", b"[", b"[]", b"[}", first)] == [None] * 5
+
+
+@pytest.mark.parametrize(
+    "more",
+    [
+        {"trunk": "beta-1", "Account.id": 'a "b"', "0": "", "zz": "7"},
+        {"ruri": "sip:+12125550142@192.0.2.20"},
+        {"ruri": "sip:99002079460101@192.0.2.20", "to": "sip:+442079460101@alpha.example"},
+        {"ruri": "sip:02079460102@192.0.2.20", "to": "sip:anna@alpha.example"},
+    ],
+    ids=["extra fields", "another number", "carrier prefix", "national number"],
+)
+def test_common_variations_are_built_in_c(documents: list[bytes], more: dict[str, str], monkeypatch) -> None:
+    changed = [json.dumps(json.loads(document) | more).encode() for document in documents[:40]]
+    monkeypatch.setattr(kamailio, "_CHECKER", kamailio._Checker())
+    adapter = KamailioAdapter()
+    adapter.validate_or_parse(changed[0])
+    assert all(map(adapter.is_ordinary, changed))
+    for profile in PROFILES[:2]:
+        quick, careful = makers(profile, monkeypatch)
+        assert made(quick, changed, time_of(changed)) == made(careful, changed, time_of(changed))
+        assert drafted(profile, changed).count(None) == drafted(profile, documents[:40]).count(None) <= 1
+
+
+@pytest.mark.parametrize("name", ["setup_ts", "mos_average", "sensitive", 'a"b', "x" * 65])
+def test_fields_that_c_cannot_ignore_are_left_to_python(documents: list[bytes], name: str) -> None:
+    assert drafted(PROFILES[0], [json.dumps(json.loads(documents[0]) | {name: "1"}).encode()]) == [None]
+
+
+def test_any_number_of_extra_fields_gives_the_same_records(documents: list[bytes], monkeypatch) -> None:
+    quick, careful = makers(PROFILES[0], monkeypatch)
+    for count in (40, 200, 30, 3):
+        extra = {f"field_{count}_{number}": "x" for number in range(count)}
+        changed = [json.dumps(json.loads(documents[0]) | extra).encode()]
+        assert made(quick, changed, time_of(changed)) == made(careful, changed, time_of(changed))
+        assert quick.is_mostly_ordinary == (count < 200)
+
+
+def test_an_unusual_document_leaves_its_neighbours_on_the_fast_path(documents: list[bytes], monkeypatch) -> None:
+    quick, careful = makers(PROFILES[0], monkeypatch)
+    now_ms, fields = time_of(documents), json.loads(documents[0])
+    times = {name: f"{float(text) - 4e6:.3f}" for name, text in fields.items() if name.endswith("_time") and text}
+    frames = [Frame(1, now_ms, int(DocumentKind.KAMAILIO), each) for each in documents[:40]]
+    frames[5] = Frame(1, now_ms, int(DocumentKind.KAMAILIO), json.dumps(fields | times).encode())
+    frames[9] = Frame(1, now_ms, int(DocumentKind.FREESWITCH), documents[9])
+    results = quick.build_all(frames, now_ms)
+    assert results == careful.build_all(frames, now_ms)
+    assert results[5].refusal
+    assert quick.is_mostly_ordinary
 
 
 def test_a_cdr_may_tell_whose_side_of_the_call_it_is(documents: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
