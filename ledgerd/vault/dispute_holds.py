@@ -106,7 +106,7 @@ class DisputeHolds:
             *(("subject", subject) for subject in hashed),
             *(("period", period) for period in periods),
         ]
-        with self._files.lock, self._files.converted_errors():
+        with self._files.erasure_lock, self._files.lock, self._files.converted_errors():
             for key in records:
                 if self._files.record_number(key) is None:
                     raise ConfigError("no such record in the vault", where="record_key", actual=key)
@@ -125,7 +125,7 @@ class DisputeHolds:
         """
         if not who or not who.isprintable() or len(who) > TEXT_CHARACTERS_MAX:
             raise ConfigError("invalid text", where="who", expected=f"1 to {TEXT_CHARACTERS_MAX} printable characters")
-        with self._files.lock, self._files.converted_errors():
+        with self._files.erasure_lock, self._files.lock, self._files.converted_errors():
             hold = self._hold(number)
             if hold.released_ms is not None:
                 raise ConfigError("already released", where=f"hold {number}", actual=f"by {hold.released_by}")

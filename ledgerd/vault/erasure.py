@@ -38,6 +38,7 @@ from ledgerd.vault.private_parts import (
     encrypt_fields,
     leaf_hashes_of,
 )
+from ledgerd.vault.record_key_index import last_record_number
 from ledgerd.vault.retention import Retention, load_retention, save_final_bill_months, save_retention
 from ledgerd.vault.stored_record import COLUMNS_SQL, SIDES, StoredRecord, decrypt_record
 from ledgerd.vault.vault_files import VaultFiles
@@ -136,7 +137,7 @@ class VaultEraser:
 
     def finish_interrupted(self) -> None:
         """Finish erasures that a crash interrupted. Raises StoreError."""
-        with self._files.lock, self._files.converted_errors():
+        with self._files.erasure_lock, self._files.lock, self._files.converted_errors():
             if self._has_unfinished_erasures():
                 self._complete_erasures()
 
@@ -151,6 +152,12 @@ class VaultEraser:
         query = f"SELECT {_SHREDDING} FROM shredding WHERE number = ?"  # noqa: S608 - names only
         rows = [self._files.db.execute(query, (number,)).fetchone() for number in numbers if number is not None]
         return {BY_REQUEST: _REQUESTED} | {row[0]: _logged_erasure(row) for row in rows if row is not None}
+
+    def month_erasure_in_progress(self, period: str, record_number: int) -> LoggedErasure | None:
+        """Return the erasure that has deleted a record's keys, but not yet its fields. Needs the vault's lock."""
+        query = f"SELECT {_SHREDDING} FROM shredding WHERE state = 'asked' AND what = ? AND up_to >= ?"  # noqa: S608 - names only
+        row = self._files.db.execute(query, (period, record_number)).fetchone()
+        return None if row is None else _logged_erasure(row)
 
     # -- retention ---------------------------------------------------------------------------------------------------
 
@@ -221,7 +228,7 @@ class VaultEraser:
         self, kind: str, month: str, reason: str, now_ms: int, rule: str = REQUEST, *, subject: bytes | None = None
     ) -> LoggedErasure:
         check_reason(reason)
-        with self._files.lock, self._files.converted_errors():
+        with self._files.erasure_lock, self._files.lock, self._files.converted_errors():
             names = self._files.key_names_of(subject, is_exact=True) if subject is not None else []
             with self._files.transaction() as db:
                 # A crash before this leaves nothing; after it the erasure is completed in any case.
@@ -241,18 +248,13 @@ class VaultEraser:
         Needs the vault's lock.
         """
         db = self._files.db
-        fill_held_key_names(self._files)
         db.execute("CREATE TEMP TABLE IF NOT EXISTS meant (number INTEGER PRIMARY KEY, caller INTEGER, callee INTEGER)")
-        # An erasure affects all present records. If it was interrupted, also those that were added since: they may be
-        # encrypted with the keys that it erases.
-        db.execute(
-            """UPDATE shredding SET up_to = (SELECT COALESCE(MAX(seq), 0) FROM sqlite_sequence WHERE name = 'record')
-            WHERE state = 'asked'"""
-        )
         query = "SELECT number, kind, what, time_ms FROM shredding WHERE state = 'asked' ORDER BY number"
         asked = db.execute(query).fetchall()
         for number, kind, what, time_ms in asked:
             self._complete_erasure(number, kind, what, time_ms)
+        if not asked:
+            fill_held_key_names(self._files)
         # Records that were replaced or erased since need no hold any more.
         db.execute(
             f"""DELETE FROM kept_back WHERE NOT EXISTS
@@ -277,6 +279,10 @@ class VaultEraser:
 
     def _complete_erasure(self, number: int, kind: str, month: str, time_ms: int) -> None:
         db = self._files.db
+        # An erasure affects all present records. If it was interrupted, also those that were added since: they may be
+        # encrypted with the keys that it erases.
+        db.execute("UPDATE shredding SET up_to = ? WHERE number = ?", (last_record_number(db), number))
+        fill_held_key_names(self._files)
         names = db.execute("SELECT period, name FROM shredding_name WHERE shredding = ?", (number,)).fetchall()
         self._select_records(number, kind, month, names)
         self._rekey_records_under_hold(number)
@@ -289,7 +295,7 @@ class VaultEraser:
             self._files.key_file(month).erase_all()
         self._erase(number, kind, time_ms)
         if kind == "period":
-            party_index.delete_month(db, month, self._files.transaction)
+            party_index.delete_month(db, month, self._files.transaction, self._files.pause)
         with self._files.transaction():
             for name in names:
                 party_index.delete_key_name(db, name)
@@ -387,7 +393,7 @@ class VaultEraser:
         mark = BY_REQUEST if kind == "subject" else number
         query = f"""SELECT {COLUMNS_SQL}, m.caller, m.callee FROM {_SELECTED_RECORDS_SQL}
             WHERE r.number > ? AND NOT {IS_HELD_SQL} ORDER BY r.number LIMIT {BATCH_RECORDS}"""  # noqa: S608 - names only
-        after, file = 0, self._files.key_file(HELD_FILE)
+        after = 0
         while rows := self._files.db.execute(query, (after,)).fetchall():
             after = rows[-1][0]
             own = [
@@ -397,6 +403,7 @@ class VaultEraser:
                 for key, is_meant in zip(self._separate_key_names(record), (caller, callee), strict=True)
                 if is_meant
             ]
+            file = self._files.key_file(HELD_FILE)
             file.erase(set(file.scan_key_names(own)))
             with self._files.transaction() as db:
                 values = [
@@ -412,6 +419,9 @@ class VaultEraser:
                 )
                 db.execute("UPDATE shredding SET records = records + ? WHERE number = ?", (len(rows), number))
                 save_erased_record_counts(db, number, time_ms, Counter(row[2] for row in rows))
+            if kind == "period":
+                # A month may take hours, and new calls must not wait for it.
+                self._files.pause()
 
 
 def _repack(db: sqlite3.Connection, numbers: list[tuple[int]]) -> None:

@@ -231,21 +231,31 @@ def delete_key_name(db: sqlite3.Connection, name: PartyName) -> None:
 
 
 def delete_month(
-    db: sqlite3.Connection, period: str, transaction: Callable[[], AbstractContextManager[object]]
+    db: sqlite3.Connection,
+    period: str,
+    transaction: Callable[[], AbstractContextManager[object]],
+    pause: Callable[[], None],
 ) -> None:
-    """Delete the index entries of an erased month, one span in each commit."""
-    for table, buckets, parts in (
-        ("party_run", "party_run_bucket", party_index_merging.PARTS_PER_BUCKET),
-        ("party_span", "party_bucket", 1),
+    """Delete the index entries of an erased month, one span or run in each commit.
+
+    pause: lets other threads add records. It is called only between complete runs, because merges move other entries.
+    """
+    for table, buckets, parts, is_complete_sql in (
+        ("party_run", "party_run_bucket", party_index_merging.PARTS_PER_BUCKET, f"merged = {_BUCKETS}"),
+        ("party_span", "party_bucket", 1, "0"),
     ):
-        spans = f"SELECT last, first FROM {table} WHERE instr(periods, ?) ORDER BY last"  # noqa: S608 - names only
+        spans = f"SELECT last, first, {is_complete_sql} FROM {table} WHERE instr(periods, ?) AND last > ? ORDER BY last"  # noqa: S608 - names only
         query = f"SELECT number, entries FROM {buckets} WHERE number BETWEEN ? AND ?"  # noqa: S608 - names only
-        for last, first in db.execute(spans, (period,)).fetchall():
+        last = 0
+        while span := db.execute(f"{spans} LIMIT 1", (period, last)).fetchone():
+            last, first, is_complete = span
             gone = _records_without_names(db, first, last)
             begin = last * _BUCKETS * parts
             with transaction():
                 for number, entries in db.execute(query, (begin, begin + _BUCKETS * parts - 1)).fetchall():
                     _filter_bucket(db, _Bucket(buckets, number, first, entries), partial(_is_kept, gone))
+            if is_complete:
+                pause()
     with transaction():
         for first, subjects in list(_unsorted_commits(db, period)):
             left = bytearray(subjects)

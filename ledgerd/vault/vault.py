@@ -259,6 +259,10 @@ class Vault:
             except UnreadableBody:
                 raise self._files.damage_error(f"the private part of record {record_key.hex()}") from None
             reasons = self.erasure.erasures_by_number(numbers)
+            if len(groups) < len(numbers) and (
+                running := self.erasure.month_erasure_in_progress(record.period, record.number)
+            ):
+                reasons[None] = running
         fields: dict[str, PrivateField] = {field.name: field for group in groups.values() for field in group}
         erased = {
             name: reasons.get(number)

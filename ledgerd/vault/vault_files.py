@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import sqlite3
 import threading
+import time
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext, suppress
@@ -46,6 +47,8 @@ ROLLBACK_JOURNAL_RECORDS_MIN: Final = 1_000
 times."""
 WRITE_AHEAD_RECORDS_MAX: Final = 200
 """Commits of at most this many records use the write-ahead log: they are written twice, and wait for the disk once."""
+PAUSE_S: Final = 0.001
+"""Time in which another thread can take the lock. Without it, the thread that released the lock would get it again."""
 
 
 class VaultFiles:
@@ -56,6 +59,7 @@ class VaultFiles:
         names: computes the keyed hashes of parties and documents.
         db: the connection; run statements inside ``lock`` and ``converted_errors``.
         lock: lets one thread at a time use the vault.
+        erasure_lock: is taken before ``lock`` to erase or to change holds, because erasures ``pause``.
         numbers: finds the database numbers of records by their record keys.
         is_copied: a backup is copying the database file, so all changes stay in the write-ahead log.
     """
@@ -71,6 +75,7 @@ class VaultFiles:
             raise ConfigError("invalid member secret", where="member_secret", expected=f"{SECRET_BYTES} bytes")
         self.directory = directory
         self.lock = threading.Lock()
+        self.erasure_lock = threading.Lock()
         self._secret = secret
         self._notify = notify
         self._journal = ""
@@ -99,6 +104,14 @@ class VaultFiles:
             while self._keys:
                 self._keys.popitem()[1].close()
             self.db.close()
+
+    def pause(self) -> None:
+        """Let other threads use the vault, between two transactions of long work. Needs both locks."""
+        self.lock.release()
+        try:
+            time.sleep(PAUSE_S)
+        finally:
+            self.lock.acquire()
 
     def key_file(self, period: str) -> KeyFile:
         """Return the key file of a month; with ``HELD_FILE``, the one for records under a hold."""

@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -19,13 +20,15 @@ from hypothesis import strategies as st
 
 from ledger.commitment import PRIVATE_FIELDS, PrivatePart, check_field, make_private_part, party_commitment
 from ledger.errors import ConfigError, FieldError, StoreDamaged
+from ledgerd.vault import erasure as erasure_module
 from ledgerd.vault import key_files as vault_keys
-from ledgerd.vault import vault_files
+from ledgerd.vault import party_index, party_index_merging, vault_files
 from ledgerd.vault.erasure import VaultEraser
 from ledgerd.vault.key_files import end_of_month_ms, month_of
 from ledgerd.vault.private_parts import LoggedErasure
 from ledgerd.vault.retention import Retention
 from ledgerd.vault.vault import Vault, VaultEntry
+from ledgerd.vault.vault_check import check_vault
 
 SECRET = bytes(range(32))
 NOVEMBER_MS = 1_795_231_128_494  # 2026-11-21
@@ -227,6 +230,32 @@ def test_new_records_reuse_the_space_of_an_erased_month(keeper: Keeper) -> None:
     one_month = pages_after_month(0, NOVEMBER_MS)
     keeper.vault.erasure.erase_month("2026-11", reason="expired", now_ms=NOW_MS)
     assert pages_after_month(2_000, DECEMBER_MS) < 1.2 * one_month
+
+
+def test_calls_are_stored_and_read_while_a_month_is_erased(keeper: Keeper, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Late calls of the same month too. Records whose keys are gone already count as erased, not as damaged."""
+    monkeypatch.setattr(erasure_module, "BATCH_RECORDS", 5)
+    monkeypatch.setattr(party_index, "SPAN_RECORDS", 3)
+    monkeypatch.setattr(party_index_merging, "SPANS_PER_RUN", 2)
+    monkeypatch.setattr(party_index_merging, "BUCKETS_PER_STEP", 128)
+    for number in range(20):
+        keeper.put(number)
+    keeper.vault.erasure.holds.place(reason="dispute", who="billing", now_ms=NOW_MS, records=[key(7)])
+
+    def use_vault(_seconds: float) -> None:
+        keeper.put(len(keeper.parts))
+        assert [portion.damage for portion in check_vault(keeper.vault) if portion.damage] == []
+
+    monkeypatch.setattr(vault_files, "time", SimpleNamespace(sleep=use_vault))
+    assert keeper.vault.erasure.erase_month("2026-11", reason="expired", now_ms=NOW_MS).records == 19
+    late = list(range(20, len(keeper.parts)))
+    assert len(late) > 5
+    assert keeper.all_shown() == [ALL if number in {7, *late} else NONE for number in keeper.parts]
+    assert [record for record, _ in keeper.vault.records_of(ANNA)] == [key(number) for number in late]
+    indexed = keeper.vault._db.execute(
+        "SELECT total(length(entries)) FROM (SELECT * FROM party_bucket UNION ALL SELECT * FROM party_run_bucket)"
+    ).fetchone()[0]
+    assert indexed <= 2 * len(late) * party_index_merging.ENTRY_BYTES
 
 
 def test_a_damaged_record_does_not_keep_a_subject_from_being_forgotten(keeper: Keeper) -> None:

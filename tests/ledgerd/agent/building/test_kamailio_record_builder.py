@@ -203,7 +203,7 @@ def test_an_unusual_document_leaves_its_neighbours_on_the_fast_path(documents: l
     times = {name: f"{float(text) - 4e6:.3f}" for name, text in fields.items() if name.endswith("_time") and text}
     frames = [Frame(1, now_ms, int(DocumentKind.KAMAILIO), each) for each in documents[:40]]
     frames[5] = Frame(1, now_ms, int(DocumentKind.KAMAILIO), json.dumps(fields | times).encode())
-    frames[9] = Frame(1, now_ms, int(DocumentKind.FREESWITCH), documents[9])
+    frames[9] = Frame(1, now_ms, int(DocumentKind.HEP), documents[9])
     results = quick.build_all(frames, now_ms)
     assert results == careful.build_all(frames, now_ms)
     assert results[5].refusal
