@@ -40,7 +40,7 @@ def test_every_option_is_a_flag_of_ledgerd() -> None:
 
 def test_the_parameters_of_a_chain_are_explained_with_their_defaults() -> None:
     command = typer.main.get_command(ledgerctl).commands["genesis"].commands["new"]  # type: ignore[attr-defined]
-    rows = dict(re.findall(r"^\| (`--.+?) \| (.+?) \|", TEXT, flags=re.MULTILINE))
+    rows = dict(re.findall(r"^\| (`--.+?) \| (.+?) \| .+ \|$", TEXT, flags=re.MULTILINE))
     documented = {
         flag: default
         for flags, defaults in rows.items()

@@ -19,6 +19,7 @@ from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier.invitations.inviter import Invitation, Inviter
 from ledgerd.carrier.invitations.messages import FOUNDER_WEIGHT
 from ledgerd.carrier.invitations.storage import private_chain_with
+from ledgerd.carrier.trunks_file import parse_trunk
 from ledgerd.cli.carrier import pairing
 from ledgerd.cli.common.carrier_defaults import Home, governance_key_of
 from ledgerd.cli.common.formatting import format_time
@@ -58,8 +59,9 @@ def invite(
 
     Example: ledgerctl invite beta --trunk 203.0.113.0/24
     """
-    carrier, trunks = pairing.open_as_owner(home), pairing.parse_trunks(trunk or [])
+    carrier, trunks = pairing.open_as_owner(home), [parse_trunk(text) for text in trunk or []]
     _check_partners(carrier, partners, shared)
+    refuse_unused_options(pairing.NO_TRUNKS, {"--trunk": shared and trunk})
     inviter = Inviter(carrier)
     invitation = inviter.find_open(partners, shared, now_ms())
     if cancel:
@@ -70,7 +72,7 @@ def invite(
     chain = _shared_chain(carrier, shared) if shared else private_chain_with(carrier, partners[0])
     expires_ms = now_ms() + valid_hours * HOUR_MS
     if chain is not None and shared and not _are_founders(chain, partners):
-        refuse_unused_options("the chain exists", {"--record-window-days": record_window_days, "--trunk": trunk})
+        refuse_unused_options("the chain exists", {"--record-window-days": record_window_days})
         key = key or governance_key_of(carrier)
         invitation = invitation or _invite_member(inviter, chain, partners, expires_ms)
         invitation = _pair(inviter, invitation)

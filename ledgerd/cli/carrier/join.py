@@ -13,8 +13,10 @@ from ledger.errors import LedgerError, PeerError
 from ledgerd.carrier.invitations.code import parse_code
 from ledgerd.carrier.invitations.connection import InviterUnreachable
 from ledgerd.carrier.invitations.guest import Joiner
+from ledgerd.carrier.trunks_file import parse_trunk
 from ledgerd.cli.carrier import pairing
 from ledgerd.cli.common.carrier_defaults import Home
+from ledgerd.cli.common.options import warn_unused_options
 
 RETRY_TIMEOUT_S: Final = 20.0
 """How long the inviter may be unreachable, as during a restart, before the command gives up."""
@@ -34,11 +36,12 @@ def join(
 
     Example: ledgerctl join ledgerd1... --trunk 198.51.100.0/24
     """
-    carrier, trunks = pairing.open_as_owner(home), pairing.parse_trunks(trunk or [])
+    carrier, trunks = pairing.open_as_owner(home), [parse_trunk(text) for text in trunk or []]
     joiner = Joiner(carrier, parse_code(" ".join(code)))
     _poll_until(joiner, lambda: joiner.offer is not None, "the other founders to join")
     offer = joiner.offer
     assert offer is not None
+    warn_unused_options(pairing.NO_TRUNKS, {"--trunk": offer.kind != "private" and trunk})
     if not joiner.has_accepted:
         if not pairing.confirm_fingerprint(offer, carrier.name, [offer.inviter.name]):
             with suppress(PeerError):
@@ -51,8 +54,6 @@ def join(
     if offer.kind != "admit":
         pairing.finish(chain, offer.inviter.name if offer.kind == "private" else "", trunks, key, "ledgerctl join")
         return
-    if trunks:
-        typer.echo("--trunk has no effect: assign each partner's trunks in the browser", err=True)
     typer.echo(
         f"{offer.inviter.name} has proposed you as a member of {chain.name}. Your service connects by itself once "
         "members with two thirds of the weight have approved. Then open your mailbox for offers:\n"

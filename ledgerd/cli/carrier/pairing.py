@@ -14,9 +14,10 @@ import typer
 from ledger.errors import ConfigError, LedgerError
 from ledger.genesis import chain_id_of
 from ledger.time_units import DAY_MS
+from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier.invitations.messages import Offer
-from ledgerd.cdr.partner_references import ADDRESS_FIELD, parse_partners
+from ledgerd.carrier.trunks_file import write_trunks
 from ledgerd.cli.common.output import print_facts
 from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.count_format import format_count
@@ -36,6 +37,8 @@ Members also see who has agreements and disputes with whom, and can often infer 
 They cannot read phone numbers, Call-IDs, addresses, prices or amounts.
 A private chain, which ledgerctl invite creates without --shared, shows your calls to that one partner only.
 """
+
+NO_TRUNKS: Final = "on a shared chain, use ledgerctl trunks assign"
 
 Trunks = Annotated[
     list[str] | None,
@@ -69,21 +72,6 @@ def open_as_owner(home: Path | None) -> Carrier:
     return carrier
 
 
-def parse_trunks(trunks: Sequence[str]) -> dict[str, list[str]]:
-    """Return the table ``[partners.NAME]`` for the values of ``--trunk``. Raises ConfigError."""
-    table: dict[str, list[str]] = {}
-    for text in trunks:
-        field, has_field, pattern = (part.strip() for part in text.partition("="))
-        name, value = (field, pattern) if has_field else (ADDRESS_FIELD, field)
-        try:
-            parse_partners({"partner": {name or ADDRESS_FIELD: value if name else ""}})
-        except ConfigError:
-            expected = "e.g. 203.0.113.7, 203.0.113.0/24 or dstchannel=PJSIP/beta-*"
-            raise ConfigError("invalid trunk", where="--trunk", expected=expected, actual=text) from None
-        table.setdefault(name, []).append(value)
-    return table
-
-
 def confirm_fingerprint(offer: Offer, own_name: str, partners: Sequence[str]) -> bool:
     """Show an offer and return whether the user says that the partners see the same fingerprint."""
     kinds = {"private": "private", "found": "shared, new", "admit": "shared, existing"}
@@ -104,20 +92,18 @@ def confirm_fingerprint(offer: Offer, own_name: str, partners: Sequence[str]) ->
     return typer.confirm(f"Did {names} read out the same 24 digits?", default=None)
 
 
-def finish(chain: Chain, partner: str, trunks: dict[str, list[str]], key: Path | None, again: str) -> None:
+def finish(chain: Chain, partner: str, trunks: Sequence[Trunk], key: Path | None, again: str) -> None:
     """Assign the trunks and open the mailbox on a chain. Both steps may be repeated.
 
     Args:
         chain: the new chain.
         partner: the other member of a private chain; empty for a shared one.
-        trunks: the partner's trunks, from ``parse_trunks``.
+        trunks: the partner's trunks.
         key: the governance key, if the user named one.
         again: the command that repeats these steps.
     """
     if trunks and partner:
-        _add_trunks(chain, partner, trunks)
-    elif trunks:
-        typer.echo("--trunk has no effect: assign each partner's trunks in the browser", err=True)
+        write_trunks(chain.carrier, partner, trunks, keep=True)
     key = key or chain.carrier.govern_key
     if not key.exists():
         typer.echo(
@@ -136,14 +122,6 @@ def finish(chain: Chain, partner: str, trunks: dict[str, list[str]], key: Path |
         f"The chain {chain.name} is running. Agree on rates at {chain.api_url}/#/settlement/agreements, or with:\n"
         f"  ledger-settle agreement propose {partner or 'PARTNER'} --prices FILE"
     )
-
-
-def _add_trunks(chain: Chain, partner: str, trunks: dict[str, list[str]]) -> None:
-    with chain.edit_settings() as document:
-        table = document.setdefault("partners", {}).setdefault(partner, {})
-        for field, values in trunks.items():
-            present = table.get(field, [])
-            table[field] = list(dict.fromkeys([*([present] if isinstance(present, str) else present), *values]))
 
 
 def _open_mailbox(chain: Chain, key: Path) -> None:

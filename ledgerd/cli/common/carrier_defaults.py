@@ -124,8 +124,11 @@ def _with_defaults(callback: Callable[..., None]) -> Callable[..., None]:
                     else (parameter.metavar or parameter.opts[0])
                 )
                 context.fail(f"Missing {parameter.param_type_name} '{label}'.")
-        token_file = "" if "token_file" in command.parameters else options.pop("token_file")
-        with use_default_tokens(_tokens_for(_urls_in(options, command.addresses), home, token_file)):
+        token_file = options["token_file"] if "token_file" in command.parameters else options.pop("token_file")
+        # Some commands use their token only for private data. With --agent, it is the agent's.
+        typed = options["token"] if sources.get("token") == "COMMANDLINE" else ""
+        token = "" if "agent" in given else read_token(typed, token_file)
+        with use_default_tokens(_tokens_for(_urls_in(options, command.addresses), home, token)):
             callback(**options)
 
     parameters = [
@@ -166,10 +169,10 @@ def _urls_in(options: Mapping[str, Any], names: Collection[str]) -> list[str]:
     return urls or os.environ.get("LEDGERCTL_URL", "").split()
 
 
-def _tokens_for(urls: list[str], home: Path | None, token_file: str) -> dict[str, str]:
+def _tokens_for(urls: list[str], home: Path | None, given_token: str) -> dict[str, str]:
     """Return the tokens for requests that have none, by base URL; the first that matches is used."""
-    if token_file:
-        return dict.fromkeys(urls, read_token("", token_file))
+    if given_token:
+        return dict.fromkeys(urls, given_token)
     tokens = {}
     if token := os.environ.get("LEDGERCTL_TOKEN"):
         tokens = dict.fromkeys(os.environ.get("LEDGERCTL_URL", "").split(), token)

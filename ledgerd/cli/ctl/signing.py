@@ -19,6 +19,7 @@ from ledger.genesis import GENESIS_BYTES_MAX, VERSION_NEWEST, chain_id_of, genes
 from ledger.readable_json import to_readable
 from ledger.state.protocol_versions import read_payload
 from ledger.transaction import Kind, Transaction, tx_id_of
+from ledgerd.cli.common.carrier_defaults import SUBMIT_KEY
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import (
     Json,
@@ -45,7 +46,9 @@ KeyFile = Annotated[
     Path, typer.Option("--key", envvar="LEDGERCTL_KEY", help="PEM file of the govern key that signs.", readable=False)
 ]
 SubmitKeyFile = Annotated[
-    Path, typer.Option("--key", envvar="LEDGERCTL_KEY", help="PEM file of the submit key that signs.", readable=False)
+    Path,
+    typer.Option("--key", envvar="LEDGERCTL_KEY", help="PEM file of the submit key that signs.", readable=False),
+    SUBMIT_KEY,
 ]
 MemberName = Annotated[
     str, typer.Option("--member", help="Member that the key belongs to. [default: as the node says]")

@@ -1,0 +1,198 @@
+"""docs/start/two-carriers.md, typed as it stands on two machines: network namespaces joined by one link."""
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from contextlib import ExitStack, contextmanager, suppress
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from tests.integration.documented_commands import ROOT, blocks_of, logical_lines
+
+PAGE = "docs/start/two-carriers.md"
+ADDRESSES = {"alpha": "192.0.2.1", "beta": "192.0.2.2"}
+TIMEOUT_S = 120
+CALLS = [("+442079460101", 60), ("+447700900051", 600), ("+447700900052", 120)]
+"""Called number and seconds. By examples/settlement/rates.csv they cost 0.012 + 0.85 + 0.17 EUR."""
+
+
+def commands_of(section):
+    """Return the commands of a section, each with the carrier that types it."""
+    blocks = [logical_lines(block.commands) for block in blocks_of(PAGE) if block.section == section]
+    return [(lines[0].removeprefix("# "), command) for lines in blocks for command in lines[1:]]
+
+
+def wait_for(condition, describe):
+    deadline = time.monotonic() + TIMEOUT_S
+    while not (result := condition()):
+        assert time.monotonic() < deadline, describe()
+        time.sleep(0.2)
+    return result
+
+
+@contextmanager
+def namespace(*prefix):
+    """Yield the process id and the command prefix of a new network namespace."""
+    with subprocess.Popen(
+        [*prefix, "sh", "-c", "echo; read _"], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as holder:
+        assert holder.stdout.readline() == b"\n"
+        yield holder.pid, ["nsenter", "--target", str(holder.pid), "--user", "--net", "--preserve-credentials"]
+
+
+class Machine:
+    def __init__(self, folder, prefix, stack):
+        folder.mkdir()
+        self.folder, self.prefix, self.stack, self.logs = folder, prefix, stack, {}
+        path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"], "/usr/sbin"])
+        self.environment = {"HOME": str(folder), "PATH": path, "TZ": "UTC", "LANG": "C.UTF-8"}
+
+    def start(self, command):
+        with (self.folder / f"{len(self.logs)}.log").open("w") as log:
+            process = subprocess.Popen(
+                [*self.prefix, "bash", "-c", command],
+                cwd=self.folder,
+                env=self.environment,
+                stdin=subprocess.PIPE,
+                stdout=log,
+                stderr=subprocess.STDOUT,
+                start_new_session=True,
+            )
+        self.logs[process] = Path(log.name)
+        self.stack.enter_context(process)
+        self.stack.callback(self._kill, process)
+        return process
+
+    def _kill(self, process):
+        if process.poll() is None:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+    def everything(self):
+        return "\n".join(log.read_text() for log in self.logs.values())
+
+    def read(self, process, pattern):
+        return wait_for(lambda: re.search(pattern, self.logs[process].read_text()), self.everything)[1]
+
+    def finish(self, process):
+        wait_for(lambda: process.poll() is not None, self.everything)
+        assert process.returncode == 0, self.everything()
+        return self.logs[process].read_text()
+
+    def run(self, command):
+        return self.finish(self.start(command))
+
+    def run_when_in_step(self, command):
+        """Run a command that follows the partner's. A test types faster than this side's node may see that one."""
+
+        def attempt():
+            process = self.start(command)
+            return process if process.wait(TIMEOUT_S) == 0 else None
+
+        return self.finish(wait_for(attempt, self.everything))
+
+
+@pytest.fixture
+def machines(tmp_path):
+    tools = all(shutil.which(name, path=os.environ["PATH"] + ":/usr/sbin") for name in ("unshare", "nsenter", "ip"))
+    if not tools or subprocess.run(["unshare", "-rn", "true"], check=False, capture_output=True).returncode:
+        pytest.skip("cannot create a network namespace")
+    with ExitStack() as stack:
+        _, enter_alpha = stack.enter_context(namespace("unshare", "-rn"))
+        beta_pid, enter_beta = stack.enter_context(namespace(*enter_alpha, "unshare", "-n"))
+        made = {
+            "alpha": Machine(tmp_path / "alpha", enter_alpha, stack),
+            "beta": Machine(tmp_path / "beta", enter_beta, stack),
+        }
+        made["alpha"].run(f"ip link add eth0 type veth peer name eth0 netns {beta_pid}")
+        for name, machine in made.items():
+            machine.run(f"ip link set lo up && ip addr add {ADDRESSES[name]}/24 dev eth0 && ip link set eth0 up")
+        yield made
+
+
+def write_cdrs(file, day, channel, destination):
+    """Write Asterisk's Master.csv with CALLS, and a call that has nothing to do with the partner."""
+    rows = [(number, seconds, channel, destination) for number, seconds in CALLS] + [("+4930901820", 99, "100", "101")]
+    with file.open("w") as output:
+        for index, (number, seconds, source, target) in enumerate(rows):
+            start = day + timedelta(hours=9 + index)
+            times = [f"{start + timedelta(seconds=offset):%Y-%m-%d %H:%M:%S}" for offset in (0, 5, 5 + seconds)]
+            texts = [
+                "",
+                "+442079460999",
+                number,
+                "default",
+                "",
+                f"PJSIP/{source}-0000000{index}",
+                f"PJSIP/{target}-000000a{index}",
+            ]
+            cells = ",".join(f'"{text}"' for text in [*texts, "Dial", "", *times])
+            output.write(
+                f'{cells},{seconds + 5},{seconds},"ANSWERED","DOCUMENTATION","{start.timestamp():.0f}.{index}",""\n'
+            )
+
+
+def pair(alpha, beta, invite, join):
+    """Run both commands, and confirm when both show the same fingerprint."""
+    inviting = alpha.start(invite)
+    joining = beta.start(join.replace("CODE", alpha.read(inviting, r"ledgerctl join (\w+)\n")))
+    sides = [(alpha, inviting), (beta, joining)]
+    ours, theirs = (machine.read(process, r"Fingerprint: ([\d ]{29})\n") for machine, process in sides)
+    assert ours == theirs
+    for _, process in sides:
+        process.stdin.write(b"y\n")
+        process.stdin.flush()
+    for machine, process in sides:
+        machine.finish(process)
+
+
+def wait_until_compared(machine, partner, day):
+    """Wait as the page says, until the calls of both sides are there."""
+    agreed = re.compile(r"By our records, .* 1\.03 EUR\.\nBy theirs, .* 1\.03 EUR")
+    wait_for(lambda: agreed.search(machine.run(f"ledger-settle statement {partner} {day}")), machine.everything)
+
+
+def test_the_page_has_at_most_twelve_commands_and_writes_no_file():
+    commands = [command for _, command in commands_of("Steps")]
+    assert 0 < len(commands) <= 12
+    assert [command for command in commands if not re.fullmatch(r"ledger[^;|<>$&]+( &)?", command)] == []
+
+
+@pytest.mark.slow
+def test_two_carriers_reach_an_agreed_balance(machines):
+    alpha, beta = machines.values()
+    midnight = datetime.now(UTC).replace(hour=0, minute=0, second=0, microsecond=0) - timedelta(days=2)
+    day = f"{midnight:%F}"
+    write_cdrs(alpha.folder / "Master.csv", midnight, "office", "beta")
+    write_cdrs(beta.folder / "Master.csv", midnight, "alpha", "customer")
+    shutil.copy(ROOT / "examples/settlement/rates.csv", alpha.folder / "beta-rates.csv")
+    printed, steps = "", iter(commands_of("Steps"))
+    for name, command in steps:
+        if command.endswith("&"):
+            machines[name].start(command.removesuffix("&"))
+        elif " invite " in command:
+            pair(alpha, beta, command, next(steps)[1])
+        else:
+            if "balance send" in command:
+                wait_until_compared(alpha, "beta", day)
+                wait_until_compared(beta, "alpha", day)
+            terms = re.search(r"agreement accept alpha (\w+)", printed)
+            run = machines[name].run_when_in_step if command.startswith("ledger-settle") else machines[name].run
+            printed = run(command.replace("2027-01-04", day).replace("TERMS", terms[1] if terms else ""))
+    assert "alpha pays beta 1.03 EUR" in printed
+
+    (alpha.folder / ".ledgerd/govern.pem").rename(alpha.folder / "offline.pem")
+    status, token, account, audit = (alpha.run(command) for _, command in commands_of("Other commands"))
+    assert "alpha" in status
+    assert token.startswith("lt_")
+    assert re.search(r"agreed +alpha pays beta 1\.03 EUR", account)
+    assert f"{2 * len(CALLS)} records" in audit
+    unsigned = "LEDGERD_HOME=/dev/null ledgerctl records --url http://127.0.0.1:8080/chains/beta"
+    assert "token" in alpha.run(f"! {unsigned}")
+    alpha.run(f"echo {token.strip()} > token && {unsigned} --token-file token")
