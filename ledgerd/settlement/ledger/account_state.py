@@ -15,7 +15,7 @@ from ledger.state.agreements import pair_of
 from ledger.state.disputes import is_over
 from ledger.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.accounts.books import Basis, Books, RateChange
+from ledgerd.settlement.accounts.books import Basis, Books, RateChange, Ruling
 from ledgerd.settlement.accounts.entries import SIDES, Cause, Entry
 from ledgerd.settlement.accounts.lines import ID_DIGITS_SHOWN
 from ledgerd.settlement.accounts.obstacles import (
@@ -34,8 +34,9 @@ from ledgerd.settlement.ledger.notes import find_notes
 from ledgerd.settlement.ledger.reference_key_deletion import reference_keys_deleted_before
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.ledger.statement_history import SentStatement, StatementHistory
-from ledgerd.settlement.live.account_calls import read_calendar, read_call_groups, read_events
+from ledgerd.settlement.live.account_calls import read_calendar, read_events
 from ledgerd.settlement.live.call_database import DatabaseReader
+from ledgerd.settlement.live.call_sums import Breakdown, CallSums, make_call_groups, read_call_sums
 from ledgerd.settlement.live.partner_terms import PartnerTerms
 from ledgerd.settlement.live.rereading import find_unapplied
 from ledgerd.settlement.periods import Calendar, Days
@@ -104,19 +105,31 @@ class AccountState:
         return Books(self.own, statements=self.history.agreed)
 
     @cached_property
+    def rulings(self) -> list[Ruling]:
+        """Return what the disputes mean for the account."""
+        return [ruling for case in self.cases if (ruling := make_ruling(case, self.mail)) is not None]
+
+    @cached_property
+    def breakdown(self) -> Breakdown:
+        """Return which calls the books must have apart."""
+        named = {record for ruling in self.rulings for call in ruling.calls for record in call.records if record}
+        cut_offs = {statement.height for statement in self.history.agreed}
+        return Breakdown(self.partner, self.own, cut_offs, named, now_ms() // DAY_MS)
+
+    @cached_property
+    def sums(self) -> list[CallSums]:
+        """Return the sums of all answered calls."""
+        return read_call_sums(self.tables, self.breakdown) if self.tables.is_current_format else []
+
+    @cached_property
     def books(self) -> Books:
         """Return the books."""
-        rulings = [ruling for case in self.cases if (ruling := make_ruling(case, self.mail)) is not None]
-        named = {record for ruling in rulings for call in ruling.calls for record in call.records if record}
-        cut_offs, today = {statement.height for statement in self.history.agreed}, now_ms() // DAY_MS
         changes = [change for terms in self.terms for change in terms.changes if change.is_rate]
         notices = {sent.id for terms in self.terms for sent in terms.notices}
         return replace(
             self.closed,
-            groups=read_call_groups(self.tables, self.partner, self.own, cut_offs=cut_offs, named=named, today=today)
-            if self.tables.is_current_format
-            else [],
-            rulings=rulings,
+            groups=make_call_groups(self.sums, self.breakdown),
+            rulings=self.rulings,
             notes=[case.entry for case in self.notes if case.entry is not None],
             rate_changes=[RateChange(change.height, change.first_day, change.key in notices) for change in changes],
             final_before_day=self.final_before_day,

@@ -56,7 +56,7 @@ def read_balances_by_partner(tables: DatabaseReader, days: Days, partner: str = 
     rows = tables.fetch_rows(
         f"""SELECT partner, coalesce(currency, '') AS money, {REASON_SQL} AS reason, count(*),
                 count(*) FILTER (outcome <> 'duplicate' AND ({unpriced})), {CHARGES_SQL}
-            FROM book.call WHERE start >= epoch_ms(?) AND start < epoch_ms(?) AND (? = '' OR partner = ?)
+            FROM book.call_row WHERE start_ms >= ? AND start_ms < ? AND (? = '' OR partner = ?)
             GROUP BY partner, money, reason ORDER BY partner, money, reason""",
         [days[0] * DAY_MS, (days[1] + 1) * DAY_MS, partner, partner],
     )

@@ -18,10 +18,10 @@ from ledger.errors import ConfigError
 from ledger.time_units import DAY_MS
 from ledgerd.settlement.live.account_calls import IS_ANSWERED
 from ledgerd.settlement.live.billing_totals import CHARGES_SQL, Balance, make_balances
-from ledgerd.settlement.live.call_database import DatabaseReader
+from ledgerd.settlement.live.call_database import FOR_EVER_MS, PUBLIC_COLUMNS, DatabaseReader
 from ledgerd.settlement.live.difference_totals import GAIN_SQL, REASON_SQL
 from ledgerd.settlement.money import format_total, to_call_units
-from ledgerd.settlement.periods import Days
+from ledgerd.settlement.periods import Days, format_period, period_of
 
 TOP_DIFFERENCES_MAX: Final = 10
 """Number of trunks and of destinations that are shown."""
@@ -94,7 +94,7 @@ def read_daily_differences(tables: DatabaseReader, first_day: int) -> list[Daily
     rows = tables.fetch_rows(
         f"""SELECT strftime(start, '%Y-%m-%d') AS day, partner, coalesce(currency, '') AS money, count(*),
                 sum(abs(worth))
-            FROM book.call WHERE start >= epoch_ms(?) AND {_DIFFERS} AND worth <> 0
+            FROM book.call_row WHERE start_ms >= ? AND {_DIFFERS} AND worth <> 0
             GROUP BY day, partner, money ORDER BY day, partner, money""",
         [first_day * DAY_MS],
     )
@@ -118,7 +118,7 @@ def read_partner_totals(tables: DatabaseReader, since_ms: int) -> PartnerTotals:
     rows = tables.fetch_rows(
         f"""SELECT partner, outcome, coalesce(currency, ''), count(*), coalesce(sum(price_ours), 0),
                 coalesce(sum(abs(worth)) FILTER ({_DIFFERS}), 0)
-            FROM book.call WHERE start >= epoch_ms(?) GROUP BY ALL""",
+            FROM book.call_row WHERE start_ms >= ? GROUP BY ALL""",
         [since_ms],
     )
     calls, amounts = Counter[tuple[str, str]](), dict[tuple[str, str], tuple[Decimal, Decimal]]()
@@ -135,8 +135,8 @@ def read_month_balances(tables: DatabaseReader, first_day: int, partner: str = "
     rows = tables.fetch_rows(
         f"""SELECT partner, strftime(start, '%Y-%m') AS month, coalesce(currency, '') AS money, count(*),
                 count(*) FILTER ({_DIFFERS}), coalesce(sum(abs(worth)) FILTER ({_DIFFERS}), 0), {CHARGES_SQL}
-            FROM book.call
-            WHERE start >= epoch_ms(?) AND (? = '' OR partner = ?) AND outcome <> 'duplicate' AND {IS_ANSWERED}
+            FROM book.call_row
+            WHERE start_ms >= ? AND (? = '' OR partner = ?) AND outcome <> 'duplicate' AND {IS_ANSWERED}
             GROUP BY partner, month, money ORDER BY month DESC, partner, money""",
         [first_day * DAY_MS, partner, partner],
     )
@@ -156,7 +156,7 @@ def read_top_differences(
         rows = tables.fetch_rows(
             f"""SELECT partner, {name} AS name, coalesce(max(currency), ''), count(*), count(*) FILTER ({_DIFFERS}),
                     coalesce(sum(abs(worth)) FILTER ({_DIFFERS}), 0) AS apart
-                FROM book.call WHERE {_IN_PERIOD} AND {name} IS NOT NULL
+                FROM book.call_row WHERE {_IN_PERIOD} AND {name} IS NOT NULL
                 GROUP BY partner, name, currency HAVING count(*) FILTER ({_DIFFERS}) > 0
                 ORDER BY apart DESC, 5 DESC, partner, name LIMIT {TOP_DIFFERENCES_MAX}""",
             _period_values(days, partner),
@@ -174,7 +174,7 @@ def read_partner_differences(tables: DatabaseReader, days: Days, partner: str = 
     """Return the differences of a period by partner and currency."""
     rows = tables.fetch_rows(
         f"""SELECT partner, coalesce(currency, '') AS money, count(*), coalesce(sum(abs(worth)), 0)
-            FROM book.call WHERE {_IN_PERIOD} AND {_DIFFERS} GROUP BY partner, money ORDER BY partner, money""",
+            FROM book.call_row WHERE {_IN_PERIOD} AND {_DIFFERS} GROUP BY partner, money ORDER BY partner, money""",
         _period_values(days, partner),
     )
     return [PartnerDifference(who, money, calls, _format_amount(amount)) for who, money, calls, amount in rows]
@@ -182,7 +182,7 @@ def read_partner_differences(tables: DatabaseReader, days: Days, partner: str = 
 
 def count_outcomes(tables: DatabaseReader, days: Days, partner: str = "") -> dict[str, int]:
     """Return the number of calls in a period by outcome."""
-    query = f"SELECT outcome, count(*) FROM book.call WHERE {_IN_PERIOD} GROUP BY outcome"
+    query = f"SELECT outcome, count(*) FROM book.call_row WHERE {_IN_PERIOD} GROUP BY outcome"
     return dict(tables.fetch_rows(query, _period_values(days, partner)))
 
 
@@ -236,14 +236,15 @@ def read_differences(
     parts = [ORDERS[by.removeprefix("-")], "-epoch_ms(start)", "partner", "coalesce(record_ours, '')"]
     parts.append("coalesce(record_theirs, '')")
     order, beyond, down = ", ".join(parts), *(("<", " DESC") if by.startswith("-") else (">", ""))
-    chosen = f"""FROM book.call WHERE {_IN_PERIOD} AND {_DIFFERS} AND (? = '' OR trunk = ?)
+    chosen = f"""FROM book.call_row WHERE {_IN_PERIOD} AND {_DIFFERS} AND (? = '' OR trunk = ?)
         AND (? = '' OR {_NAME} = ?) AND (? = '' OR {REASON_SQL} = ?) AND (? = '' OR direction = ?)"""
     wanted = (trunk, destination, reason, direction)
     values = [*_period_values(days, partner), *(text for text in wanted for _ in range(2))]
     ((total,),) = tables.fetch_rows(f"SELECT count(*) {chosen}", values)
     first = 0
     if after:
-        (place,) = tables.fetch_rows(f"SELECT {order} FROM book.call WHERE {_HAS_RECORD}", [after, after]) or [None]
+        previous = f"SELECT {order} FROM book.call_row WHERE {_IN_PERIOD} AND {_HAS_RECORD}"
+        (place,) = tables.fetch_rows(previous, [*_period_values(days, ""), after, after]) or [None]
         if place is None:
             raise ConfigError("no call with a partner has this record", where="after", actual=after)
         chosen += f" AND ({order}) {beyond} ({', '.join('?' * len(place))})"
@@ -251,7 +252,7 @@ def read_differences(
         ((left,),) = tables.fetch_rows(f"SELECT count(*) {chosen}", values)
         first = total - left
     ordered = ", ".join(f"{part}{down}" for part in parts)
-    rows = tables.fetch_dicts(f"SELECT * {chosen} ORDER BY {ordered} LIMIT {most or PAGE_CALLS}", values)
+    rows = tables.fetch_dicts(f"SELECT {PUBLIC_COLUMNS} {chosen} ORDER BY {ordered} LIMIT {most or PAGE_CALLS}", values)
     return DifferingCalls(rows, first, total, count_ignored_records(tables, days))
 
 
@@ -289,10 +290,22 @@ def find_calls(tables: DatabaseReader, partner: str, records: Sequence[str]) -> 
     return tables.fetch_dicts(query, [list(records), partner])
 
 
+def read_recent_months(tables: DatabaseReader, limit: int) -> list[str]:
+    """Return the latest months that have calls, such as ``2027-01``, the latest first."""
+    months, before_ms = list[str](), FOR_EVER_MS
+    # DuckDB finds the first row of an order without reading the others.
+    latest = "(SELECT start_ms FROM book.{} WHERE start_ms < $1 ORDER BY start_ms DESC LIMIT 1)"
+    query = f"SELECT greatest({latest.format('settled')}, {latest.format('record')})"
+    while len(months) < limit and (start_ms := tables.fetch_rows(query, [before_ms])[0][0]) is not None:
+        month = period_of(start_ms // DAY_MS, "month")
+        months.append(format_period(month))
+        before_ms = month[0] * DAY_MS
+    return months
+
+
 def read_latest_month(tables: DatabaseReader) -> str | None:
-    """Return the latest month with calls, such as ``2027-01``; None without calls."""
-    ((month,),) = tables.fetch_rows("SELECT strftime(max(start), '%Y-%m') FROM book.call")
-    return None if month is None else str(month)
+    """Return the latest month with calls; None without calls."""
+    return next(iter(read_recent_months(tables, 1)), None)
 
 
 def find_call(tables: DatabaseReader, record: str) -> dict[str, Any] | None:
@@ -302,7 +315,7 @@ def find_call(tables: DatabaseReader, record: str) -> dict[str, Any] | None:
 
 
 _HAS_RECORD: Final = "(record_ours = ? OR record_theirs = ?) ORDER BY outcome = 'duplicate' LIMIT 1"
-_IN_PERIOD: Final = "start >= epoch_ms(?) AND start < epoch_ms(?) AND (? = '' OR partner = ?)"
+_IN_PERIOD: Final = "start_ms >= ? AND start_ms < ? AND (? = '' OR partner = ?)"
 
 
 def _period_values(days: Days, partner: str) -> list[Any]:
