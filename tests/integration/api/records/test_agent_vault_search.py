@@ -63,7 +63,7 @@ async def test_a_running_agent_finds_its_calls(tmp_path, monkeypatch):
             for arguments, token, said in (
                 (["--number", NUMBER], TOKEN, "the token lacks the role"),
                 (["--number", NUMBER], "lt_unknown", "the token is not known here"),
-                (["--call-id", " "], "lt_reader", "not a text"),
+                (["--call-id", " "], "lt_reader", "must be a non-empty string"),
             ):
                 refused = (await run(*arguments, token=token)).exception
                 assert isinstance(refused, LedgerError)
