@@ -25,6 +25,7 @@ KEYS = {
     "snapshot_join_s",
     *("table_records_per_s", "table_us_per_record", "table_bytes_per_record", "month_figures_ms"),
     *("dense_records_per_s", "dense_rss_mb", "late_file_ms", "dense_audit_records_per_s"),
+    *("agent_aged_rss_mb", "agent_aged_start_s"),
     *("settle_million_s", "settle_rss_mb", "settle_plain_join_s", "settle_ten_million_s", "settle_ten_million_rss_mb"),
     *("settle_follow_records_per_s", "settle_seen_s", "link_bytes", "link_us"),
     *("vault_find_ms", "vault_us_per_record"),

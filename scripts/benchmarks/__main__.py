@@ -30,7 +30,7 @@ PARTS = {
     "idle": {"idle": 240},
     "memory": {"memory": 600},
     "age": {"aged": 3_000},
-    "scale": {"dense": 3_600, "table": 900},
+    "scale": {"dense": 3_600, "table": 900, "agent_aged": 1_800},
     "catch_up": {"catch_up": 900},
     "ingest": {"ingest": 600},
     "way": {"way": 900},
