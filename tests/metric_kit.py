@@ -11,8 +11,8 @@ from prometheus_client.parser import text_string_to_metric_families
 
 PROMTOOL = shutil.which("promtool")
 """Of the Debian package prometheus; None where it is not installed."""
-LABELS_OF_EVERYTHING = frozenset({"instance", "job"})
-"""What Prometheus itself adds."""
+LABELS_OF_EVERYTHING = frozenset({"instance", "job", "chain"})
+"""What Prometheus itself adds, and what ``ledgerd serve`` adds."""
 ABBREVIATED = re.compile(r"(^|_)(ns|us|ms|msec|secs?|min|hrs?|kb|mb|gb|kib|mib|gib|pct|percent|msgs?|req|temp)(_|$)")
 
 

@@ -758,3 +758,37 @@ tests:
         exp_samples:
           - labels: '{alertname="LedgerSettleAlertLost", instance="ill"}'
             value: 1
+
+  # LedgerChainFailed: down for ten minutes
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_service_chain_up{job="ledgerd",instance="well",chain="beta"}'
+        values: "1x20"
+      - series: 'ledgerd_service_chain_up{job="ledgerd",instance="ill",chain="beta"}'
+        values: "0x20"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 9m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 11m
+        exp_samples:
+          - labels: '{alertname="LedgerChainFailed", instance="ill"}'
+            value: 1
+
+  # LedgerCallsWaiting: older than a week, for ten minutes
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_service_waiting_age_seconds{job="ledgerd",instance="well",partner="beta"}'
+        values: "600000x20"
+      - series: 'ledgerd_service_waiting_age_seconds{job="ledgerd",instance="ill",partner="beta"}'
+        values: "610000x20"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 9m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 11m
+        exp_samples:
+          - labels: '{alertname="LedgerCallsWaiting", instance="ill"}'
+            value: 1

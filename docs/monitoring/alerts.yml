@@ -14,7 +14,7 @@ groups:
           runbook_url: "https://wiki.example/ledgerd/runbook#a-program-is-down"
 
       - alert: LedgerFinalityStalled
-        expr: ledgerd_final_age_seconds > 60 and ledgerd_pool_records > 0 unless on (instance, job) ledgerd_sync{state="syncing"} == 1
+        expr: ledgerd_final_age_seconds > 60 and ledgerd_pool_records > 0 unless on (instance, job, chain) ledgerd_sync{state="syncing"} == 1
         for: 1m
         labels:
           severity: page
@@ -54,7 +54,7 @@ groups:
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-does-not-sign"
 
       - alert: LedgerVoterSilent
-        expr: ledgerd_final_height - on (instance, job) group_right () ledgerd_last_vote_height > 10
+        expr: ledgerd_final_height - on (instance, job, chain) group_right () ledgerd_last_vote_height > 10
         for: 5m
         labels:
           severity: page
@@ -102,7 +102,7 @@ groups:
           runbook_url: "https://wiki.example/ledgerd/runbook#the-disk-is-damaged"
 
       - alert: LedgerStoreRefuses
-        expr: sum by (instance, job) (rate(ledgerd_ingest_requests_total{status=~"5.."}[5m])) > 0
+        expr: sum by (instance, job, chain) (rate(ledgerd_ingest_requests_total{status=~"5.."}[5m])) > 0
         for: 5m
         labels:
           severity: page
@@ -165,8 +165,8 @@ groups:
       - alert: LedgerFinalitySlow
         expr: >-
           histogram_quantile(0.95,
-          sum by (instance, job, le) (rate(ledgerd_finality_seconds_bucket[10m])))
-          > on (instance, job) (10 * ledgerd_slot_length_seconds)
+          sum by (instance, job, chain, le) (rate(ledgerd_finality_seconds_bucket[10m])))
+          > on (instance, job, chain) (10 * ledgerd_slot_length_seconds)
         for: 10m
         labels:
           severity: ticket
@@ -178,8 +178,8 @@ groups:
       - alert: LedgerEventLoopSlow
         expr: >-
           histogram_quantile(0.99,
-          sum by (instance, job, le) (rate(ledgerd_event_loop_lag_seconds_bucket[5m])))
-          > on (instance, job) (ledgerd_slot_length_seconds / 4)
+          sum by (instance, job, chain, le) (rate(ledgerd_event_loop_lag_seconds_bucket[5m])))
+          > on (instance, job, chain) (ledgerd_slot_length_seconds / 4)
         for: 10m
         labels:
           severity: ticket
@@ -189,7 +189,7 @@ groups:
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-refuses-or-delays-records"
 
       - alert: LedgerCallsDiverted
-        expr: sum by (instance, job) (increase(ledgerd_call_alarms_total{kind="call-not-arrived"}[10m])) > 5
+        expr: sum by (instance, job, chain) (increase(ledgerd_call_alarms_total{kind="call-not-arrived"}[10m])) > 5
         labels:
           severity: page
         annotations:
@@ -198,7 +198,7 @@ groups:
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-diverted-or-forged"
 
       - alert: LedgerCallAlarm
-        expr: sum by (instance, job, kind) (increase(ledgerd_call_alarms_total[15m])) > 0
+        expr: sum by (instance, job, chain, kind) (increase(ledgerd_call_alarms_total[15m])) > 0
         labels:
           severity: ticket
         annotations:
@@ -207,7 +207,7 @@ groups:
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-diverted-or-forged"
 
       - alert: LedgerCallersForged
-        expr: sum by (instance, job) (increase(ledgerd_calls_total{verdict="contradicted"}[15m])) > 20
+        expr: sum by (instance, job, chain) (increase(ledgerd_calls_total{verdict="contradicted"}[15m])) > 20
         labels:
           severity: ticket
         annotations:
@@ -218,7 +218,7 @@ groups:
       - alert: LedgerVerdictsSlow
         expr: >-
           histogram_quantile(0.99,
-          sum by (instance, job, le) (rate(ledgerd_call_verdict_seconds_bucket[5m]))) > 0.05
+          sum by (instance, job, chain, le) (rate(ledgerd_call_verdict_seconds_bucket[5m]))) > 0.05
         for: 10m
         labels:
           severity: ticket
@@ -228,7 +228,7 @@ groups:
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-diverted-or-forged"
 
       - alert: LedgerPeerLies
-        expr: sum by (instance, job, reason) (increase(ledgerd_rejected_total[15m])) > 0
+        expr: sum by (instance, job, chain, reason) (increase(ledgerd_rejected_total[15m])) > 0
         labels:
           severity: ticket
         annotations:
@@ -300,7 +300,7 @@ groups:
       - alert: LedgerAgentSlow
         expr: >-
           histogram_quantile(0.99,
-          sum by (instance, job, le) (rate(ledger_agent_ingest_duration_seconds_bucket[5m])))
+          sum by (instance, job, chain, le) (rate(ledger_agent_ingest_duration_seconds_bucket[5m])))
           > 1
         for: 10m
         labels:
@@ -396,3 +396,25 @@ groups:
           summary: "ledger-settle run at {{ $labels.instance }} could not post an alert"
           description: "Its log has the alert, and why the webhook did not take it. docs/operate/settlement-service.md, Alerts."
           runbook_url: "https://wiki.example/ledgerd/runbook#settlement-stands-still"
+
+  - name: ledgerd-serve
+    rules:
+      - alert: LedgerChainFailed
+        expr: ledgerd_service_chain_up == 0
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Chain {{ $labels.chain }} at {{ $labels.instance }} or its settlement is not running"
+          description: "ledgerctl doctor says why. Its calls wait meanwhile. docs/operate/service.md, When a chain fails."
+          runbook_url: "https://wiki.example/ledgerd/runbook#calls-wait-for-a-partner"
+
+      - alert: LedgerCallsWaiting
+        expr: ledgerd_service_waiting_age_seconds > 7 * 86400
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Calls with {{ $labels.partner }} that ended {{ $value | humanizeDuration }} ago have reached no chain"
+          description: "ledgerctl doctor says what they wait for. docs/operate/service.md, Where a call goes."
+          runbook_url: "https://wiki.example/ledgerd/runbook#calls-wait-for-a-partner"

@@ -8,6 +8,8 @@ rule_files:
 
 scrape_configs:
   # The API of each node. A node answers only to loopback and to the names in its option allowed_hosts.
+  # The API of ledgerd serve has the metrics of all its chains, agents and settlement, and requires a token:
+  #   authorization: {credentials_file: /etc/prometheus/ledgerd.token}
   - job_name: ledgerd
     static_configs:
       - targets:

@@ -13,7 +13,7 @@ import tomlkit
 
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file, store_error_of
-from ledgerd.agent.routing.trunks import Direction, Trunk, table_of, trunks_in
+from ledgerd.agent.routing.trunks import Direction, Trunk, direction_of, table_of, trunks_in
 from ledgerd.carrier.directory import Carrier, locked
 from ledgerd.cdr.partner_references import ADDRESS_FIELD, parse_partners
 from ledgerd.config.option_values import parse_tables
@@ -25,9 +25,9 @@ _FIELD_AND_PATTERN: Final = re.compile(r"(?:(incoming|outgoing):)?([^=]+)=(.+)",
 
 def parse_trunk(text: str) -> Trunk:
     """Parse ``ADDRESS``, ``FIELD=PATTERN``, or that after ``incoming:`` or ``outgoing:``. Raises ConfigError."""
-    if match := _FIELD_AND_PATTERN.fullmatch(text):
-        return Trunk(match[2], match[3], cast("Direction", match[1] or ""))
-    trunk = Trunk(ADDRESS_FIELD, text)
+    if (match := _FIELD_AND_PATTERN.fullmatch(text)) and match[2] != ADDRESS_FIELD:
+        return Trunk(match[2], match[3], cast("Direction", match[1] or direction_of(match[2])))
+    trunk = Trunk(ADDRESS_FIELD, match[3] if match else text)
     try:
         parse_partners({"any": table_of([trunk])})
     except ConfigError:

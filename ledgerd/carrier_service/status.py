@@ -102,7 +102,7 @@ async def collect_metrics(service: CarrierService) -> list[Metric]:
             family.samples += [sample._replace(labels=sample.labels | labels) for sample in metric.samples]
 
     add(ProcessCollector(registry=None).collect())
-    add(_service_metrics(await service_status(service)))
+    add(service_metrics(await service_status(service)))
     add(service.intake.api.metrics.collect())
     for name, runner in list(service.chains.items()):
         if runner.api is not None and CONTEXT in runner.api.app:
@@ -123,12 +123,17 @@ def _settlement_metrics(runner: ChainRunner) -> list[Metric]:
         return []
 
 
-def _service_metrics(status: ServiceStatus) -> Iterator[Metric]:
+def service_metrics(status: ServiceStatus) -> Iterator[Metric]:
+    """Yield the metrics of the service itself."""
     up = GaugeMetricFamily("ledgerd_service_chain_up", "1 while all parts of an open chain run.", labels=["chain"])
     for chain in status.chains:
         if chain.state != "closed":
             up.add_metric([chain.name], int(chain.state == "running" and not chain.settlement_error))
-    calls = GaugeMetricFamily("ledgerd_service_calls", "Routed calls, by state.", labels=["state"])
+    calls = GaugeMetricFamily(
+        "ledgerd_service_calls",
+        'Routed calls, by `state`: docs/operate/service.md, "Where a call goes".',
+        labels=["state"],
+    )
     for state, count in status.calls.items():
         if state != AMBIGUOUS:
             calls.add_metric([state], count)

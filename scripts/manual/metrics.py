@@ -1,4 +1,4 @@
-"""The tables of metrics, from the collectors of the three services.
+"""The tables of metrics, from the collectors of the services.
 
 A collector yields the name, kind, labels and help of each metric even where it has no values, so it is run on a
 placeholder instead of a service. The tests of each service compare these tables with a real scrape.
@@ -16,6 +16,7 @@ from prometheus_client.core import Metric
 
 from ledgerd.agent import http_api as agent
 from ledgerd.api import metrics as node
+from ledgerd.carrier_service import status
 from ledgerd.settlement.service import metrics as settlement
 from manual.markup import table, to_markdown
 
@@ -40,6 +41,10 @@ def agent_metrics(page: Path) -> str:
 
 def settlement_metrics(page: Path) -> str:
     return _metrics(_with_placeholders(settlement.SettlementMetrics).collect(), page)
+
+
+def service_metrics(page: Path) -> str:
+    return _metrics(status.service_metrics(Placeholder()), page)
 
 
 def _with_placeholders(kind: type) -> Any:

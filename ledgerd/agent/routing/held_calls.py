@@ -15,15 +15,19 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from ledger.errors import StoreDamaged
 from ledgerd.vault.vault import Vault
 
 DELIVERED: Final = "delivered"
 WAITING: Final = "waiting"
 UNASSIGNED: Final = "unassigned"
 OTHER: Final = "other"
-STATES: Final = (DELIVERED, WAITING, UNASSIGNED, OTHER, "expired", "erased", "repeated")
+UNREADABLE: Final = "unreadable"
+STATES: Final = (DELIVERED, WAITING, UNASSIGNED, OTHER, "expired", "erased", "repeated", UNREADABLE)
 AMBIGUOUS: Final = "ambiguous"
 """Counted in addition to the states."""
+DAMAGED: Final = 0
+"""The kind of a held call's document if it cannot be decrypted."""
 READ_CALLS: Final = 1_000
 
 _SCHEMA: Final = (
@@ -59,6 +63,8 @@ class RoutedCall:
     waits_for: frozenset[str] = frozenset()
     is_open: bool = False
     """Whether it is held because assigning a trunk may give it a further partner."""
+    is_unreadable: bool = False
+    """Whether it was held, and has become a dead letter."""
     number: int = 0
     """Its row, if it is held; else 0."""
     counted_as: str = ""
@@ -66,6 +72,8 @@ class RoutedCall:
 
     def state(self, carrier: str) -> str:
         """Return the state to count it under. carrier: the name that stands for calls without a partner."""
+        if self.is_unreadable:
+            return UNREADABLE
         if self.waits_for:
             return WAITING
         if self.sent - {carrier}:
@@ -143,7 +151,7 @@ class HeldCalls:
             rows = [row for values in parameters for row in db.execute(query, values)]
         return [
             RoutedCall(
-                documents=_decode(self._vault.decrypt_with_member_secret(body, name)),
+                documents=self._documents_in(body, name),
                 taken_ms=taken_ms,
                 end_ms=end_ms,
                 sent=frozenset(sent.split()),
@@ -153,6 +161,12 @@ class HeldCalls:
             )
             for number, name, taken_ms, end_ms, state, sent, waits_for, body in rows
         ]
+
+    def _documents_in(self, body: bytes, name: bytes) -> Documents:
+        try:
+            return _decode(self._vault.decrypt_with_member_secret(body, name))
+        except StoreDamaged:
+            return [(DAMAGED, body)]
 
     def __iter__(self) -> Iterator[RoutedCall]:
         after = 0

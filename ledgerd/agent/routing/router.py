@@ -25,11 +25,12 @@ from ledgerd.agent.dead_letters.erasure import DocumentParser, erase_expired_let
 from ledgerd.agent.routing.held_calls import Documents, HeldCalls, RoutedCall
 from ledgerd.agent.routing.seen_trunks import SeenTrunk, SeenTrunks
 from ledgerd.agent.routing.sorter import CallSorter, SortedCalls
-from ledgerd.agent.routing.table import HOLD_MS, CarrierReferences, RoutingTable
+from ledgerd.agent.routing.table import HOLD_MS, RoutingTable
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.agent.spool.frames import HEADER_BYTES
 from ledgerd.agent.spool.spool import GROUP_BYTES_MAX, RESERVE_BYTES
 from ledgerd.agent.spool_service import SpoolService, VaultLocation
+from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import NO_LIST, SensitiveCallDetector
 from ledgerd.runtime.clock import now_ms, steady_ms
@@ -104,7 +105,7 @@ class Router(SpoolService):
         self.table, self.chains = table, chains
         # Without the carrier's own trunks: a sensitive call keeps a partner's address, but never a customer's.
         partners = tuple(each for each in table.references.partners if each.member_id != table.carrier)
-        sensitive = replace(self._settings.sensitive, linking=CarrierReferences(partners, ()))
+        sensitive = replace(self._settings.sensitive, linking=PartnerReferences(partners, ()))
         self.intake.sensitive = self._letter_handler.sensitive = sensitive
         self._writer.grown.set()
 

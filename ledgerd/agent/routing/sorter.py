@@ -18,7 +18,7 @@ from ledger.errors import LedgerError
 from ledgerd.agent.building.call_assembly import JoinTimeouts, assemble_calls, document_role
 from ledgerd.agent.building.pending_documents import DocumentRole, NewDocument, PendingDocument, PendingDocuments
 from ledgerd.agent.dead_letters.queue import DeadLetter
-from ledgerd.agent.routing.held_calls import Documents, RoutedCall
+from ledgerd.agent.routing.held_calls import DAMAGED, Documents, RoutedCall
 from ledgerd.agent.routing.table import RoutingTable
 from ledgerd.agent.routing.trunks import Trunk, trunks_of_call
 from ledgerd.agent.spool.spool import Batch
@@ -100,14 +100,14 @@ class CallSorter:
                 result.parts.append(NewDocument(key, document_role(source), kind, frame.time_ms, due_ms, document))
 
     def sort_held(self, calls: Iterable[RoutedCall], result: SortedCalls) -> None:
-        """Route held calls again. One that the platform's settings no longer allow to be read becomes a dead letter."""
+        """Route held calls again. One that can no longer be read becomes a dead letter."""
         for routed in calls:
             call = self._join(routed.documents)
             if isinstance(call, SourceCall):
                 result.add(routed, call)
                 continue
             result.dead += [DeadLetter(document, kind, "building", call) for kind, document in routed.documents]
-            routed.waits_for = frozenset()
+            routed.waits_for, routed.is_unreadable = frozenset(), True
             result.calls.append(routed)
 
     def _sort_joined(self, due_ms: int, result: SortedCalls) -> None:
@@ -150,7 +150,7 @@ class CallSorter:
         """Return a parsed document, or why it cannot be parsed."""
         adapter = self._adapters.get(kind)
         if adapter is None:
-            return f"no adapter for kind {kind}"
+            return "a held call is damaged" if kind == DAMAGED else f"no adapter for kind {kind}"
         try:
             return parse_stored(adapter, document)
         except LedgerError as error:

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from ledger.time_units import DAY_MS
-from ledgerd.agent.routing.trunks import Trunk, call_document
+from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.cdr.partner_references import ADDRESS_FIELD, CallPartners, PartnerReferences, parse_partners
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
@@ -21,15 +21,6 @@ HOLD_MS: Final = 35 * DAY_MS
 AGREEMENT_WAIT_MS: Final = HOLD_MS - DAY_MS
 """How long after its end a call waits for an agreement. Then it is recorded without a partner reference."""
 _CACHED_TRUNKS_MAX: Final = 4_096
-
-
-@dataclass(frozen=True, slots=True)
-class CarrierReferences(PartnerReferences):
-    """Recognises all partners of a carrier, also in a CDR that was joined with other documents."""
-
-    def find_partners(self, address: str, raw: str) -> CallPartners:
-        """Return the partners at the ends of a call."""
-        return PartnerReferences.find_partners(self, address, call_document(raw))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,7 +47,7 @@ class ChainReferences(PartnerReferences):
 
     def is_from_partner(self, member_id: str, address: str, raw: str) -> bool:
         """Return whether a call came from a partner. The other end of a transit call may show this."""
-        return self.everyone.is_from_partner(member_id, address, call_document(raw))
+        return self.everyone.is_from_partner(member_id, address, raw)
 
     def _on_chain(self, found: CallPartners) -> CallPartners:
         members = {partner.member_id for partner in self.partners}
@@ -111,7 +102,7 @@ class RoutingTable:
         """Parse the tables. Raises ConfigError."""
         # The first partner that matches a field gets the call, so the carrier's own trunks come last.
         partners = sorted(parse_partners(self.tables), key=lambda partner: partner.member_id == self.carrier)
-        object.__setattr__(self, "references", CarrierReferences(tuple(partners), ()))
+        object.__setattr__(self, "references", PartnerReferences(tuple(partners), ()))
 
     @property
     def assignments(self) -> bytes:
@@ -130,7 +121,7 @@ class RoutingTable:
                 partner.member_id
                 for partner in self.references.partners
                 for each in partner.fields
-                if each.path == path and each.pattern.match(example_of(trunk.value))
+                if each.path == path and each.pattern.match(_example_of(trunk.value))
             )
             owner = self._owners[trunk] = next(owners, "")
         return owner
@@ -169,7 +160,7 @@ class RoutingTable:
         return any(trunk.direction not in assigned and not self.owner_of(trunk) for trunk in trunks)
 
 
-def example_of(pattern: str) -> str:
+def _example_of(pattern: str) -> str:
     """Return a value that a pattern from ``trunks_of_call`` matches."""
     if pattern.endswith("-*"):
         pattern = pattern.removesuffix("*") + "00000001"

@@ -14,7 +14,7 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 from msgspec import Meta
 
-from ledgerd.cdr.joining import first_document
+from ledgerd.cdr.joining import call_documents
 from ledgerd.cdr.partner_references import ADDRESS_FIELD, INCOMING, OUTGOING, TRUNK_CHARACTERS_MAX
 from ledgerd.cdr.platforms.freeswitch.encodings import parse_json_or_xml_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
@@ -65,17 +65,26 @@ def table_of(trunks: Iterable[Trunk]) -> dict[str, Any]:
     return {**sections.pop(""), **sections}
 
 
-def call_document(raw: str) -> str:
-    """Return the CDR itself from ``SourceCall.raw``, which may also contain other parts and quality reports."""
-    return first_document(raw.encode("utf-8", "replace")).decode() if raw.startswith('{"call":[') else raw
-
-
 def trunks_of_call(call: SourceCall) -> list[Trunk]:
     """Return the addresses and fields of a call that an operator might assign to a partner."""
     if call.is_sensitive:
         return []
     trunks = [Trunk(ADDRESS_FIELD, call.source_address, INCOMING)] if call.source_address else []
-    document = parse_json_or_xml_cdr(call_document(call.raw)) or {}
+    for text in call_documents(call.raw.encode("utf-8", "replace")):
+        trunks += _trunks_of_document(parse_json_or_xml_cdr(text.decode()) or {})
+    return list(dict.fromkeys(trunks))
+
+
+def direction_of(field: str) -> Direction:
+    """Return the end of a call that a trunk's field describes, if its name shows that."""
+    name = field.rpartition(".")[2]
+    if name not in {"src_ip", "dst_ip"} and not _TRUNK_FIELD.fullmatch(name):
+        return ""
+    return INCOMING if _INCOMING_FIELD.search(name) else OUTGOING if _OUTGOING_FIELD.search(name) else ""
+
+
+def _trunks_of_document(document: Mapping[str, object]) -> list[Trunk]:
+    trunks = []
     if isinstance(target := document.get("dst_ip"), str) and 0 < len(target) <= TRUNK_CHARACTERS_MAX:
         trunks.append(Trunk(ADDRESS_FIELD, target, OUTGOING))
     for prefix, fields in (("", document), ("variables.", document.get("variables"))):
@@ -91,7 +100,7 @@ def trunks_of_call(call: SourceCall) -> list[Trunk]:
 @lru_cache(maxsize=256)
 def _trunk_fields(names: tuple[str, ...]) -> list[tuple[str, Direction]]:
     return [
-        (name, INCOMING if _INCOMING_FIELD.search(name) else OUTGOING if _OUTGOING_FIELD.search(name) else "")
+        (name, direction_of(name))
         for name in names
         if len(name) <= TRUNK_CHARACTERS_MAX and _TRUNK_FIELD.fullmatch(name)
     ]

@@ -10,8 +10,10 @@ from typing import Annotated
 import typer
 
 from ledger.errors import ConfigError
+from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.trunks_file import format_trunk, parse_trunk, read_trunks, write_trunks
+from ledgerd.cdr.partner_references import ADDRESS_FIELD
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.file_owner import keep_owner
@@ -28,7 +30,6 @@ _TRUNKS_HELP = "An address or network, FIELD=PATTERN, incoming:FIELD=PATTERN or 
 @trunks_app.command("list")
 def list_trunks(home: Home = None, as_json: Json = False) -> None:
     """List the assigned trunks, and those that the running service has seen in recent calls."""
-    from ledgerd.agent.routing.trunks import Trunk
     from ledgerd.remote import Client
 
     carrier = Carrier.open(home)
@@ -64,10 +65,12 @@ def assign(
 
     Example: ledgerctl trunks assign beta 203.0.113.0/24 'outgoing:dstchannel=PJSIP/beta-*'
     """
-    carrier = Carrier.open(home)
+    carrier, parsed = Carrier.open(home), [parse_trunk(text) for text in trunks]
     with keep_owner(carrier.path):
-        write_trunks(carrier, partner, map(parse_trunk, trunks), keep=True)
+        write_trunks(carrier, partner, parsed, keep=True)
     _print_trunks(carrier, partner)
+    if partner != carrier.name and any(trunk.field != ADDRESS_FIELD and not trunk.direction for trunk in parsed):
+        typer.echo("A field without incoming: or outgoing: does not show which of you pays for a call", err=True)
     if partner != carrier.name and not any(
         chain.name == partner or chain.read_settings().shared for chain in carrier.chains()
     ):
@@ -86,7 +89,9 @@ def remove(
     if partner not in assigned:
         raise ConfigError("no trunk is assigned to this partner", where="PARTNER", actual=partner)
     present = assigned[partner]
-    unwanted = [parse_trunk(text) for text in trunks] if trunks else present
+    named = [parse_trunk(text) for text in trunks] if trunks else present
+    # A trunk that was written into the file may lack the direction that the command adds.
+    unwanted = [trunk if trunk in present else Trunk(trunk.field, trunk.value) for trunk in named]
     if missing := [trunk for trunk in unwanted if trunk not in present]:
         expected = " | ".join(map(format_trunk, present))
         raise ConfigError(

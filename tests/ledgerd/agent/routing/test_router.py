@@ -1,9 +1,11 @@
 """The router sends every call to the chains of its partners exactly once, whenever trunks and chains appear."""
 
 import asyncio
+import io
 import json
 import random
 from collections import Counter, defaultdict
+from pathlib import Path
 
 import pytest
 from typer.testing import CliRunner
@@ -11,10 +13,12 @@ from typer.testing import CliRunner
 from ledger.errors import StoreError, StoreFull
 from ledger.time_units import DAY_MS
 from ledgerd.agent.building.call_assembly import JoinTimeouts
+from ledgerd.agent.intake.document_reader import read_documents
 from ledgerd.agent.routing import seen_trunks
 from ledgerd.agent.routing.held_calls import STATES
 from ledgerd.agent.routing.router import Router, RouterSettings
 from ledgerd.agent.routing.table import Destination, RoutingTable
+from ledgerd.agent.routing.trunks import Trunk, table_of
 from ledgerd.cdr.platforms.base import FoundDocument
 from ledgerd.cdr.sensitive_calls import parse_sensitive
 from ledgerd.cli.agent import agent
@@ -22,6 +26,7 @@ from ledgerd.runtime.clock import now_ms
 from tests.service_kit import kamailio_cdr
 
 ADDRESSES = {"beta": "192.0.2.1", "gamma": "192.0.2.2", "delta": "192.0.2.3", "alpha": "10.0.0.1", "": "198.51.100.9"}
+FIXTURES = Path(__file__).parents[2] / "fixtures"
 PARTNERS = ("beta", "gamma", "delta")
 
 
@@ -252,6 +257,47 @@ async def test_a_call_that_matches_two_partners_without_directions_is_counted(tm
         alpha.tables = {"beta": {"incoming": {"trunk_a": "b"}}, "gamma": {"outgoing": {"trunk_b": "g"}}}
         alpha.apply()
         assert await alpha.settle() == {"beta": ["one"], "gamma": ["one"]}
+
+
+async def test_a_damaged_held_call_becomes_a_dead_letter_and_stops_no_other(tmp_path):
+    async with Installation(tmp_path) as alpha:
+        await alpha.post(cdr("damaged", "", "beta"), cdr("intact", "", "beta"))
+        await alpha.settle()
+        with alpha.router.vault.transaction() as db:
+            db.execute("UPDATE held_call SET body = zeroblob(80) WHERE number = 1")
+        alpha.assign("beta")
+        alpha.connect("beta")
+        assert await alpha.settle() == {"beta": ["intact"]}
+        assert (alpha.counts(), alpha.router.dead_letter_count) == ({"delivered": 1, "unreadable": 1}, 1)
+
+
+@pytest.mark.parametrize(
+    ("platform", "file", "field"),
+    [
+        ("asterisk", "asterisk/Master.csv", "dstchannel"),
+        ("asterisk-json", "asterisk/cdr.jsonl", "dstchannel"),
+        ("cucm-cdr", "cucm/cdr_StandAloneCluster_01_202611211506_17", "destDeviceName"),
+        ("freeswitch", "freeswitch/a-leg.cdr.json", "address"),
+        ("freeswitch-xml", "freeswitch/b-leg.cdr.xml", "address"),
+        ("hep", "hep/cdrs.jsonl", "address"),
+        ("opensips", "opensips/cdrs.jsonl", "address"),
+        ("kamailio", "kamailio-5.6.3-acc_json-cdr.jsonl", "address"),
+    ],
+)
+async def test_a_suggested_trunk_gets_as_many_calls_as_were_seen_on_it(tmp_path, platform, file, field):
+    async with Installation(tmp_path) as alpha:
+        adapter = alpha.router.adapters.by_name[platform]
+        for chunk in read_documents(adapter, io.BytesIO((FIXTURES / file).read_bytes()).read):
+            await alpha.router.intake.keep(adapter, chunk.found)
+        alpha.ahead_ms = 3_600_000
+        await alpha.settle()
+        seen = next(each for each in alpha.router.seen_trunks() if each.field == field)
+        alpha.tables["beta"] = table_of([Trunk(seen.field, seen.value, seen.direction)])
+        alpha.connect("beta")
+        await alpha.settle()
+        # An address is listed once for each direction.
+        same = [each.calls for each in alpha.router.seen_trunks() if each.partner == "beta"]
+        assert 0 < seen.calls <= alpha.counts()["delivered"] <= sum(same)
 
 
 async def test_shredding_deletes_the_held_calls_of_a_person_but_none_that_wait_for_a_partner(tmp_path):
