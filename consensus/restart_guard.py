@@ -7,6 +7,9 @@ that contradicts an earlier one. So a key may vote only when
 - this node has the chain up to the block that these producers report as final, and
 - no vote that is missing in the record can do harm any more.
 
+The last condition takes an epoch, because a node that is not connected may hold such a vote. A chain that needs every
+vote would stand still meanwhile. There the wait ends sooner, once every node of the chain has reported.
+
 This module uses no clock, disk or network.
 
 Source: docs/consensus.md, "After a start"; docs/adr/0008-silence-after-a-lost-vote-record.md.
@@ -14,14 +17,20 @@ Source: docs/consensus.md, "After a start"; docs/adr/0008-silence-after-a-lost-v
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
 from enum import Enum
 
 from consensus.votes import VotingSet, faults_tolerated
 
 TICK_SLOTS_MAX = 2
 """Most slots by which one call of ``update_waits`` shortens a wait, so that a clock that jumps cannot end it."""
+QUIET_HEARTBEATS = 2
+"""How long no unknown signature of a key may appear before its wait ends early.
+
+If the original of a restored node were still running, it would have voted in this time, even on an idle chain.
+"""
+QUIET_SLOTS_MIN = 20
 
 
 class SigningStatus(Enum):
@@ -58,6 +67,7 @@ class ChainStatus:
     Attributes:
         slot: the current one by this node's clock.
         sets: the voting sets that must sign now.
+        node_keys: all keys with which a node can connect, including those of this node.
     """
 
     slot: int
@@ -65,6 +75,8 @@ class ChainStatus:
     final_height: int
     final_slot: int
     sets: Sequence[VotingSet]
+    node_keys: Collection[bytes] = ()
+    heartbeat_slots: int = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,10 +104,16 @@ class _KeySigningStatus:
 
     left_slots: number of slots after which the key's earlier signatures can do no more harm. The key may be allowed to
     sign sooner.
+    quiet_slots: for how long all other nodes have been in contact without reporting an unknown signature of the key.
+    confirmed_by: the nodes that have reported again after that time was long enough.
+    has_twin: whether another process has signed with the key while this one was allowed to.
     """
 
     status: SigningStatus
     left_slots: int
+    quiet_slots: int = 0
+    confirmed_by: set[bytes] = field(default_factory=set)
+    has_twin: bool = False
 
 
 class RestartGuard:
@@ -113,6 +131,7 @@ class RestartGuard:
         self._keys: dict[bytes, _KeySigningStatus] = {}
         self._reports: dict[str | bytes, PeerReport] = {}
         """By member id or, if the member is not known, by key id."""
+        self._reporting_keys: set[bytes] = set()
         self._slot: int | None = None
         self._start_slot: int | None = None
         self._safe_slot: int | None = None
@@ -134,6 +153,9 @@ class RestartGuard:
         key and vote with another while its keys rotate.
         """
         self._reports[member_id or key_id] = report
+        self._reporting_keys.add(key_id)
+        for key in self._keys.values():
+            key.confirmed_by.add(key_id)
 
     def note_signature(self, key_id: bytes, *, is_beyond_record: bool) -> bool:
         """Note that a signature of one of our keys was seen; return whether that changed the key's status.
@@ -143,6 +165,9 @@ class RestartGuard:
         key = self._keys.get(key_id)
         if key is None:
             return False
+        if is_beyond_record:
+            key.quiet_slots = 0
+            key.has_twin |= key.status is SigningStatus.ALLOWED
         if key.status is SigningStatus.NEW:
             key.status = SigningStatus.RECORD_LOST
             return True
@@ -160,6 +185,9 @@ class RestartGuard:
         waiting = {key_id: key for key_id, key in self._keys.items() if key.status is not SigningStatus.ALLOWED}
         for key in waiting.values():
             key.left_slots = max(key.left_slots - passed, 0)
+            if key.quiet_slots < _quiet_slots_needed(chain):
+                key.confirmed_by.clear()
+                key.quiet_slots += passed if self._other_nodes(chain) <= self._reporting_keys else 0
         if not waiting or self._missing_reports(chain.sets) or self._height_to_reach(chain):
             return []
         if self._safe_slot is None:
@@ -247,7 +275,28 @@ class RestartGuard:
                 # A later block became final without this key: nothing that it may have signed before can count.
                 return True
             case _:
-                return key.left_slots == 0
+                return key.left_slots == 0 or self._is_confirmed_by_all(key, chain)
+
+    def _other_nodes(self, chain: ChainStatus) -> set[bytes]:
+        return set(chain.node_keys) - self._keys.keys()
+
+    def _is_confirmed_by_all(self, key: _KeySigningStatus, chain: ChainStatus) -> bool:
+        """Return whether the chain needs every vote, and every node that can hold a signature of the key has reported.
+
+        Signatures travel only between nodes of the chain. So all that still exist are in the record now.
+        """
+        others = self._other_nodes(chain)
+        return (
+            all(voting_set.quorum == len(voting_set.producers) for voting_set in chain.sets)
+            and not key.has_twin
+            and key.quiet_slots >= _quiet_slots_needed(chain)
+            and bool(others)
+            and others <= key.confirmed_by
+        )
+
+
+def _quiet_slots_needed(chain: ChainStatus) -> int:
+    return max(QUIET_HEARTBEATS * chain.heartbeat_slots, QUIET_SLOTS_MIN)
 
 
 _BY_WAIT: tuple[SigningStatus, ...] = (

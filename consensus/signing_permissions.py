@@ -22,6 +22,8 @@ from ledger.block import Certificate, SealedHeader, Vote, bitmap_indexes, block_
 from ledger.codec import encode
 from ledger.crypto import PrivateKey
 from ledger.errors import InvalidBlock, InvalidVote
+from ledger.genesis import Role
+from ledger.state_entries import KeyStatus
 from ledger.storage.store import Store
 
 LATE_HEARTBEATS = 2
@@ -232,7 +234,13 @@ class SigningPermissions:
 
     def _status(self, slot: int) -> ChainStatus:
         head, final = self._chain.head, self._chain.final
-        return ChainStatus(slot, head.height, final.height, final.slot, head.next_voting)
+        state = head.chain.state
+        is_waiting = not all(map(self.may_vote, self._keys))
+        # This runs in every slot, and the node keys matter only during a wait.
+        keys = state.keys.items() if is_waiting else ()
+        nodes = [key_id for key_id, key in keys if key.roles & Role.NODE and key.standing is not KeyStatus.REVOKED]
+        heartbeat_slots = state.parameters.heartbeat_slots
+        return ChainStatus(slot, head.height, final.height, final.slot, head.next_voting, nodes, heartbeat_slots)
 
     def _read_recent_signatures(self, store: Store) -> None:
         """Remember the signatures in the last final blocks."""

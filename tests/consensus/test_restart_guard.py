@@ -255,6 +255,42 @@ def test_a_clock_that_is_off_stops_sealing_but_no_votes() -> None:
     assert guard.may_seal(OWN, 101)
 
 
+def slot_of_release(voters, nodes, reporting, *, signed_at=(), status=SigningStatus.RECORD_OUTDATED):
+    """Return the slot in which a restored key signs again, if peers report every five slots. An epoch has 1,000."""
+    guard, keys = RestartGuard(1_000), [producer_key(n).key_id for n in nodes]
+    guard.add_key(OWN, status)
+    for slot in range(2_000):
+        if slot in signed_at:
+            guard.note_signature(OWN, is_beyond_record=True)
+        if slot % 5 == 0:
+            tell(guard, *reporting(slot), slot=slot)
+        if guard.update_waits(ChainStatus(slot, 5_000, 48, 0, (producers(*voters),), keys, heartbeat_slots=30)):
+            return slot
+    return None
+
+
+def test_one_of_two_signs_again_after_two_quiet_heartbeats() -> None:
+    assert slot_of_release((0, 1), (0, 1), lambda _: [1]) == 65
+    assert slot_of_release((0, 1), (0, 1), lambda _: [1], status=SigningStatus.RECORD_LOST) == 65
+    assert slot_of_release((0, 1), (0, 1), lambda slot: [1] * (slot >= 300)) == 360
+
+
+def test_the_wait_lasts_an_epoch_while_any_node_may_hold_an_unreported_vote() -> None:
+    assert slot_of_release((0, 1), (0, 1, 7), lambda _: [1]) == 1_000
+    assert slot_of_release((0, 1), (0, 1, 7), lambda slot: [1, 7] if slot < 50 else [1]) == 1_000
+    assert slot_of_release((0, 1), (0, 1, 7), lambda _: [1, 7]) == 65
+    assert slot_of_release((0, 1), (0, 1), lambda _: []) is None
+
+
+def test_the_wait_lasts_an_epoch_if_the_chain_can_do_without_the_key() -> None:
+    assert slot_of_release((0, 1, 2, 3), (0, 1, 2, 3), lambda _: [1, 2, 3]) == 1_000
+
+
+def test_the_wait_lasts_an_epoch_while_the_original_is_running() -> None:
+    assert slot_of_release((0, 1), (0, 1), lambda _: [1], signed_at=range(0, 2_000, 30)) == 1_000
+    assert slot_of_release((0, 1), (0, 1), lambda _: [1], signed_at=[1], status=SigningStatus.ALLOWED) == 1_000
+
+
 class LostRecords(RuleBasedStateMachine):
     """One producer of four that loses its disk or is restored, over and over.
 
