@@ -8,9 +8,10 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from itertools import groupby
 from pathlib import Path
-from typing import IO
+from typing import IO, Final
 
 from consensus.rows import signing_wait_rows
 from ledger.codec import decode
@@ -21,24 +22,32 @@ from ledger.storage.leveldb_handle import write_rows
 from ledger.storage.store import WriteBatch
 from ledgerd.backup.backup_file import FORMAT, BackupInfo, BackupMember, BackupReader, BackupWriter
 from ledgerd.backup.files_to_copy import Row
-from ledgerd.backup.live_backup import open_backup_source
+from ledgerd.backup.live_backup import BackupSource, open_backup_source
 from ledgerd.runtime.spool_files import RESTORING
+
+_START_FILES: Final = frozenset({"FORMAT", "carrier.toml"})
+"""No node, agent or carrier's service starts in a directory without one of these, so they are restored last."""
 
 
 def write_backup(directory: Path, file: IO[bytes], *, with_chain: bool, now_ms: int) -> str:
     """Write a backup of a data directory to a file; return its kind, ``node`` or ``agent``. Raises LedgerError."""
     with open_backup_source(directory, with_chain=with_chain) as source:
         writer = BackupWriter(file, BackupInfo(FORMAT, source.kind, now_ms, with_chain))
-        for number, portion in enumerate(source.rows):
-            writer.add(f"rows/{number:08d}", portion)
-        for name, (opened, size) in source.short_lived.items():
-            writer.copy(name, _ReportingFile(opened, source.report_progress), size)
-        for part in source.long_lived:
-            with Path(part.path).open("rb") as opened:
-                writer.copy(part.name, _ReportingFile(opened, source.report_progress), part.size)
-        source.finish()
+        copy_source(writer, source, lambda name: name)
         writer.finish()
     return source.kind
+
+
+def copy_source(writer: BackupWriter, source: BackupSource, rename: Callable[[str], str]) -> None:
+    """Add the rows and files of a node or an agent to a backup. rename: returns the name of each in the backup."""
+    for number, portion in enumerate(source.rows):
+        writer.add(rename(f"rows/{number:08d}"), portion)
+    for name, (opened, size) in source.short_lived.items():
+        writer.copy(rename(name), _ReportingFile(opened, source.report_progress), size)
+    for part in source.long_lived:
+        with Path(part.path).open("rb") as opened:
+            writer.copy(rename(part.name), _ReportingFile(opened, source.report_progress), part.size)
+    source.finish()
 
 
 class _ReportingFile:
@@ -58,36 +67,53 @@ def check_backup(file: IO[bytes], *, name: str) -> int:
     return sum(1 for _ in BackupReader(file, name=name).members())
 
 
-def restore_backup(file: IO[bytes], directory: Path, *, name: str) -> BackupInfo:
-    """Restore a backup into a new or empty directory, completely or not at all. Raises LedgerError.
-
-    If a crash leaves the directory incomplete, no node or agent starts in it, and the restore can be repeated.
-    """
-    work = directory / RESTORING
+def restore_single_backup(reader: BackupReader, directory: Path) -> None:
+    """Restore the backup of one node or agent into a new or empty directory. Raises LedgerError."""
     try:
-        _prepare_directory(directory)
-        work.mkdir(mode=0o700)
-        try:
-            about = _unpack(BackupReader(file, name=name), work)
-        except BaseException:
-            shutil.rmtree(work, ignore_errors=True)
-            raise
-        # The file FORMAT comes last: without it, no node or agent starts in the directory.
-        for entry in sorted(work.iterdir(), key=lambda entry: entry.name == "FORMAT"):
-            entry.rename(directory / entry.name)
-            sync_directory(directory)
-        work.rmdir()
-        sync_directory(directory)
+        with restoring(directory) as work:
+            for part, members in groupby(reader.members(), key=lambda member: member.name.partition("/")[0]):
+                if part == "rows":
+                    restore_rows(work, members)
+                    continue
+                for member in members:
+                    # An agent's directory is its spool.
+                    inside = member.name.removeprefix("spool/") if reader.about.kind == "agent" else member.name
+                    write_member(work / inside, member)
+            finish_store(work)
     except OSError as error:
         raise store_error_of(error, error.filename or directory) from error
-    return about
+
+
+@contextmanager
+def restoring(directory: Path) -> Iterator[Path]:
+    """Yield a folder whose contents then replace a new or empty directory, completely or not at all.
+
+    If a crash leaves the directory incomplete, no service starts in it, and the restore can be repeated.
+    Raises ConfigError, OSError.
+    """
+    work = directory / RESTORING
+    _prepare_directory(directory)
+    work.mkdir(mode=0o700)
+    try:
+        yield work
+    except BaseException:
+        shutil.rmtree(work, ignore_errors=True)
+        raise
+    for folder in work.glob("**/"):
+        folder.chmod(0o700)
+        sync_directory(folder)
+    for entry in sorted(work.iterdir(), key=lambda entry: entry.name in _START_FILES):
+        entry.rename(directory / entry.name)
+        sync_directory(directory)
+    work.rmdir()
+    sync_directory(directory)
 
 
 def _prepare_directory(directory: Path) -> None:
     """Create the directory, or empty it if a restore crashed there. Raises ConfigError if it has any other files."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     names = {entry.name for entry in directory.iterdir()} - {"lost+found"}
-    if names and (RESTORING not in names or "FORMAT" in names):
+    if names and (RESTORING not in names or names & _START_FILES):
         raise ConfigError(
             "is not empty",
             where=str(directory),
@@ -102,26 +128,20 @@ def _prepare_directory(directory: Path) -> None:
             path.unlink()
 
 
-def _unpack(reader: BackupReader, work: Path) -> BackupInfo:
-    has_store = False
-    for part, members in groupby(reader.members(), key=lambda member: member.name.partition("/")[0]):
-        if part == "rows":
-            has_store = True
-            write_rows(work, _read_rows(members))
-            continue
-        for member in members:
-            # An agent's directory is its spool.
-            inside = member.name.removeprefix("spool/") if reader.about.kind == "agent" else member.name
-            _write_file(work / inside, member)
-    if has_store:
-        store = LevelStore(work)
-        try:
-            # The node may have cast votes since the backup. It signs nothing until an epoch is over and its peers have
-            # reported its latest votes.
-            store.write(WriteBatch(signing_wait_rows(store)))
-        finally:
-            store.close()
-    return reader.about
+def restore_rows(directory: Path, members: Iterable[BackupMember]) -> None:
+    """Create the database of a node's store from the files of a backup that have its rows."""
+    write_rows(directory, _read_rows(members))
+
+
+def finish_store(directory: Path) -> None:
+    """Keep a restored node from signing until its peers have reported the votes that it cast after the backup."""
+    if not (directory / "db").is_dir():
+        return
+    store = LevelStore(directory)
+    try:
+        store.write(WriteBatch(signing_wait_rows(store)))
+    finally:
+        store.close()
 
 
 def _read_rows(members: Iterable[BackupMember]) -> Iterator[Row]:
@@ -129,7 +149,8 @@ def _read_rows(members: Iterable[BackupMember]) -> Iterator[Row]:
         yield from decode(b"".join(member.read_pieces()), list[Row])
 
 
-def _write_file(path: Path, member: BackupMember) -> None:
+def write_member(path: Path, member: BackupMember) -> None:
+    """Write a file of a backup durably, for its owner only."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with path.open("xb") as file:
         path.chmod(0o600)
@@ -137,4 +158,3 @@ def _write_file(path: Path, member: BackupMember) -> None:
             file.write(piece)
         file.flush()
         os.fsync(file.fileno())
-    sync_directory(path.parent)

@@ -18,6 +18,9 @@ from ledger.errors import StoreDamaged, StoreVersion
 from ledgerd.audit.frames import Readable
 
 FORMAT: Final = 1
+"""The data of one node or agent."""
+WHOLE_FORMAT: Final = 2
+"""Whole directories. A file's name is the number of its directory in ``BackupInfo.roots``, and its path in there."""
 INFO_NAME: Final = "backup.json"
 CHECKSUMS_NAME: Final = "end.json"
 PIECE_BYTES: Final = 1 << 20
@@ -25,14 +28,31 @@ PIECE_BYTES: Final = 1 << 20
 _NAME: Final = re.compile(r"(rows|segments|archive|vault|spool)(/[\w-][\w.-]*)+", re.ASCII)
 
 
-class BackupInfo(msgspec.Struct, frozen=True):
+class Root(msgspec.Struct, frozen=True):
+    """A directory that was backed up, and the user other than root who owned it."""
+
+    path: str
+    user: str
+
+
+class BackupInfo(msgspec.Struct, frozen=True, omit_defaults=True):
     """Describes a backup: the first file of the archive."""
 
     format: int
     kind: str
-    """``node`` or ``agent``."""
+    """``node``, ``agent`` or ``installation``."""
     made_ms: int
     with_chain: bool
+    roots: list[Root] = []
+    nodes: list[str] = []
+    """The names of the nodes' data directories. The files in their folder ``rows`` are rows of the store."""
+
+    def is_valid_name(self, name: str) -> bool:
+        """Return whether a name is one of this backup, and so cannot lead out of the restored directories."""
+        if self.format == FORMAT:
+            return _NAME.fullmatch(name) is not None
+        number, *parts = name.split("/")
+        return number in map(str, range(len(self.roots))) and not {"", ".", ".."} & set(parts) and "\0" not in name
 
 
 class _TarStream:
@@ -131,21 +151,28 @@ class BackupReader:
             begin = self._tar.extractfile(first) if first is not None and first.name == INFO_NAME else None
             data = begin.read(PIECE_BYTES) if begin is not None else b""
             self.about = msgspec.json.decode(data, type=BackupInfo)
-        except (tarfile.TarError, msgspec.DecodeError, EOFError):
+        except (tarfile.TarError, msgspec.DecodeError, UnicodeDecodeError, EOFError):
             raise StoreDamaged("this is no backup", where=name) from None
         self._digests[INFO_NAME] = sha256(data).hexdigest()
-        if self.about.format != FORMAT:
+        if self.about.format not in {FORMAT, WHOLE_FORMAT}:
             hint = "Use the release that wrote it, or a later one"
             raise StoreVersion(
-                "the backup is of another format", where=name, expected=FORMAT, actual=self.about.format, hint=hint
+                "the backup is of another format",
+                where=name,
+                expected=WHOLE_FORMAT,
+                actual=self.about.format,
+                hint=hint,
             )
+        is_whole = self.about.format == WHOLE_FORMAT
+        if is_whole != bool(self.about.roots) or not all(map(self.about.is_valid_name, self.about.nodes)):
+            raise StoreDamaged("the backup's list of directories is invalid", where=name)
 
     def members(self) -> Iterator[BackupMember]:
         """Yield all files, then verify their checksums. Raises StoreDamaged."""
         try:
             while (info := self._tar.next()) is not None:
                 file = self._tar.extractfile(info) if info.isreg() else None
-                if file is None or not (_NAME.fullmatch(info.name) or info.name == CHECKSUMS_NAME):
+                if file is None or not (self.about.is_valid_name(info.name) or info.name == CHECKSUMS_NAME):
                     raise StoreDamaged("it has something that belongs into no backup", where=self._name)
                 if info.name == CHECKSUMS_NAME:
                     self._check_digests(file.read())

@@ -22,6 +22,8 @@ SOCKET_NAME: Final = "backup.sock"
 """Name of the socket in the directory of a running node or agent (see ``live_backup``)."""
 SPOOL_PATH_FILE: Final = "agent-spool"
 """Name of the file in a node's directory that has the path of its agent's spool."""
+CLOSED_FILE: Final = "closed"
+"""Name of the file in a node's directory that marks its chain as closed."""
 ROW_GROUP_BYTES: Final = 4 << 20
 """Size of a group of rows."""
 SCRUB_PROGRESS_FILE: Final = "scrub"

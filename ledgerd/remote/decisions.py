@@ -6,11 +6,14 @@ Source: docs/members.md, "Change the rules".
 from __future__ import annotations
 
 import re
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, get_type_hints
+
+from msgspec import Meta
 
 from ledger.codec import decode, encode
 from ledger.errors import ConfigError, LedgerError
 from ledger.genesis import VERSION_NEWEST, Parameters, RuleSetPin
+from ledger.partner_references import DAY_MS
 from ledger.readable_json import from_readable
 from ledger.rules.ruleset import default_rule_set_pin
 from ledger.state.decision import Decision, KeySignature, check_decision, decision_id_of, withdrawal_digest
@@ -21,6 +24,14 @@ from p2p.messages import DecisionConsents, Decisions
 RULES: Final = ("keep", "newest")
 UNCHANGEABLE_PARAMETERS: Final = ("slot_ms", "epoch_slots")
 """Parameters that no decision can change, because the time of every block depends on them."""
+GENESIS_OPTIONS: Final = {
+    "record_window_days": ("record_window_ms", DAY_MS),
+    "block_records": ("block_records_max", 1),
+    "block_mib": ("block_bytes_max", 1 << 20),
+    "member_share": ("member_share_milli", 1),
+    "producers": ("producer_count", 1),
+}
+"""The options of ``ledgerctl genesis new`` that differ from a parameter's name, each with its parameter and unit."""
 
 
 class RuleChangeRequest(NamedTuple):
@@ -100,23 +111,38 @@ def _change_parameters(parameters: Parameters, changes: tuple[str, ...]) -> Para
     """Return the chain's parameters after the requested changes. Raises ConfigError."""
     values: dict[str, Any] = {name: getattr(parameters, name) for name in Parameters.__struct_fields__}
     for text in changes:
-        name, equals, value = text.partition("=")
+        typed, equals, value = text.partition("=")
+        spelled = typed.replace("-", "_")
+        name, unit = GENESIS_OPTIONS.get(spelled, (spelled, 1))
         if not equals:
             raise ConfigError("no value is given", where="--set", expected="NAME=VALUE", actual=text)
         if name not in values:
-            raise ConfigError("no such parameter", where="--set", expected=", ".join(values), actual=text)
+            expected = ", ".join(sorted({*values, *GENESIS_OPTIONS} - set(UNCHANGEABLE_PARAMETERS)))
+            raise ConfigError("no such parameter", where="--set", expected=expected, actual=text)
         if name in UNCHANGEABLE_PARAMETERS:
             raise ConfigError("slots and epochs keep their length for ever", where=f"--set {name}")
         if isinstance(values[name], int):
             if not re.fullmatch(r"-?[0-9]{1,18}", value, re.ASCII):
-                raise ConfigError("not a whole number", where=f"--set {name}", actual=value)
-            values[name] = int(value)
+                raise ConfigError("not a whole number", where=f"--set {typed}", actual=value)
+            values[name] = int(value) * unit
+            if name != spelled:
+                _check_range(name, values[name], unit, where=f"--set {typed}")
         else:
             values[name] = value
     try:
         return decode(encode(Parameters(**values)), Parameters)
     except LedgerError as error:
         raise ConfigError(error.what, where=f"--set {error.where}", expected=error.expected) from None
+
+
+def _check_range(name: str, value: int, unit: int, *, where: str) -> None:
+    """Raise ConfigError if a parameter is out of range; the message has the limits in the unit that was typed."""
+    bounds: Meta = get_type_hints(Parameters, include_extras=True)[name].__metadata__[0]
+    assert bounds.ge is not None
+    assert bounds.le is not None
+    if not bounds.ge <= value <= bounds.le:
+        expected = f"{-(-bounds.ge // unit)} to {bounds.le // unit}"
+        raise ConfigError("out of range", where=where, expected=expected, actual=value // unit)
 
 
 def find_decision(state: dict[str, Any], id_prefix: str) -> Decision:

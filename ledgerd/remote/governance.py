@@ -15,8 +15,10 @@ from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError, LedgerError
 from ledger.transaction import Kind, Transaction, make_transaction, tx_id_of
 from ledgerd.remote.api_client import ApiFault, Client
+from ledgerd.remote.quorum import describe_missing_votes
 
 POLL_S: Final = 0.2
+ENDED_STATES: Final = frozenset({"final", "expired", "void"})
 TOKEN_REFUSED_STATUSES: Final = frozenset({401, 403})
 """HTTP statuses with which a node refuses the access token, so that another node may still accept the transaction."""
 
@@ -27,6 +29,8 @@ class TransactionProgress:
 
     state: str
     height: int | None
+    missing_votes: str = ""
+    """If it is still waiting: a sentence on the producers whose votes are missing."""
 
 
 class TransactionSubmitter:
@@ -147,8 +151,10 @@ def wait_until_final(client: Client, tx_id: str, *, timeout_s: float) -> Transac
     deadline = time.monotonic() + timeout_s
     while True:
         promise = client.get(f"/v1/transactions/{tx_id}")["promise"]
-        if promise["state"] in {"final", "expired", "void"} or time.monotonic() >= deadline:
+        if promise["state"] in ENDED_STATES:
             return TransactionProgress(promise["state"], promise["height"])
+        if time.monotonic() >= deadline:
+            return TransactionProgress(promise["state"], promise["height"], describe_missing_votes(client))
         time.sleep(POLL_S)
 
 
@@ -165,5 +171,6 @@ def not_final_error(progress: TransactionProgress, tx_id: str, expires: str) -> 
         where=tx_id,
         expected="final",
         actual=progress.state,
-        hint=f"A block may take it until {expires}; see ledgerctl show tx {tx_id}. Is a quorum of producers running?",
+        hint=f"A block may take it until {expires}; see ledgerctl show tx {tx_id}. "
+        + (progress.missing_votes or "Check the producers with ledgerctl doctor"),
     )

@@ -1,43 +1,116 @@
-"""``ledgerctl backup`` and ``restore``: copies of the data of a running node or agent."""
+"""``ledgerctl backup`` and ``restore``: copies of everything that a carrier cannot get back, made while it runs."""
 
 from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Callable
+from contextlib import ExitStack
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Annotated
+from typing import IO, Annotated
 
 import typer
 
 from ledger.errors import ConfigError
-from ledger.storage.durable_files import store_error_of
-from ledgerd.backup.backup import check_backup, restore_backup, write_backup
+from ledger.storage.durable_files import store_error_of, sync_directory
+from ledgerd.backup.backup import check_backup, restore_single_backup, write_backup
+from ledgerd.backup.backup_file import BackupReader
+from ledgerd.backup.files_to_copy import CLOSED_FILE
+from ledgerd.backup.installation import PACKAGE_DIRECTORIES, Installation, kind_of
+from ledgerd.backup.whole_backup import restore_targets, restore_whole_backup, write_whole_backup
+from ledgerd.carrier.location import HOME_VARIABLE, home_path, is_initialised
 from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.count_format import format_count
+
+HomeOption = Annotated[
+    Path | None, typer.Option("--home", metavar="DIR", help="The carrier's directory. [default: ~/.ledgerd]")
+]
 
 
 def backup(
-    directory: Annotated[Path, typer.Argument(help="The data directory of a node, or the spool of an agent.")],
-    destination: Annotated[str, typer.Argument(metavar="FILE", help="The file to write; - for standard output.")],
+    directory: Annotated[
+        str, typer.Argument(metavar="[DIRECTORY]", help="What to back up. [default: the whole installation]")
+    ],
+    destination: Annotated[
+        str, typer.Argument(metavar="FILE", help="The file to write; - for standard output.", show_default=False)
+    ] = "",
+    include: Annotated[
+        list[Path] | None, typer.Option(metavar="DIR", help="A further directory to back up; may be repeated.")
+    ] = None,
+    home: HomeOption = None,
     chain: Annotated[
         bool,
         typer.Option("--chain/--no-chain", help="--no-chain leaves out what a node can fetch from its peers again."),
     ] = True,
     force: Annotated[bool, typer.Option("--force", help="Replace an existing file.")] = False,
 ) -> None:
-    """Back up the data of a node or an agent, private fields included, while it runs or not.
+    """Back up chains, settlement, vaults, spools, keys and configuration, while the services run or not.
 
-    Example: ledgerctl backup /var/lib/ledgerd node.backup
+    Example: ledgerctl backup /mnt/backup/carrier.backup
 
-    Keys, the member's secret and the configuration are not in it: back them up separately.
+    The file has your keys and all private fields, and is not encrypted. If DIRECTORY is the data directory of one node
+    or agent, only its data is copied.
     """
-    if destination == "-":
-        kind = write_backup(directory, sys.stdout.buffer, with_chain=chain, now_ms=now_ms())
-        typer.echo(f"{kind} {directory}: written, not read back", err=True)
-        return
-    path = Path(destination)
+    if not destination and Path(directory).is_dir():
+        raise ConfigError("the name of the backup file is required", where="FILE")
+    directories = [*([Path(directory)] if destination else _default_directories(home)), *(include or ())]
+    destination = destination or directory
+    try:
+        contents, write = _plan_backup(directories, destination, with_chain=chain)
+        if destination == "-":
+            write(sys.stdout.buffer)
+            typer.echo(f"{contents}: written, not read back", err=True)
+            return
+        path = Path(destination)
+        files = _write_and_check(path, write, force=force)
+    except OSError as error:
+        raise store_error_of(error, error.filename or destination) from error
+    typer.echo(f"{destination}: {contents}, {files:,} files, {path.stat().st_size / 1e6:,.1f} MB, read back")
+
+
+def _default_directories(home: Path | None) -> list[Path]:
+    """Return the carrier's directory, or else those of the Debian package. Raises ConfigError if there are none."""
+    if is_initialised(home_path(home)):
+        return [home_path(home)]
+    found = [] if home or os.environ.get(HOME_VARIABLE) else [path for path in PACKAGE_DIRECTORIES if path.exists()]
+    if not found:
+        hint = "Name the carrier's directory with --home, or any directories: ledgerctl backup DIR FILE --include DIR"
+        raise ConfigError("no installation was found", where=str(home_path(home)), hint=hint)
+    return found
+
+
+def _plan_backup(
+    directories: list[Path], destination: str, *, with_chain: bool
+) -> tuple[str, Callable[[IO[bytes]], object]]:
+    """Return a description of the backup, and a function that writes it. Raises ConfigError, OSError."""
+    first = directories[0]
+    if len(directories) == 1 and (kind := kind_of(first)) and not (first / CLOSED_FILE).exists():
+        return f"{kind} {first}", lambda file: write_backup(first, file, with_chain=with_chain, now_ms=now_ms())
+    found = Installation(directories)
+    counts = {"chain": len(found.nodes), "agent": len(found.agents), "settlement database": len(found.settlements)}
+    if not any(counts.values()) and not is_initialised(first) and not any(one.name == "keys" for one in found.files):
+        raise ConfigError("no node, agent or settlement service has its data here", where=str(first))
+    if destination != "-" and found.name_of(Path(destination).parent) is not None:
+        hint = "Write it to another disk or machine"
+        raise ConfigError("the file is inside a directory that is backed up", where=destination, hint=hint)
+    parts = ", ".join(format_count(count, name) for name, count in counts.items())
+    return f"{' '.join(map(str, found.roots))} ({parts})", lambda file: write_whole_backup(
+        found, file, copy_database=_copy_database, with_chain=with_chain, now_ms=now_ms()
+    )
+
+
+def _copy_database(folder: Path) -> Path:
+    # Imported late: it loads the whole settlement service.
+    from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
+
+    return folder / request_database(folder, DatabaseRequest(copy=True)).copy
+
+
+def _write_and_check(path: Path, write: Callable[[IO[bytes]], object], *, force: bool) -> int:
+    """Write a backup, which gets its name only after it was read back; return its number of files."""
     if path.exists() and not force:
-        raise ConfigError("exists already", where=destination, hint="Choose another name, or --force")
+        raise ConfigError("exists already", where=str(path), hint="Choose another name, or --force")
     if not path.parent.is_dir():
         raise ConfigError("no such folder", where=str(path.parent), hint="Make it first")
     draft = path.with_name(f"{path.name}.part")
@@ -45,35 +118,44 @@ def backup(
         draft.unlink(missing_ok=True)
         draft.touch(mode=0o600)
         with draft.open("wb") as file:
-            kind = write_backup(directory, file, with_chain=chain, now_ms=now_ms())
+            write(file)
             file.flush()
             os.fsync(file.fileno())
         with draft.open("rb") as file:
             files = check_backup(file, name=str(draft))
         draft.replace(path)
-    except OSError as error:
-        raise store_error_of(error, error.filename or draft) from error
+        sync_directory(path.parent)
     finally:
         draft.unlink(missing_ok=True)
-    typer.echo(f"{destination}: {kind} {directory}, {files:,} files, {path.stat().st_size / 1e6:,.1f} MB, read back")
+    return files
 
 
 def restore(
     source: Annotated[str, typer.Argument(metavar="FILE", help="What ledgerctl backup wrote; - for standard input.")],
-    directory: Annotated[Path, typer.Argument(help="A new or empty directory.")],
+    directory: Annotated[
+        Path | None, typer.Argument(help="A new or empty directory. [default: where the files were]")
+    ] = None,
 ) -> None:
-    """Restore a backup into a new directory.
+    """Restore a backup.
 
-    Stop the node or agent first, wherever it runs. A producer then signs nothing for an epoch, because it may have
-    voted since the backup.
+    Stop the services first, wherever they run. A restored node signs nothing until it knows what it signed after the
+    backup: for two minutes in a chain of two or three, otherwise for an epoch.
     """
-    if source == "-":
-        about = restore_backup(sys.stdin.buffer, directory, name="standard input")
-    else:
+    with ExitStack() as stack:
         try:
-            with Path(source).open("rb") as file:
-                about = restore_backup(file, directory, name=source)
+            file = sys.stdin.buffer if source == "-" else stack.enter_context(Path(source).open("rb"))
         except OSError as error:
             raise ConfigError(f"cannot be read: {error.strerror}", where=source) from None
-    made = datetime.fromtimestamp(about.made_ms // 1000, UTC)
-    typer.echo(f"{directory}: {about.kind} as of {made:%Y-%m-%d %H:%M:%S} UTC")
+        reader = BackupReader(file, name="standard input" if source == "-" else source)
+        if reader.about.roots:
+            targets = restore_targets(reader.about, directory)
+            restore_whole_backup(reader, targets)
+        elif directory is None:
+            raise ConfigError(f"a directory is required for the backup of one {reader.about.kind}", where="DIRECTORY")
+        else:
+            targets = [directory]
+            restore_single_backup(reader, directory)
+    made = f"{datetime.fromtimestamp(reader.about.made_ms // 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
+    typer.echo(f"{' '.join(map(str, targets))}: {reader.about.kind} as of {made}")
+    if reader.about.roots:
+        typer.echo(f"Start the services, and send your platform's CDRs since {made} again. None counts twice.")

@@ -25,8 +25,9 @@ from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import Json, Nodes, Token, TokenFile, make_clients
 from ledgerd.cli.common.output import print_json, read_file
-from ledgerd.cli.ctl.signing import Change, EffectOnElection, Timeout, Wait, signing_command
-from ledgerd.remote.governance import TransactionSubmitter, not_final_error, submit_to_any, wait_until_final
+from ledgerd.cli.ctl.signing import Change, EffectOnElection, Timeout, Wait, signing_command, wait_and_explain
+from ledgerd.remote.governance import TransactionSubmitter, not_final_error, submit_to_any
+from ledgerd.remote.quorum import member_weights, missing_approval_lines
 from ledgerd.runtime.count_format import format_count
 from ledgerd.setup.founding import DAY_MS, member_keys, parse_public_key
 
@@ -221,6 +222,7 @@ def proposal_status_lines(signer: TransactionSubmitter, proposal_id: str, height
     expires = format_time(entry["proposal"]["expires_ms"])
     return [
         f"Open until {expires}: approved by {', '.join(entry['approvals'])}, {weight}",
+        *missing_approval_lines(member_weights(signer.get("/v1/members")), entry["approvals"]),
         f"Others approve it with: ledgerctl approve {proposal_id}",
     ]
 
@@ -284,7 +286,7 @@ def submit_transaction(
     client = submit_to_any(make_clients(node, token, token_file), raw)
     state, height = "stored", None
     if wait != "stored":
-        followed = wait_until_final(client, tx_id, timeout_s=timeout)
+        followed = wait_and_explain(client, tx_id, timeout_s=timeout)
         if followed.state != "final":
             raise not_final_error(followed, tx_id, format_time(envelope.expires_ms))
         state, height = followed.state, followed.height

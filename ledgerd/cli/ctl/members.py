@@ -13,6 +13,7 @@ from ledger.errors import ConfigError
 from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import NodeQueryOptions, escape_path_part, expand_option_classes
 from ledgerd.cli.common.output import print_facts, print_rows
+from ledgerd.remote.quorum import describe_missing_approvals, member_weights
 
 SILENT_BLOCKS = 3
 """If a producer's last vote is more than this many blocks behind the newest vote of all, it is shown as silent."""
@@ -57,8 +58,9 @@ def candidates(node: NodeQueryOptions) -> None:
 
 @expand_option_classes
 def proposals(node: NodeQueryOptions) -> None:
-    """Show open proposals: what they change, who approved, and the weight they still need."""
+    """Show open proposals: what they change, who approved, and whose approval is missing."""
     answer = node.get("/v1/proposals")
+    weights = member_weights(node.client().get("/v1/members"))
     rows = [
         {
             "proposal": one["proposal_id"][:16],
@@ -66,6 +68,7 @@ def proposals(node: NodeQueryOptions) -> None:
             "by": one["proposer"],
             "approved by": ", ".join(one["approvals"]),
             "weight": f"{one['weight']} of {one['weight_needed']}",
+            "waiting for": describe_missing_approvals(weights, one["approvals"]) or None,
             "open until": format_time(one["proposal"]["expires_ms"]),
         }
         for one in answer["proposals"]

@@ -33,13 +33,21 @@ from ledgerd.cli.common.options import (
 )
 from ledgerd.cli.common.output import print_facts, print_json, read_file, write_new_file
 from ledgerd.remote import Client
-from ledgerd.remote.governance import TransactionSubmitter, not_final_error
+from ledgerd.remote.governance import (
+    ENDED_STATES,
+    TransactionProgress,
+    TransactionSubmitter,
+    not_final_error,
+    wait_until_final,
+)
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_key
 
 VALID_MINUTES: Final = 10
 VALID_MINUTES_MAX: Final = 24 * 60
 WAITS: Final = ("final", "stored")
+USUAL_WAIT_S: Final = 10
+"""If a transaction is not final after this time, the command says whose votes are missing."""
 
 KeyFile = Annotated[
     Path, typer.Option("--key", envvar="LEDGERCTL_KEY", help="PEM file of the govern key that signs.", readable=False)
@@ -213,7 +221,7 @@ def submit_and_follow(
         typer.echo(f"{transaction.envelope.kind.name.lower()} {tx_id} stored by {client.url}")
     if options.wait == "stored":
         return {"tx_id": tx_id, "state": "stored", "height": None}
-    followed = signer.wait_until_final(client, transaction, timeout_s=options.timeout)
+    followed = wait_and_explain(client, tx_id, timeout_s=options.timeout)
     if followed.state != "final":
         raise not_final_error(followed, tx_id, format_time(transaction.envelope.expires_ms))
     if not options.as_json:
@@ -221,6 +229,16 @@ def submit_and_follow(
     # The node that reported the transaction as final is asked first about its effect.
     signer.clients = [client, *(other for other in signer.clients if other is not client)]
     return {"tx_id": tx_id, "state": followed.state, "height": followed.height}
+
+
+def wait_and_explain(client: Client, tx_id: str, *, timeout_s: int) -> TransactionProgress:
+    """Wait until a transaction is final; if that takes unusually long, say whose votes are missing."""
+    progress = wait_until_final(client, tx_id, timeout_s=min(timeout_s, USUAL_WAIT_S))
+    if progress.state in ENDED_STATES or timeout_s <= USUAL_WAIT_S:
+        return progress
+    if progress.missing_votes:
+        typer.echo(f"Still waiting. {progress.missing_votes}", err=True)
+    return wait_until_final(client, tx_id, timeout_s=timeout_s - USUAL_WAIT_S)
 
 
 def print_payload(signer: TransactionSubmitter, kind: Kind, payload: Wire, *, as_json: bool) -> None:

@@ -19,6 +19,7 @@ from ledgerd.cli.ctl.signing import EffectOnElection, GovernanceOptions, KeyFile
 from ledgerd.remote.decision_text import describe_changes, rule_sentence
 from ledgerd.remote.decisions import RuleChangeRequest, find_decision, make_decision, submit_signature
 from ledgerd.remote.governance import TransactionSubmitter
+from ledgerd.remote.quorum import describe_missing_approvals, member_weights, missing_approval_lines
 from ledgerd.remote.rule_trial import RuleTrial, rules_after, try_rules
 
 upgrade_app = command_group("Decide with the other members on the version, the rules and the parameters of the chain.")
@@ -42,7 +43,7 @@ def propose(
     rules: Annotated[str, typer.Option(help="keep | newest: all rules and tables of this release.")] = "keep",
     change: Annotated[
         list[str] | None,
-        typer.Option("--set", metavar="NAME=VALUE", help="A parameter, as heartbeat_slots=120; may be repeated."),
+        typer.Option("--set", metavar="NAME=VALUE", help="A parameter, e.g. record_window_days=60; may be repeated."),
     ] = None,
     after_days: Annotated[int, typer.Option(min=0, max=365, help="Days until it may take effect.")] = 7,
     open_days: Annotated[int, typer.Option(min=1, max=365, help="Days during which it may then take effect.")] = 30,
@@ -100,6 +101,10 @@ def approve_decision(
         print_json({"decision_id": decision_id, "member_id": member_id, "is_withdrawal": is_withdrawal})
         return
     typer.echo(f"{member_id} {'no longer wants' if is_withdrawal else 'wants'} decision {decision_id}")
+    for entry in signer.get("/v1/decisions")["decisions"]:
+        if entry["decision_id"] == decision_id and not is_withdrawal:
+            for line in missing_approval_lines(member_weights(signer.get("/v1/members")), entry["wanted_by"]):
+                typer.echo(line)
     typer.echo("ledgerctl upgrade status shows who else does, and whose programs could carry it out")
 
 
@@ -114,7 +119,7 @@ def status(at: GovernanceOptions) -> None:
     for line in _version_lines(found):
         print_line(line)
     for one in found["decisions"]:
-        for line in _decision_lines(one, found):
+        for line in _decision_lines(one, found, member_weights(at.client().get("/v1/members"))):
             print_line(line)
     if not found["decisions"]:
         typer.echo("No decision is open")
@@ -131,7 +136,7 @@ def _version_lines(state: dict[str, Any]) -> list[str]:
     ]
 
 
-def _decision_lines(entry: dict[str, Any], state: dict[str, Any]) -> list[str]:
+def _decision_lines(entry: dict[str, Any], state: dict[str, Any], weights: dict[str, int]) -> list[str]:
     decision, parameters, at = entry["decision"], state["parameters"], state["at"]
     weight = f"{entry['weight']} of {state['weight']}, {-(-2 * state['weight'] // 3)} are needed"
     begin, end = (
@@ -146,6 +151,7 @@ def _decision_lines(entry: dict[str, Any], state: dict[str, Any]) -> list[str]:
         *(f"  changes       {change}" for change in describe_changes(decision, state)),
         f"  takes effect  between {begin} and {end}; waits for {entry['waits_for']}",
         f"  wanted by     {', '.join(entry['wanted_by'])}: {weight}",
+        f"  waiting for   {describe_missing_approvals(weights, entry['wanted_by']) or 'no further approval'}",
         f"  can follow    {', '.join(entry['able']) or 'nobody'}",
         f"  cannot yet    {', '.join(entry['not_able']) or 'nobody'}",
     ]

@@ -14,7 +14,8 @@ from ledger.errors import StoreError
 from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import WriteBatch
 from ledgerd.agent.spool.spool import Spool
-from ledgerd.backup.backup import restore_backup, write_backup
+from ledgerd.backup.backup import restore_single_backup, write_backup
+from ledgerd.backup.backup_file import BackupReader
 from ledgerd.backup.files_to_copy import SOCKET_NAME, BackupParts
 from ledgerd.backup.live_backup import serve_backups
 from ledgerd.cli import ledgerctl
@@ -98,7 +99,7 @@ def test_who_gives_up_holds_nobody_up(node, tmp_path):
     node.vault.store([entry(node.vault, 2)])
     file = io.BytesIO()
     write_backup(node.directory, file, with_chain=False, now_ms=NOW_MS)
-    restore_backup(io.BytesIO(file.getvalue()), tmp_path / "new", name="x")
+    restore_single_backup(BackupReader(io.BytesIO(file.getvalue()), name="x"), tmp_path / "new")
     assert not (tmp_path / "new" / "FORMAT").exists()
 
 

@@ -21,7 +21,8 @@ from ledger.storage.leveldb import LevelStore
 from ledger.storage.store import MemoryStore
 from ledgerd.agent.spool.spool import Spool
 from ledgerd.backup import backup as backup_module
-from ledgerd.backup.backup import check_backup, restore_backup, write_backup
+from ledgerd.backup.backup import check_backup, restore_single_backup, write_backup
+from ledgerd.backup.backup_file import BackupReader
 from ledgerd.backup.files_to_copy import save_spool_path
 from ledgerd.runtime.spool_files import RESTORING
 from tests.ledgerd.audit.chains import NODE_KEYS, Cluster, fill, make_genesis, rules_of
@@ -56,7 +57,7 @@ def backup(node: Path) -> bytes:
 
 
 def restored(data: bytes, path: Path) -> None:
-    restore_backup(io.BytesIO(data), path, name="ledgerd.backup")
+    restore_single_backup(BackupReader(io.BytesIO(data), name="ledgerd.backup"), path)
 
 
 def files(path: Path) -> dict[str, bytes]:
@@ -170,6 +171,7 @@ def test_a_damaged_backup_leaves_nothing(backup: bytes, tmp_path: Path, data: st
         broken = backup[:place]
     else:
         broken = backup[:place] + bytes([backup[place] ^ 1]) + backup[place + 1 :]
+    (tmp_path / "new").mkdir(exist_ok=True)
     try:
         restored(broken, tmp_path / "new")
     except LedgerError:

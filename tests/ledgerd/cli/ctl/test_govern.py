@@ -352,8 +352,11 @@ def test_what_is_said_of_an_open_proposal() -> None:
         "weight": 200,
         "weight_needed": 267,
     }
-    signer = TransactionSubmitter([FakeClient({"/v1/proposals": {"proposals": [entry]}})], PrivateKey.from_seed(b"x"))
-    first, second = proposal_status_lines(signer, "ab" * 32, 5)
+    members = [{"member_id": name, "weight": 100} for name in ("alpha", "beta", "gamma", "delta")]
+    answers = {"/v1/proposals": {"proposals": [entry]}, "/v1/members": {"members": members}}
+    signer = TransactionSubmitter([FakeClient(answers)], PrivateKey.from_seed(b"x"))
+    first, missing, second = proposal_status_lines(signer, "ab" * 32, 5)
+    assert missing == "Waiting for the approval of a weight of 67 from delta (100), gamma (100)"
     assert "alpha, beta, weight 200 of the 267 needed" in first
     assert second.endswith(f"ledgerctl approve {'ab' * 32}")
 

@@ -81,6 +81,8 @@ def test_wishes_that_make_no_sense(wish: RuleChangeRequest, where: str) -> None:
     ("text", "sentence"),
     [
         ("heartbeat_slots", "--set: no value is given (expected NAME=VALUE, found heartbeat_slots)"),
+        ("record_window_days=367", "--set record_window_days: out of range (expected 1 to 366, found 367)"),
+        ("block-mib=0", "--set block-mib: out of range (expected 1 to 256, found 0)"),
         ("heartbeat_slots=2m", "--set heartbeat_slots: not a whole number (found 2m)"),
         ("heartbeat_slots=-1", "--set heartbeat_slots: Expected int >= 1"),
     ],
@@ -89,6 +91,14 @@ def test_what_is_said_of_a_parameter_that_cannot_be(text: str, sentence: str) ->
     with pytest.raises(ConfigError) as caught:
         make_decision(state_of(version=VERSION_NEWEST), NOTHING._replace(parameters=(text,)))
     assert caught.value.sentence() == sentence
+
+
+def test_parameters_can_be_set_by_the_names_of_the_genesis_options() -> None:
+    changes = ("record_window_days=60", "block-records=5", "block_mib=2", "member_share=500", "producers=7")
+    parameters = make_decision(state_of(), NOTHING._replace(parameters=changes)).parameters
+    assert parameters is not None
+    assert (parameters.record_window_ms, parameters.block_records_max) == (60 * DAY_MS, 5)
+    assert (parameters.block_bytes_max, parameters.member_share_milli, parameters.producer_count) == (2 << 20, 500, 7)
 
 
 def test_written_rules_come_and_go() -> None:
@@ -196,17 +206,19 @@ def test_what_people_see() -> None:
         "waits_for": "consents",
     }
     state = state_of() | {"at": {"slot": 405, "time_ms": 1_795_514_400_000}}
-    assert _decision_lines(one, state)[1:] == [
+    weights = {"alpha": 100, "beta": 100, "gamma": 200}
+    assert _decision_lines(one, state, weights)[1:] == [
         "decision 5d01",
         "  changes       version 2 of the protocol, in place of 1",
         f"  changes       heartbeat_slots 77, in place of {WORLD.genesis.parameters.heartbeat_slots}",
         "  takes effect  between 2026-11-24 10:00:05 UTC and 2026-11-24 10:01:45 UTC; waits for consents",
         "  wanted by     alpha, beta: 200 of 400, 267 are needed",
+        "  waiting for   gamma",
         "  can follow    alpha",
         "  cannot yet    beta, gamma",
     ]
     one["decision"] = to_readable(Decision(1, 2, None, None, 41, INT_MAX))
-    assert " and 9999-12-31 23:59:59 UTC; waits" in _decision_lines(one, state)[3]
+    assert " and 9999-12-31 23:59:59 UTC; waits" in _decision_lines(one, state, weights)[3]
 
 
 def test_whoever_signs_sees_what_becomes_of_each_rule() -> None:

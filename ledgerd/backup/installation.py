@@ -1,0 +1,118 @@
+"""Finds what a carrier's directories contain: the data of nodes, agents and settlement services, and other files.
+
+Source: docs/upkeep.md, "Backup and restore".
+"""
+
+from __future__ import annotations
+
+import pwd
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from fnmatch import fnmatch
+from pathlib import Path, PurePosixPath
+from typing import Final
+
+from ledger.errors import ConfigError
+from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, NEW_DIRECTORY, REBUILD_DIRECTORY
+from ledgerd.backup.backup_file import Root
+from ledgerd.backup.files_to_copy import SOCKET_NAME, SPOOL_PATH_FILE, read_spool_path
+from ledgerd.runtime.spool_files import FORMAT_LINE
+
+PACKAGE_DIRECTORIES: Final = tuple(
+    map(
+        Path,
+        ("/etc/ledgerd", "/etc/ledger-agent", "/var/lib/ledgerd", "/var/lib/ledger-agent", "/var/lib/ledger-settle"),
+    )
+)
+"""Where the Debian package's separate services have their files."""
+SETTLEMENT_DATABASE: Final = "calls.duckdb"
+_NOT_PLAIN_IN_NODE: Final = (
+    *("FORMAT", "FORMAT.new", "LOCK", SPOOL_PATH_FILE, "db", "segments", "archive", "vault"),
+    *("records", REBUILD_DIRECTORY, NEW_DIRECTORY, DAMAGED_DIRECTORY),
+)
+"""What the node itself hands to a backup, and what it rebuilds."""
+_NOT_PLAIN_IN_SETTLEMENT: Final = (f"{SETTLEMENT_DATABASE}*", "copy-*.duckdb*")
+
+
+class Installation:
+    """The contents of some directories. Symbolic links are followed.
+
+    Attributes:
+        roots: the directories, none inside another. The spool of a node's agent is added if it is elsewhere.
+        agents: spools, except those of ``nodes``.
+        settlements: folders of ``ledger-settle`` that have a database.
+        files: all files that may simply be copied.
+    """
+
+    def __init__(self, directories: Sequence[Path]) -> None:
+        """Search the directories. Raises ConfigError, OSError."""
+        self.roots = list[Path]()
+        self.nodes, self.agents, self.settlements, self.files = list[Path](), list[Path](), list[Path](), list[Path]()
+        self._names = dict[Path, PurePosixPath]()
+        """The name in the backup of each directory, by its real path."""
+        for directory in sorted(directories, key=lambda path: len(path.resolve().parts)):
+            if not directory.is_dir():
+                raise ConfigError("no such directory", where=str(directory))
+            self._add_root(directory)
+        for spool in filter(None, map(read_spool_path, self.nodes)):
+            if spool.is_dir():
+                self._add_root(spool)
+            self.agents = [agent for agent in self.agents if agent.resolve() != spool.resolve()]
+
+    def _add_root(self, directory: Path) -> None:
+        if directory.resolve() not in self._names:
+            self.roots.append(directory.absolute())
+            self._search(directory.absolute(), PurePosixPath(str(len(self.roots) - 1)))
+
+    def _search(self, directory: Path, name: PurePosixPath) -> None:
+        if (real := directory.resolve()) in self._names:
+            hint = "Replace the symbolic link by the path that it leads to"
+            raise ConfigError("this directory has two names", where=str(directory), actual=real, hint=hint)
+        self._names[real] = name
+        kind, skipped = kind_of(directory), ["lost+found"]
+        if kind == "agent":
+            self.agents.append(directory)
+            return
+        if kind == "node":
+            self.nodes.append(directory)
+            skipped += _NOT_PLAIN_IN_NODE
+        elif (directory / SETTLEMENT_DATABASE).is_file():
+            self.settlements.append(directory)
+            skipped += _NOT_PLAIN_IN_SETTLEMENT
+        for entry in sorted(directory.iterdir()):
+            if any(fnmatch(entry.name, pattern) for pattern in skipped):
+                continue
+            if entry.is_dir():
+                self._search(entry, name / entry.name)
+            elif entry.is_file():
+                self.files.append(entry)
+            elif entry.is_symlink():
+                hint = "Mount the disk that it leads to, or delete it"
+                raise ConfigError("broken symbolic link", where=str(entry), hint=hint)
+
+    def name_of(self, directory: Path) -> PurePosixPath | None:
+        """Return the name of a directory in the backup; None if it was not searched."""
+        return self._names.get(directory.resolve())
+
+    def describe_roots(self) -> list[Root]:
+        """Return the directories as a backup records them."""
+        return [Root(str(root), _service_user([root, *root.iterdir()])) for root in self.roots]
+
+
+def kind_of(directory: Path) -> str:
+    """Return ``node`` or ``agent`` for the data directory of one, otherwise an empty string."""
+    with suppress(FileNotFoundError, NotADirectoryError, IsADirectoryError):
+        if (directory / "FORMAT").read_bytes() == FORMAT_LINE.encode():
+            return "agent"
+        if any((directory / name).exists() for name in ("db", "segments", SOCKET_NAME)):
+            return "node"
+    return ""
+
+
+def _service_user(paths: Collection[Path]) -> str:
+    """Return the first owner other than root of some files; empty if there is none."""
+    for path in paths:
+        with suppress(KeyError, FileNotFoundError):
+            if user_id := path.stat().st_uid:
+                return pwd.getpwuid(user_id).pw_name
+    return ""
