@@ -15,7 +15,8 @@ from typing import Final
 from ledger.errors import ConfigError
 from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, NEW_DIRECTORY, REBUILD_DIRECTORY
 from ledgerd.backup.backup_file import Root
-from ledgerd.backup.files_to_copy import SOCKET_NAME, SPOOL_PATH_FILE, read_spool_path
+from ledgerd.backup.files_to_copy import SPOOL_PATH_FILE, read_spool_path
+from ledgerd.runtime.control_socket import SOCKET_NAME
 from ledgerd.runtime.spool_files import FORMAT_LINE
 
 PACKAGE_DIRECTORIES: Final = tuple(
