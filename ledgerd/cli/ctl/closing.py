@@ -1,0 +1,212 @@
+"""``ledgerctl close`` and ``carry-over``: leave a chain of two alone, and continue its account on a successor.
+
+Source: docs/operate/leaving.md.
+"""
+
+from __future__ import annotations
+
+import getpass
+import sys
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
+
+from ledger.errors import ConfigError
+from ledger.time_units import DAY_MS
+from ledgerd.cli.common.file_owner import keep_owner
+from ledgerd.cli.common.options import expand_option_classes, refuse_unused_options
+from ledgerd.runtime.clock import now_ms
+
+if TYPE_CHECKING:
+    from ledgerd.carrier.directory import Carrier, Chain
+    from ledgerd.closing.close import ClosingResult
+    from ledgerd.closing.closed_chain import ChainFiles
+
+RELEASE_S: Final = 60.0
+"""Time in which a carrier's service stops a chain that is marked as closed."""
+SPARE_WINDOW_DAYS: Final = 30
+"""Added to the record window that is suggested for a successor, because founding one takes time."""
+WINDOW_DAYS_MAX: Final = 366
+RETRY_S: Final = 300.0
+
+
+@dataclass(frozen=True, slots=True)
+class ChainOptions:
+    """Options that name a chain: one in a carrier's directory, or one with separately run services."""
+
+    home: Annotated[Path | None, typer.Option(metavar="DIR", help="The carrier's directory.")] = None
+    chain: Annotated[str, typer.Option(metavar="NAME", help="The chain of two. [default: the only one that fits]")] = ""
+    config: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="For separately run services: the node's configuration.")
+    ] = None
+    agent_config: Annotated[
+        list[Path] | None, typer.Option(metavar="FILE", help="With --config: an agent's configuration; repeatable.")
+    ] = None
+    folder: Annotated[Path | None, typer.Option(help="With --config: the folder of ledger-settle.")] = None
+    submit_key: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="With --config: the submit key, if no configuration names it.")
+    ] = None
+    member_secret: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="With --config: the secret, if no configuration names it.")
+    ] = None
+
+    def find_files(self, *, is_closed: bool) -> ChainFiles:
+        """Return the chain's files. is_closed: which chain to choose if none is named. Raises ConfigError."""
+        from ledgerd.carrier.directory import Carrier
+
+        if self.config is not None:
+            refuse_unused_options("--config names the chain", {"--chain": self.chain})
+            return self._separate_files(self.config)
+        separate = {"--agent-config": self.agent_config, "--folder": self.folder, "--submit-key": self.submit_key}
+        refuse_unused_options("it needs --config", separate | {"--member-secret": self.member_secret})
+        carrier = Carrier.open(self.home)
+        closed = [chain.name for chain in carrier.chains() if chain.is_closed and is_closed]
+        if len(closed) > 1 and not self.chain:
+            raise ConfigError("several chains are closed, so --chain is required", expected=" | ".join(closed))
+        return _files_of(carrier.chain(self.chain or "".join(closed)))
+
+    def _separate_files(self, path: Path) -> ChainFiles:
+        from ledgerd.cdr.partner_references import parse_partners
+        from ledgerd.closing.closed_chain import AgentFiles, ChainFiles
+        from ledgerd.config.options import load_agent_config, load_config
+
+        node = load_config({}, {}, path)
+        agents = [load_agent_config({}, {}, file) for file in self.agent_config or ()]
+        key = next(filter(None, [self.submit_key, node.submit_key, *(one.submit_key for one in agents)]), None)
+        secrets = [self.member_secret, node.member_secret, *(one.member_secret for one in agents)]
+        secret, folder = next(filter(None, secrets), None), self.folder or node.settle_folder
+        for option, value in (("--submit-key", key), ("--member-secret", secret), (f"key in {path}", node.key)):
+            if value is None:
+                raise ConfigError(f"{option} is required")
+        if folder is None or not folder.is_dir():
+            raise ConfigError("--folder must name the folder of ledger-settle", actual=folder or "")
+        files = [AgentFiles(one.spool, one.vault or one.spool / "vault", parse_partners(one.partners)) for one in agents]
+        if node.agent_spool is not None:
+            files.append(AgentFiles(node.agent_spool, node.data / "vault", ()))
+        if not files and (folder / "links").exists():
+            raise ConfigError("--agent-config is required", hint="The agents have the records that are not final")
+        return ChainFiles(replace(node, submit_key=key, member_secret=secret), folder, files)
+
+
+def _files_of(chain: Chain) -> ChainFiles:
+    from ledgerd.cdr.partner_references import parse_partners
+    from ledgerd.closing.closed_chain import AgentFiles, ChainFiles
+    from ledgerd.config.options import NodeConfig
+
+    settings = chain.read_settings()
+    node = NodeConfig(
+        genesis=chain.genesis_file,
+        data=chain.data,
+        key=chain.node_key,
+        submit_key=chain.submit_key,
+        member_secret=chain.member_secret,
+        archive=(chain.carrier.settings.node | settings.node).get("archive", ""),
+    )
+    agent = AgentFiles(chain.spool, chain.data / "vault", parse_partners(settings.partners))
+    return ChainFiles(node, chain.settlement, [agent], RELEASE_S)
+
+
+@expand_option_classes
+def close(
+    out: Annotated[Path, typer.Argument(metavar="FILE", help="The closing archive to write.")],
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+    *,
+    at: ChainOptions,
+) -> None:
+    """Close a chain of two without the partner, and write an archive that ledger-verify accepts.
+
+    Example: ledgerctl close beta.closing --chain beta
+
+    Your node never signs on this chain again, so nothing more becomes final on it.
+    """
+    from ledgerd.backup.files_to_copy import CLOSED_FILE
+    from ledgerd.closing.close import close_chain
+    from ledgerd.runtime.logs import set_up_logs
+
+    files = at.find_files(is_closed=False)
+    if not yes and not (files.node.data / CLOSED_FILE).exists():
+        if not sys.stdin.isatty():
+            raise ConfigError("closing a chain cannot be undone, so --yes is required", where=str(files.node.data))
+        typer.confirm(f"Close the chain in {files.node.data}? This cannot be undone.", abort=True, err=True)
+    set_up_logs("error", "text")
+    with keep_owner(files.node.data):
+        result = close_chain(files, out)
+    typer.echo(f"Closed the chain with {result.partner}. Wrote and verified {out}.")
+    for line in (*result.report.lines(), *(f"Warning: {text}" for text in result.left_behind), *_next_steps(result)):
+        typer.echo(line)
+
+
+def _next_steps(result: ClosingResult) -> list[str]:
+    from ledgerd.settlement.periods import format_day
+
+    today = now_ms() // DAY_MS
+    # In another time zone, or by the other clock, a call of that day may have begun on the day before in UTC.
+    first_day = today if result.first_open_day is None else result.first_open_day - 1
+    window = min(max(today - first_day + SPARE_WINDOW_DAYS, 35), WINDOW_DAYS_MAX)
+    return [
+        f"Make a new backup now. To continue with {result.partner} on a successor chain:",
+        f"  ledgerctl invite {result.partner} --record-window-days {window}",
+        f"  ledger-settle agreement propose {result.partner} --from {format_day(first_day)} --prices ...",
+        "  ledgerctl carry-over",
+    ]
+
+
+@expand_option_classes
+def carry_over(
+    to: Annotated[
+        str, typer.Option(metavar="NAME", help="The successor. [default: the open chain with the same partner]")
+    ] = "",
+    first: Annotated[
+        str, typer.Option("--from", metavar="DATE", help="Leave out earlier calls, e.g. because they were paid.")
+    ] = "",
+    accept_partner_periods: Annotated[
+        bool, typer.Option("--accept-partner-periods", help="Carry over the same days as the partner did.")
+    ] = False,
+    *,
+    at: ChainOptions,
+) -> None:
+    """Carry the unbilled calls and the open adjustments of a closed chain over to its successor.
+
+    Example: ledgerctl carry-over --chain beta
+
+    The successor must be running, and have an agreement that covers these calls. The command can be repeated.
+    """
+    import ledgerd
+    from ledgerd.backup.files_to_copy import CLOSED_FILE
+    from ledgerd.carrier.directory import Carrier
+    from ledgerd.cli.settle.agreement import SettlementOptions
+    from ledgerd.closing.carry_over import AccountTransfer
+    from ledgerd.closing.closed_chain import open_closed_chain
+    from ledgerd.closing.final_account import open_final_account
+    from ledgerd.runtime.logs import set_up_logs
+    from ledgerd.settlement.periods import parse_period_days
+
+    files, carrier = at.find_files(is_closed=True), Carrier.open(at.home)
+    if not (files.node.data / CLOSED_FILE).exists():
+        raise ConfigError("this chain is not closed", where=str(files.node.data), hint="Run ledgerctl close first")
+    first_day, token = parse_period_days(first)[0] if first else None, carrier.read_admin_token()
+    set_up_logs("error", "text")
+    with keep_owner(files.node.data), keep_owner(carrier.path), open_closed_chain(files) as closed:
+        chain = _find_successor(carrier, to, {closed.settlement.member_id, closed.partner})
+        successor = SettlementOptions(
+            chain.submit_key, chain.member_secret, folder=chain.settlement, node=[chain.api_url], token=token
+        ).open()
+        with open_final_account(closed) as account, ledgerd.Client(chain.api_url, token, retry_s=RETRY_S) as intake:
+            transfer = AccountTransfer(closed, account, successor, intake, getpass.getuser())
+            for line in transfer.run(first_day, accept_partner_periods=accept_partner_periods):
+                typer.echo(line)
+
+
+def _find_successor(carrier: Carrier, name: str, members: set[str]) -> Chain:
+    """Return the open chain that the two members of a closed one have founded. Raises ConfigError."""
+    chains = [carrier.chain(name)] if name else carrier.chains()
+    founded = [one for one in chains if {member.member_id for member in one.read_genesis().members} == members]
+    fitting = [one for one in founded if not one.is_closed]
+    if len(fitting) > 1:
+        raise ConfigError("several chains fit, so --to is required", expected=" | ".join(one.name for one in fitting))
+    if not fitting:
+        what = f"there is no open chain of {' and '.join(sorted(members))}"
+        raise ConfigError(what, where="--to", actual=name, hint="Found one with ledgerctl invite and ledgerctl join")
+    return fitting[0]

@@ -1,0 +1,274 @@
+"""Carries the account of a closed chain over to its successor, so that every call is billed on exactly one of them.
+
+The cut is by day. Days that an agreed statement has closed stay on the closed chain, and what has changed about them
+since becomes a note. The calls of all other days are recorded again. Every step can be repeated.
+
+Source: docs/operate/leaving.md, "What is carried over"; docs/adr/0052-open-days-are-recorded-again.md.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import replace
+from itertools import islice
+from typing import Final
+
+import ledgerd
+from ledger.errors import ConfigError, LedgerError
+from ledger.partner_references import secret_on_day
+from ledger.time_units import DAY_MS
+from ledgerd.closing.carried_records import CarriedRecord, RecordConverter, Selection, select_records
+from ledgerd.closing.close import ALL_DAYS
+from ledgerd.closing.closed_chain import ClosedChain
+from ledgerd.closing.final_account import open_adjustments, open_calls
+from ledgerd.closing.verification import stated_amount
+from ledgerd.remote.governance import not_final_error, wait_until_final
+from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.count_format import format_count
+from ledgerd.settlement.accounts.books import BilledStatement, Books
+from ledgerd.settlement.accounts.lines import ID_DIGITS_SHOWN, describe_payments, make_payment
+from ledgerd.settlement.documents.account_messages import CarryOver, CorrectionKind
+from ledgerd.settlement.documents.comments import comment_text
+from ledgerd.settlement.documents.encrypted_messages import MessageContents
+from ledgerd.settlement.ledger.account_state import AccountState
+from ledgerd.settlement.ledger.agreed_terms import read_agreed_terms
+from ledgerd.settlement.ledger.correction_history import find_amendments
+from ledgerd.settlement.ledger.corrections import ChangedRecord, send_changed_records
+from ledgerd.settlement.ledger.notes import NoteCase, answer_note, find_notes, propose_note
+from ledgerd.settlement.ledger.settlement_client import TIMEOUT_S, SettlementClient
+from ledgerd.settlement.live.partner_terms import PartnerTerms
+from ledgerd.settlement.money import format_total
+from ledgerd.settlement.periods import format_day, format_period
+
+NOTE_REASON: Final = "Open adjustments of the closed chain"
+CORRECTION_REASON: Final = "Corrected on the closed chain"
+BATCH_RECORDS: Final = 1_000
+CORRECTION_DAYS: Final = 30
+"""One message corrects calls of at most this many days."""
+
+
+class AccountTransfer:
+    """Moves the account from a closed chain to its successor."""
+
+    def __init__(
+        self, chain: ClosedChain, account: AccountState, successor: SettlementClient, intake: ledgerd.Client, actor: str
+    ) -> None:
+        """intake: a client for the successor's node that may submit records."""
+        self._chain, self._account, self._successor, self._intake = chain, account, successor, intake
+        self._partner, self._actor = chain.partner, actor
+
+    def run(self, first_day: int | None, *, accept_partner_periods: bool) -> Iterator[str]:
+        """Carry everything over, and yield lines that say what was done and what is left to do. Raises LedgerError.
+
+        first_day: calls of earlier days are not carried over; None: as in an earlier run, or else all are.
+        """
+        if self._successor.update_reference_keys_with(self._partner) is None:
+            raise ConfigError(f"the successor has no agreement with {self._partner} yet", hint=self._agreement_hint())
+        cut, books, selection = self._agree_on_cut(first_day, accept_partner_periods=accept_partner_periods)
+        converter = RecordConverter(self._chain, self._successor.key_store.read_reference_keys())
+        self._send_corrections(self._submit(converter.convert(selection, cut.first_day)))
+        final, waiting = converter.counts["final"], converter.counts["waiting"]
+        yield f"Recorded on the successor: {format_count(final + waiting, 'record')} ({waiting:,} were not final)"
+        for amount in open_calls(books, ALL_DAYS[cut.first_day :]):
+            yield f"By the closed chain's rates, {stated_amount(amount, list(self._account.members)).sentence()}"
+        yield from self._carry_adjustments(books)
+        for warning in self._find_warnings(books, cut, selection, converter.counts["erased"]):
+            yield f"Warning: {warning}"
+
+    # -- the cut -------------------------------------------------------------------------------------------------------
+
+    def _agree_on_cut(
+        self, first_day: int | None, *, accept_partner_periods: bool
+    ) -> tuple[CarryOver, Books, Selection]:
+        """Tell the partner which days stay on the closed chain. The first such message binds both carriers."""
+        books = self._account.books
+        while True:
+            sent = list(self._successor.correspondence(self._partner).account_messages(CarryOver))
+            own = [cut for _, message, cut in sent if message.sender != self._partner]
+            statements = [(*statement.days, statement.digest) for statement in books.in_force]
+            cut = CarryOver(self._chain.node.chain_id, sorted(statements), first_day or 0)
+            if sent:
+                first = sent[0][2]
+                if first_day is None and first in own:
+                    cut = CarryOver(cut.closed_chain_id, cut.statements, first.first_day)
+                if first != cut:
+                    self._check_difference(cut, first, is_accepted=accept_partner_periods or first in own)
+                cut, books = first, self._books_with(first)
+            selection = select_records(self._account, books, cut.first_day)
+            self._check_successor(selection)
+            if cut in own:
+                return cut, books, selection
+            self._successor.send_messages(self._partner, [MessageContents(account=cut)])
+
+    def _check_difference(self, ours: CarryOver, first: CarryOver, *, is_accepted: bool) -> None:
+        """Raise ConfigError unless we may use the cut of the first message in place of ours."""
+        if first.closed_chain_id != ours.closed_chain_id:
+            what = "the successor already continues another chain"
+            raise ConfigError(what, expected=ours.closed_chain_id, actual=first.closed_chain_id)
+        if is_accepted and ours.first_day in {0, first.first_day}:
+            return
+        facts = [
+            f"{format_period((days[0], days[1]))} is agreed only in {whose} copy of the closed chain"
+            for whose, one, other in (("your", ours, first), ("their", first, ours))
+            for days in sorted(set(one.statements) - set(other.statements))
+        ]
+        if first.first_day != ours.first_day:
+            facts.append(f"it began with {format_day(first.first_day) if first.first_day else 'the first open day'}")
+        hint = "Check this with your partner. To use the same days, omit --from and add --accept-partner-periods"
+        raise ConfigError(f"the first carry-over covered other days: {'; '.join(facts)}", hint=hint)
+
+    def _books_with(self, cut: CarryOver) -> Books:
+        """Return the books in which exactly the statements of a cut are agreed."""
+        books, wanted = self._account.books, {digest for _, _, digest in cut.statements}
+        statements = [statement for statement in books.in_force if statement.digest in wanted]
+        for first_day, last_day, digest in cut.statements:
+            if all(statement.digest != digest for statement in statements):
+                sent = self._account.history.find(digest)
+                if sent is None or sent.days != (first_day, last_day):
+                    what = f"the statement of {format_period((first_day, last_day))} is not in your copy of the chain"
+                    raise ConfigError(what, hint=f"Ask {self._partner} for its closing archive, and settle by a note")
+                statements.append(BilledStatement(digest, sent.days, sent.basis, sent.cut_off, sent.entries))
+        return replace(books, statements=statements)
+
+    def _check_successor(self, selection: Selection) -> None:
+        """Raise ConfigError unless the successor can take all selected calls."""
+        links = self._successor.key_store.read_reference_keys()
+        if uncovered := [day for day in selection.days if secret_on_day(links, self._partner, day) is None]:
+            what = f"the successor's agreement does not cover the calls of {format_day(min(uncovered))}"
+            raise ConfigError(what, hint=self._agreement_hint(min(selection.days)))
+        window_ms = self._successor.signer.get("/v1/decisions")["parameters"]["record_window_ms"]
+        if selection.days and (oldest := min(selection.days)) * DAY_MS < now_ms() - window_ms:
+            raise ConfigError(
+                f"the calls of {format_day(oldest)} are older than the successor's record window",
+                expected=f"a window of at least {now_ms() // DAY_MS - oldest + 1} days",
+                actual=f"{window_ms // DAY_MS} days",
+                hint="Found a successor with ledgerctl invite --record-window-days, or leave them out with --from",
+            )
+
+    def _agreement_hint(self, first_day: int | None = None) -> str:
+        books = self._account.books
+        days = [group.day for group in books.groups if group.day not in books.closed_by]
+        begin = format_day(first_day or min(days, default=now_ms() // DAY_MS))
+        return f"Agree on the same rates there first: ledger-settle agreement propose {self._partner} --from {begin}"
+
+    # -- records -------------------------------------------------------------------------------------------------------
+
+    def _submit(self, records: Iterator[CarriedRecord]) -> list[ChangedRecord]:
+        """Submit records and wait until they are final; return those that we had corrected, with their new places."""
+        amendments = find_amendments(self._successor.member_id, self._account.mail)
+        corrected, tx_ids = list[ChangedRecord](), dict[str, None]()
+        while batch := list(islice(records, BATCH_RECORDS)):
+            try:
+                results = list(self._intake.submit_each([record.document for record in batch]))
+            except ledgerd.NodeError as error:
+                raise LedgerError(error.what, where=error.where, hint="Run the command again") from None
+            for record, result in zip(batch, results, strict=True):
+                if not result.is_kept:
+                    detail = (result.problem or {}).get("detail", "")
+                    hint = "Remove the cause and run the command again: no record counts twice"
+                    raise LedgerError(f"the successor refused a record: {detail}", where=record.place, hint=hint)
+                tx_ids[result.tx_id] = None
+                amendment = amendments.get((True, record.place))
+                if amendment and amendment.talk_ms is not None and record.setup_ms // DAY_MS in amendment.days:
+                    corrected.append(ChangedRecord(f"{result.tx_id}/{result.index}", record.setup_ms, amendment.talk_ms))
+        for tx_id in tx_ids:
+            progress = wait_until_final(self._successor.signer.clients[0], tx_id, timeout_s=TIMEOUT_S)
+            if progress.state not in {"final", "void"}:
+                raise not_final_error(progress, tx_id, "it expires; run the command again")
+        return corrected
+
+    def _send_corrections(self, corrected: list[ChangedRecord]) -> None:
+        done = find_amendments(self._successor.member_id, self._successor.correspondence(self._partner))
+        groups = defaultdict[tuple[CorrectionKind, int], list[ChangedRecord]](list)
+        for record in corrected:
+            if (True, record.place) not in done:
+                kind = CorrectionKind.CORRECT if record.value else CorrectionKind.WITHDRAW
+                groups[kind, record.start_ms // DAY_MS // CORRECTION_DAYS].append(record)
+        for (kind, _), records in groups.items():
+            send_changed_records(self._successor, self._partner, records, kind, CORRECTION_REASON, self._actor)
+
+    # -- adjustments ---------------------------------------------------------------------------------------------------
+
+    def _carry_adjustments(self, books: Books) -> Iterator[str]:
+        """Make sure that one note for each currency has the open adjustments, whichever carrier proposes it."""
+        balances = {amount.currency: amount.balance for amount in open_adjustments(books)}
+        members, today = self._account.members, now_ms() // DAY_MS
+        for currency in sorted({*balances, *(case.note.currency for case in self._find_notes())}):
+            balance = balances.get(currency, 0)
+            if balance and not self._find_notes(currency):
+                propose_note(
+                    self._successor,
+                    self._partner,
+                    (today, today),
+                    kind="debit" if (balance > 0) == (books.own == 0) else "credit",
+                    amount=format_total(abs(balance)),
+                    comment=NOTE_REASON,
+                    currency=currency,
+                    actor=self._actor,
+                )
+            cases = self._find_notes(currency)
+            # Both carriers may have proposed one at the same time.
+            for case in cases[1:]:
+                if "withdraw" in case.allowed_steps(self._successor.member_id):
+                    answer_note(self._successor, self._partner, case.note_id.hex(), "withdraw", actor=self._actor)
+            if cases:
+                ours = describe_payments([make_payment(members, currency, balance)])
+                yield f"Open adjustments: {ours} {self._describe_note(cases[0], balance)}"
+
+    def _find_notes(self, currency: str = "") -> list[NoteCase]:
+        """Return the successor's notes about the closed chain's adjustments that were not withdrawn."""
+        return [
+            case
+            for case in find_notes(self._successor.correspondence(self._partner))
+            if comment_text(case.note.words) == NOTE_REASON
+            and currency in {"", case.note.currency}
+            and (case.answer is None or case.answer.step != "withdraw")
+        ]
+
+    def _describe_note(self, case: NoteCase, balance: int) -> str:
+        note, name = case.note, case.note_id.hex()[:ID_DIGITS_SHOWN]
+        if case.answer is not None and case.answer.step == "reject":
+            return f"Note {name} was rejected: agree on another one."
+        if (stated := -note.amount if note.to else note.amount) != balance:
+            theirs = describe_payments([make_payment(self._account.members, note.currency, stated)])
+            return f"Note {name} by {case.sender} DIFFERS: {theirs} Settle the difference with another note."
+        if case.answer is not None:
+            return f"Note {name} is accepted."
+        answerer = next(member for member in self._account.members if member != case.sender)
+        return f"{answerer} accepts this with: ledger-settle note accept {case.sender} {name}"
+
+    # -- what is not carried over --------------------------------------------------------------------------------------
+
+    def _find_warnings(self, books: Books, cut: CarryOver, selection: Selection, erased: int) -> Iterator[str]:
+        account, partner = self._account, self._partner
+        yield from self._chain.left_behind
+        for amount in open_calls(books, range(cut.first_day)):
+            text = stated_amount(amount, list(account.members)).sentence()
+            yield f"not carried over, because they are before {format_day(cut.first_day)}: {text}"
+        if erased:
+            yield f"{format_count(erased, 'record')} without private fields will have no price on the successor"
+        if selection.only_theirs:
+            calls = format_count(selection.only_theirs, "call")
+            yield f"{calls} that only {partner} recorded will be on the successor only if {partner} carries over too"
+        for ruling in books.rulings:
+            if ruling.outcome == "open" or (ruling.outcome == "settled" and ruling.day not in books.closed_by):
+                yield f"dispute {ruling.dispute_id.hex()[:ID_DIGITS_SHOWN]} is not carried over: settle it again"
+        for case in account.notes:
+            if case.answer is None:
+                yield f"note {case.note_id.hex()[:ID_DIGITS_SHOWN]} was never answered: propose it again"
+        closed = [group for group in books.groups if group.day in books.closed_by]
+        if unpriced := sum(group.counted(books.statements_for(group.day)[0].basis).unpriced for group in closed):
+            yield f"closed periods have {format_count(unpriced, 'call')} without a price: settle them with a note"
+        terms = read_agreed_terms(self._successor, self._successor.key_store.read_reference_keys()).terms
+        for day in sorted(selection.days):
+            begun = [each for each in terms if each.first_day <= day]
+            if begun and _prices_of(begun[-1]) != _prices_of(account.terms_on(day)):
+                yield f"from {format_day(day)}, the successor's rates or time zone differ from the closed chain's"
+                break
+
+
+def _prices_of(terms: PartnerTerms) -> tuple[object, ...]:
+    """Return everything in an agreement that decides what a call costs, and when it is billed."""
+    prices = list(terms.ours), list(terms.theirs), terms.conditions_ours, terms.conditions_theirs, terms.rounding
+    return *prices, terms.currency, terms.their_currency, terms.billing.zone if terms.billing else "UTC"

@@ -1,0 +1,88 @@
+"""The account with the partner as it stands when a chain is closed, including our records that never became final.
+
+Source: docs/operate/leaving.md, "What is carried over".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from typing import Final
+
+from ledger.block import BodyItem
+from ledger.codec import encode
+from ledger.transaction import tx_id_of
+from ledgerd.audit.chain.raw_blocks import RawBlock, read_raw_block
+from ledgerd.closing.archive_file import OpenAmount
+from ledgerd.closing.closed_chain import ClosedChain
+from ledgerd.closing.unfinal_records import UnfinalRecords
+from ledgerd.programs.settlement_service import STEP_RECORDS, SettlementFollower, SettleSettings
+from ledgerd.settlement.accounts.books import Basis, Books
+from ledgerd.settlement.accounts.entries import Cause, Entry
+from ledgerd.settlement.accounts.lines import balances
+from ledgerd.settlement.accounts.posting import draft_statement
+from ledgerd.settlement.ledger.account_state import AccountState
+from ledgerd.settlement.ledger.agreed_terms import read_agreed_terms
+from ledgerd.settlement.live.account_calls import read_events
+from ledgerd.settlement.live.call_database import CallDatabase
+from ledgerd.settlement.live.live_matching import LiveMatcher
+from ledgerd.settlement.live.partner_records import RecordsToMatchReader, RecordToMatch
+from ledgerd.settlement.service.agent_queries import AgentQueries
+
+NO_WAIT_MS: Final = 0
+"""No record of the partner will arrive any more."""
+
+
+@contextmanager
+def open_final_account(chain: ClosedChain) -> Iterator[AccountState]:
+    """Yield the account, in which our unfinal records count as if they were in one more block. Raises LedgerError."""
+    follower = SettlementFollower(SettleSettings(chain.settlement, chain.folder, chain.agents, NO_WAIT_MS))
+    with closing(follower.tables) as tables:
+        follower.catch_up()
+        _add_unfinal_records(chain, tables)
+        yield AccountState(chain.settlement, tables, chain.partner, chain.node.engine.final.height)
+
+
+def _add_unfinal_records(chain: ClosedChain, tables: CallDatabase) -> None:
+    settlement, height = chain.settlement, chain.node.engine.final.height + 1
+    links = settlement.key_store.read_reference_keys()
+    if not links or (last := read_raw_block(chain.node.store, height - 1)) is None:
+        return
+    matcher = LiveMatcher(tables, AgentQueries(chain.agents).look_up_numbers)
+    matcher.set_terms(read_agreed_terms(settlement, links, read_events(tables)).terms)
+    reader = RecordsToMatchReader(settlement.member_id, links, chain.node.genesis)
+    unfinal, records = UnfinalRecords(chain.node.engine.index.find), list[RecordToMatch]()
+    for transaction in chain.unfinal_transactions():
+        tx_id = tx_id_of(transaction.envelope)
+        places = {f"{tx_id.hex()}/{item.position}" for item in unfinal.pick(transaction)}
+        if places:
+            block = RawBlock(height, None, last.sealed, encode([BodyItem(tx_id, b"")]), [encode(transaction)])
+            records += [record for record in reader.read(block).records if record.place in places]
+        if len(records) >= STEP_RECORDS:
+            matcher.add_records(records, height, tables.read_position().time_ms)
+            records = []
+    matcher.add_records(records, height, tables.read_position().time_ms)
+
+
+def open_calls(books: Books, days: range) -> list[OpenAmount]:
+    """Return what the calls of those of some days that no statement has closed are worth, by our records."""
+    entries = [
+        Entry(group.day, group.day, int(Cause.CALLS), None, group.charged_by, group.currency or "XXX", *sums[:4])
+        for group in books.groups
+        if group.day in days and group.day not in books.closed_by
+        for sums in [group.counted(Basis(books.own))]
+    ]
+    return [OpenAmount("calls", *total) for total in _totals(entries)]
+
+
+def open_adjustments(books: Books) -> list[OpenAmount]:
+    """Return what the next statement would have added for closed periods and accepted notes."""
+    entries = draft_statement(books, None, Basis(books.own)).entries
+    return [OpenAmount("adjustments", *total) for total in _totals(entries)]
+
+
+def _totals(entries: list[Entry]) -> Iterator[tuple[str, int, int, int]]:
+    """Yield each currency with its balance, its calls and its unpriced calls."""
+    for currency, balance in balances(entries).items():
+        own = [entry for entry in entries if entry.currency == currency]
+        yield currency, balance, sum(entry.calls for entry in own), sum(entry.unpriced for entry in own)
