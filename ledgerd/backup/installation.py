@@ -1,6 +1,6 @@
 """Finds what a carrier's directories contain: the data of nodes, agents and settlement services, and other files.
 
-Source: docs/upkeep.md, "Backup and restore".
+Source: docs/operate/upkeep.md, "Backup and restore".
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from ledger.errors import ConfigError
+from ledger.storage.durable_files import replace_file
 from ledger.storage.rebuilt_rows import DAMAGED_DIRECTORY, NEW_DIRECTORY, REBUILD_DIRECTORY
 from ledgerd.backup.backup_file import Root
 from ledgerd.backup.files_to_copy import SPOOL_PATH_FILE, read_spool_path
@@ -27,6 +28,8 @@ PACKAGE_DIRECTORIES: Final = tuple(
 )
 """Where the Debian package's separate services have their files."""
 SETTLEMENT_DATABASE: Final = "calls.duckdb"
+RESTORED_FILE: Final = "restored"
+"""Name of the file in a restored settlement folder that has the times of the backup and of the restore."""
 _NOT_PLAIN_IN_NODE: Final = (
     *("FORMAT", "FORMAT.new", "LOCK", SPOOL_PATH_FILE, "db", "segments", "archive", "vault"),
     *("records", REBUILD_DIRECTORY, NEW_DIRECTORY, DAMAGED_DIRECTORY),
@@ -108,6 +111,19 @@ def kind_of(directory: Path) -> str:
         if any((directory / name).exists() for name in ("db", "segments", SOCKET_NAME)):
             return "node"
     return ""
+
+
+def note_restore(folder: Path, backup_ms: int, now_ms: int) -> None:
+    """Record in a settlement folder that it was restored. The time of an earlier restore's backup is kept."""
+    replace_file(folder / RESTORED_FILE, f"{read_restore_time(folder)[0] or backup_ms} {now_ms}\n".encode())
+
+
+def read_restore_time(folder: Path) -> tuple[int, int]:
+    """Return when the backup of a settlement folder was made and when it was restored; zeros if it never was."""
+    with suppress(OSError, ValueError):
+        backup_ms, restored_ms = map(int, (folder / RESTORED_FILE).read_bytes().split())
+        return backup_ms, restored_ms
+    return 0, 0
 
 
 def _service_user(paths: Collection[Path]) -> str:

@@ -1,6 +1,6 @@
 """Backs up and restores whole directories: keys, configuration, and the data of every service that runs in them.
 
-Source: docs/upkeep.md, "Backup and restore".
+Source: docs/operate/upkeep.md, "Backup and restore".
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from ledger.storage.durable_files import store_error_of
 from ledgerd.backup.backup import copy_source, finish_store, restore_rows, restoring, write_member
 from ledgerd.backup.backup_file import WHOLE_FORMAT, BackupInfo, BackupMember, BackupReader, BackupWriter
 from ledgerd.backup.files_to_copy import CLOSED_FILE, read_spool_path
-from ledgerd.backup.installation import SETTLEMENT_DATABASE, Installation
+from ledgerd.backup.installation import SETTLEMENT_DATABASE, Installation, note_restore
 from ledgerd.backup.live_backup import open_backup_source
 
 CopyDatabase = Callable[[Path], Path]
@@ -86,7 +86,7 @@ def restore_targets(about: BackupInfo, directory: Path | None) -> list[Path]:
     return [(directory or Path("/")) / os.path.normpath(f"/{root.path}").lstrip("/") for root in about.roots]
 
 
-def restore_whole_backup(reader: BackupReader, targets: list[Path]) -> None:
+def restore_whole_backup(reader: BackupReader, targets: list[Path], *, now_ms: int) -> None:
     """Restore each directory of a backup into a new or empty one. Raises LedgerError.
 
     Nothing is put in place before the checksums of all files are verified.
@@ -106,6 +106,8 @@ def restore_whole_backup(reader: BackupReader, targets: list[Path]) -> None:
                     continue
                 for member in members:
                     write_member(place(member.name), member)
+            for database in (path for folder in work for path in [*folder.rglob(SETTLEMENT_DATABASE)]):
+                note_restore(database.parent, reader.about.made_ms, now_ms)
             for node in reader.about.nodes:
                 finish_store(place(node))
         for target, root in zip(targets, reader.about.roots, strict=True):

@@ -19,13 +19,11 @@ from ledgerd.backup.backup_file import BackupReader
 from ledgerd.backup.files_to_copy import CLOSED_FILE
 from ledgerd.backup.installation import PACKAGE_DIRECTORIES, Installation, kind_of
 from ledgerd.backup.whole_backup import restore_targets, restore_whole_backup, write_whole_backup
-from ledgerd.carrier.location import HOME_VARIABLE, home_path, is_initialised
+from ledgerd.carrier.location import home_path, is_in_use, is_initialised
+from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
 
-HomeOption = Annotated[
-    Path | None, typer.Option("--home", metavar="DIR", help="The carrier's directory. [default: ~/.ledgerd]")
-]
 
 
 def backup(
@@ -38,7 +36,7 @@ def backup(
     include: Annotated[
         list[Path] | None, typer.Option(metavar="DIR", help="A further directory to back up; may be repeated.")
     ] = None,
-    home: HomeOption = None,
+    home: Home = None,
     chain: Annotated[
         bool,
         typer.Option("--chain/--no-chain", help="--no-chain leaves out what a node can fetch from its peers again."),
@@ -73,7 +71,7 @@ def _default_directories(home: Path | None) -> list[Path]:
     """Return the carrier's directory, or else those of the Debian package. Raises ConfigError if there are none."""
     if is_initialised(home_path(home)):
         return [home_path(home)]
-    found = [] if home or os.environ.get(HOME_VARIABLE) else [path for path in PACKAGE_DIRECTORIES if path.exists()]
+    found = [] if is_in_use(home) else [path for path in PACKAGE_DIRECTORIES if path.exists()]
     if not found:
         hint = "Name the carrier's directory with --home, or any directories: ledgerctl backup DIR FILE --include DIR"
         raise ConfigError("no installation was found", where=str(home_path(home)), hint=hint)
@@ -149,7 +147,7 @@ def restore(
         reader = BackupReader(file, name="standard input" if source == "-" else source)
         if reader.about.roots:
             targets = restore_targets(reader.about, directory)
-            restore_whole_backup(reader, targets)
+            restore_whole_backup(reader, targets, now_ms=now_ms())
         elif directory is None:
             raise ConfigError(f"a directory is required for the backup of one {reader.about.kind}", where="DIRECTORY")
         else:

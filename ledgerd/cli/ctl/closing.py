@@ -15,6 +15,7 @@ import typer
 
 from ledger.errors import ConfigError
 from ledger.time_units import DAY_MS
+from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.file_owner import keep_owner
 from ledgerd.cli.common.options import expand_option_classes, refuse_unused_options
 from ledgerd.runtime.clock import now_ms
@@ -36,7 +37,7 @@ RETRY_S: Final = 300.0
 class ChainOptions:
     """Options that name a chain: one in a carrier's directory, or one with separately run services."""
 
-    home: Annotated[Path | None, typer.Option(metavar="DIR", help="The carrier's directory.")] = None
+    home: Home = None
     chain: Annotated[str, typer.Option(metavar="NAME", help="The chain of two. [default: the only one that fits]")] = ""
     config: Annotated[
         Path | None, typer.Option(metavar="FILE", help="For separately run services: the node's configuration.")

@@ -1,0 +1,64 @@
+"""Prices calls whose numbers an agent lost with its machine, once their CDRs have been sent again.
+
+After a restore, the chain has records that the restored vault lacks. The service may read them before the CDRs are
+back, and they then have no price.
+
+Source: docs/operate/upkeep.md, "After a restore".
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from ledger.time_units import DAY_MS, HOUR_MS
+from ledgerd.backup.installation import read_restore_time
+from ledgerd.remote import Client
+from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.live.call_database import DatabaseReader
+from ledgerd.settlement.live.live_matching import LookUpNumbers
+from ledgerd.settlement.live.partner_records import RecordToMatch
+from ledgerd.settlement.live.partner_terms import PartnerTerms, TermsChange
+
+INTERVAL_S: Final = 5.0
+SAMPLE_CALLS: Final = 20
+"""How many of the calls without a number are looked up each time."""
+WATCH_MS: Final = 35 * DAY_MS
+"""For how long after a restore CDRs are expected."""
+
+
+class RestoredCalls:
+    """Finds out whether the agents have learned numbers that the database lacks since a restore."""
+
+    def __init__(self, folder: Path, tables: DatabaseReader, look_up_numbers: LookUpNumbers) -> None:
+        self._tables, self._look_up_numbers = tables, look_up_numbers
+        self._backup_ms, self._restored_ms = read_restore_time(folder)
+        self._due_s = 0.0
+        self._found = set[str]()
+
+    def find_changed_terms(self, client: Client, terms: Sequence[PartnerTerms]) -> list[PartnerTerms]:
+        """Return the terms with a change for which such calls are read again; none if there is nothing to read."""
+        if now_ms() > self._restored_ms + WATCH_MS or time.monotonic() < self._due_s:
+            return []
+        self._due_s = time.monotonic() + INTERVAL_S
+        rows = self._tables.fetch_rows(
+            f"""SELECT partner, agreement, record_ours, min(epoch_ms(start)) OVER (PARTITION BY partner), epoch_ms(start)
+            FROM book.call_row WHERE found_ms >= ? AND seconds_ours > 0 AND coalesce(prefix, '') = ''
+                AND outcome <> 'duplicate' ORDER BY random() LIMIT {SAMPLE_CALLS}""",  # noqa: S608 - a constant
+            [self._backup_ms - HOUR_MS],
+        )
+        by_agreement = {(each.partner, each.agreement): each for each in terms}
+        for partner, agreement, place, first_ms, start_ms in rows:
+            if place in self._found or (agreed := by_agreement.get((partner, agreement))) is None:
+                continue
+            key = bytes.fromhex(client.get(f"/v1/records/{place}")["record_key"])
+            record = RecordToMatch(partner, agreement, True, place, key, 0, start_ms, None, 0, None, None)
+            if self._look_up_numbers(agreed, [record])[0].prefix:
+                self._found.add(place)
+                height = self._tables.read_position().height
+                change = TermsChange(f"restored {now_ms()}", first_ms // DAY_MS, None, height, is_rate=False)
+                return [replace(each, changes=[change] * (each is agreed)) for each in terms]
+        return []
