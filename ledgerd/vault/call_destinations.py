@@ -108,9 +108,9 @@ def parse_query(body: bytes) -> DestinationQuery:
         for record_key, _ in asked.calls:
             bytes.fromhex(record_key)
     except (msgspec.DecodeError, ValueError) as error:
-        raise FieldError(f"not a question about calls: {error}", where="body") from None
+        raise FieldError(f"invalid request: {error}", where="body") from None
     if asked.from_ms > asked.until_ms:
-        raise FieldError("ends before it begins", where="until_ms", expected=f">= {asked.from_ms}")
+        raise FieldError("must not be less than from_ms", where="until_ms", expected=f">= {asked.from_ms}")
     return asked
 
 

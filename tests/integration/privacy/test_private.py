@@ -390,7 +390,7 @@ def forget_and_verify(folder: Path, cluster: Cluster, vault: Vault, record: tupl
     checked = run("agent", "vault", "check", str(disclosed), "--commitment", commitment.hex())
     assert checked.stdout == f"callee is what the record was made with: {CALLEE}\n"
     refused = vault.run("disclose", key, "--field", "caller")
-    assert (refused.returncode, "this field was shredded" in refused.stderr) == (1, True)
+    assert (refused.returncode, "this field was erased" in refused.stderr) == (1, True)
     forget_the_rest(folder, vault)
     assert f"of period {month} forgotten" in vault.said("shred", "--period", month, "--reason", "audit over")
     shown = json.loads(vault.said("show", key, "--json"))
@@ -423,7 +423,7 @@ def test_planted_numbers_are_in_the_vault_alone_and_can_be_forgotten(tmp_path: P
                     busy = vault.run("show", "00" * 16)
                     answers += [busy.stdout.encode(), busy.stderr.encode()]
                     assert busy.returncode == 1
-                    assert "another process has the vault" in busy.stderr
+                    assert "the vault is in use by another process" in busy.stderr
                     answers += [*metrics_of(nodes), proxy.ask("/metrics")[1], proxy.ask("/healthz")[1]]
                 found = vault.said("find", "--subject", "-", stdin=CALLER + "\n")
                 records = re.findall(r"([0-9a-f]{32}) +(20\d\d-\d\d)", found)

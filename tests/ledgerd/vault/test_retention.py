@@ -29,11 +29,11 @@ def ms(*date: int) -> int:
         ("18 months", Retention(months=18), "for 18 months after their month"),
         ("2 years", Retention(months=24), "for 2 years after their month"),
         ("1 Year", Retention(months=12), "for 1 year after their month"),
-        ("bill", Retention(until_bill=True), "until the bill of their month stands"),
+        ("bill", Retention(until_bill=True), "until the bill of their month is final"),
         (
             "6 months, bill",
             Retention(months=6, until_bill=True),
-            "for 6 months after their month and until the bill of their month stands",
+            "for 6 months after their month and until the bill of their month is final",
         ),
         ("bill,30 days", Retention(days=30, until_bill=True), None),
     ],
@@ -99,7 +99,7 @@ def test_a_month_waits_for_its_bill(tmp_path: Path):
     vault.close()
     vault = Vault(tmp_path, bytes(range(32)))
     assert vault.erasure.retention == Retention(until_bill=True, final_bills=frozenset({"2026-11"}))
-    assert "kept until the bill of its month stands" in vault.erasure.apply_retention(late_ms)[0].reason
+    assert "kept until the bill of its month is final" in vault.erasure.apply_retention(late_ms)[0].reason
     with pytest.raises(ConfigError):
         vault.erasure.mark_bills_final(["2026-13"])
     vault.close()
