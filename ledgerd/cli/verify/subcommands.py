@@ -17,6 +17,7 @@ from ledgerd.cli.verify.target_detection import (
     UNREADABLE,
     check_kind,
     is_archive,
+    is_closing_archive,
     is_note,
     is_receipt,
     load_genesis,
@@ -166,11 +167,15 @@ def archive(
     genesis: GenesisFile = None,
     json_file: JsonFile = None,
 ) -> None:
-    """Check a file of archived blocks.
+    """Check a file of archived blocks, or the closing archive of a chain of two.
 
     Example: ledger-verify archive 000000000001-000000001023.archive --genesis genesis.json
     """
     check_kind(file, is_archive, "an archive file")
+    if is_closing_archive(file):
+        from ledgerd.cli.verify.verify_closing import verify_closing
+
+        raise typer.Exit(print_verdict(*verify_closing(file, genesis), json_file))
     raise typer.Exit(print_verdict(*verify_archive(file, genesis), json_file))
 
 

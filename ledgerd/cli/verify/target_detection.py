@@ -23,6 +23,7 @@ OK, NOT_OK, UNREADABLE = 0, 1, 2
 """Exit statuses: all checks passed, a check failed, no verdict is possible."""
 _CHAIN_ID_PATTERN = re.compile(rb'(?:^ledgerd/|"chain_id"\s*:\s*")([0-9a-f]{64})')
 """Matches the chain id in a note or a receipt."""
+_CLOSING_MAGIC = b"ledgerd closing\n"
 COMPARE_CHAIN_HINT = "  compare the chain id with one that you trust, or give --genesis FILE"
 
 
@@ -47,8 +48,13 @@ def is_note(target: str) -> bool:
 
 
 def is_archive(target: str) -> bool:
-    """Return whether the target is a file of archived blocks."""
-    return is_remote_target(target) or _read_first_bytes(target).startswith(b"ledgerd archive\n")
+    """Return whether the target is a file of archived blocks, or a closing archive."""
+    return is_remote_target(target) or _read_first_bytes(target).startswith((b"ledgerd archive\n", _CLOSING_MAGIC))
+
+
+def is_closing_archive(target: str) -> bool:
+    """Return whether the target is what ``ledgerctl close`` writes."""
+    return _read_first_bytes(target).startswith(_CLOSING_MAGIC)
 
 
 @contextmanager
@@ -102,7 +108,7 @@ def open_source(target: str, archive: str = "") -> ChainSource:
     except OSError as error:
         hint = "The address of a node begins with http:// or https://" if ":" in target else ""
         raise ConfigError(f"cannot be read: {error.strerror}", where=target, hint=hint) from None
-    if not begin.startswith(MAGIC[:8]):
+    if not begin.startswith(MAGIC[:8]) or begin.startswith(_CLOSING_MAGIC):
         file.close()
         raise ConfigError(
             "nothing that can be audited",
@@ -134,7 +140,7 @@ def _hint_for(begin: bytes) -> str:
     from ledgerd.backup.backup_file import INFO_NAME
 
     kinds = {b"{": "receipt", b"ledgerd/": "note", b"ledgerd archive\n": "archive", MAGIC: "chain", b"PAR1": "export"}
-    for magic, subcommand in kinds.items():
+    for magic, subcommand in (kinds | {_CLOSING_MAGIC: "archive"}).items():
         if begin.removeprefix(BOM_UTF8).lstrip().startswith(magic):
             return f"Use ledger-verify {subcommand}"
     if begin.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):
@@ -200,7 +206,7 @@ def _check_genesis_matches(target: str, path: Path, chain_id: str) -> None:
 
 def _read_chain_id(target: str) -> str:
     """Return the chain id in a receipt, an archive, or a signed note of the transparency log; empty if it has none."""
-    if is_archive(target):
+    if is_archive(target) and not is_closing_archive(target):
         with open_archive_file(target) as archive:
             return archive.span.chain_id.hex()
     if not is_receipt(target) and not is_note(target):

@@ -27,7 +27,7 @@ from ledgerd.settlement.accounts.obstacles import (
 )
 from ledgerd.settlement.accounts.posting import Draft, draft_statement
 from ledgerd.settlement.accounts.views import Obstacle
-from ledgerd.settlement.documents.account_messages import BillingTerms, default_billing
+from ledgerd.settlement.documents.account_messages import BillingTerms, CarryOver, default_billing
 from ledgerd.settlement.ledger.agreed_terms import accepted_offers, read_partner_terms
 from ledgerd.settlement.ledger.dispute_history import DisputeCase, make_ruling, member_index, read_disputes
 from ledgerd.settlement.ledger.notes import find_notes
@@ -38,7 +38,7 @@ from ledgerd.settlement.live.account_calls import read_calendar, read_call_group
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.partner_terms import PartnerTerms
 from ledgerd.settlement.live.rereading import find_unapplied
-from ledgerd.settlement.periods import Calendar, Days
+from ledgerd.settlement.periods import Calendar, Days, format_day
 
 SYNC_WAIT_S: Final = 20.0
 """Time to wait for the service to read the latest final block."""
@@ -174,6 +174,7 @@ class AccountState:
             return timing
         threshold = self.threshold_on(days[1])
         obstacles = [*self._find_missing_awards(), *find_gaps(draft), *find_unconfirmed(draft, threshold)]
+        obstacles += self._find_billed_before(days)
         if sum(entry.causes == Cause.CALLS for entry in draft.entries) > len(SIDES):
             hint = "Settle the days before and after the change separately"
             obstacles.append(Obstacle("terms", "the currency changes within this period", hint))
@@ -186,6 +187,18 @@ class AccountState:
         elif len(draft.entries) == len(SIDES) and not any(days[0] <= one.day <= days[1] for one in self.books.groups):
             obstacles.append(Obstacle("empty", "this period has no calls, and there are no adjustments"))
         return sorted(obstacles, key=lambda obstacle: bool(obstacle.accept))
+
+    def _find_billed_before(self, days: Days) -> Iterator[Obstacle]:
+        """Yield the obstacle for calls of a period's days that were billed on the chain which this one succeeds."""
+        messages = self.mail.account_messages(CarryOver)
+        cuts = [cut for _, message, cut in messages if message.sender != self.partner]
+        billed = [(first, last) for cut in cuts[-1:] for first, last, _ in cut.statements]
+        for group in self.books.groups if billed else ():
+            is_billed = days[0] <= group.day <= days[1] and any(first <= group.day <= last for first, last in billed)
+            if is_billed and any(sums.calls for sums in group.recorded):
+                text = f"{format_day(group.day)} has calls, but was already billed on the closed chain"
+                yield Obstacle("overlap", text, "Withdraw these calls, or settle the other days")
+                return
 
     def _find_missing_awards(self) -> Iterator[Obstacle]:
         for case in self.cases:

@@ -1,0 +1,23 @@
+"""``ledger-verify archive`` for the closing archive of a chain of two."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from ledger.errors import InvalidProof
+from ledgerd.cli.common.formatting import format_time
+from ledgerd.cli.verify.target_detection import NOT_OK, OK, load_genesis
+from ledgerd.closing.verification import verify_closing_archive
+
+
+def verify_closing(target: str, genesis: Path | None) -> tuple[int, str, dict[str, Any]]:
+    """Verify a closing archive; return exit status, verdict and report. Raises StoreDamaged."""
+    with Path(target).open("rb") as file:
+        try:
+            report = verify_closing_archive(file, name=target, trust=lambda chain: load_genesis(chain, target, genesis))
+        except InvalidProof as error:
+            facts = {"field": error.where, "what": error.what, "expected": error.expected, "actual": error.actual}
+            return NOT_OK, f"NOT OK: closing archive, {error.sentence()}", {"ok": False, **facts}
+    verdict = f"OK: chain closed by {report.closed_by} on {format_time(report.closed_ms)}"
+    return OK, "\n".join([verdict, *report.lines()]), report.to_json()
