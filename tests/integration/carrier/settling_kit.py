@@ -1,0 +1,124 @@
+"""Two carriers' services that settle calls by commands. Every second of a call costs 0.01 EUR in both directions."""
+
+import json
+import re
+from contextlib import ExitStack
+from typing import NamedTuple
+
+from harness.warm_start import run_program
+from ledger.time_units import DAY_MS, HOUR_MS
+from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.periods import format_day
+from tests.service_kit import kamailio_cdr, serving
+from tests.waiting import WAIT_S
+
+ADDRESSES = {"alpha": "192.0.2.1", "beta": "192.0.2.2"}
+TRUNKS = {"alpha": {"beta": {"address": ADDRESSES["beta"]}}, "beta": {"alpha": {"address": ADDRESSES["alpha"]}}}
+PROGRAMS = {
+    "ledgerctl": "ledgerd.cli.ledgerctl",
+    "ledger-settle": "ledgerd.cli.settle.settle",
+    "ledger-verify": "ledgerd.cli.verify.verify",
+}
+TODAY = now_ms() // DAY_MS
+
+
+class Call(NamedTuple):
+    """A call from the customer of ``sender``. Its duration also names it."""
+
+    day: int
+    seconds: int
+    sender: str = "alpha"
+    at_ms: int = 10 * HOUR_MS
+
+    def cdr(self, carrier):
+        start_ms = self.day * DAY_MS + self.at_ms
+        ends = ("10.0.0.1", ADDRESSES[other(carrier)])
+        source, target = ends if carrier == self.sender else reversed(ends)
+        number = {"to": f"sip:+3314268{self.seconds:04d}@example.net"}
+        end_ms = start_ms + 1000 * self.seconds
+        return kamailio_cdr(f"call-{self.seconds}", source, target, talk_s=self.seconds, end_ms=end_ms, **number)
+
+
+def other(name):
+    return "beta" if name == "alpha" else "alpha"
+
+
+def owed_by_alpha(calls):
+    """Return in cents what alpha pays beta for some calls."""
+    return sum(call.seconds if call.sender == "alpha" else -call.seconds for call in calls)
+
+
+def cents_from_alpha(payments):
+    return sum(int(one["amount"].replace(".", "")) * (1 if one["pays"] == "alpha" else -1) for one in payments)
+
+
+class Party:
+    """A carrier, with its service and its terminal."""
+
+    def __init__(self, carrier, stack):
+        self.carrier, self.name, self.partner = carrier, carrier.name, other(carrier.name)
+        self.environment = {"LEDGERD_HOME": str(carrier.path), "PATH": ""}
+        self._running = stack.enter_context(ExitStack())
+
+    def start(self):
+        self.service = self._running.enter_context(serving(self.carrier))
+
+    def stop(self, *, kill=False):
+        if kill:
+            self.service.process.kill()
+            self.service.process.wait()
+        self._running.close()
+
+    def run(self, program, *arguments, status=0, stdin=""):
+        """Run a command in the folder above the carrier's directory, and return what it printed."""
+        done = run_program(
+            PROGRAMS[program],
+            *arguments,
+            stdin=stdin,
+            environment=self.environment,
+            folder=self.carrier.path.parent,
+            timeout=2 * WAIT_S,
+        )
+        assert done.returncode == status, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def send(self, calls):
+        self.service.post_cdrs([call.cdr(self.name) for call in calls])
+
+    def wait_until_running(self, chain):
+        self.service.until(lambda: self.service.chain(chain).get("sync") == "in-step")
+
+    def wait_for_calls(self, chain, days, ours, theirs):
+        """Wait until the settlement has this many priced calls of ours, and this many calls of the partner."""
+        from ledger.errors import StoreError
+        from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
+
+        def has_them():
+            try:
+                request = DatabaseRequest(partner=self.partner, days=days)
+                found = request_database(self.carrier.chain(chain).settlement, request)
+            except StoreError:
+                return False
+            self.seen = (
+                sum(line.ours.calls - line.ours.unpriced for line in found.lines),
+                sum(line.theirs.calls for line in found.lines),
+            )
+            return self.seen == (ours, theirs) and all(gap.kind != "waiting" for gap in found.gaps)
+
+        self.service.until(has_them)
+
+
+def agree_on_rates(alpha, beta, first_day):
+    rates = alpha.carrier.path.parent / "rates.csv"
+    rates.write_text("prefix,destination,rate,currency,increment\n33,France,0.60,EUR,1/1\n")
+    prices = ("--prices", rates, "--their-prices", rates, "--from", format_day(first_day))
+    offer = alpha.run("ledger-settle", "agreement", "propose", "beta", *prices)
+    beta.run("ledger-settle", "agreement", "accept", "alpha", re.search(r"accept alpha (\w+)", offer)[1])
+
+
+def agree_on_balance(sender, receiver, days, *accepted):
+    """Settle some days; return the agreed balance."""
+    period = "..".join(dict.fromkeys(map(format_day, days)))
+    sender.run("ledger-settle", "balance", "send", receiver.name, period)
+    receiver.run("ledger-settle", "balance", "agree", sender.name, period, *accepted)
+    return json.loads(receiver.run("ledger-settle", "balance", "show", sender.name, period, "--json"))

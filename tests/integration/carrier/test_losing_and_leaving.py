@@ -1,0 +1,147 @@
+"""A carrier loses its machine, and later its partner. Every call is billed exactly once all the same."""
+
+import json
+import re
+import shutil
+from contextlib import ExitStack
+
+import msgspec
+import pytest
+
+from harness.warm_start import start_speaking
+from ledger.time_units import DAY_MS
+from ledgerd.carrier.directory import Carrier
+from ledgerd.settlement.periods import format_day
+from tests.carrier_kit import FAST, make_carrier, make_chain
+from tests.integration.carrier.settling_kit import (
+    PROGRAMS,
+    TODAY,
+    TRUNKS,
+    Call,
+    Party,
+    agree_on_balance,
+    agree_on_rates,
+    cents_from_alpha,
+    owed_by_alpha,
+)
+from tests.waiting import WAIT_S
+
+FIRST, SECOND, THIRD = range(TODAY - 4, TODAY - 1)
+
+
+@pytest.fixture
+def parties(tmp_path):
+    """Alpha and beta with an agreement. An epoch lasts for hours, so no test can wait for its end."""
+    carriers = [make_carrier(tmp_path, name, settlement={"wait": 1}) for name in ("alpha", "beta")]
+    parameters = msgspec.structs.replace(FAST, epoch_slots=100_000, heartbeat_slots=10)
+    make_chain(*carriers, parameters=parameters, partners=TRUNKS)
+    with ExitStack() as stack:
+        alpha, beta = (Party(carrier, stack) for carrier in carriers)
+        for party in (alpha, beta):
+            party.start()
+        beta.wait_until_running("alpha")
+        alpha.wait_until_running("beta")
+        beta.run("ledger-settle", "agreement", "mailbox")
+        agree_on_rates(alpha, beta, FIRST)
+        yield alpha, beta
+
+
+def test_a_destroyed_machine_is_restored_and_reaches_the_same_balance(parties):
+    alpha, beta = parties
+    settled, before = [Call(FIRST, 101), Call(FIRST, 12, "beta")], [Call(SECOND, 203), Call(SECOND, 24, "beta")]
+    after, meanwhile = [Call(SECOND, 405), Call(THIRD, 46, "beta")], [Call(THIRD, 807)]
+    for party in parties:
+        party.send(settled + before)
+    alpha.wait_for_calls("beta", (FIRST, THIRD), 4, 4)
+    agreed = agree_on_balance(alpha, beta, [FIRST])
+    assert "(1 chain, 1 agent, 1 settlement database)" in alpha.run("ledgerctl", "backup", "alpha.backup")
+    for party in parties:
+        party.send(after)
+    beta.wait_for_calls("alpha", (SECOND, THIRD), 4, 4)
+
+    alpha.stop(kill=True)
+    shutil.rmtree(alpha.carrier.path)
+    beta.send(meanwhile)
+    alpha.run("ledgerctl", "restore", "alpha.backup")
+    alpha.start()
+
+    # Beta's new call is final, so alpha votes again. It has read its own lost records, which have no price.
+    alpha.wait_for_calls("beta", (SECOND, THIRD), 2, 5)
+    assert json.loads(alpha.run("ledger-settle", "balance", "show", "beta", format_day(FIRST), "--json")) == agreed
+    alpha.send(before + after + meanwhile)
+    alpha.wait_for_calls("beta", (SECOND, THIRD), 5, 5)
+    balance = agree_on_balance(alpha, beta, [SECOND, THIRD])
+    assert cents_from_alpha(balance["payments"]) == owed_by_alpha(before + after + meanwhile)
+    assert beta.service.get("/chains/alpha/v1/evidence")["evidence"] == []
+
+
+def test_both_sides_close_alone_and_bill_every_call_once_across_two_chains(parties, tmp_path):
+    alpha, beta = parties
+    # Beta charges for this call, so its clock decides that the call belongs to the first day.
+    at_midnight = Call(FIRST, 3, at_ms=DAY_MS - 1_000)
+    settled, final = [Call(FIRST, 100), Call(FIRST, 20, "beta")], [Call(SECOND, 200), Call(SECOND, 40, "beta")]
+    alpha_only, beta_only, withdrawn = Call(SECOND, 400), Call(SECOND, 80, "beta"), Call(SECOND, 7)
+    late, waiting, held = Call(FIRST, 800), Call(THIRD, 1600), Call(THIRD, 3200)
+    alpha.send([*settled, at_midnight._replace(at_ms=DAY_MS + 1_000), *final, alpha_only, withdrawn])
+    beta.send([*settled, at_midnight, *final, beta_only])
+    alpha.wait_for_calls("beta", (FIRST, THIRD), 7, 6)
+    (tmp_path / "wrong.csv").write_text("call_id\ncall-7\n")
+    alpha.run("ledger-settle", "correction", "withdraw", "beta", format_day(SECOND), "wrong.csv", "--reason", "A test")
+    first_balance = agree_on_balance(alpha, beta, [FIRST])
+
+    beta.stop()
+    alpha.send([beta_only, late, waiting])
+    alpha.service.until(lambda: alpha.service.chain("beta")["backlog"] == 3)
+    assert "not connected: beta" in alpha.run("ledgerctl", "propose", "remove", "beta", "--timeout", 1, status=1)
+    assert "--yes is required" in alpha.run("ledgerctl", "close", "beta.closing", status=1)
+    closed = alpha.run("ledgerctl", "close", "beta.closing", "--chain", "beta", "--yes")
+    check_archive(alpha, first_balance, waiting_calls=[beta_only, late, waiting])
+
+    beta.start()
+    beta.send([alpha_only, late, waiting])
+    beta.service.until(lambda: beta.service.chain("alpha").get("backlog") == 3)
+    beta.run("ledgerctl", "close", "alpha.closing", "--yes")
+    for party in parties:
+        party.send([held])
+
+    found_successor(alpha, beta, re.search(r"--record-window-days (\d+)", closed)[1])
+    assert "no agreement with beta yet" in alpha.run("ledgerctl", "carry-over", status=1)
+    assert f"--from {format_day(FIRST)}" in closed
+    agree_on_rates(alpha, beta, FIRST)
+    carried = alpha.run("ledgerctl", "carry-over")
+    assert "6 records (2 were not final)" in carried
+    assert "covered other days" in beta.run("ledgerctl", "carry-over", "--from", format_day(THIRD), status=1)
+    (note,) = re.findall(r"alpha pays beta 8.00 EUR. beta accepts this with: ledger-settle (.*)", carried)
+    assert note in beta.run("ledgerctl", "carry-over")
+    beta.run("ledger-settle", *note.split())
+    assert "is accepted" in alpha.run("ledgerctl", "carry-over")
+
+    beta.wait_for_calls("alpha-2", (FIRST, THIRD), 6, 6)
+    second_balance = agree_on_balance(beta, alpha, [FIRST, THIRD])
+    every_call = [*settled, at_midnight, *final, alpha_only, beta_only, late, waiting, held]
+    assert cents_from_alpha(first_balance["payments"] + second_balance["payments"]) == owed_by_alpha(every_call)
+
+    # A CDR of a day that the closed chain has billed cannot get into a statement.
+    alpha.send(settled[:1])
+    alpha.wait_for_calls("beta-2", (FIRST, FIRST), 1, 0)
+    said = alpha.run("ledger-settle", "balance", "send", "beta", format_day(TODAY - 1), status=1)
+    assert "already billed on the closed chain" in said
+    assert "(2 chains, " in alpha.run("ledgerctl", "backup", "alpha.backup")
+
+
+def check_archive(alpha, balance, waiting_calls):
+    genesis = Carrier.open(alpha.carrier.path).chain("beta").genesis_file
+    said = alpha.run("ledger-verify", "archive", "beta.closing", "--genesis", genesis, "--json", "report.json")
+    assert "OK: chain closed by alpha" in said
+    report = json.loads((alpha.carrier.path.parent / "report.json").read_text())
+    assert [(one["digest"], one["payments"]) for one in report["agreed"]] == [(balance["digest"], balance["payments"])]
+    seconds = sum(call.seconds for call in waiting_calls)
+    assert report["not_final"] == {"records": 3, "seconds": seconds, "other_transactions": {"propose": 1}}
+
+
+def found_successor(alpha, beta, window_days):
+    arguments = PROGRAMS["ledgerctl"], "invite", "beta", "--record-window-days", window_days
+    with start_speaking(*arguments, environment=alpha.environment) as inviting:
+        code = next(line.split()[-1] for line in inviting.stdout if "ledgerctl join" in line)
+        beta.run("ledgerctl", "join", code, stdin="y\n")
+        assert inviting.wait(WAIT_S) == 0
