@@ -174,7 +174,7 @@ class AccountState:
             return timing
         threshold = self.threshold_on(days[1])
         obstacles = [*self._find_missing_awards(), *find_gaps(draft), *find_unconfirmed(draft, threshold)]
-        obstacles += self._find_billed_before(days)
+        obstacles += self._find_billed_before(days, Basis(self.own) if received is None else received.basis)
         if sum(entry.causes == Cause.CALLS for entry in draft.entries) > len(SIDES):
             hint = "Settle the days before and after the change separately"
             obstacles.append(Obstacle("terms", "the currency changes within this period", hint))
@@ -188,16 +188,16 @@ class AccountState:
             obstacles.append(Obstacle("empty", "this period has no calls, and there are no adjustments"))
         return sorted(obstacles, key=lambda obstacle: bool(obstacle.accept))
 
-    def _find_billed_before(self, days: Days) -> Iterator[Obstacle]:
-        """Yield the obstacle for calls of a period's days that were billed on the chain which this one succeeds."""
+    def _find_billed_before(self, days: Days, basis: Basis) -> Iterator[Obstacle]:
+        """Yield the obstacle for calls that a statement would bill, on days that a closed predecessor has billed."""
         messages = self.mail.account_messages(CarryOver)
         cuts = [cut for _, message, cut in messages if message.sender != self.partner]
         billed = [(first, last) for cut in cuts[-1:] for first, last, _ in cut.statements]
         for group in self.books.groups if billed else ():
-            is_billed = days[0] <= group.day <= days[1] and any(first <= group.day <= last for first, last in billed)
-            if is_billed and any(sums.calls for sums in group.recorded):
+            is_due = days[0] <= group.day <= days[1] or group.day in self.books.closed_by
+            if is_due and group.counted(basis).calls and any(first <= group.day <= last for first, last in billed):
                 text = f"{format_day(group.day)} has calls, but was already billed on the closed chain"
-                yield Obstacle("overlap", text, "Withdraw these calls, or settle the other days")
+                yield Obstacle("overlap", text, "Withdraw these calls. Settle any that are really late with a note")
                 return
 
     def _find_missing_awards(self) -> Iterator[Obstacle]:

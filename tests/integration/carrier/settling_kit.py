@@ -1,11 +1,14 @@
 """Two carriers' services that settle calls by commands. Every second of a call costs 0.01 EUR in both directions."""
 
 import json
+import os
 import re
 from contextlib import ExitStack
 from typing import NamedTuple
 
 from harness.warm_start import run_program
+from ledger.errors import StoreError
+from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 from ledger.time_units import DAY_MS, HOUR_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.periods import format_day
@@ -57,7 +60,7 @@ class Party:
 
     def __init__(self, carrier, stack):
         self.carrier, self.name, self.partner = carrier, carrier.name, other(carrier.name)
-        self.environment = {"LEDGERD_HOME": str(carrier.path), "PATH": ""}
+        self.environment = {**os.environ, "LEDGERD_HOME": str(carrier.path)}
         self._running = stack.enter_context(ExitStack())
 
     def start(self):
@@ -90,8 +93,6 @@ class Party:
 
     def wait_for_calls(self, chain, days, ours, theirs):
         """Wait until the settlement has this many priced calls of ours, and this many calls of the partner."""
-        from ledger.errors import StoreError
-        from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 
         def has_them():
             try:

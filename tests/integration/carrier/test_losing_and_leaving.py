@@ -3,12 +3,13 @@
 import json
 import re
 import shutil
+import subprocess
+import sys
 from contextlib import ExitStack
 
 import msgspec
 import pytest
 
-from harness.warm_start import start_speaking
 from ledger.time_units import DAY_MS
 from ledgerd.carrier.directory import Carrier
 from ledgerd.settlement.periods import format_day
@@ -140,8 +141,14 @@ def check_archive(alpha, balance, waiting_calls):
 
 
 def found_successor(alpha, beta, window_days):
-    arguments = PROGRAMS["ledgerctl"], "invite", "beta", "--record-window-days", window_days
-    with start_speaking(*arguments, environment=alpha.environment) as inviting:
-        code = next(line.split()[-1] for line in inviting.stdout if "ledgerctl join" in line)
-        beta.run("ledgerctl", "join", code, stdin="y\n")
-        assert inviting.wait(WAIT_S) == 0
+    command = [sys.executable, "-um", PROGRAMS["ledgerctl"], "invite", "beta", "--record-window-days", window_days]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(command, env=alpha.environment, text=True, **pipes) as inviting:
+        try:
+            inviting.stdin.write("y\n")
+            inviting.stdin.flush()
+            code = next(line.split()[-1] for line in inviting.stdout if "ledgerctl join" in line)
+            beta.run("ledgerctl", "join", code, stdin="y\n")
+            assert inviting.wait(WAIT_S) == 0
+        finally:
+            inviting.kill()
