@@ -66,7 +66,7 @@ def select_records(account: AccountState, books: Books, first_day: int) -> Selec
     """
     selection, day_of = Selection(), dict[int, int]()
     query = f"""SELECT record_ours, outcome, billed_ms // {QUARTER_HOUR_MS}, epoch_ms(start) // {DAY_MS}, seconds_theirs
-        FROM book.call_row WHERE partner = ?"""
+        FROM book.call_row WHERE partner = ?"""  # noqa: S608 - constants only
     with account.tables.cursor() as cursor:
         cursor.execute(query, [account.partner])
         while rows := cursor.fetchmany(BATCH_ROWS):
@@ -142,7 +142,9 @@ class RecordConverter:
         caller, callee, call_id, raw = (
             fields.get(name, b"").decode("utf-8", "surrogateescape") for name in ("caller", "callee", "call_id", "raw")
         )
-        origin = UNKNOWN_ORIGIN if "caller" not in fields or is_reduced(fields.get("raw", b"")) else caller_prefix(caller)
+        origin = (
+            UNKNOWN_ORIGIN if "caller" not in fields or is_reduced(fields.get("raw", b"")) else caller_prefix(caller)
+        )
         call = ReferencedCall(record.setup_ms, call_id, callee * callee.startswith("+"), announcement_id(raw), origin)
         secret = secret_on_day(self._links, self._chain.partner, day)
         assert secret is not None

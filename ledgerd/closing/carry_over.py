@@ -171,7 +171,9 @@ class AccountTransfer:
                 tx_ids[result.tx_id] = None
                 amendment = amendments.get((True, record.place))
                 if amendment and amendment.talk_ms is not None and record.setup_ms // DAY_MS in amendment.days:
-                    corrected.append(ChangedRecord(f"{result.tx_id}/{result.index}", record.setup_ms, amendment.talk_ms))
+                    corrected.append(
+                        ChangedRecord(f"{result.tx_id}/{result.index}", record.setup_ms, amendment.talk_ms)
+                    )
         for tx_id in tx_ids:
             progress = wait_until_final(self._successor.signer.clients[0], tx_id, timeout_s=TIMEOUT_S)
             if progress.state not in {"final", "void"}:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Set
+from collections.abc import Callable
+from collections.abc import Set as AbstractSet
 from typing import NamedTuple
 
 from ledger.cdr import CallRecord, read_records
@@ -10,7 +11,7 @@ from ledger.state.validation import record_keys
 from ledger.time_units import MINUTE_MS
 from ledger.transaction import Kind, Transaction
 
-FindFinal = Callable[[int, Set[bytes]], Set[bytes]]
+FindFinal = Callable[[int, AbstractSet[bytes]], AbstractSet[bytes]]
 """Returns those record keys that count in a final block, among calls that were set up in a minute."""
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from contextlib import closing
-from typing import IO, Any
+from typing import IO, Any, Final
 
 import msgspec
 
@@ -36,6 +36,8 @@ from ledgerd.settlement.documents.account_messages import statement_salt
 from ledgerd.settlement.documents.balance import is_consistent, statement_payments
 from ledgerd.settlement.documents.statement import statement_digest
 from ledgerd.settlement.periods import Days, format_period
+
+_RULES: Final = RuleSetCache()
 
 
 class AgreedBalance(msgspec.Struct, frozen=True):
@@ -114,7 +116,7 @@ def verify_closing_archive(file: IO[bytes], *, name: str, trust: Callable[[Expor
     reader = ClosingReader(file, name=name)
     source = ExportSource(file_from_pieces(reader.payloads(FrameType.CHAIN)), name=name)
     genesis = trust(source)
-    with closing(ChainAuditor(genesis, RuleSetCache().rules_of)) as auditor:
+    with closing(ChainAuditor(genesis, _RULES.rules_of)) as auditor:
         check = _ArchiveCheck(reader, auditor)
         try:
             check.check_blocks(source)
@@ -196,7 +198,9 @@ class _ArchiveCheck:
             _require(is_whole and (details is None or is_consistent(statement, details)), "its lines were altered")
             periods[digest] = statement.period.first_day, statement.period.last_day
             payments[digest] = statement_payments(statement, details)
-        books = Books(0, statements=[BilledStatement(digest, days, Basis(0), 0, []) for digest, days in periods.items()])
+        books = Books(
+            0, statements=[BilledStatement(digest, days, Basis(0), 0, []) for digest, days in periods.items()]
+        )
         in_force = {statement.digest for statement in books.in_force}
         return [
             AgreedBalance(format_period(days), digest.hex(), payments.get(digest), digest not in in_force)

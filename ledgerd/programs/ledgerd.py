@@ -30,7 +30,7 @@ from ledgerd.api.public_api import make_public_app
 from ledgerd.audit.archive.storage import ArchiveStorage, FolderStorage, open_storage
 from ledgerd.audit.transparency_log.chain_notes import log_name_of
 from ledgerd.audit.transparency_log.signed_notes import COSIGNATURE, parse_note_key
-from ledgerd.backup.files_to_copy import SPOOL_PATH_FILE, BackupParts, save_spool_path
+from ledgerd.backup.files_to_copy import CLOSED_FILE, SPOOL_PATH_FILE, BackupParts, save_spool_path
 from ledgerd.backup.live_backup import serve_backups
 from ledgerd.calls.service.call_options import CallOptions
 from ledgerd.calls.service.fraud_monitor import FILE as USUAL_CALLS
@@ -320,11 +320,14 @@ def open_archive(config: NodeConfig) -> ArchiveStorage | None:
 
 
 def refuse_foreign_files(data: Path) -> None:
-    """Raise ConfigError if a directory has files of other programs: it is probably a wrong path."""
+    """Raise ConfigError if a directory has a closed chain, or files of other programs, which suggest a wrong path."""
     try:
         names = {entry.name for entry in data.iterdir()}
     except OSError:
         return
+    if CLOSED_FILE in names and "FORMAT" in names:
+        hint = "A closed chain never runs again. Continue on a successor: ledgerctl carry-over"
+        raise ConfigError("this chain was closed", where=f"--data {data}", hint=hint)
     foreign = sorted(names - DATA_NAMES)
     if foreign and "FORMAT" not in names:
         raise ConfigError(

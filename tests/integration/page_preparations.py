@@ -190,11 +190,6 @@ def with_ranges(desk: Desk) -> None:
     (desk.terminal.folder / "ranges.txt").write_text("+44117\n+44118\n")
 
 
-def with_backup(desk: Desk) -> None:
-    """Restore into a new directory."""
-    desk.terminal.places["/var/lib/ledgerd           # into"] = "/var/lib/new # into"
-
-
 def with_viewer(desk: Desk) -> None:
     """Wait for the record, and copy its place from the table."""
     on_its_own(desk)
@@ -260,7 +255,6 @@ PREPARE: dict[tuple[str, str], Callable[[Desk], None]] = {
     ("docs/monitoring/README.md", "Monitoring"): without_letters,
     ("docs/connect/opensips.md", "4. Make one call (5 minutes)"): with_cdrs,
     ("docs/operate/members.md", "Add or remove a member"): with_proposal,
-    ("docs/operate/upkeep.md", "Backup and restore"): with_backup,
     ("docs/operate/keys.md", "Change a node key"): as_beta,
     ("docs/operate/members.md", "Change the rules"): with_decision,
     ("docs/start/join.md", "Found a chain"): with_members,

@@ -25,7 +25,6 @@ from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.count_format import format_count
 
 
-
 def backup(
     directory: Annotated[
         str, typer.Argument(metavar="[DIRECTORY]", help="What to back up. [default: the whole installation]")

@@ -83,7 +83,9 @@ class ChainOptions:
                 raise ConfigError(f"{option} is required")
         if folder is None or not folder.is_dir():
             raise ConfigError("--folder must name the folder of ledger-settle", actual=folder or "")
-        files = [AgentFiles(one.spool, one.vault or one.spool / "vault", parse_partners(one.partners)) for one in agents]
+        files = [
+            AgentFiles(one.spool, one.vault or one.spool / "vault", parse_partners(one.partners)) for one in agents
+        ]
         if node.agent_spool is not None:
             files.append(AgentFiles(node.agent_spool, node.data / "vault", ()))
         if not files and (folder / "links").exists():

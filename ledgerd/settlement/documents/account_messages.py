@@ -35,6 +35,16 @@ Actor = Annotated[str, Meta(pattern=r"^(?!(\D*\d){7})[^\x00-\x1f\x7f]{0,64}\Z", 
 """The name of a token or user. It has at most six digits, fewer than a telephone number."""
 
 
+class CarryOver(Wire, frozen=True, tag=8):
+    """Says which days of the account stay on the closed chain that this chain succeeds."""
+
+    closed_chain_id: Bytes32
+    statements: list[tuple[Day, Day, Bytes32]]
+    """First day, last day and digest of each statement that was agreed there, sorted."""
+    first_day: Day
+    """The calls of earlier days are not carried over either."""
+
+
 class StatementDetails(Wire, frozen=True, tag=1):
     """The lines of a statement. The statement's salt commits to them, so that its digest covers them too."""
 
@@ -141,7 +151,7 @@ class SignedStep(Wire, frozen=True, tag=6):
     """What the actor accepted in order to sign, such as a difference of 0.10 EUR."""
 
 
-AccountMessage = StatementDetails | BillingTerms | Correction | Note | NoteAnswer | SignedStep
+AccountMessage = StatementDetails | BillingTerms | Correction | Note | NoteAnswer | SignedStep | CarryOver
 
 
 def statement_salt(secret: bytes, details: StatementDetails | None) -> bytes:

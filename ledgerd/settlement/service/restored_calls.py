@@ -45,9 +45,10 @@ class RestoredCalls:
             return []
         self._due_s = time.monotonic() + INTERVAL_S
         rows = self._tables.fetch_rows(
-            f"""SELECT partner, agreement, record_ours, min(epoch_ms(start)) OVER (PARTITION BY partner), epoch_ms(start)
+            f"""SELECT partner, agreement, record_ours, min(epoch_ms(start)) OVER (PARTITION BY partner),
+                epoch_ms(start)
             FROM book.call_row WHERE found_ms >= ? AND seconds_ours > 0 AND coalesce(prefix, '') = ''
-                AND outcome <> 'duplicate' ORDER BY random() LIMIT {SAMPLE_CALLS}""",  # noqa: S608 - a constant
+                AND outcome <> 'duplicate' ORDER BY random() LIMIT {SAMPLE_CALLS}""",
             [self._backup_ms - HOUR_MS],
         )
         by_agreement = {(each.partner, each.agreement): each for each in terms}

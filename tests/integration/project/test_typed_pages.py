@@ -29,6 +29,9 @@ ELSEWHERE = {
     ("docs/start/two-carriers.md", "Steps"): (8, "tests/integration/carrier/test_two_carriers.py"),
     ("docs/start/two-carriers.md", "Other commands"): (1, "tests/integration/carrier/test_two_carriers.py"),
     ("docs/start/join.md", "Share a chain"): (2, "tests/integration/carrier/test_invite_and_join.py"),
+    ("docs/operate/leaving.md", "Close the chain"): (2, "tests/integration/carrier/test_losing_and_leaving.py"),
+    ("docs/operate/leaving.md", "Continue on a successor"): (1, "tests/integration/carrier/test_losing_and_leaving.py"),
+    ("docs/operate/upkeep.md", "Backup and restore"): (1, "tests/integration/carrier/test_losing_and_leaving.py"),
     ("docs/start/install.md", "Development"): (2, "tests/integration/cluster/test_development_network.py"),
     ("docs/operate/upkeep.md", "Upgrade"): (1, "tests/integration/cluster/test_upgrade_and_rollback.py"),
     ("docs/operate/upkeep.md", "Return to an earlier release"): (

@@ -50,7 +50,11 @@ def home(original, tmp_path):
 
 
 def contents(path):
-    return {name: data for name, data in files(path).items() if not name.endswith(("calls.duckdb", "agent-spool", "restored"))}
+    return {
+        name: data
+        for name, data in files(path).items()
+        if not name.endswith(("calls.duckdb", "agent-spool", "restored"))
+    }
 
 
 def test_a_carrier_is_restored_where_it_was(home, tmp_path):

@@ -54,7 +54,11 @@ def chain():
     key = GOVERN_KEYS["alfa"]
     consent = KeySignature(key.key_id, key.sign(offer_digest(CHAIN_ID, "alfa", "bravo", offer)))
     steps = [("bravo", Kind.AGREEMENT, Agreement("alfa", AcceptedOffer(offer, consent, NODE_KEYS["bravo"].public_key)))]
-    for member, partner, archived in (("alfa", "bravo", AGREED), ("bravo", "alfa", AGREED), ("alfa", "bravo", ONLY_SENT)):
+    for member, partner, archived in (
+        ("alfa", "bravo", AGREED),
+        ("bravo", "alfa", AGREED),
+        ("alfa", "bravo", ONLY_SENT),
+    ):
         statement = archived.stated.statement
         day = statement.period.first_day
         steps.append((member, Kind.STATEMENT, StatementDigest(partner, day, day, statement_digest(statement))))
@@ -109,8 +113,8 @@ def tampered(data):
     assert {kind for kind, _ in frames} == set(FrameType)
     for at, (kind, payload) in enumerate(frames):
         changes = [[], [frames[at]] * 2, [(kind % len(FrameType) + 1, payload)], [(kind, payload + b"\0")]]
-        for place in dice.sample(range(len(payload)), 20):
-            changes.append([(kind, payload[:place] + bytes([payload[place] ^ 1]) + payload[place + 1 :])])
+        places = dice.sample(range(len(payload)), 10)
+        changes += [[(kind, payload[:bit] + bytes([payload[bit] ^ 1]) + payload[bit + 1 :])] for bit in places]
         for change in changes:
             yield start + b"".join(make_frame(*frame) for frame in [*frames[:at], *change, *frames[at + 1 :]])
     yield from (data[:size] for size in dice.sample(range(len(data)), 10))
