@@ -28,7 +28,7 @@ from tests.ledgerd.settlement.carriers_kit import FIRST_DAY, Carriers, Cdr, at, 
 
 RATES = deck("0.60", "44")
 CLOSED, OPEN = FIRST_DAY, FIRST_DAY + 1
-STARTS = [(at(0), at(0)), (at(1), at(1)), (at(1, -1), at(1, 1)), (at(1, 1), at(1, -1))]
+STARTS = [(at(1), at(1)), (at(2), at(2)), (at(2, -1), at(2, 1)), (at(2, 1), at(2, -1))]
 """When a call began by alpha's clock and by beta's."""
 STATES = ("final", "waiting", "missing")
 
@@ -130,7 +130,7 @@ def billed(carriers):
 
 
 def test_every_call_is_billed_once_whichever_of_its_records_were_final(story):
-    old, cdrs, owed = story.found("old", at(3)), {}, 0
+    old, cdrs, owed = story.found("old", at(4)), {}, 0
     cases = product(STARTS, ("alpha", "beta"), product(STATES, repeat=2))
     for number, (starts, charged_by, states) in enumerate(cases):
         seconds = 10 + number * number
@@ -148,7 +148,7 @@ def test_every_call_is_billed_once_whichever_of_its_records_were_final(story):
     for side in sides:
         side.record(cdrs[side.carrier.name, "waiting"], is_final=False)
 
-    new = story.found("new", at(4))
+    new = story.found("new", at(5))
     transfers = [story.transfer(side, successor) for side, successor in zip(sides, new.both, strict=True)]
     said = [run(transfer) for transfer in transfers * 2]
     assert said[:2] == said[2:]
@@ -163,11 +163,11 @@ def test_every_call_is_billed_once_whichever_of_its_records_were_final(story):
 
 @pytest.mark.parametrize("first", [0, 1], ids=["open for the first", "agreed for the first"])
 def test_a_statement_that_is_final_for_one_carrier_only_is_billed_once(story, first):
-    old = story.found("old", at(3))
+    old = story.found("old", at(4))
     sides = [Halted(carrier) for carrier in old.both]
     for side in sides:
         is_incoming = side.carrier is old.alpha
-        side.record([Cdr("a", at(0), 100, is_incoming), Cdr("b", at(1), 20, is_incoming)], is_final=True)
+        side.record([Cdr("a", at(1), 100, is_incoming), Cdr("b", at(2), 20, is_incoming)], is_final=True)
     send(old, (CLOSED, CLOSED))
     # Alpha's copy of the chain ends here; beta's has one more final block.
     shorter = carriers_kit.Chain(0)
@@ -176,7 +176,7 @@ def test_a_statement_that_is_final_for_one_carrier_only_is_billed_once(story, fi
     agree(old, (CLOSED, CLOSED))
     old.alpha.chain, old.alpha.client.signer.clients = shorter, [shorter]
 
-    new = story.found("new", at(4))
+    new = story.found("new", at(5))
     transfers = [story.transfer(side, successor) for side, successor in zip(sides, new.both, strict=True)]
     run(transfers[first])
     with pytest.raises(ConfigError, match=f"2027-01-01 is agreed only in {('your', 'their')[first]} copy"):
@@ -188,10 +188,10 @@ def test_a_statement_that_is_final_for_one_carrier_only_is_billed_once(story, fi
 
 
 def test_calls_beyond_the_record_window_are_refused_until_they_are_left_out(story):
-    old = story.found("old", at(3))
+    old = story.found("old", at(4))
     side = Halted(old.alpha)
-    side.record([Cdr("a", at(0), 100, True), Cdr("b", at(1), 20, True)], is_final=True)
-    new = story.found("new", at(4), window_days=4)
+    side.record([Cdr("a", at(1), 100, True), Cdr("b", at(2), 20, True)], is_final=True)
+    new = story.found("new", at(5), window_days=4)
     transfer, height = story.transfer(side, new.alpha), len(new.chain.blocks)
     with pytest.raises(ConfigError, match="2027-01-01 are older than the successor's record window"):
         run(transfer)
