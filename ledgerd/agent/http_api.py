@@ -26,9 +26,9 @@ from prometheus_client.core import (
 )
 
 from ledger.errors import FieldError, LedgerError
-from ledgerd.agent.agent import Agent
 from ledgerd.agent.intake.intake import IntakeResult
 from ledgerd.agent.intake.watches import Watch, WatchCounters
+from ledgerd.agent.spool_service import SpoolService
 from ledgerd.cdr.invalid_record_limit import too_many_invalid_error
 from ledgerd.cdr.platforms.base import ANY_TYPES, BODY_BYTES_MAX
 from ledgerd.http import errors
@@ -85,12 +85,13 @@ class AgentHttpApi:
     """Handles the requests to an agent. A request that sends CDRs needs one of ``tokens``, with the role ``cdr``.
 
     Attributes:
+        metrics: the agent's metrics, without those of the process.
         answer_s: duration of posts, from the last byte received to the answer, in seconds.
     """
 
     body_bytes_max: Final = BODY_BYTES_MAX
 
-    def __init__(self, agent: Agent, tokens: Sequence[KnownToken], watches: Sequence[Watch] = ()) -> None:
+    def __init__(self, agent: SpoolService, tokens: Sequence[KnownToken], watches: Sequence[Watch] = ()) -> None:
         self._agent = agent
         self._watches = watches
         self._adapters = {f"{INGEST_PATH}{name}".encode(): adapter for name, adapter in agent.adapters.by_name.items()}
@@ -99,8 +100,9 @@ class AgentHttpApi:
         self._registry = CollectorRegistry()
         ProcessCollector(registry=self._registry)
         self.answer_s = Histogram(ANSWER_S)
-        self._registry.register(Metrics(agent, watches, self.answer_s))
-        self._pages = {b"/healthz": self._health, b"/metrics": self._metrics}
+        self.metrics = Metrics(agent, watches, self.answer_s)
+        self._registry.register(self.metrics)
+        self._pages = {b"/healthz": self.health, b"/metrics": self.metrics_page}
 
     def set_tokens(self, tokens: Sequence[KnownToken]) -> None:
         """Replace the accepted tokens."""
@@ -154,7 +156,8 @@ class AgentHttpApi:
             return internal_error_reply(result)
         return reply_to_post(result)
 
-    def _health(self) -> Reply:
+    def health(self) -> Reply:
+        """Return the reply to ``GET /healthz``."""
         agent = self._agent
         is_well = agent.has_room and agent.failure is None
         health: dict[str, Any] = {
@@ -173,7 +176,8 @@ class AgentHttpApi:
             health["watches"] = {watch.name: _watch_status(watch.counters) for watch in self._watches}
         return Reply(200 if is_well else 503, msgspec.json.encode(health))
 
-    def _metrics(self) -> Reply:
+    def metrics_page(self) -> Reply:
+        """Return the reply to ``GET /metrics``."""
         return Reply(200, generate_latest(self._registry), b"text/plain; version=0.0.4; charset=utf-8")
 
 
@@ -227,7 +231,7 @@ def _check_ingest_query(query: bytes) -> None:
 class Metrics:
     """The agent's metrics in the format of Prometheus."""
 
-    def __init__(self, agent: Agent, watches: Sequence[Watch] = (), answer_s: Histogram | None = None) -> None:
+    def __init__(self, agent: SpoolService, watches: Sequence[Watch] = (), answer_s: Histogram | None = None) -> None:
         """``answer_s`` has how long answers to posts took, in seconds."""
         self._agent = agent
         self._watches = watches
