@@ -21,10 +21,13 @@ from ledger.partner_references import ReferenceSecret
 from ledger.state.rule_set_cache import RuleInputs
 from ledgerd.agent.agent import AgentSettings
 from ledgerd.agent.building.record_builder import genesis_rules
+from ledgerd.agent.routing.table import RoutingTable
+from ledgerd.agent.routing.trunks import table_of, trunks_in
 from ledgerd.carrier.directory import Carrier, Chain, ChainKeys
+from ledgerd.carrier.trunks_file import read_trunks
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.energy_profile import EnergyProfile
-from ledgerd.cdr.partner_references import PartnerReferences
+from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
 from ledgerd.cdr.sensitive_calls import parse_sensitive
 from ledgerd.config.energy_options import parse_energy_profile
 from ledgerd.config.option_values import convert_table
@@ -78,6 +81,16 @@ def read_platform(carrier: Carrier) -> AgentConfig:
     if file is not None and (own := read_toml(file).keys() & _OWN_AGENT_OPTIONS):
         raise ConfigError("the service sets this option itself", where=f"{file}: {min(own)}", hint="Remove it")
     return replace(load_agent_config({}, os.environ, file), spool=carrier.spool)
+
+
+def read_routing(carrier: Carrier, platform: AgentConfig) -> RoutingTable:
+    """Return the trunks of all partners, from ``trunks.toml`` and ``agent.toml``. Raises ConfigError."""
+    parse_partners(platform.partners)
+    trunks = read_trunks(carrier)
+    for partner, table in platform.partners.items():
+        trunks[partner] = [*trunks.get(partner, []), *trunks_in(table)]
+    tables = {partner: table_of(own) for partner, own in trunks.items()}
+    return RoutingTable(carrier.name, tables, keeps_other_calls=bool(carrier.settings.other_calls))
 
 
 def node_options(options: Mapping[str, Any], file: Path) -> dict[str, Any]:

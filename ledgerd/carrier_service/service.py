@@ -17,15 +17,11 @@ from aiohttp import web
 
 from ledger.errors import LedgerError
 from ledgerd.agent.routing.router import Router
-from ledgerd.agent.routing.table import RoutingTable
-from ledgerd.agent.routing.trunks import table_of, trunks_in
 from ledgerd.carrier.directory import Carrier, Chain, ChainKeys, ChainSettings
-from ledgerd.carrier.trunks_file import read_trunks
 from ledgerd.carrier_service.chain_runner import ChainRunner
-from ledgerd.carrier_service.chain_settings import read_platform
+from ledgerd.carrier_service.chain_settings import read_platform, read_routing
 from ledgerd.carrier_service.destinations import ChainFacts, destinations_of
 from ledgerd.carrier_service.platform import RunningIntake, running_intake
-from ledgerd.cdr.partner_references import parse_partners
 from ledgerd.config.options import Address, AgentConfig
 from ledgerd.http.access import Tokens
 from ledgerd.runtime.clock import now_ms
@@ -74,7 +70,7 @@ class CarrierService:
         self.tokens_in_force: Sequence[Token] = [*read_tokens(carrier.tokens), self._own_entry]
         self.tokens = Tokens(self.tokens_in_force, now_ms)
         self.platform = read_platform(carrier)
-        self.trunks = self._read_trunks(self.platform)
+        self.trunks = read_routing(self.carrier, self.platform)
         self._started: dict[str, _Started] = {}
         self._intake_stack = AsyncExitStack()
         self._log = get_log("service")
@@ -133,18 +129,10 @@ class CarrierService:
 
     def reload_trunks(self) -> None:
         """Read the trunks again. Raises ConfigError."""
-        trunks = self._read_trunks(self.platform)
+        trunks = read_routing(self.carrier, self.platform)
         if trunks != self.trunks:
             self.trunks = trunks
             self._update_routes()
-
-    def _read_trunks(self, platform: AgentConfig) -> RoutingTable:
-        parse_partners(platform.partners)
-        trunks = read_trunks(self.carrier)
-        for partner, table in platform.partners.items():
-            trunks[partner] = [*trunks.get(partner, []), *trunks_in(table)]
-        tables = {partner: table_of(own) for partner, own in trunks.items()}
-        return RoutingTable(self.carrier.name, tables, keeps_other_calls=bool(self.carrier.settings.other_calls))
 
     def _read_files(self) -> dict[Path, bytes]:
         carrier = self.carrier
@@ -180,7 +168,7 @@ class CarrierService:
     async def _reload_platform(self) -> None:
         """Restart the intake with the new ``agent.toml``. The chains follow, unless only its sources have changed."""
         fresh = read_platform(self.carrier)
-        trunks = self._read_trunks(fresh)
+        trunks = read_routing(self.carrier, fresh)
         await self._intake_stack.aclose()
         try:
             await self._open_intake(fresh)

@@ -62,7 +62,7 @@ class LedgerctlCommands(Program):
             "token": ("ctl.tokens:token_app", "Manage access tokens of a node or an agent."),
             "genesis": ("ctl.genesis:genesis_app", "Found a chain, or check a genesis file."),
             "network": ("ctl.genesis:network_app", "Make a whole test network on this machine."),
-            "backup": ("ctl.backup:backup", "Back up the data of a node or an agent."),
+            "backup": ("ctl.backup:backup", "Back up everything that you cannot get back."),
             "restore": ("ctl.backup:restore", "Restore a backup."),
             "archive": ("ctl.archive:archive", "Write final blocks to compressed files that can be verified."),
             "witness": ("ctl.witness:witness_app", "Have witnesses cosign what a node says is final."),
@@ -80,6 +80,8 @@ class LedgerctlCommands(Program):
             "approve": ("ctl.govern:approve", "Approve a proposal."),
             "upgrade": ("ctl.upgrade:upgrade_app", "Change the version, the rules and the parameters of the chain."),
             "rule": ("ctl.rule:rule_app", "Write rules for calls, try them and propose them."),
+            "close": ("ctl.closing:close", "Close a chain of two without the partner, and archive it."),
+            "carry-over": ("ctl.closing:carry_over", "Move the account of a closed chain to its successor."),
             "submit-transaction": ("ctl.govern:submit_transaction", "Submit a transaction that was signed elsewhere."),
         },
     }

@@ -11,7 +11,7 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack, ExitStack, closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
@@ -32,7 +32,7 @@ from ledgerd.agent.spool.spool import Spool
 from ledgerd.agent.spool_processor import align_spool_with_outbox
 from ledgerd.api.app import make_app
 from ledgerd.api.context import ApiParts
-from ledgerd.cdr.partner_references import Partner, PartnerReferences
+from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.config.options import Address, NodeConfig
 from ledgerd.node_service.node import Node
 from ledgerd.programs.ledgerd import open_archive, read_genesis, serve_app
@@ -58,7 +58,7 @@ class AgentFiles:
 
     spool: Path
     vault: Path
-    partners: tuple[Partner, ...]
+    linking: PartnerReferences
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,8 +160,8 @@ def open_closed_chain(files: ChainFiles) -> Iterator[ClosedChain]:
         settlement = SettlementClient(signer, signer, folder, secret)
         settlement.update_reference_keys_with(partner)
         links = tuple(settlement.key_store.read_reference_keys())
-        partners = {agent.vault: agent.partners for agent in files.agents}
-        agents = [_StoppedAgent(one, PartnerReferences(partners.get(one.directory, ()), links)) for one in vaults]
+        linking = {agent.vault: replace(agent.linking, links=links) for agent in files.agents}
+        agents = [_StoppedAgent(one, linking.get(one.directory, PartnerReferences((), links))) for one in vaults]
         yield ClosedChain(node, submit_key, settlement, partner, folder, vaults, agents, left_behind)
 
 

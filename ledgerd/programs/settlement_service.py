@@ -47,6 +47,7 @@ from ledgerd.settlement.service.dispute_alerts import send_dispute_alerts
 from ledgerd.settlement.service.metrics import ServiceStatus, SettlementMetrics, serve_metrics
 from ledgerd.settlement.service.page_service import PageService
 from ledgerd.settlement.service.periodic_tasks import PeriodicTask, start_tasks
+from ledgerd.settlement.service.restored_calls import RestoredCalls
 
 STEP_RECORDS: Final = 20_000
 """A step ends with the block in which it reaches this number of records."""
@@ -102,6 +103,7 @@ class SettlementFollower:
         self._log = get_log("ledger-settle")
         self.tables = _open_tables(settings, self._signer.chain_id, self._signer.member_id)
         self._matching = LiveMatcher(self.tables, AgentQueries(settings.agents).look_up_numbers)
+        self._restored = RestoredCalls(settings.folder, self.tables, AgentQueries(settings.agents).look_up_numbers)
         self._genesis: Genesis | None = None
         self._links: list[ReferenceSecret] = []
         self._agreed = AgreedTerms([], [], {}, None)
@@ -122,6 +124,7 @@ class SettlementFollower:
         fault: LedgerError | None = None
         for client in self._signer.clients:
             try:
+                self._is_stale |= self._restored.find_new_numbers(client, self._agreed.terms)
                 self._catch_up_with(client)
             except LedgerError as error:
                 fault = fault or error
@@ -178,8 +181,9 @@ class SettlementFollower:
             self._log.warning("no agreement found", hint="The service takes one up as soon as it is accepted")
         self._matching.set_terms(agreed.terms)
         first_days = {link.member_id: link.day for link in sorted(links, key=lambda link: -link.day)}
+        terms = self._restored.with_changes(agreed.terms)
         start_rereading(
-            self.tables, agreed.terms, first_days, partial(height_since, client), partial(self._check_block, client)
+            self.tables, terms, first_days, partial(height_since, client), partial(self._check_block, client)
         )
         self._agreed, self._links = agreed, links
         self._is_stale, self.is_incomplete = False, bool(agreed.problems) or not links

@@ -69,7 +69,7 @@ class ChainOptions:
         return _files_of(carrier.chain(self.chain or "".join(closed)))
 
     def _separate_files(self, path: Path) -> ChainFiles:
-        from ledgerd.cdr.partner_references import parse_partners
+        from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
         from ledgerd.closing.closed_chain import AgentFiles, ChainFiles
         from ledgerd.config.options import load_agent_config, load_config
 
@@ -84,31 +84,24 @@ class ChainOptions:
         if folder is None or not folder.is_dir():
             raise ConfigError("--folder must name the folder of ledger-settle", actual=folder or "")
         files = [
-            AgentFiles(one.spool, one.vault or one.spool / "vault", parse_partners(one.partners)) for one in agents
+            AgentFiles(one.spool, one.vault or one.spool / "vault", PartnerReferences(parse_partners(one.partners), ()))
+            for one in agents
         ]
         if node.agent_spool is not None:
-            files.append(AgentFiles(node.agent_spool, node.data / "vault", ()))
+            files.append(AgentFiles(node.agent_spool, node.data / "vault", PartnerReferences((), ())))
         if not files and (folder / "links").exists():
             raise ConfigError("--agent-config is required", hint="The agents have the records that are not final")
         return ChainFiles(replace(node, submit_key=key, member_secret=secret), folder, files)
 
 
 def _files_of(chain: Chain) -> ChainFiles:
-    from ledgerd.cdr.partner_references import parse_partners
+    from ledgerd.agent.routing.table import ChainReferences
+    from ledgerd.carrier_service.chain_settings import node_config, read_platform, read_routing
     from ledgerd.closing.closed_chain import AgentFiles, ChainFiles
-    from ledgerd.config.options import NodeConfig
 
-    settings = chain.read_settings()
-    node = NodeConfig(
-        genesis=chain.genesis_file,
-        data=chain.data,
-        key=chain.node_key,
-        submit_key=chain.submit_key,
-        member_secret=chain.member_secret,
-        archive=(chain.carrier.settings.node | settings.node).get("archive", ""),
-    )
-    agent = AgentFiles(chain.spool, chain.data / "vault", parse_partners(settings.partners))
-    return ChainFiles(node, chain.settlement, [agent], RELEASE_S)
+    everyone = read_routing(chain.carrier, read_platform(chain.carrier)).references
+    agent = AgentFiles(chain.spool, chain.data / "vault", ChainReferences(everyone.partners, (), everyone=everyone))
+    return ChainFiles(node_config(chain), chain.settlement, [agent], RELEASE_S)
 
 
 @expand_option_classes

@@ -38,11 +38,20 @@ class RestoredCalls:
         self._backup_ms, self._restored_ms = read_restore_time(folder)
         self._due_s = 0.0
         self._found = set[str]()
+        self._changes = dict[str, TermsChange]()
 
-    def find_changed_terms(self, client: Client, terms: Sequence[PartnerTerms]) -> list[PartnerTerms]:
-        """Return the terms with a change for which such calls are read again; none if there is nothing to read."""
+    def with_changes(self, terms: Sequence[PartnerTerms]) -> list[PartnerTerms]:
+        """Return the terms with a change for each partner whose calls have to be read again."""
+        changes = dict(self._changes)
+        return [
+            replace(each, changes=[*each.changes, changes.pop(each.partner)]) if each.partner in changes else each
+            for each in terms
+        ]
+
+    def find_new_numbers(self, client: Client, terms: Sequence[PartnerTerms]) -> bool:
+        """Return whether an agent now has a number that a call lacks. Raises LedgerError."""
         if now_ms() > self._restored_ms + WATCH_MS or time.monotonic() < self._due_s:
-            return []
+            return False
         self._due_s = time.monotonic() + INTERVAL_S
         rows = self._tables.fetch_rows(
             f"""SELECT partner, agreement, record_ours, min(epoch_ms(start)) OVER (PARTITION BY partner),
@@ -60,6 +69,7 @@ class RestoredCalls:
             if self._look_up_numbers(agreed, [record])[0].prefix:
                 self._found.add(place)
                 height = self._tables.read_position().height
-                change = TermsChange(f"restored {now_ms()}", first_ms // DAY_MS, None, height, is_rate=False)
-                return [replace(each, changes=[change] * (each is agreed)) for each in terms]
-        return []
+                name = f"restored {now_ms()}"
+                self._changes[partner] = TermsChange(name, first_ms // DAY_MS, None, height, is_rate=False)
+                return True
+        return False
