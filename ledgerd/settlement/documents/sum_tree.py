@@ -8,20 +8,29 @@ Source: docs/spec/protocol.md, "Statements".
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from hashlib import sha256
 from struct import Struct
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
-from ledger.batch_crypto import sha256_each
-from ledger.codec import INT_MAX, Bytes32, Count, Wire
+from ledger.batch_crypto import native_or
+from ledger.codec import INT_MAX, Bytes32, Count, Wire, encode
+from ledger.crypto import hmac_sha256
 from ledger.errors import InvalidProof
 
 STEPS_MAX: Final = 64
 _LEAF, _NODE = b"\x00", b"\x01"
 _SUMS: Final = Struct(">QQQ")
+NODE_BYTES: Final = 32 + _SUMS.size
+SALT_BYTES: Final = 16
+
+CallRow = tuple[int, str, str, int, int]
+"""An answered call: its tree, record (``TX_ID/INDEX``), destination, seconds, and amount in 10^-4 of the currency.
+
+The tree is twice the index of the call's day in the period, plus 1 if the second carrier by name charges for it.
+"""
 
 
 class SumNode(Wire, frozen=True):
@@ -47,35 +56,73 @@ EMPTY: Final = SumNode(bytes(32), 0, 0, 0)
 """The root of a tree without leaves."""
 
 
-def make_leaves(contents: Sequence[bytes], sums: Sequence[tuple[int, int, int]]) -> list[SumNode]:
-    """Return a leaf for each of ``contents``, sorted by digest. sums: calls, seconds and amount of each leaf."""
-    packed = [_SUMS.pack(*each) + data for each, data in zip(sums, contents, strict=True)]
-    digests = sha256_each(_LEAF, packed, 32)
-    leaves = [SumNode(digest, *each) for digest, each in zip(digests, sums, strict=True)]
-    return sorted(leaves, key=lambda leaf: leaf.digest)
+def pack_node(node: SumNode) -> bytes:
+    """Return a node as NODE_BYTES bytes. Functions for many nodes take and return these, joined."""
+    return node.digest + _SUMS.pack(node.calls, node.seconds, node.amount)
 
 
-def root_of(nodes: Sequence[SumNode]) -> SumNode:
+def unpack_node(data: bytes) -> SumNode:
+    """Return the node that ``pack_node`` wrote."""
+    return SumNode(data[:32], *_SUMS.unpack(data[32:]))
+
+
+def split_call(secret: bytes, record: str, seconds: int, amount: int) -> tuple[bytes, int, int]:
+    """Split a call between two leaves at random; return their salt, and the seconds and amount in the first one."""
+    drawn = hmac_sha256(secret, b"call" + record.encode())
+    shares = int.from_bytes(drawn[SALT_BYTES:24]) % (seconds + 1), int.from_bytes(drawn[24:]) % (amount + 1)
+    return drawn[:SALT_BYTES], *shares
+
+
+def make_leaves(content: Sequence[object], whole: tuple[int, int], first: tuple[int, int]) -> list[SumNode]:
+    """Return the two leaves of a call.
+
+    content: salt, transaction id, index and destination. whole, first: seconds and amount of the call, and of its
+    first leaf.
+    """
+    encoded, shares = encode(content), [(1, *first), (0, whole[0] - first[0], whole[1] - first[1])]
+    return [SumNode(sha256(_LEAF + _SUMS.pack(*sums) + encoded).digest(), *sums) for sums in shares]
+
+
+def call_leaves_in_python(secrets: list[bytes], rows: list[CallRow]) -> list[bytes]:
+    """Return the leaves of some calls for each tree. secrets: of each tree."""
+    leaves: list[list[bytes]] = [[] for _ in secrets]
+    for tree, record, destination, seconds, amount in rows:
+        salt, first_seconds, first_amount = split_call(secrets[tree], record, seconds, amount)
+        tx_id, _, index = record.partition("/")
+        content = salt, bytes.fromhex(tx_id), int(index), destination
+        leaves[tree] += map(pack_node, make_leaves(content, (seconds, amount), (first_seconds, first_amount)))
+    return [b"".join(each) for each in leaves]
+
+
+def sort_nodes_in_python(nodes: bytes) -> bytes:
+    """Return nodes sorted by digest."""
+    return b"".join(sorted(nodes[at : at + NODE_BYTES] for at in range(0, len(nodes), NODE_BYTES)))
+
+
+def root_in_python(nodes: bytes) -> bytes:
     """Return the root of the tree above some leaves, or above the roots of smaller trees, in the given order.
 
-    Nodes without calls (EMPTY) are skipped.
+    If a level has an odd number of nodes, the last one is moved to the next level unchanged.
     """
-    level = [node for node in nodes if node != EMPTY]
+    level = [unpack_node(nodes[at : at + NODE_BYTES]) for at in range(0, len(nodes), NODE_BYTES)]
     while len(level) > 1:
-        level = _parent_level(level)
-    return level[0] if level else EMPTY
+        level = [*map(_parent, level[::2], level[1::2]), *level[len(level) // 2 * 2 :]]
+    return pack_node(level[0] if level else EMPTY)
 
 
-def path_of(nodes: Sequence[SumNode], index: int) -> list[PathStep]:
-    """Return the path from ``nodes[index]`` to ``root_of(nodes)``, for a proof that the node is in the tree."""
-    path = list[PathStep]()
-    level = [node for node in nodes if node != EMPTY]
-    index -= sum(node == EMPTY for node in nodes[:index])
-    while len(level) > 1:
-        sibling = index ^ 1
-        if sibling < len(level):
-            path.append(PathStep(1 if sibling < index else 0, level[sibling]))
-        level, index = _parent_level(level), index >> 1
+call_leaves: Callable[[list[bytes], list[CallRow]], list[bytes]] = native_or("call_leaves", call_leaves_in_python)
+sort_nodes: Callable[[bytes], bytes] = native_or("sort_nodes", sort_nodes_in_python)
+root_of: Callable[[bytes], bytes] = native_or("sum_root", root_in_python)
+
+
+def path_of(nodes: bytes, index: int) -> list[PathStep]:
+    """Return the path from the node at ``index`` to ``root_of(nodes)``, for a proof that it is in the tree."""
+    path, width, at = [], NODE_BYTES, index * NODE_BYTES
+    while width < len(nodes):
+        sibling = (at // width ^ 1) * width
+        if sibling < len(nodes):
+            path.append(PathStep(1 if sibling < at else 0, unpack_node(root_of(nodes[sibling : sibling + width]))))
+        width *= 2
     return path
 
 
@@ -83,27 +130,12 @@ def root_from_path(node: SumNode, path: Sequence[PathStep]) -> SumNode:
     """Calculate the root from a leaf and its path. Raises InvalidProof if the sums are too large."""
     for step in path:
         left, right = (step.node, node) if step.is_left else (node, step.node)
-        calls, seconds, amount = (left.calls + right.calls, left.seconds + right.seconds, left.amount + right.amount)
-        if max(calls, seconds, amount) > INT_MAX:
+        if max(left.calls + right.calls, left.seconds + right.seconds, left.amount + right.amount) > INT_MAX:
             raise InvalidProof("its sums are too large", where="path", expected=f"<= {INT_MAX}")
-        node = SumNode(sha256(_NODE + _pack_node(left) + _pack_node(right)).digest(), calls, seconds, amount)
+        node = _parent(left, right)
     return node
 
 
-def _parent_level(level: Sequence[SumNode]) -> list[SumNode]:
-    """Return the next level of the tree, with a parent for each two nodes.
-
-    If the number of nodes is odd, the last one is moved to the next level unchanged.
-    """
-    nodes = iter(level)
-    pairs = list(zip(nodes, nodes, strict=False))
-    digests = sha256_each(_NODE, [_pack_node(left) + _pack_node(right) for left, right in pairs], 32)
-    parents = [
-        SumNode(digest, left.calls + right.calls, left.seconds + right.seconds, left.amount + right.amount)
-        for digest, (left, right) in zip(digests, pairs, strict=True)
-    ]
-    return parents + list(level[2 * len(pairs) :])
-
-
-def _pack_node(node: SumNode) -> bytes:
-    return node.digest + _SUMS.pack(node.calls, node.seconds, node.amount)
+def _parent(left: SumNode, right: SumNode) -> SumNode:
+    digest = sha256(_NODE + pack_node(left) + pack_node(right)).digest()
+    return SumNode(digest, left.calls + right.calls, left.seconds + right.seconds, left.amount + right.amount)

@@ -7,16 +7,27 @@ Source: docs/settle/partners.md, "Follow the calls".
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from enum import Enum
 from functools import lru_cache
+from itertools import compress
+from operator import eq, not_
 from typing import Final, NamedTuple
 
 from ledger.block import BodyItem, SealedHeader, is_void
 from ledger.cdr import CallRecord, LinkedRecord, Quality, StreamRecord, read_records, talk_ms
 from ledger.codec import decode
 from ledger.genesis import Genesis
-from ledger.partner_references import UNKNOWN_ORIGIN, ReferenceSecret, ReferenceTokens, read_references, secret_on_day
-from ledger.state.agreements import Agreement
+from ledger.partner_references import (
+    TAG_BYTES,
+    UNKNOWN_ORIGIN,
+    ReferenceSecret,
+    decrypt_references,
+    reference_tags,
+    secret_on_day,
+)
+from ledger.state.agreements import Agreement, EncryptedMessage
 from ledger.state.statements import StatementDigest
 from ledger.state.transition import block_time_ms
 from ledger.state.validation import record_keys
@@ -27,8 +38,8 @@ from ledgerd.cdr.platforms.hangup_causes import TIMER_EXPIRED
 
 TOKEN_BYTES: Final = 8
 """Number of bytes that are stored of each hash in a partner reference: enough to tell two carriers' calls apart."""
-_TERMS_KINDS: Final = frozenset({Kind.AGREEMENT, Kind.LETTER})
-_EVENT_TYPES: Final[dict[Kind, type[Agreement | StatementDigest]]] = {
+_ADDRESSED_TYPES: Final[dict[Kind, type[Agreement | EncryptedMessage | StatementDigest]]] = {
+    Kind.LETTER: EncryptedMessage,
     Kind.AGREEMENT: Agreement,
     Kind.STATEMENT: StatementDigest,
 }
@@ -96,8 +107,17 @@ class BlockRecords(NamedTuple):
     time_ms: int
     records: list[RecordToMatch]
     has_news: bool
-    """Whether the block has an agreement or a message, so that terms may have changed."""
+    """Whether the block has an agreement or a message of this member, so that terms may have changed."""
     events: Sequence[ChainEvent] = ()
+
+
+class _DayKey(NamedTuple):
+    """A key for the partner references of one day. The numbers are those of ``RecordToMatch``."""
+
+    partner: str
+    agreement: int
+    key_number: int
+    key: bytes
 
 
 class RecordsToMatchReader:
@@ -108,7 +128,10 @@ class RecordsToMatchReader:
     ) -> None:
         self._reassigned = reassigned or {}
         self._own, self._links, self._genesis = member_id, tuple(links), genesis
-        self._partners = sorted({link.member_id for link in links})
+        self._links_by_partner: dict[str, list[ReferenceSecret]] = {}
+        for link in sorted(links, key=lambda link: (link.member_id, -link.number)):
+            self._links_by_partner.setdefault(link.member_id, []).append(link)
+        self._keys: dict[tuple[str, int], list[_DayKey]] = {}
 
     def read(self, block: RawBlock) -> BlockRecords:
         """Return the block's records of calls with partners, and our own that name no partner. Raises EncodingError."""
@@ -121,104 +144,118 @@ class RecordsToMatchReader:
                 continue
             transaction = decode(raw, Transaction)
             kind, sender = transaction.envelope.kind, transaction.envelope.member_id
-            has_news |= kind in _TERMS_KINDS
-            if kind is Kind.RECORDS and (sender == self._own or sender in self._partners):
+            if kind is Kind.RECORDS and (sender == self._own or sender in self._links_by_partner):
                 found += self._read_transaction(transaction, item.void_bitmap, block.height)
-            elif kind in _EVENT_TYPES:
-                addressee = decode(transaction.items[0], _EVENT_TYPES[kind]).member_id
-                if self._own in (sender, addressee):
+            elif kind in _ADDRESSED_TYPES:
+                addressee = decode(transaction.items[0], _ADDRESSED_TYPES[kind]).member_id
+                if self._own not in (sender, addressee):
+                    continue
+                has_news |= kind is not Kind.STATEMENT
+                if kind is not Kind.LETTER:
                     partner = addressee if sender == self._own else sender
                     events.append(ChainEvent(partner, block.height, position, sender, kind, transaction.items[0]))
         return BlockRecords(block.height, block_time_ms(self._genesis, header.slot), found, has_news, events)
 
-    def _read_transaction(self, transaction: Transaction, void: bytes, height: int) -> Iterator[RecordToMatch]:
+    def _read_transaction(self, transaction: Transaction, void: bytes, height: int) -> list[RecordToMatch]:
         sender = transaction.envelope.member_id
         records = read_records(transaction.items)
-        keys = record_keys(sender, records)
-        days: dict[int, list[int]] = {}
-        named = dict[int, list[str]]()
-        for index, record in enumerate(records):
-            if isinstance(record, LinkedRecord) and not is_void(void, index):
-                days.setdefault(record.setup_ms // DAY_MS, []).append(index)
-        tx_id = tx_id_of(transaction.envelope).hex()
-        for day, places in days.items():
-            for partner in self._partners if sender == self._own else [sender]:
-                terms = secret_on_day(self._links, partner, day)
-                if terms is None:
-                    continue
-                linked = {index: record for index in places if isinstance(record := records[index], LinkedRecord)}
-                for link in self._reference_secrets_of(partner, day):
-                    names = [(keys[index], record.setup_ms) for index, record in linked.items()]
-                    tokens = read_references(key_of_day(link, day), names, [record.link for record in linked.values()])
-                    for (index, record), call_tokens in zip(list(linked.items()), tokens, strict=True):
-                        if call_tokens is not None:
-                            del linked[index]
-                            named.setdefault(index, []).append(partner)
-                            place = f"{tx_id}/{index}"
-                            yield _make_record(
-                                partner, terms, sender == self._own, place, keys[index], record, call_tokens
-                            )._replace(height=height, key_number=0 if link.number == terms.number else link.number)
+        is_ours, keys, tx_id = sender == self._own, record_keys(sender, records), tx_id_of(transaction.envelope).hex()
+        counting = [index for index in range(len(records)) if not (void and is_void(void, index))]
+        days = defaultdict[int, dict[int, LinkedRecord]](dict)
+        for index in counting:
+            if isinstance(record := records[index], LinkedRecord):
+                days[record.setup_ms // DAY_MS][index] = record
+        found, named = list[RecordToMatch](), dict[int, str]()
+        for day, linked in days.items():
+            names = [keys[index] + record.setup_ms.to_bytes(8) for index, record in linked.items()]
+            links = [record.link for record in linked.values()]
+            for key, opened in _open_references(self._keys_of(sender, day), list(linked), names, links):
+                for index, hashes in opened:
+                    named[index] = key.partner
+                    found.append(
+                        _make_record(key, is_ours, f"{tx_id}/{index}", keys[index], linked[index], hashes, height)
+                    )
         for index, assignments in self._reassigned.get(tx_id, {}).items():
+            partners = {named.get(index)}
             for maker, partner, named_days, number_key in assignments:
                 # A carrier can reassign only its own calls, and each of them counts once for a partner.
-                if maker != sender or index >= len(records) or is_void(void, index) or partner in named.get(index, ()):
+                if maker != sender or index >= len(records) or is_void(void, index) or partner in partners:
                     continue
                 call = records[index]
                 terms = secret_on_day(self._links, partner, call.setup_ms // DAY_MS)
                 if terms is not None and call.setup_ms // DAY_MS in named_days and not isinstance(call, StreamRecord):
-                    named.setdefault(index, []).append(partner)
-                    yield _make_record(
-                        partner, terms, sender == self._own, f"{tx_id}/{index}", keys[index], call, _NO_TOKENS
-                    )._replace(height=height, number_key=number_key or None)
-        if sender == self._own:
-            for index, record in enumerate(records):
-                if index not in named and not is_void(void, index):
-                    yield _make_record_without_partner(f"{tx_id}/{index}", keys[index], record)
+                    partners.add(partner)
+                    named[index], key = partner, _DayKey(partner, terms.number, 0, b"")
+                    made = _make_record(key, is_ours, f"{tx_id}/{index}", keys[index], call, _NO_HASHES, height)
+                    found.append(made._replace(number_key=number_key or None))
+        for index in counting if is_ours else ():
+            if index not in named:
+                found.append(_make_record_without_partner(f"{tx_id}/{index}", keys[index], records[index]))
+        return found
 
-    def _reference_secrets_of(self, partner: str, day: int) -> list[ReferenceSecret]:
-        """Return the secrets that agents may have used for a day's partner references, the latest first."""
-        begun = [link for link in self._links if link.member_id == partner and link.day <= day]
-        return sorted(begun, key=lambda link: link.number, reverse=True)
+    def _keys_of(self, sender: str, day: int) -> list[_DayKey]:
+        """Return the keys that a carrier's agents may have used for a day's partner references."""
+        if (sender, day) not in self._keys:
+            self._keys[sender, day] = [
+                _DayKey(partner, terms.number, 0 if link is terms else link.number, key_of_day(link, day))
+                for partner in (self._links_by_partner if sender == self._own else [sender])
+                if (terms := secret_on_day(self._links_by_partner[partner], partner, day)) is not None
+                for link in self._links_by_partner[partner]
+                if link.day <= day
+            ]
+        return self._keys[sender, day]
 
 
-_NO_TOKENS: Final = ReferenceTokens(b"", b"", b"")
-key_of_day = lru_cache(maxsize=256)(ReferenceSecret.key_of)
+_Hashes = tuple[int, int, int, int]
+"""The contents of a partner reference (see ``decrypt_references``)."""
+_NO_HASHES: Final = (0, 0, 0, UNKNOWN_ORIGIN)
+key_of_day = lru_cache(maxsize=4_096)(ReferenceSecret.key_of)
+
+
+def _open_references(
+    keys: Sequence[_DayKey], indexes: list[int], names: list[bytes], references: list[bytes]
+) -> Iterator[tuple[_DayKey, Iterator[tuple[int, _Hashes]]]]:
+    """Yield each key that opens some partner references, with the index and the contents of each.
+
+    names: as for ``reference_tags``. A reference does not say for which partner it is, so each key is tried.
+    """
+    tags = [reference[:TAG_BYTES] for reference in references]
+    for key in keys:
+        fits = list(map(eq, reference_tags(key.key, names), tags))
+        if not any(fits):
+            continue
+        contents = decrypt_references(key.key, list(compress(names, fits)), list(compress(references, fits)))
+        yield key, zip(compress(indexes, fits), contents, strict=True)
+        if all(fits):
+            return
+        is_left = list(map(not_, fits))
+        indexes = list(compress(indexes, is_left))
+        names, references, tags = (list(compress(column, is_left)) for column in (names, references, tags))
 
 
 def _make_record(
-    partner: str,
-    link: ReferenceSecret,
-    is_ours: bool,
-    place: str,
-    key: bytes,
-    record: CallRecord,
-    tokens: ReferenceTokens,
+    key: _DayKey, is_ours: bool, place: str, record_key: bytes, record: CallRecord, hashes: _Hashes, height: int
 ) -> RecordToMatch:
-    return RecordToMatch(
-        partner,
-        link.number,
-        is_ours,
-        place,
-        key,
-        record.leg,
-        record.setup_ms,
-        record.answer_ms or None,
-        talk_ms(record),
-        short_token(tokens.call),
-        short_token(tokens.number),
-        short_token(tokens.announced),
-        tokens.origin,
-        *_mos_of(record.quality),
-        is_timed_out=record.answer_ms > 0 and record.q850_cause == TIMER_EXPIRED,
-        transit_key=short_token(record.call_commitment) if is_ours else None,
-    )
+    (call, announced, number, origin), (mos_milli, mos_scale) = hashes, _mos_of(record.quality)
+    is_timed_out = record.answer_ms > 0 and record.q850_cause == TIMER_EXPIRED
+    transit_key = short_token(record.call_commitment) if is_ours else None
+    return RecordToMatch._make((
+        key.partner, key.agreement, is_ours, place, record_key, record.leg, record.setup_ms, record.answer_ms or None,
+        talk_ms(record), call >> 1 or None, number >> 1 or None, announced >> 1 or None, origin, mos_milli, mos_scale,
+        is_timed_out, False, transit_key, height, key.key_number,
+    ))  # fmt: skip
 
 
 def _mos_of(quality: Quality | None) -> tuple[int, str]:
     """Return MOS x 1000 and its scale, such as ``g107,cq,narrowband``; 0 and an empty text without a MOS."""
     if quality is None:
         return 0, ""
-    return quality.mean.mos_milli, ",".join(one.name.lower() for one in (quality.method, quality.kind, quality.band))
+    return quality.mean.mos_milli, _scale_name(quality.method, quality.kind, quality.band)
+
+
+@lru_cache(typed=True)
+def _scale_name(*parts: Enum) -> str:
+    return ",".join(part.name.lower() for part in parts)
 
 
 def _make_record_without_partner(place: str, key: bytes, record: CallRecord) -> RecordToMatch:
@@ -234,4 +271,4 @@ def short_token(token: bytes) -> int | None:
 
     Returns None if the hash has only zeros, which means that the record lacks the value.
     """
-    return None if not any(token) else int.from_bytes(token[:TOKEN_BYTES]) >> 1
+    return int.from_bytes(token[:TOKEN_BYTES]) >> 1 or None

@@ -16,9 +16,10 @@ from ledgerd.settlement.money import format_total, to_call_units
 from ledgerd.settlement.periods import Days
 
 MONTHS_MAX: Final = 6
+"""Number of months that the page offers."""
 _LEGS: Final = """WITH leg AS (
         SELECT * FROM book.call_row WHERE transit_key IS NOT NULL AND outcome <> 'duplicate'
-            AND start >= epoch_ms(?) AND start < epoch_ms(?) AND (seconds_ours > 0 OR price_ours > 0)
+            AND start_ms >= ? AND start_ms < ? AND (seconds_ours > 0 OR price_ours > 0)
     ), transit AS (
         SELECT a.start, a.partner AS source, b.partner AS target, a.seconds_ours AS seconds,
             coalesce(nullif(a.destination, ''), nullif(b.destination, ''), a.prefix, '') AS destination,
@@ -68,9 +69,3 @@ def read_transit_routes(tables: DatabaseReader, days: Days) -> list[TransitRoute
         amounts = revenue, earned_in, cost, paid_in, margin
         routes.append(TransitRoute(source, target, destination, calls, seconds, *amounts, losses, *unpriced))
     return sorted(routes, key=lambda route: Decimal(route.margin or "Infinity"))
-
-
-def read_recent_months(tables: DatabaseReader) -> list[str]:
-    """Return the latest months that have calls, the latest first."""
-    query = f"SELECT DISTINCT strftime(start, '%Y-%m') AS month FROM book.call ORDER BY month DESC LIMIT {MONTHS_MAX}"
-    return [month for (month,) in tables.fetch_rows(query)]
