@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import time
 from contextlib import ExitStack
 from typing import NamedTuple
 
@@ -23,6 +24,7 @@ PROGRAMS = {
     "ledger-settle": "ledgerd.cli.settle.settle",
     "ledger-verify": "ledgerd.cli.verify.verify",
 }
+POLL_S = 0.4
 TODAY = now_ms() // DAY_MS
 
 
@@ -96,16 +98,18 @@ class Party:
         """Wait until the settlement has this many priced calls of ours, and this many calls of the partner."""
 
         def has_them():
+            # Each request costs the service a query.
+            time.sleep(POLL_S)
             try:
                 request = DatabaseRequest(partner=self.partner, days=days)
                 found = request_database(self.carrier.chain(chain).settlement, request)
             except StoreError:
                 return False
-            self.seen = (
+            seen = (
                 sum(line.ours.calls - line.ours.unpriced for line in found.lines),
                 sum(line.theirs.calls for line in found.lines),
             )
-            return self.seen == (ours, theirs) and all(gap.kind != "waiting" for gap in found.gaps)
+            return seen == (ours, theirs) and all(gap.kind != "waiting" for gap in found.gaps)
 
         self.service.until(has_them)
 

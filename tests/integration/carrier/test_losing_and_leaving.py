@@ -34,7 +34,7 @@ FIRST, SECOND, THIRD = range(TODAY - 4, TODAY - 1)
 def parties(tmp_path):
     """Alpha and beta with an agreement. An epoch lasts for hours, so no test can wait for its end."""
     carriers = [make_carrier(tmp_path, name, settlement={"wait": 1}) for name in ("alpha", "beta")]
-    parameters = msgspec.structs.replace(FAST, epoch_slots=100_000, heartbeat_slots=10)
+    parameters = msgspec.structs.replace(FAST, epoch_slots=100_000, heartbeat_slots=20)
     make_chain(*carriers, parameters=parameters, partners=TRUNKS)
     with ExitStack() as stack:
         alpha, beta = (Party(carrier, stack) for carrier in carriers)
@@ -106,12 +106,10 @@ def test_both_sides_close_alone_and_bill_every_call_once_across_two_chains(parti
         party.send([held])
 
     found_successor(alpha, beta, re.search(r"--record-window-days (\d+)", closed)[1])
-    assert "no agreement with beta yet" in alpha.run("ledgerctl", "carry-over", status=1)
     assert f"--from {format_day(FIRST)}" in closed
     agree_on_rates(alpha, beta, FIRST)
     carried = alpha.run("ledgerctl", "carry-over")
     assert "6 records (2 were not final)" in carried
-    assert "covered other days" in beta.run("ledgerctl", "carry-over", "--from", format_day(THIRD), status=1)
     (note,) = re.findall(r"alpha pays beta 8.00 EUR. beta accepts this with: ledger-settle (.*)", carried)
     assert note in beta.run("ledgerctl", "carry-over")
     beta.run("ledger-settle", *note.split())
