@@ -8,13 +8,13 @@ from contextlib import ExitStack
 from typing import NamedTuple
 
 from harness.warm_start import run_program
-from tests.service_kit import kamailio_cdr, serving
 
 from ledger.errors import StoreError
 from ledger.time_units import DAY_MS, HOUR_MS
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.periods import format_day
 from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
+from tests.service_kit import kamailio_cdr, serving
 from tests.waiting import WAIT_S
 
 ADDRESSES = {"alpha": "192.0.2.1", "beta": "192.0.2.2"}

@@ -19,8 +19,10 @@ from ledgerd.audit.chain.export import export_chain
 from ledgerd.audit.frames import FrameReader, make_frame
 from ledgerd.closing.archive_file import MAGIC, ArchivedStatement, Closing, FrameType, OpenAmount, write_closing_archive
 from ledgerd.closing.verification import verify_closing_archive
+from ledgerd.settlement.documents.account_messages import statement_salt
 from ledgerd.settlement.documents.encrypted_messages import StatementWithSecret
-from ledgerd.settlement.documents.statement import PricedCall, make_day_statement, new_period, statement_digest
+from ledgerd.settlement.documents.statement import Charge, Statement, new_period, statement_digest
+from ledgerd.settlement.documents.sum_tree import SumNode
 from tests.ledgerd.audit.chains import (
     GENESIS_MS,
     GOVERN_KEYS,
@@ -39,8 +41,9 @@ CHAIN_ID, DAY = chain_id_of(GENESIS), GENESIS_MS // DAY_MS - 1
 
 def statement_of(day, amount):
     period = new_period(CHAIN_ID, "alfa", "bravo", agreement=1, days=(day, day), currency="EUR")
-    made = make_day_statement(period, [PricedCall(f"{'ab' * 32}/0", 0, "France", 60_000, amount)], bytes(32))
-    return ArchivedStatement(StatementWithSecret(made.statement, bytes(32)), None)
+    charges = [Charge(SumNode(bytes(32), 1, 60, charged), bytes(32)) for charged in (amount, 0)]
+    statement = Statement(1, statement_salt(bytes(32), None), period, charges, [])
+    return ArchivedStatement(StatementWithSecret(statement, bytes(32)), None)
 
 
 AGREED, ONLY_SENT = statement_of(DAY, 125_000), statement_of(DAY - 1, 990_000)
