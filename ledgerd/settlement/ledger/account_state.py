@@ -15,7 +15,7 @@ from ledger.state.agreements import pair_of
 from ledger.state.disputes import is_over
 from ledger.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
-from ledgerd.settlement.accounts.books import Basis, Books, RateChange
+from ledgerd.settlement.accounts.books import Basis, Books, RateChange, Ruling
 from ledgerd.settlement.accounts.entries import SIDES, Cause, Entry
 from ledgerd.settlement.accounts.lines import ID_DIGITS_SHOWN
 from ledgerd.settlement.accounts.obstacles import (
@@ -27,18 +27,19 @@ from ledgerd.settlement.accounts.obstacles import (
 )
 from ledgerd.settlement.accounts.posting import Draft, draft_statement
 from ledgerd.settlement.accounts.views import Obstacle
-from ledgerd.settlement.documents.account_messages import BillingTerms, default_billing
+from ledgerd.settlement.documents.account_messages import BillingTerms, CarryOver, default_billing
 from ledgerd.settlement.ledger.agreed_terms import accepted_offers, read_partner_terms
 from ledgerd.settlement.ledger.dispute_history import DisputeCase, make_ruling, member_index, read_disputes
 from ledgerd.settlement.ledger.notes import find_notes
 from ledgerd.settlement.ledger.reference_key_deletion import reference_keys_deleted_before
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.ledger.statement_history import SentStatement, StatementHistory
-from ledgerd.settlement.live.account_calls import read_calendar, read_call_groups, read_events
+from ledgerd.settlement.live.account_calls import read_calendar, read_events
 from ledgerd.settlement.live.call_database import DatabaseReader
+from ledgerd.settlement.live.call_sums import Breakdown, CallSums, make_call_groups, read_call_sums
 from ledgerd.settlement.live.partner_terms import PartnerTerms
 from ledgerd.settlement.live.rereading import find_unapplied
-from ledgerd.settlement.periods import Calendar, Days
+from ledgerd.settlement.periods import Calendar, Days, format_day
 
 SYNC_WAIT_S: Final = 20.0
 """Time to wait for the service to read the latest final block."""
@@ -104,19 +105,31 @@ class AccountState:
         return Books(self.own, statements=self.history.agreed)
 
     @cached_property
+    def rulings(self) -> list[Ruling]:
+        """Return what the disputes mean for the account."""
+        return [ruling for case in self.cases if (ruling := make_ruling(case, self.mail)) is not None]
+
+    @cached_property
+    def breakdown(self) -> Breakdown:
+        """Return which calls the books must have apart."""
+        named = {record for ruling in self.rulings for call in ruling.calls for record in call.records if record}
+        cut_offs = {statement.height for statement in self.history.agreed}
+        return Breakdown(self.partner, self.own, cut_offs, named, now_ms() // DAY_MS)
+
+    @cached_property
+    def sums(self) -> list[CallSums]:
+        """Return the sums of all answered calls."""
+        return read_call_sums(self.tables, self.breakdown) if self.tables.is_current_format else []
+
+    @cached_property
     def books(self) -> Books:
         """Return the books."""
-        rulings = [ruling for case in self.cases if (ruling := make_ruling(case, self.mail)) is not None]
-        named = {record for ruling in rulings for call in ruling.calls for record in call.records if record}
-        cut_offs, today = {statement.height for statement in self.history.agreed}, now_ms() // DAY_MS
         changes = [change for terms in self.terms for change in terms.changes if change.is_rate]
         notices = {sent.id for terms in self.terms for sent in terms.notices}
         return replace(
             self.closed,
-            groups=read_call_groups(self.tables, self.partner, self.own, cut_offs=cut_offs, named=named, today=today)
-            if self.tables.is_current_format
-            else [],
-            rulings=rulings,
+            groups=make_call_groups(self.sums, self.breakdown),
+            rulings=self.rulings,
             notes=[case.entry for case in self.notes if case.entry is not None],
             rate_changes=[RateChange(change.height, change.first_day, change.key in notices) for change in changes],
             final_before_day=self.final_before_day,
@@ -174,6 +187,7 @@ class AccountState:
             return timing
         threshold = self.threshold_on(days[1])
         obstacles = [*self._find_missing_awards(), *find_gaps(draft), *find_unconfirmed(draft, threshold)]
+        obstacles += self._find_billed_before(days, Basis(self.own) if received is None else received.basis)
         if sum(entry.causes == Cause.CALLS for entry in draft.entries) > len(SIDES):
             hint = "Settle the days before and after the change separately"
             obstacles.append(Obstacle("terms", "the currency changes within this period", hint))
@@ -186,6 +200,18 @@ class AccountState:
         elif len(draft.entries) == len(SIDES) and not any(days[0] <= one.day <= days[1] for one in self.books.groups):
             obstacles.append(Obstacle("empty", "this period has no calls, and there are no adjustments"))
         return sorted(obstacles, key=lambda obstacle: bool(obstacle.accept))
+
+    def _find_billed_before(self, days: Days, basis: Basis) -> Iterator[Obstacle]:
+        """Yield the obstacle for calls that a statement would bill, on days that a closed predecessor has billed."""
+        messages = self.mail.account_messages(CarryOver)
+        cuts = [cut for _, message, cut in messages if message.sender != self.partner]
+        billed = [(first, last) for cut in cuts[-1:] for first, last, _ in cut.statements]
+        for group in self.books.groups if billed else ():
+            is_due = days[0] <= group.day <= days[1] or group.day in self.books.closed_by
+            if is_due and group.counted(basis).calls and any(first <= group.day <= last for first, last in billed):
+                text = f"{format_day(group.day)} has calls, but was already billed on the closed chain"
+                yield Obstacle("overlap", text, "Withdraw these calls. Settle any that are really late with a note")
+                return
 
     def _find_missing_awards(self) -> Iterator[Obstacle]:
         for case in self.cases:

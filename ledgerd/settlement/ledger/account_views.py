@@ -39,8 +39,9 @@ from ledgerd.settlement.ledger.reference_key_deletion import deletion_reports
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.ledger.statement_history import SentStatement, StatementHistory
 from ledgerd.settlement.ledger.statements import draft_digest
-from ledgerd.settlement.live.account_calls import iter_calls, read_events, read_gaps, read_left_out
+from ledgerd.settlement.live.account_calls import iter_calls, read_events, read_left_out
 from ledgerd.settlement.live.call_database import DatabaseReader
+from ledgerd.settlement.live.call_sums import make_gaps
 from ledgerd.settlement.money import format_price, to_call_units
 from ledgerd.settlement.periods import Days, format_day, format_period, overlaps, parse_period_days, period_of
 
@@ -56,7 +57,8 @@ def read_account(settlement: SettlementClient, tables: DatabaseReader, partner: 
         # While calls are being read again, closed periods would seem to have lost them.
         adjustments = draft_statement(account.books, None, Basis(account.own)).entries if account.is_synced else []
         first_day = min((terms.first_day for terms in account.terms), default=today)
-        gaps = read_gaps(account.tables, partner, (first_day - 1, today + 1))
+        days = first_day - 1, today + 1
+        gaps = [*make_gaps(account.sums, days), *read_left_out(account.tables, days)]
         reports = [report for member in account.members for report in deletion_reports(account.mail, member)]
         if (frozen := account.books.frozen_calls(reports)).calls:
             gaps.append(make_gap("frozen", frozen.calls, frozen.seconds))

@@ -10,10 +10,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Sequence
+from pathlib import Path
 from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta
-from msgspec.structs import replace
 
 from ledger.cdr import LinkedRecord
 from ledger.codec import Bytes32, Bytes64, Wire, decode, encode
@@ -32,20 +32,17 @@ from ledgerd.settlement.documents.claims import CallSide, DisputedCall
 from ledgerd.settlement.documents.encrypted_messages import StatementWithSecret
 from ledgerd.settlement.documents.statement import (
     CallProof,
-    PricedCall,
     Statement,
-    day_secret,
-    make_day_statement,
-    prove_call,
+    prove_calls,
     statement_digest,
 )
-from ledgerd.settlement.documents.sum_tree import root_of
+from ledgerd.settlement.documents.sum_tree import CallRow
 from ledgerd.settlement.documents.terms import Terms
 from ledgerd.settlement.ledger.agreed_terms import find_reported_prices
 from ledgerd.settlement.ledger.correction_history import find_amendments
 from ledgerd.settlement.ledger.dispute_history import DisputeCase, claimed_calls, member_index
 from ledgerd.settlement.ledger.settlement_client import Correspondence, SettlementClient
-from ledgerd.settlement.live.account_calls import read_priced_calls
+from ledgerd.settlement.live.account_calls import ChargedCalls
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.partner_terms import ReportedPrice
 
@@ -144,7 +141,9 @@ def make_evidence(
         case.statement,
         receipts,
         _find_day_reference_keys(settlement.key_store.read_reference_keys(), case.partner, receipts),
-        [] if sent is None else prove_claimed_calls(tables, settlement.member_id, case.partner, mail, sent, calls),
+        []
+        if sent is None
+        else prove_claimed_calls(tables, settlement.member_id, case.partner, mail, sent, calls, settlement.folder),
     )
 
 
@@ -230,40 +229,31 @@ def prove_claimed_calls(
     mail: Correspondence,
     sent: StatementWithSecret,
     calls: Sequence[DisputedCall],
+    directory: Path | None = None,
 ) -> list[CallProof]:
     """Return proofs that calls are part of the totals of a statement.
 
     Calls are left out if our database results in other totals than the statement: their proofs would be invalid.
+    directory: for a temporary file.
     """
-    statement, secret = sent.statement, sent.secret
-    period, at = statement.period, member_index(own, partner)
-    is_theirs, days = period.made_by != at, range(period.first_day, period.last_day + 1)
-    is_one = len(days) == 1
-    secrets = [secret if is_one else day_secret(secret, day) for day in days]
-    basis = Basis(period.made_by, is_legacy=statement_digest(statement) not in mail.details)
-    rated = [read_priced_calls(tables, partner, day, at, basis) for day in days]
-    if is_theirs:
+    statement, period = sent.statement, sent.statement.period
+    claimed = [side for call in calls if (side := call.sides[period.made_by]) is not None]
+    if not claimed:
+        return []
+    at, basis = member_index(own, partner), Basis(period.made_by, statement_digest(statement) not in mail.details)
+    batches = ChargedCalls(tables, partner, (period.first_day, period.last_day), at, basis).batches()
+    if period.made_by != at:
         # Only the partner knows the destinations of these calls, and has reported them with the prices.
         prices = {one.place: one for one in find_reported_prices(own, partner, mail)}
-        rated = [[_with_reported_price(call, prices.get(call.record)) for call in each] for each in rated]
-    accounts = [
-        make_day_statement(replace(period, first_day=day, last_day=day), each, key).statement
-        for day, each, key in zip(days, rated, secrets, strict=True)
+        batches = ([_with_reported_destination(row, prices.get(row[1])) for row in rows] for rows in batches)
+    proofs = prove_calls(statement, batches, sent.secret, {side.record_place for side in claimed}, directory)
+    return [
+        proof
+        for side in claimed
+        if (proof := proofs.get(side.record_place)) and (proof.seconds, proof.amount) == (side.seconds, side.amount)
     ]
-    totals = [root_of([account.charges[side].total for account in accounts]) for side in (0, 1)]
-    proofs = []
-    for call in calls:
-        side = call.sides[period.made_by]
-        if side is None or totals[call.charged_by] != statement.charges[call.charged_by].total:
-            continue
-        for day, (each, key) in enumerate(zip(rated, secrets, strict=True)):
-            if any(
-                (one.record, one.seconds, one.amount) == (side.record_place, side.seconds, side.amount) for one in each
-            ):
-                proofs.append(prove_call(side.record_place, each, key, days=[] if is_one else accounts, day=day))
-    return proofs
 
 
-def _with_reported_price(call: PricedCall, price: ReportedPrice | None) -> PricedCall:
+def _with_reported_destination(row: CallRow, price: ReportedPrice | None) -> CallRow:
     """Return a call with the destination that the partner reported for it at this price, if any."""
-    return call if price is None or price.units != call.amount else call._replace(destination=price.destination)
+    return row if price is None or price.units != row[4] else (row[0], row[1], price.destination, row[3], row[4])
