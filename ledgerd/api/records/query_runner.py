@@ -17,6 +17,8 @@ T = TypeVar("T")
 
 QUERIES_MAX: Final = 3
 """Number of queries that run at the same time. Each takes a core and its own memory; further ones wait."""
+CATCH_UP_LIMIT_S: Final = 10.0
+"""How long a request waits for the newest blocks, e.g. while the disk or the archive hangs."""
 
 
 class QueryRunner:
@@ -29,8 +31,9 @@ class QueryRunner:
 
     async def catch_up(self) -> None:
         """Add the newest blocks to the table. Errors are ignored: each response says up to which height it goes."""
-        with suppress(LedgerError):
-            await asyncio.get_running_loop().run_in_executor(self._updater, self._table.catch_up)
+        with suppress(LedgerError, TimeoutError):
+            async with asyncio.timeout(CATCH_UP_LIMIT_S):
+                await asyncio.get_running_loop().run_in_executor(self._updater, self._table.catch_up)
 
     async def run(self, query: Callable[[Session], T]) -> T:
         """Return the result of a query. The wait for a thread counts towards its time limit. Raises StoreError."""

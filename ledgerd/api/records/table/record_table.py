@@ -71,7 +71,7 @@ class RecordTable:
 
     @property
     def is_empty(self) -> bool:
-        """Return whether the node has no final block yet. Queries can then be answered without DuckDB."""
+        """Return whether the node has no final block yet, so that the table need not be opened."""
         return self._open is None and read_final_id(self.blocks.store, self._start.height + 1) is None
 
     @property
