@@ -152,7 +152,17 @@ class OfferStep(Wire, frozen=True, tag=7):
     time_ms: TimeMs
 
 
-AccountMessage = StatementDetails | BillingTerms | Correction | Note | NoteAnswer | SignedStep | OfferStep
+class CarryOver(Wire, frozen=True, tag=8):
+    """Says which days of the account stay on the closed chain that this chain succeeds."""
+
+    closed_chain_id: Bytes32
+    statements: list[tuple[Day, Day, Bytes32]]
+    """First day, last day and digest of each statement that was agreed there, sorted."""
+    first_day: Day
+    """The calls of earlier days are not carried over either."""
+
+
+AccountMessage = StatementDetails | BillingTerms | Correction | Note | NoteAnswer | SignedStep | OfferStep | CarryOver
 
 
 def statement_salt(secret: bytes, details: StatementDetails | None) -> bytes:
