@@ -15,7 +15,6 @@ import threading
 from collections.abc import Iterable
 from functools import cache
 from importlib.resources import files
-from itertools import repeat
 from typing import Final
 
 if sys.version_info >= (3, 14):
@@ -58,7 +57,7 @@ def compress_each(parts: Iterable[bytes]) -> list[bytes]:
         compressor = _thread_state.compressor = zstd.ZstdCompressor(
             level=COMPRESSION_LEVEL, zstd_dict=_dictionary(DICTIONARY_LATEST)
         )
-    return list(map(_LATEST_BYTE.__add__, map(compressor.compress, parts, repeat(zstd.ZstdCompressor.FLUSH_FRAME))))
+    return [_LATEST_BYTE + compressor.compress(part, zstd.ZstdCompressor.FLUSH_FRAME) for part in parts]
 
 
 def decompress(data: bytes) -> bytes:
