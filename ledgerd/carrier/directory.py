@@ -35,7 +35,7 @@ from ledger.codec import MemberId
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
 from ledger.genesis import Endpoint, Genesis, genesis_from_json, genesis_to_json
-from ledger.storage.durable_files import replace_file, sync_directory
+from ledger.storage.durable_files import sync_directory
 from ledgerd.carrier.location import HOME_VARIABLE, SETTINGS_FILE, home_path, is_initialised
 from ledgerd.config.option_values import convert_table
 from ledgerd.config.options import parse_address, read_toml
@@ -148,16 +148,6 @@ class Chain:
     def read_settings(self) -> ChainSettings:
         """Read ``chain.toml``. Raises ConfigError."""
         return _read_settings(self.settings_file, ChainSettings)
-
-    @contextmanager
-    def edit_settings(self) -> Iterator[tomlkit.TOMLDocument]:
-        """Yield ``chain.toml`` for the caller to change, then check and save it with its comments."""
-        with locked(self.path):
-            self.read_settings()
-            document = tomlkit.parse(self.settings_file.read_text("utf-8-sig"))
-            yield document
-            convert_table(document.unwrap(), ChainSettings, where=str(self.settings_file))
-            replace_file(self.settings_file, tomlkit.dumps(document).encode())
 
 
 class Carrier:

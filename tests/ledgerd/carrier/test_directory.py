@@ -56,14 +56,3 @@ def test_a_chain_must_be_named_once_there_are_several(tmp_path):
         alpha.chain("../beta")
     with pytest.raises(ConfigError, match="already exists"):
         alpha.add_chain("gamma", with_gamma.read_genesis(), ChainKeys.generate(), with_gamma.read_settings())
-
-
-def test_edits_keep_comments_and_are_checked(tmp_path):
-    chain, _ = two_carriers(tmp_path)
-    chain.settings_file.write_text("# ask Accounts first\n" + chain.settings_file.read_text())
-    with chain.edit_settings() as document:
-        document.setdefault("node", {})["retention"] = "400d"
-    with pytest.raises(ConfigError, match="peers"), chain.edit_settings() as document:
-        document["peers"] = 7
-    assert chain.read_settings().node == {"retention": "400d"}
-    assert chain.settings_file.read_text().startswith("# ask Accounts first\n")

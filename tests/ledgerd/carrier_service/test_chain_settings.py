@@ -25,8 +25,7 @@ def test_invalid_node_options(tmp_path, node, problem):
 
 def test_a_chain_overrides_the_carrier_and_gets_the_region_of_the_platform(tmp_path):
     chain = chain_with(tmp_path, node={"rebuild": "no", "archive": "s"}, settlement={"tolerance": "1.50", "wait": 9})
-    with chain.edit_settings() as document:
-        document["node"] = {"rebuild": "keep"}
+    chain.settings_file.write_text('[node]\nrebuild = "keep"\n')
     chain.carrier.agent_config.write_text('region = "GB"\n')
     config = node_config(chain)
     assert (config.rebuild, config.archive, config.region) == ("keep", "s", "GB")
