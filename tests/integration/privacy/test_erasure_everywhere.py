@@ -8,7 +8,7 @@ import json
 import socket
 import struct
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -94,7 +94,11 @@ def send(port: int, *packets: bytes) -> None:
 def files_with(number: str, folder: Path) -> list[str]:
     """Return the files that have the last digits of a number as text, UTF-16, hex or base64."""
     needles = forms(number[-9:].encode())
-    files = {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+    files = {}
+    for path in filter(Path.is_file, folder.rglob("*")):
+        # A running node creates and deletes temporary files.
+        with suppress(FileNotFoundError):
+            files[path] = path.read_bytes()
     return sorted(str(path.relative_to(folder)) for path, data in files.items() if any(one in data for one in needles))
 
 
