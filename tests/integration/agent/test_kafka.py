@@ -229,7 +229,7 @@ async def test_a_topic_is_connected_by_its_newest_messages(broker: Broker, tmp_p
 async def test_transactions_leave_no_lag_and_a_dead_broker_is_told(
     broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """All is read, to Kafka's own commands too; the agent says that cannot connect to any broker, and goes on when one does."""
+    """All is read, to Kafka's own commands too; the agent reports the lost broker, and goes on when it is back."""
     # The shortest that brokers allow: for so long they wait for a consumer that could not log off.
     monkeypatch.setattr(clients, "SESSION_TIMEOUT_MS", 6_000)
     monkeypatch.setattr(clients, "STOP_TIMEOUT_S", 1.0)

@@ -63,7 +63,8 @@ def make_engine(number: int = 0) -> Engine:
         (
             SigningWait(SigningStatus.RECORD_OUTDATED, reports=1, height=70, until_slot=90),
             (
-                "1 more producer to report which of its signatures they have seen, and block 70, which is final at its peers, "
+                "1 more producer to report which of its signatures they have seen, "
+                "and block 70, which is final at its peers, "
                 "and slot 90"
             ),
         ),
