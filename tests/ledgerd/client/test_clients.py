@@ -125,7 +125,7 @@ def test_address_and_token_that_are_set(monkeypatch: pytest.MonkeyPatch) -> None
     # It is not for whoever else is asked.
     assert Client("http://other:1")._token == ""
     assert repr(Client([URL, "http://b:1"], "lt_secret")) == "Client(http://a:1, http://b:1)"
-    with pytest.raises(WrongArgument, match="token: not a token"):
+    with pytest.raises(WrongArgument, match="token: invalid token"):
         Client(URL, "lt_\n")
 
 
@@ -133,15 +133,15 @@ WRONG = {
     "timeout_s: invalid number of seconds": lambda: Client(URL, timeout_s="30"),  # type: ignore[arg-type]
     "retry_s: invalid number of seconds": lambda: Client(URL, retry_s=-1),
     "url: not an address": lambda: Client(8080),  # type: ignore[arg-type]
-    "handed: not the result": lambda: Client(URL).wait_for("ab"),  # type: ignore[arg-type]
+    "handed: expected the result": lambda: Client(URL).wait_for("ab"),  # type: ignore[arg-type]
     "handed: expected the result of a submission": lambda: Client(URL).wait_for_all(5),  # type: ignore[arg-type]
     "timeout_s: invalid number of seconds .found 3": lambda: Client(URL).wait_for_all([], timeout_s="3"),  # type: ignore[arg-type]
-    "path: not a path": lambda: Client(URL).get(None),  # type: ignore[arg-type]
+    "path: invalid path": lambda: Client(URL).get(None),  # type: ignore[arg-type]
     "body: not bytes": lambda: Client(URL).post("/v1/records", {}),  # type: ignore[arg-type]
-    "after: not the height": lambda: next(Client(URL).events(after="5")),  # type: ignore[arg-type]
+    "after: invalid block height": lambda: next(Client(URL).events(after="5")),  # type: ignore[arg-type]
     "raws: expected a list of transactions, got a single one": lambda: Client(URL).submit_transactions(b"\x93"),  # type: ignore[arg-type]
     "limit: invalid limit": lambda: next(Client(URL).records(limit="5")),  # type: ignore[arg-type]
-    "tx_id: not the id": lambda: Client(URL).record(None, 0),  # type: ignore[arg-type]
+    "tx_id: invalid transaction id": lambda: Client(URL).record(None, 0),  # type: ignore[arg-type]
     "index: not a place": lambda: Client(URL).record("ab", "0"),  # type: ignore[arg-type]
 }
 
@@ -169,5 +169,5 @@ def test_progress_is_shown_on_request(monkeypatch: pytest.MonkeyPatch, capsys: p
 
 @pytest.mark.parametrize("path", ["v1/head", "", "/v1/records?from=a b", "/v1/\u00e9", "/v1/\n"])
 def test_what_is_no_path(path: str) -> None:
-    with pytest.raises(WrongArgument, match="path: not a path"):
+    with pytest.raises(WrongArgument, match="path: invalid path"):
         Client(URL).get(path)

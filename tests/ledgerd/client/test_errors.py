@@ -78,11 +78,11 @@ def certificate_fault(message: str) -> ssl.SSLCertVerificationError:
 @pytest.mark.parametrize(
     ("error", "words"),
     [
-        (certificate_fault("certificate has expired"), "certificate has expired. The node's operator renews it"),
+        (certificate_fault("certificate has expired"), "certificate has expired. Check this machine's clock"),
         (certificate_fault("self-signed certificate"), "ca_file="),
         (certificate_fault("Hostname mismatch, certificate is not valid for 'a'."), "Use a host name"),
         (ssl.SSLError(1, "wrong version number"), "Use http://"),
-        (TimeoutError("timed out"), "nothing came within 3 s"),
+        (TimeoutError("timed out"), "timed out after 3 s"),
         (ConnectionRefusedError(111, "x"), "Connection refused. Is it running"),
         (http.client.BadStatusLine("SSH-2.0"), "does not speak HTTP"),
         (http.client.IncompleteRead(b"{"), "the response was incomplete"),
@@ -98,7 +98,7 @@ def test_silence_has_its_reason_and_what_to_do(error: Exception, words: str) -> 
 
 def test_authorities_to_trust(tmp_path) -> None:  # type: ignore[no-untyped-def]
     (tmp_path / "empty.pem").write_text("")
-    for name, words in (("empty.pem", "contains no certificate"), ("none.pem", "cannot be read: No such file")):
+    for name, words in (("empty.pem", "contains no certificate"), ("none.pem", "cannot read the file: No such file")):
         with pytest.raises(WrongArgument, match=words):
             tls_context(tmp_path / name)
         with pytest.raises(WrongArgument, match=words):

@@ -76,7 +76,7 @@ def test_a_changed_measurement_and_a_signature_of_ones_own(tmp_path: Path) -> No
     assert read.call.caller_measured is not None
     better = msgspec.structs.replace(read.call.caller_measured, packets_lost=0)
     changed = msgspec.structs.replace(read.call, caller_measured=better)
-    with pytest.raises(InvalidReceipt, match="signed something else"):
+    with pytest.raises(InvalidReceipt, match="signature is missing or does not match"):
         check_signature(changed, read.signatures[0], chain_id=CHAIN_ID)
     key = UserKey.make(tmp_path / "me.pem")
     certificate = msgspec.structs.replace(read.signatures[0].certificate, public_key=key.public_key.hex())

@@ -130,7 +130,7 @@ def test_another_chain_at_the_same_address_is_told() -> None:
     network.run(following.wait_for_node())
     network.run(following.missed_heights())
     network.nodes[URL] = Chain(1, "c2")
-    with pytest.raises(NodeError, match=r"of another chain than before \(expected c1, found c2\)"):
+    with pytest.raises(NodeError, match=r"on a different chain \(expected c1, found c2\)"):
         network.run(following.wait_for_node())
 
 

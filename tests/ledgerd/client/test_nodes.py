@@ -133,5 +133,5 @@ def test_addresses() -> None:
     for wrong in ("", "host:80", "ftp://h", "http://", "http://h/v1", "http://h:x", "http://h?x", "http://u:p@h", 5):
         with pytest.raises(WrongArgument, match=r"expected http://HOST:PORT"):
             base_url(wrong)  # type: ignore[arg-type]
-    with pytest.raises(WrongArgument, match="no node to ask"):
+    with pytest.raises(WrongArgument, match="node URL is required"):
         Network({}).client_of()

@@ -63,7 +63,7 @@ def test_a_rule_says_no_more_than_it_was_given():
     assert refuse_callers([])(Call("a", "", "bravo", 1))
     assert refuse_callers(["withheld"])(Call("a", "+447011", "bravo", 1))
     assert refuse_callers(["+4470"])(Call("a", "", "bravo", 1))
-    with pytest.raises(WrongArgument, match="not a number"):
+    with pytest.raises(WrongArgument, match="invalid phone number"):
         refuse_callers(["anna"])
 
 
@@ -72,7 +72,7 @@ def test_a_key_is_never_written_over(tmp_path: Path, capsys: pytest.CaptureFixtu
     assert len(capsys.readouterr().out) == 67
     kept = (tmp_path / "me.pem").read_bytes()
     assert main(["key", str(tmp_path / "me.pem")]) == 2
-    assert "cannot be written: File exists" in capsys.readouterr().err
+    assert "cannot write the file: File exists" in capsys.readouterr().err
     assert (tmp_path / "me.pem").read_bytes() == kept
     assert (tmp_path / "me.pem").stat().st_mode & 0o777 == 0o600
 
@@ -82,12 +82,12 @@ def test_bad_input_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]):
     capsys.readouterr()
     files = ["--url", "http://127.0.0.1:1", "--key", str(tmp_path / "me.pem"), "--card", str(tmp_path / "none.json")]
     for wrong, said in (
-        (["020 7183 8750", "sip:a@b", *files], "not a number"),
+        (["020 7183 8750", "sip:a@b", *files], "invalid phone number"),
         (
             ["+442071838750", "sip:a@b", *files, "--receipts", str(tmp_path)],
             "saving receipts requires a directory and --genesis",
         ),
-        (["+442071838750", "sip:a@b", *files, "--refuse", "anna"], "not a number"),
+        (["+442071838750", "sip:a@b", *files, "--refuse", "anna"], "invalid phone number"),
         (["+442071838750", "anna b", *files], "invalid SIP address"),
     ):
         assert main(["listen", *wrong]) == 2

@@ -82,7 +82,7 @@ def test_nothing_in_a_receipt_can_be_changed(one: dict[str, Any]) -> None:
         (b"", "invalid genesis file"),
         (b"[]", "invalid genesis file"),
         (b'{"version": 1}', "missing required field"),
-        ("none.json", "cannot be read: No such file"),
+        ("none.json", "cannot read the file: No such file"),
     ],
 )
 def test_what_is_no_genesis(genesis: bytes | str, words: str) -> None:

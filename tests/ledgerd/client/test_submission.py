@@ -94,7 +94,7 @@ def test_objects_in_a_record_get_their_defaults_too() -> None:
 
 @pytest.mark.parametrize("records", [5, None, "calls.csv", b"{}"])
 def test_what_are_no_records_is_said_in_a_sentence(records: Any) -> None:
-    with pytest.raises(WrongArgument, match="records: not records"):
+    with pytest.raises(WrongArgument, match="records: invalid records"):
         list(encode_records(records, RECORDS_PATH))
 
 
@@ -124,7 +124,7 @@ def test_a_record_that_stays_too_early_is_refused() -> None:
 
 @pytest.mark.parametrize(
     ("value", "message"),
-    [(float("nan"), ".*not JSON compliant"), ({1}, ".*set"), (datetime(2026, 1, 1), "must have a time zone")],  # noqa: DTZ001
+    [(float("nan"), ".*not JSON compliant"), ({1}, ".*set"), (datetime(2026, 1, 1), "a datetime must have a time zone")],  # noqa: DTZ001
 )
 def test_what_is_no_json_is_named_by_its_number(value: object, message: str) -> None:
     with pytest.raises(WrongArgument, match=f"^record 1: {message}"):

@@ -73,6 +73,6 @@ def test_without_a_time_limit_of_ones_own_it_is_an_error() -> None:
 
 
 def test_a_promise_that_there_is_not() -> None:
-    with pytest.raises(WrongArgument, match=r"state: no such state \(expected stored, accepted, included, final"):
+    with pytest.raises(WrongArgument, match=r"state: unknown state \(expected stored, accepted, included, final"):
         Ledger().wait([], "done")
     assert STATES[-1] == "final"

@@ -63,11 +63,11 @@ def test_certificates_are_read_and_names_checked(tmp_path: Path) -> None:
 
 
 BAD = {
-    "security.protocol=TLS": "security.protocol: not a choice",
-    "security.protocol=SASL_SSL\nsasl.mechanism=GSSAPI": "not a choice",
+    "security.protocol=TLS": "security.protocol: invalid choice",
+    "security.protocol=SASL_SSL\nsasl.mechanism=GSSAPI": "invalid choice",
     "security.protocol=SASL_SSL\nsasl.username=a": "a user name and password are required",
     "security.protocol=SSL\nssl.truststore.type=JKS\nssl.truststore.location=x": "not supported",
-    "security.protocol=SSL\nssl.truststore.location=missing.pem": "cannot be read: No such file",
+    "security.protocol=SSL\nssl.truststore.location=missing.pem": "cannot read the file: No such file",
     "security.protocol=SSL\nssl.cipher.suites=X": "ssl.cipher.suites: not supported",
     "security.protocol=SSL\n=hunter2": "line 2: invalid property line",
 }

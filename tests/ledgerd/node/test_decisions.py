@@ -186,7 +186,7 @@ async def test_who_hands_in_what_can_take_no_effect_is_told(decision: Decision, 
 
 async def test_a_consent_to_the_decision_of_another_chain_is_refused() -> None:
     consent = signed(govern_key(0), decision_id_of(bytes(32), FIRST))
-    with pytest.raises(BadSignature, match="does not verify") as caught:
+    with pytest.raises(BadSignature, match="invalid signature") as caught:
         await keep(Place(), DecisionConsents(FIRST, [consent], [], 0))
     assert "another chain" in caught.value.hint
 

@@ -61,7 +61,7 @@ def test_it_proves_what_it_has_seen(grown: tuple[Cluster, LevelStore, int]) -> N
     for height in (0, joined, joined + 1, size - 1):
         assert tree.path(height, size) == merkle.inclusion_proof(leaves, height)
     assert tree.consistency(joined + 1, size) == consistency_of(leaves, joined + 1)
-    with pytest.raises(ArchiveUnavailable, match=f"joined from a snapshot at block {joined} and has not seen"):
+    with pytest.raises(ArchiveUnavailable, match=f"joined from a snapshot at block {joined} and does not have"):
         tree.path(3, size)
     # The roots that came with the snapshot are as good as those that a node gathers.
     assert HistoryTree(store, CHAIN_ID).count_missing_roots(joined) == 0

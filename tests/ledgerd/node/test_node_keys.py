@@ -55,7 +55,7 @@ def test_a_key_that_may_have_come_up_since() -> None:
     ("keys", "words"),
     [
         ((STRANGER,), "does not belong to a member"),
-        ((submit_key(1),), "has ended"),
+        ((submit_key(1),), "has been revoked"),
         ((producer_key(1), producer_key(2)), "different members"),
     ],
 )
@@ -93,7 +93,7 @@ def test_a_key_rotates() -> None:
     assert identity.connection_key is NEW
     assert identity.node_key(producer_key(3).key_id) is None
     assert identity.voting_keys_of_members([producer_key(3).key_id]) == {NEW.key_id}
-    with pytest.raises(ConfigError, match="has ended"):
+    with pytest.raises(ConfigError, match="has been revoked"):
         NodeKeys(bench.engines[3], (producer_key(3),))
     assert NodeKeys(bench.engines[3], (NEW,)).connection_key is NEW
 
@@ -112,7 +112,7 @@ def test_a_key_that_is_revoked_meets_nobody_once_it_is_out_of_office(capsys: pyt
             False,
             member_name(2),
         )
-    assert capsys.readouterr().err.count("node key has been revoked") == 1
+    assert capsys.readouterr().err.count("node key has ended") == 1
 
 
 def test_who_withdraws_meets_peers_still() -> None:

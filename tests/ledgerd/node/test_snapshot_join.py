@@ -63,7 +63,7 @@ async def test_a_snapshot_goes_from_one_store_to_another() -> None:
     height = status_of(store).final_height
     assert (
         joining.progress.sentence()
-        == f"this node is joining from a snapshot at block {height}: 100% of the record keys are received"
+        == f"this node is joining from a snapshot at block {height}: 100% of the record keys received"
     )
 
 

@@ -162,7 +162,7 @@ def test_the_answer_to_another_question_is_refused(bench: Bench) -> None:
 
 
 def test_another_genesis_refuses_it(bench: Bench) -> None:
-    with pytest.raises(InvalidProof, match="of another chain"):
+    with pytest.raises(InvalidProof, match="a different chain"):
         verify_state_answer(ask(bench, WHO), Bench(5).world.genesis, WHO, is_valid=is_stand_in_signature)
 
 

@@ -19,7 +19,7 @@ def test_a_disk_without_room_leaves_no_half_of_a_key(tmp_path: Path) -> None:
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (10, limits[1]))
     try:
-        with pytest.raises(ConfigError, match="cannot be written: File too large") as caught:
+        with pytest.raises(ConfigError, match="cannot write the file: File too large") as caught:
             write_private(path, bytes(100))
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)

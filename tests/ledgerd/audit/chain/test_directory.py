@@ -308,7 +308,7 @@ def test_a_lost_log_is_no_empty_chain(tmp_path: Path, genesis: Genesis, rules: R
     with closing(DirectorySource(tmp_path / "data")) as source:
         report = verify_chain(source, genesis, rules=rules)
     assert (report.blocks, report.lost_transactions) == (0, 3)
-    assert "the folder segments has 3 more transactions" in report.sentence()
+    assert "the segments directory has 3 more transactions" in report.sentence()
 
 
 @pytest.mark.parametrize("name", ["CURRENT", "MANIFEST"])

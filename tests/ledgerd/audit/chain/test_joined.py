@@ -111,5 +111,5 @@ def test_what_was_seen_elsewhere_is_looked_for_where_it_can_be(joined: tuple[Pat
     assert audit(path, KnownBlock(height, right)).ok
     assert not audit(path, KnownBlock(height, bytes(32))).ok
     assert not audit(path, KnownBlock(height, None, bytes(32))).ok
-    with pytest.raises(ConfigError, match="cannot show this block"):
+    with pytest.raises(ConfigError, match="does not have this block"):
         audit(path, KnownBlock(height - 1, bytes(32)))

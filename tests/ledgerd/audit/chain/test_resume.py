@@ -187,7 +187,7 @@ def test_a_file_that_is_none(parts: Parts, tmp_path: Path, data_dir: Path) -> No
     with pytest.raises(ConfigError, match="it was written by a different release"):
         ResumeFile(file, genesis)
     file.write_bytes(MAGIC + b"\0\1" + bytes(32))
-    with pytest.raises(ConfigError, match="of another chain"):
+    with pytest.raises(ConfigError, match="a different chain"):
         ResumeFile(file, genesis)
     file.write_bytes(MAGIC[:5])  # a crash as it was made
     stop_after(parts.to_source(), genesis, file, 2)
@@ -240,7 +240,7 @@ def test_a_frame_of_keys_under_another_minute_is_damage(parts: Parts, tmp_path: 
         keys = [offset for offset, kind, _ in resume.spill.scan() if kind is SpillFrameType.KEYS]
     for offset in keys:
         file.write_bytes(data[: offset + 10] + bytes([data[offset + 10] ^ 1]) + data[offset + 11 :])
-        with pytest.raises(StoreError, match="not those that were written"):
+        with pytest.raises(StoreError, match="the file is corrupt"):
             audit(parts.to_source(), parts.genesis, file)
 
 

@@ -191,7 +191,7 @@ def test_a_checkpoint_is_small(voters: int, bytes_max: int) -> None:
 def test_a_checkpoint_of_another_chain(source: PeerSource, cluster: Cluster) -> None:
     one = follower(source, cluster.genesis)
     list(one.poll())
-    with pytest.raises(InvalidProof, match="of another chain"):
+    with pytest.raises(InvalidProof, match="a different chain"):
         LightClient(make_genesis(name="another"), one.client.checkpoint())
 
 
@@ -352,7 +352,7 @@ def test_a_node_that_only_says_that_another_block_is_final_below() -> None:
     a, b = twins(12, 6)
     a.source = b.source
     b.source.forge = lambda _question, answer: replace(answer, siblings=[])
-    with pytest.raises(InvalidProof, match="another block is final than the one it proved before") as caught:
+    with pytest.raises(InvalidProof, match="a different final block from the one it proved earlier") as caught:
         list(a.poll())
     assert not isinstance(caught.value, ConflictingHistories)
 

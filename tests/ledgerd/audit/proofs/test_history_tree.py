@@ -177,7 +177,7 @@ def test_a_node_that_writes_meanwhile_is_looked_at_again(cluster: Cluster, monke
     ("spoil", "what"),
     [
         ((FINAL_CERTIFICATE, None), "the last block has no finality proof"),
-        ((FINAL_CERTIFICATE, b"\x00"), "the final certificate cannot be read"),
+        ((FINAL_CERTIFICATE, b"\x00"), "cannot read the final certificate"),
         (("state", None), "the state does not match the final block"),
         (("header", None), "the final block is missing"),
     ],

@@ -280,7 +280,7 @@ def test_the_published_receipts_hold(case: dict[str, Any]) -> None:
 
 
 def test_no_receipt_of_what_is_not_there(store: Store, original: Parts, genesis: Genesis) -> None:
-    with pytest.raises(StoreError, match="not final here"):
+    with pytest.raises(StoreError, match="not final on this node"):
         make_receipt(store, genesis, bytes(32), 0)
     with pytest.raises(StoreError, match="no such record"):
         make_receipt(store, genesis, original.body(H)[0].tx_id, 7)

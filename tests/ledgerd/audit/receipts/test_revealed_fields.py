@@ -145,5 +145,5 @@ def test_base64_has_one_spelling(text: str) -> None:
 def test_paths_have_whole_hashes_and_a_bound(hashes: list[bytes]) -> None:
     assert unpack_path(pack_path(hashes), where="") == hashes
     for wrong in ([*hashes, b"x"], [*hashes, *[bytes(32)] * 257]):
-        with pytest.raises(InvalidReceipt, match="not a path"):
+        with pytest.raises(InvalidReceipt, match="invalid Merkle path"):
             unpack_path(pack_path(wrong), where="")

@@ -106,7 +106,7 @@ def test_the_note_of_the_specification() -> None:
 @pytest.mark.parametrize("old", ["example message", "an", "\n\n"])
 def test_a_changed_text_is_not_signed(old: str) -> None:
     note = parse_note(EXAMPLE.replace(old, "another " + old, 1).encode())
-    with pytest.raises(BadSignature, match=r"note, key example\.com/foo: the signature does not verify"):
+    with pytest.raises(BadSignature, match=r"note, key example\.com/foo: invalid signature"):
         note.verify([parse_note_key(EXAMPLE_KEY)])
 
 
@@ -167,7 +167,7 @@ def test_a_final_block_as_a_note(proof: VotingProof, log_key: LogKey) -> None:
 def test_a_proof_of_another_block_in_a_note(proof: VotingProof, log_key: LogKey) -> None:
     other = replace(proof, header=replace(proof.header, height=7))
     note = Note(make_note(proof, log_key).text, (finality_signature(other),))
-    with pytest.raises(EncodingError, match="of another tree head"):
+    with pytest.raises(EncodingError, match="a different tree head"):
         finality_proof_in(note, proof.header.chain_id)
     broken = NoteSignature(finality_signature(proof).name, finality_signature(proof).key_id, b"\xc1")
     with pytest.raises(EncodingError, match="the proof in it cannot be read"):
@@ -200,7 +200,7 @@ def test_a_changed_cosignature(cut: tuple[int, int], log_key: LogKey) -> None:
 def test_a_log_key_is_kept_as_pem(log_key: LogKey) -> None:
     assert LogKey.from_pem(log_key.to_pem(), where="x").public_key == log_key.public_key
     for data in (b"", b"-----BEGIN PRIVATE KEY-----\n", b"\xff" * 40):
-        with pytest.raises(ConfigError, match="not a log key"):
+        with pytest.raises(ConfigError, match="invalid log key"):
             LogKey.from_pem(data, where="x")
 
 
@@ -217,8 +217,8 @@ def test_a_log_key_is_kept_as_pem(log_key: LogKey) -> None:
         ("— example.com/foo ", "— example.com/foo", "invalid signature line"),
         ("— example.com/foo", "— example.com/+foo", "invalid signature line"),
         ("— example.com/foo", "—  ", "invalid signature line"),
-        ("IneyaQM=", "IneyaQM", "not base64"),
-        ("IneyaQM=", "IneyaQN=", "not base64"),
+        ("IneyaQM=", "IneyaQM", "invalid base64"),
+        ("IneyaQM=", "IneyaQN=", "invalid base64"),
     ],
 )
 def test_what_is_no_note(old: str, new: str, what: str) -> None:
@@ -233,7 +233,7 @@ def test_too_much_of_a_note() -> None:
     for data, what in ((EXAMPLE + line * SIGNATURES_MAX, "too many"), ("x" * 300_000, "too large")):
         with pytest.raises(EncodingError, match=what):
             parse_note(data.encode())
-    with pytest.raises(EncodingError, match="not UTF-8"):
+    with pytest.raises(EncodingError, match="invalid UTF-8"):
         parse_note(EXAMPLE.encode("utf-16"))
     short = f"x\n\n— a {base64.b64encode(b'1234').decode()}\n"
     with pytest.raises(EncodingError, match="too short"):
@@ -282,7 +282,7 @@ def test_extension_lines_are_passed_over() -> None:
 def test_what_is_no_verifier_key(text: str) -> None:
     with pytest.raises(ConfigError, match="invalid witness verifier key"):
         parse_note_key(EXAMPLE_KEY, kinds=[COSIGNATURE])
-    with pytest.raises(ConfigError, match="witnesses: not the verifier key"):
+    with pytest.raises(ConfigError, match="witnesses: invalid .*verifier key"):
         parse_note_key(text, where="witnesses")
 
 

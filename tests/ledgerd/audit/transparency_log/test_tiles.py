@@ -140,7 +140,7 @@ def test_every_tile_has_one_address(tile: Tile) -> None:
     ],
 )  # fmt: skip
 def test_what_is_no_address(path: str) -> None:
-    with pytest.raises(EncodingError, match="not a tile"):
+    with pytest.raises(EncodingError, match="invalid tile path"):
         parse_tile(path)
 
 
