@@ -360,7 +360,8 @@ def of_a_later_release(good: bytes) -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("change", "told"), [(of_another_chain, "of another chain"), (of_a_later_release, "unsupported archive format version")]
+    ("change", "told"),
+    [(of_another_chain, "of another chain"), (of_a_later_release, "unsupported archive format version")],
 )
 async def test_a_file_of_somebody_else_is_never_replaced(
     store: LevelStore,

@@ -188,7 +188,7 @@ async def test_a_consent_to_the_decision_of_another_chain_is_refused() -> None:
     consent = signed(govern_key(0), decision_id_of(bytes(32), FIRST))
     with pytest.raises(BadSignature, match="invalid signature") as caught:
         await keep(Place(), DecisionConsents(FIRST, [consent], [], 0))
-    assert "another chain" in caught.value.hint
+    assert "a different decision or chain" in caught.value.hint
 
 
 async def test_one_decision_too_many_is_told_and_drives_out_no_other() -> None:

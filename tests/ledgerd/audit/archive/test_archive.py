@@ -162,7 +162,7 @@ def test_a_changed_byte_is_found(second: bytes, genesis: Genesis, data: st.DataO
 def test_other_files_and_versions_are_told(second: bytes) -> None:
     with pytest.raises(StoreDamaged, match="invalid archive"):
         opened(b"ledgerd export\n\x00\x01")
-    with pytest.raises(StoreVersion, match="another format version"):
+    with pytest.raises(StoreVersion, match="unsupported archive format version"):
         opened(second[:16] + b"\x00\x02" + second[18:])
 
 

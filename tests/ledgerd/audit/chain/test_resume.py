@@ -193,7 +193,7 @@ def test_a_file_that_is_none(parts: Parts, tmp_path: Path, data_dir: Path) -> No
     stop_after(parts.to_source(), genesis, file, 2)
     with ResumeFile(file, genesis), pytest.raises(ConfigError, match="the resume file is in use by another audit"):
         ResumeFile(file, genesis)
-    with closing(DirectorySource(data_dir)) as source, pytest.raises(ConfigError, match="another kind of source"):
+    with closing(DirectorySource(data_dir)) as source, pytest.raises(ConfigError, match="a different source type"):
         audit(source, genesis, file)
 
 

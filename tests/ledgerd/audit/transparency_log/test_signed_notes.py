@@ -170,7 +170,7 @@ def test_a_proof_of_another_block_in_a_note(proof: VotingProof, log_key: LogKey)
     with pytest.raises(EncodingError, match="a different tree head"):
         finality_proof_in(note, proof.header.chain_id)
     broken = NoteSignature(finality_signature(proof).name, finality_signature(proof).key_id, b"\xc1")
-    with pytest.raises(EncodingError, match="the proof in it cannot be read"):
+    with pytest.raises(EncodingError, match="cannot read the note's proof"):
         finality_proof_in(Note(note.text, (broken,)), proof.header.chain_id)
 
 
