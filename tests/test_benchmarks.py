@@ -54,6 +54,7 @@ KEYS = {
     "explorer_first_paint_ms",
     "explorer_idle_cpu_percent",
     "idle_cpu_percent",
+    *("partners_idle_cpu_percent", "partners_rss_mb", "partners_call_us"),
     "rss_growth_mb",
     "catch_up_records_per_s",
     "agent_durable_records_per_s",

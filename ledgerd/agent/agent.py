@@ -242,12 +242,14 @@ class Agent(SpoolService):
             await self._rules_monitor.is_able.wait()
             grown.clear()
             if self._unbuilt_count == 0:
+                is_resting = await self._stop_idle_workers() and not self._waiting.count
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(IDLE_S):
+                    async with asyncio.timeout(REST_WORKERS_S if is_resting else IDLE_S):
                         await grown.wait()
                 if self._unbuilt_count == 0:
                     await self._clean_spool()
-                    await self._stop_idle_workers()
+                    if not self._waiting.count:
+                        continue
             await self._collect_documents()
             await self._wait_for_full_transaction()
             await self._pause_for_intake()
@@ -288,10 +290,12 @@ class Agent(SpoolService):
             if made:
                 self._delivery.notify(made)
 
-    async def _stop_idle_workers(self) -> None:
-        """Stop the worker processes, which take memory, when there has been no backlog for a while."""
-        if steady_ms() - self._busy_ms >= REST_WORKERS_S * 1000:
+    async def _stop_idle_workers(self) -> bool:
+        """Stop the worker processes, which take memory, if nothing was built for a while; return whether that is so."""
+        is_idle = steady_ms() - self._busy_ms >= REST_WORKERS_S * 1000
+        if is_idle:
             await asyncio.get_running_loop().run_in_executor(self._build_thread, self._builder.stop_workers)
+        return is_idle
 
     async def _wait_for_full_transaction(self) -> None:
         """While no node answers, wait until there are enough documents for a full transaction, or for ``AWAY_S``.
@@ -318,7 +322,8 @@ class Agent(SpoolService):
         if free < least:
             raise StoreFull("the disk is full", where=str(self._settings.spool), actual=free, hint=FREE_ROOM)
         is_anything = self._builder.process_batch()
-        self._busy_ms = steady_ms()
+        if is_anything:
+            self._busy_ms = steady_ms()
         if self._builder.failed_to_advance is not None:
             self._log.error("spool: saving the cursor failed", error=self._builder.failed_to_advance.sentence())
         return is_anything

@@ -96,6 +96,8 @@ class DeadLetterHandler:
         """Retry the dead letters that are marked for it, at intervals until cancelled."""
         while True:
             await asyncio.sleep(RETRY_LOOK_S)
+            if not len(self._letters):
+                continue
             try:
                 await self._in_thread(self._letters.refresh)
                 retries = await self._in_thread(self._letters.retries)

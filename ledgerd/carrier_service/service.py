@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
@@ -109,13 +110,17 @@ class CarrierService:
 
     async def run(self, stop: asyncio.Event) -> None:
         """Follow the directory until ``stop`` is set. Raises what has ended the router."""
+        seen = None
         while not stop.is_set():
+            is_changed = self.routes_changed.is_set()
             self.routes_changed.clear()
             if self.router.failure is not None:
                 raise self.router.failure
             await self._apply_files()
-            self._start_and_stop_chains()
-            self._update_routes()
+            before, seen = seen, _state_of_chains(self.carrier.chains_path)
+            if is_changed or seen != before:
+                self._start_and_stop_chains()
+                self._update_routes()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(POLL_S):
                     await self.routes_changed.wait()
@@ -180,6 +185,7 @@ class CarrierService:
     async def _open_intake(self, platform: AgentConfig) -> None:
         intake = running_intake(self.carrier, platform, self.trunks, self.tokens_in_force)
         self.intake = await self._intake_stack.enter_async_context(intake)
+        self.routes_changed.set()
 
     def _start_and_stop_chains(self) -> None:
         chains = self.carrier.chains()
@@ -230,9 +236,20 @@ def _for_chains(platform: AgentConfig) -> AgentConfig:
     return replace(platform, watch={}, partners={})
 
 
-def _contents_of(file: Path) -> bytes:
+def _state_of_chains(folder: Path) -> dict[str, tuple[bytes, bool]]:
+    """Return a value that changes when a chain is added, removed, closed or configured. Paths would be too slow."""
     try:
-        return file.read_bytes()
+        with os.scandir(folder) as entries:
+            paths = [entry.path for entry in entries]
+    except OSError:
+        return {}
+    return {path: (_contents_of(f"{path}/chain.toml"), os.access(f"{path}/data/closed", os.F_OK)) for path in paths}
+
+
+def _contents_of(file: Path | str) -> bytes:
+    try:
+        with open(file, "rb", buffering=0) as stream:  # noqa: PTH123 - also takes a string
+            return stream.read()
     except OSError:
         return b""
 

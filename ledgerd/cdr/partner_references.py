@@ -33,7 +33,7 @@ from ledger.partner_references import (
 )
 from ledger.time_units import DAY_MS
 from ledgerd.cdr.joining import call_documents
-from ledgerd.cdr.platforms.freeswitch.encodings import parse_json_or_xml_cdr
+from ledgerd.cdr.platforms.freeswitch.encodings import is_b_leg, parse_json_or_xml_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
 ADDRESS_FIELD: Final = "address"
@@ -187,6 +187,16 @@ class PartnerReferences:
         if onward:
             return first == member_id
         return any(match.direction == INCOMING for match, _ in _matching_fields(partner, _parse_cdr(raw)))
+
+    def is_to_partner(self, member_id: str, address: str, raw: str) -> bool:
+        """Return whether the CDR is FreeSWITCH's leg to a partner.
+
+        Such a leg is recorded as terminating, and has the partner's address in place of the caller's.
+        """
+        if "originator" not in raw or not is_b_leg(_parse_cdr(raw)):
+            return False
+        first, onward, _ = self.find_partners(address, raw)
+        return member_id == (self.partner_at(address) or onward or first)
 
     def partner_at(self, address: str) -> str:
         """Return the member id of the partner that an IP address belongs to; empty if there is none."""

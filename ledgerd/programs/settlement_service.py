@@ -412,6 +412,8 @@ def _wake_after_final_blocks(client: Client, woken: threading.Event, stopped: th
     while not stopped.is_set():
         try:
             for event in client.events():
+                if stopped.is_set():
+                    return
                 if event.get("event") == "final":
                     woken.set()
         except LedgerError:

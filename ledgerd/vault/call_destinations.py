@@ -61,7 +61,8 @@ class CallDestination(msgspec.Struct, frozen=True):
     minutes: str
     """Keyed hashes of number and minute, for each minute in which the call may have begun by the partner's clock."""
     source: str
-    """``partner`` if the CDR shows that the call came from the partner, otherwise empty."""
+    """``partner`` if the CDR shows that the call came from the partner; ``own`` if it went to the partner although its
+    leg is terminating; otherwise empty."""
     trunk: str = ""
     """The interconnect with the partner that the call used; empty if the CDR does not say it."""
     is_recognised: bool = False
@@ -134,7 +135,10 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
         number = view.fields["callee"].value.decode("utf-8", "surrogatepass")
         address = view.fields["addresses"].value.decode("utf-8", "replace") if "addresses" in view.fields else ""
         raw = view.fields["raw"].value.decode("utf-8", "replace") if "raw" in view.fields else ""
-        source = "partner" if linking.is_from_partner(query.member_id, address, raw) else ""
+        if linking.is_to_partner(query.member_id, address, raw):
+            source = "own"
+        else:
+            source = "partner" if linking.is_from_partner(query.member_id, address, raw) else ""
         called = _destination_of(number, setup_ms, source, query, key_of)
         trunk = linking.partner_trunk_of(query.member_id, address, raw)
         is_recognised = query.recognise and linking.find_partners(address, raw).first == query.member_id

@@ -19,14 +19,23 @@ from typing import Any
 from benchmarks.processes import end, rss_bytes, tree_cpu_s
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
+from ledger.time_units import DAY_MS
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.carrier.creation import create_carrier
-from ledgerd.carrier.directory import Carrier, CarrierSettings, ChainKeys, ChainSettings
+from ledgerd.carrier.directory import Carrier, CarrierSettings, Chain, ChainKeys, ChainSettings
 from ledgerd.carrier.trunks_file import write_trunks
+from ledgerd.carrier_service.chain_settings import settlement_settings
 from ledgerd.carrier_service.main import THREADS_MAX, running_service
 from ledgerd.remote import Client
+from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.file_limit import raise_file_limit
+from ledgerd.runtime.keyfile import read_key
+from ledgerd.runtime.python_process import run_main
+from ledgerd.settlement.agreements.proposal import draft_offer, send_offer
+from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
+from ledgerd.settlement.ledger.settlement_client import SettlementClient
+from ledgerd.settlement.periods import format_day
 from ledgerd.setup.cluster import HOST, free_ports
 from ledgerd.setup.founding import Founder, make_genesis
 
@@ -50,7 +59,7 @@ def run() -> list[Figure]:
         api = Client(hub.api_url, hub.read_admin_token())
         with _serving_here(partners), _serving(hub) as pid:
             _until_all_chains(api, lambda chain: chain["sync"] == "in-step")
-            with ThreadPoolExecutor(4) as threads:
+            with ThreadPoolExecutor(2) as threads:
                 list(threads.map(partial(_agree, hub, deck), partners))
             _until_all_chains(api, lambda chain: chain["agreements"])
             before_s = tree_cpu_s(pid)
@@ -120,7 +129,7 @@ def _serving_here(carriers: Sequence[Carrier]) -> Iterator[None]:
     raise_file_limit()
     done = threading.Event()
 
-    async def serve() -> None:
+    async def serve() -> int:
         asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(THREADS_MAX))
         stop = asyncio.Event()
         async with AsyncExitStack() as stack:
@@ -129,9 +138,10 @@ def _serving_here(carriers: Sequence[Carrier]) -> Iterator[None]:
             await asyncio.to_thread(done.wait)
             stop.set()
             await running
+        return 0
 
     with ThreadPoolExecutor(1) as thread:
-        serving = thread.submit(asyncio.run, serve())
+        serving = thread.submit(run_main, serve())
         try:
             yield
         finally:
@@ -148,25 +158,22 @@ def _until(api: Client, condition: Callable[[dict[str, Any]], bool]) -> None:
     while not condition(status := api.get("/v1/chains")):
         if time.monotonic() > deadline_s:
             raise RuntimeError(f"timed out with {status}")
-        time.sleep(0.5)
+        time.sleep(scaled(2.0, 0.2))
 
 
 def _agree(hub: Carrier, deck: Path, partner: Carrier) -> None:
-    def agreement(carrier: Carrier, *arguments: str) -> str:
-        command = [
-            sys.executable,
-            "-m",
-            "ledgerd.cli.settle.settle",
-            "agreement",
-            *arguments,
-            "--home",
-            str(carrier.path),
-        ]
-        return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
+    ours, theirs = _governing(hub.chain(partner.name)), _governing(partner.chain())
+    theirs.publish_mailbox_key()
+    terms = ProposedTerms(first_day=format_day(now_ms() // DAY_MS - 1))
+    offer = send_offer(ours, draft_offer(hub.name, partner.name, terms, prices=deck, their_prices=deck))
+    theirs.accept_offer(hub.name, offer.terms.hex())
 
-    agreement(partner, "mailbox")
-    prices = ("--prices", str(deck), "--their-prices", str(deck), "--from", "2026-01-01")
-    agreement(partner, "accept", hub.name, agreement(hub, "propose", partner.name, *prices).split()[-1])
+
+def _governing(chain: Chain) -> SettlementClient:
+    carrier = chain.carrier
+    client = settlement_settings(chain, url=chain.api_url, token=carrier.read_admin_token()).settlement
+    key = read_key(carrier.govern_key, is_dev=False)
+    return client.with_signer(TransactionSubmitter(client.signer.clients, key, member_id=carrier.name))
 
 
 def _deliver_calls(hub: Carrier, api: Client) -> None:

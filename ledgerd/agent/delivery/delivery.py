@@ -68,6 +68,8 @@ ALLOWANCE_MS: Final = 60_000
 """The pause after a node has refused transactions because the member has used up its daily allowance of data. It is
 short, because the members can vote for a higher allowance at any time."""
 IDLE_S: Final = 0.25
+RESTING_S: Final = 10.0
+"""Replaces ``IDLE_S`` while there is nothing to deliver. A new transaction ends the pause at once."""
 TIME_MS: Final = 60_000
 """How often a node is asked for its time if there are no other requests."""
 WRONG_MS: Final = 60_000
@@ -208,12 +210,16 @@ class Delivery:
                 if await work():
                     continue
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(IDLE_S):
+                    async with asyncio.timeout(RESTING_S if self._is_resting else IDLE_S):
                         await self._grown.wait()
                 self._grown.clear()
             except StoreError as error:
                 self._log.error("outbox: access failed", error=error.sentence())
                 await self._pause(BACKOFF_MS_MAX / 1000)
+
+    @property
+    def _is_resting(self) -> bool:
+        return not self._outbox.records and self._clock.is_confirmed and not any(self._targets.failure_counts.values())
 
     async def _in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)

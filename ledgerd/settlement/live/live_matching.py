@@ -57,6 +57,8 @@ class HashedCalledNumber(NamedTuple):
     """The trunk between the two carriers that the call used; empty if unknown."""
     is_recognised: bool = False
     """Whether the agent, as it is configured now, recognises the call as one with the partner."""
+    is_to_partner: bool = False
+    """Whether the call went to the partner, even if its leg is terminating."""
 
 
 UNKNOWN_NUMBER: Final = HashedCalledNumber("", None, 0, [], is_from_partner=False)
@@ -212,7 +214,8 @@ class LiveMatcher:
                 leg.currency = _currency(self._terms.get((leg.partner, leg.agreement)), OUTGOING)
         for index, called in self._find_numbers(records).items():
             leg = legs[index]
-            leg.direction = INCOMING if called.is_from_partner or records[index].leg == Leg.TERMINATING else OUTGOING
+            is_terminating = records[index].leg == Leg.TERMINATING and not called.is_to_partner
+            leg.direction = INCOMING if called.is_from_partner or is_terminating else OUTGOING
             leg.prefix, leg.trunk = called.prefix or None, called.trunk or None
             leg.number, leg.first_minute, leg.minutes = called.number, called.first_minute, called.minutes
             leg.currency = _currency(self._terms.get((leg.partner, leg.agreement)), leg.direction)

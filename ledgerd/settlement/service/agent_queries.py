@@ -107,4 +107,5 @@ def _make_hashed_called_number(called: CallDestination) -> HashedCalledNumber:
         called.source == "partner",
         called.trunk,
         called.is_recognised,
+        is_to_partner=called.source == "own",
     )

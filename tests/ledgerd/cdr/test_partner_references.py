@@ -331,3 +331,12 @@ def test_a_call_that_came_in_through_asterisk_is_the_one_that_the_caller_s_carri
     assert told[1] is not None
     assert (told[0].announced, told[0].number) == (told[1].announced, told[1].number)
     assert told[0].announced != NO_CALL
+
+
+@pytest.mark.parametrize("name", ["a-leg.cdr.json", "a-leg.cdr.xml", "b-leg.cdr.json", "b-leg.cdr.xml"])
+def test_the_b_leg_of_freeswitch_goes_to_the_partner_whose_address_it_has(name: str) -> None:
+    adapter = Adapters({}).by_name["freeswitch-xml" if name.endswith("xml") else "freeswitch"]
+    leg = adapter.parse((Path(__file__).parents[1] / "fixtures" / "freeswitch" / name).read_bytes())
+    references = PartnerReferences(parse_partners({"bora": {"address": leg.source_address}}), ())
+    assert references.is_to_partner("bora", leg.source_address, leg.raw) == name.startswith("b")
+    assert not references.is_to_partner("cora", leg.source_address, leg.raw)

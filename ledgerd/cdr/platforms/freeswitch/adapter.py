@@ -22,7 +22,7 @@ from ledger.errors import EncodingError, FieldError, LedgerError
 from ledgerd.cdr.numbers import ANONYMOUS, normalize_party
 from ledgerd.cdr.platforms.base import COUNTER_MAX, TIME_MS_MAX, U32_MAX, Adapter, DocumentKind, split_json
 from ledgerd.cdr.platforms.fields import Values, check_options, choose_option, decode_object, decode_utf8
-from ledgerd.cdr.platforms.freeswitch.encodings import decode_post, decode_variables, parse_xml, repair_json
+from ledgerd.cdr.platforms.freeswitch.encodings import decode_post, decode_variables, is_b_leg, parse_xml, repair_json
 from ledgerd.cdr.platforms.freeswitch.hangup import failure_code, q850_of_channel, released_by
 from ledgerd.cdr.platforms.parsed_calls import Source, SourceCall, SourceQuality, SourceQualityReading
 from ledgerd.cdr.redundant_figures import compare_durations
@@ -144,7 +144,7 @@ def _make_channel(cdr: Mapping[str, Any], statistics: str, document: bytes, note
     profile = _dict_or_empty(flow.get("caller_profile"))
     audio = _dict_or_empty(_dict_or_empty(cdr.get(statistics)).get("audio"))
     direction = _dict_or_empty(cdr.get("channel_data")).get("direction") or variables.get("direction")
-    has_originator = "originator" in profile or "originator" in variables
+    has_originator = is_b_leg(cdr)
     return Channel(
         variables=Values(variables, notes, "variables."),
         profile=Values(profile, notes, "callflow.caller_profile."),

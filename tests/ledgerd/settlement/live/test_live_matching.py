@@ -312,19 +312,19 @@ def test_calls_without_terms_are_matched_by_number_and_have_no_price() -> None:
 
 
 @pytest.mark.parametrize(
-    ("leg", "is_from_partner", "direction", "price"),
+    ("leg", "source", "direction", "price"),
     [
-        (Leg.ORIGINATING, False, "outgoing", "0.0200"),
-        (Leg.ORIGINATING, True, "incoming", "0.0100"),
-        (Leg.TERMINATING, False, "incoming", "0.0100"),
+        (Leg.ORIGINATING, "", "outgoing", "0.0200"),
+        (Leg.ORIGINATING, "partner", "incoming", "0.0100"),
+        (Leg.TERMINATING, "", "incoming", "0.0100"),
+        (Leg.TERMINATING, "own", "outgoing", "0.0200"),
     ],
 )
-def test_the_direction_of_a_call_decides_whose_price_it_has(
-    leg: Leg, is_from_partner: bool, direction: str, price: str
-) -> None:
+def test_the_direction_of_a_call_decides_whose_price_it_has(leg: Leg, source: str, direction: str, price: str) -> None:
     class Agent(Carrier):
         def ask(self, terms: PartnerTerms, records: Sequence[RecordToMatch]) -> list[HashedCalledNumber]:
-            return [one._replace(is_from_partner=is_from_partner) for one in super().ask(terms, records)]
+            ends = {"is_from_partner": source == "partner", "is_to_partner": source == "own"}
+            return [one._replace(**ends) for one in super().ask(terms, records)]
 
     carrier = Agent("alfa", "bravo", [], leg)
     ours, theirs = ([PriceRow("44", 0, None, rate, 0, 1, 1, "UK")] for rate in (1_000_000, 2_000_000))
