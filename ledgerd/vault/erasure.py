@@ -142,8 +142,8 @@ class VaultEraser:
                 self._complete_erasures()
 
     def logged_erasures(self) -> list[LoggedErasure]:
-        """Return all erasures in the log, the oldest first."""
-        with self._files.lock, self._files.converted_errors():
+        """Return all erasures in the log, the oldest first. Waits for an erasure in progress."""
+        with self._files.erasure_lock, self._files.lock, self._files.converted_errors():
             rows = self._files.db.execute(f"SELECT {_SHREDDING} FROM shredding ORDER BY number")  # noqa: S608 - names only
             return [_logged_erasure(row) for row in rows]
 

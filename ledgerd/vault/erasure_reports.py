@@ -61,11 +61,12 @@ class ErasureReports:
     def create_report(self, sign: Sign) -> bool:
         """Create and store the next transaction that reports erasures; return False if there are none to report.
 
-        sign: signs the transaction, with as many erasures as fit.
+        sign: signs the transaction, with as many erasures as fit. Nothing is reported during an erasure, whose counts
+        are still incomplete.
         """
         with self._files.lock, self._files.converted_errors(), self._files.transaction() as db:
             parts = unreported_erasures(db)[:ERASED_MAX]
-            if not parts:
+            if not parts or self._files.erasure_lock.locked():
                 return False
             receipt = sign([part for part, _ in parts])
             db.execute("INSERT INTO erasure_receipt (tx_id, raw, expires_ms) VALUES (?, ?, ?)", receipt)

@@ -61,8 +61,8 @@ async def test_months_whose_time_is_over_are_forgotten(tmp_path: Path) -> None:
     )
     month = month_of(now_ms() - 400 * DAY_MS)
     async with serving(FakeNode(World(tmp_path))) as url, agent_on(configure(tmp_path, url)) as (agent, _):
-        await until(agent._vault.erasure.logged_erasures)
-        (done,) = agent._vault.erasure.logged_erasures()
+        await until(agent.vault.erasure.logged_erasures)
+        (done,) = agent.vault.erasure.logged_erasures()
         assert (done.kind, done.what, done.records, done.held) == ("period", month, 1, 1)
         assert done.reason == f"retention: kept {DAYS} days after its month"
         await until(lambda: agent.dead_letter_count == 1)
@@ -127,8 +127,8 @@ async def test_no_clock_decides_alone(tmp_path: Path, monkeypatch: pytest.Monkey
         if who != "no node":
             agent._clock.set_to_node_time(now_ms() if who == "its own" else now_ms() - 380 * DAY_MS)
         agent._delete_expired()
-        assert agent._vault.erasure.logged_erasures() == []
+        assert agent.vault.erasure.logged_erasures() == []
         agent._clock.set_to_node_time(now_ms())
         monkeypatch.undo()
         agent._delete_expired()
-        assert len(agent._vault.erasure.logged_erasures()) == 1
+        assert len(agent.vault.erasure.logged_erasures()) == 1

@@ -245,6 +245,7 @@ def test_calls_are_stored_and_read_while_a_month_is_erased(keeper: Keeper, monke
     def use_vault(_seconds: float) -> None:
         keeper.put(len(keeper.parts))
         assert [portion.damage for portion in check_vault(keeper.vault) if portion.damage] == []
+        assert not keeper.vault.erasure_reports.create_report(lambda _: pytest.fail("reported in part"))
 
     monkeypatch.setattr(vault_files, "time", SimpleNamespace(sleep=use_vault))
     assert keeper.vault.erasure.erase_month("2026-11", reason="expired", now_ms=NOW_MS).records == 19
