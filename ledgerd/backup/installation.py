@@ -83,6 +83,9 @@ class Installation:
         elif (directory / SETTLEMENT_DATABASE).is_file():
             self.settlements.append(directory)
             skipped += _NOT_PLAIN_IN_SETTLEMENT
+        elif (directory / "vault.sqlite").is_file():
+            # A vault outside its agent's spool. Its indexes are rebuilt, and must not outlive erasures.
+            skipped += ["index-*"]
         for entry in sorted(directory.iterdir()):
             if any(fnmatch(entry.name, pattern) for pattern in skipped):
                 continue
