@@ -42,9 +42,16 @@ def write_whole_backup(
             _copy_file(writer, copy, f"{found.name_of(folder)}/{SETTLEMENT_DATABASE}")
         finally:
             copy.unlink()
-    copied = [_copy_service(writer, found, path, with_chain=with_chain) for path in (*found.agents, *found.nodes)]
+    skipped = set[Path | None]()
+    for directory in (*found.agents, *found.nodes):
+        # No peer has a closed chain.
+        is_whole = with_chain or (directory / CLOSED_FILE).exists()
+        skipped.add(_copy_service(writer, found, directory, with_chain=is_whole))
+        if not is_whole:
+            # A node does not create its store among other files, and learns what these have again.
+            skipped.add(directory.resolve())
     for path in found.files:
-        if path.parent.resolve() not in copied:
+        if path.parent.resolve() not in skipped:
             # Files are replaced through temporary ones, which disappear.
             with suppress(FileNotFoundError):
                 _copy_file(writer, path, f"{found.name_of(path.parent)}/{path.name}")
@@ -60,8 +67,7 @@ def _copy_service(writer: BackupWriter, found: Installation, directory: Path, *,
     """Copy the data of a node or an agent; return the real path of its vault, None if it has none."""
     own = found.name_of(directory)
     assert own is not None
-    # No peer has a closed chain.
-    with open_backup_source(directory, with_chain=with_chain or (directory / CLOSED_FILE).exists()) as source:
+    with open_backup_source(directory, with_chain=with_chain) as source:
         vault = next((Path(part.path).parent for part in source.long_lived if part.name.startswith("vault/")), None)
         places = {
             "spool": found.name_of(read_spool_path(directory) or directory),

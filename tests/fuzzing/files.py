@@ -20,7 +20,7 @@ from typing import Final
 
 from consensus.voting_set_proof import VotingProof
 from ledger.codec import encode
-from ledger.errors import ConfigError, EncodingError, LedgerError, StoreDamaged, StoreError, StoreVersion
+from ledger.errors import ConfigError, EncodingError, InvalidProof, LedgerError, StoreDamaged, StoreError, StoreVersion
 from ledger.genesis import chain_id_of, genesis_from_json
 from ledger.state_entries import VotingEntry
 from ledger.storage.leveldb_log_repair import cut_unfinished_write
@@ -60,6 +60,7 @@ from tests.ledger.ledger_samples import GENESIS
 from tests.ledger.storage.test_segments import IDS, place_of
 from tests.ledgerd.agent.spool.test_frames import DOCUMENTS, START
 from tests.ledgerd.audit.transparency_log.test_signed_notes import CHECKPOINT, EXAMPLE
+from tests.ledgerd.closing import test_verification as closing_archives
 from tests.ledgerd.settlement.test_call_file_formats import FORMS, PLAIN
 from tests.ledgerd.vault.test_old_kamailio_compression import WHOLE_CDR
 from tests.p2p.message_vectors import IDS as BLOCK_IDS
@@ -281,6 +282,12 @@ def check_backup(data: bytes) -> None:
         list(member.read_pieces())
 
 
+def check_closing_archive(data: bytes) -> None:
+    """Verify a closing archive. Only the one that was signed is accepted."""
+    closing_archives.verify(data)
+    assert data == closing_archives.archive()
+
+
 def check_sheet(data: bytes) -> None:
     """Find the table in a partner's file of calls."""
     with folder_with("calls.csv", data) as folder:
@@ -342,6 +349,7 @@ TARGETS: Final = (
         lambda data: parse_tile(data.decode("latin-1")),
         (LedgerError,),
     ),
+    Target("closing-archive", lambda: [closing_archives.archive()], check_closing_archive, (*DAMAGED, InvalidProof)),
     Target("backup", backups, check_backup, DAMAGED),
     Target("partners-calls", lambda: [form(PLAIN) for form in FORMS.values()], check_sheet, (ConfigError,)),
 )

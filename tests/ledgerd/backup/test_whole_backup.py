@@ -97,7 +97,8 @@ def test_only_an_open_chain_can_be_left_out(home, tmp_path, is_closed):
     backup(str(home), str(tmp_path / "file"), chain=False)
     restore(str(tmp_path / "file"), tmp_path / "new")
     data = tmp_path / "new/chains/beta/data"
-    assert [(data / name).exists() for name in ("db", "closed", "vault")] == [is_closed, is_closed, True]
+    names = {path.name for path in data.iterdir()}
+    assert names >= {"db", "closed", "vault", "usual-calls"} if is_closed else names == {"vault"}
 
 
 def test_nothing_is_overwritten(home, tmp_path):

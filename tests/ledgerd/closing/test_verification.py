@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from ledger.codec import decode, encode
-from ledger.errors import InvalidProof, LedgerError
+from ledger.errors import InvalidProof, StoreDamaged, StoreVersion
 from ledger.genesis import chain_id_of
 from ledger.state.agreements import AcceptedOffer, Agreement, Offer, offer_digest
 from ledger.state.decision import KeySignature
@@ -126,7 +126,7 @@ def tampered(data):
 
 def test_every_change_is_detected():
     for data in tampered(archive()):
-        with pytest.raises(LedgerError):
+        with pytest.raises((InvalidProof, StoreDamaged, StoreVersion)):
             verify(data)
 
 
