@@ -223,7 +223,8 @@ async def receive_frame(ws: Channel) -> bytes:
 
 def unverified_tls_context() -> ssl.SSLContext:
     """Return a TLS context without verification: the handshake signs the certificate's fingerprint instead."""
-    context = ssl.create_default_context()
+    # Not create_default_context, which would block the event loop at each attempt to load authorities that go unused.
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     return context

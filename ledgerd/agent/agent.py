@@ -195,7 +195,7 @@ class Agent(SpoolService):
 
     def start(self) -> None:
         """Start building and delivering records."""
-        self._node_client.open()
+        self._node_client.open(self._settings.nodes)
         self._log.info(
             "delivery started", nodes=self._settings.nodes, backlog=self.backlog, dead=len(self._dead_letters)
         )

@@ -182,6 +182,8 @@ class ChainRunner:
             self.running, self.error = running, ""
             self._host.routes_changed.set()
             self._log.info("chain started", partners=sorted(self.partners))
+            if not running.node.identity.is_known:
+                self._log.warning("waiting for admission", key_id=running.node.identity.connection_key.key_id.hex())
             try:
                 await self._watch(running, running.agent)
             finally:

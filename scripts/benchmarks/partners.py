@@ -11,7 +11,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -56,7 +56,7 @@ def run() -> list[Figure]:
         hub, *partners = _make_carriers(folder)
         deck = folder / "deck.csv"
         deck.write_text("prefix,destination,rate,currency\n33,France,0.02,EUR\n")
-        api = Client(hub.api_url, hub.read_admin_token())
+        api = Client(hub.api_url, hub.read_admin_token(), timeout_s=WAIT_S)
         with _serving_here(partners), _serving(hub) as pid:
             _until_all_chains(api, lambda chain: chain["sync"] == "in-step")
             with ThreadPoolExecutor(2) as threads:
@@ -132,12 +132,15 @@ def _serving_here(carriers: Sequence[Carrier]) -> Iterator[None]:
     async def serve() -> int:
         asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(THREADS_MAX))
         stop = asyncio.Event()
-        async with AsyncExitStack() as stack:
-            services = [await stack.enter_async_context(running_service(carrier)) for carrier in carriers]
-            running = asyncio.gather(*(service.run(stop) for service in services))
-            await asyncio.to_thread(done.wait)
-            stop.set()
-            await running
+
+        async def serve_one(carrier: Carrier) -> None:
+            async with running_service(carrier) as service:
+                await service.run(stop)
+
+        running = asyncio.gather(*map(serve_one, carriers))
+        await asyncio.to_thread(done.wait)
+        stop.set()
+        await running
         return 0
 
     with ThreadPoolExecutor(1) as thread:

@@ -6,7 +6,7 @@ import asyncio
 import os
 import ssl
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 import aiohttp
@@ -29,10 +29,12 @@ class NodeClient:
         self._why_not_trusted = why_not_trusted
         self._session: aiohttp.ClientSession | None = None
 
-    def open(self) -> None:
-        """Open the HTTP session. Call it from the event loop's thread."""
+    def open(self, urls: Iterable[str]) -> None:
+        """Open the HTTP session for the nodes at ``urls``. Call it from the event loop's thread."""
         timeout = aiohttp.ClientTimeout(total=ANSWER_S, sock_connect=CONNECT_S)
-        connector = aiohttp.TCPConnector(ssl=make_tls_context())
+        # Loading the authorities takes tens of milliseconds and a megabyte for each agent.
+        uses_tls = any(url.lower().startswith("https:") for url in urls)
+        connector = aiohttp.TCPConnector(ssl=make_tls_context() if uses_tls else True)
         self._session = aiohttp.ClientSession(connector=connector, timeout=timeout)
 
     async def close(self) -> None:

@@ -30,6 +30,7 @@ from ledgerd.runtime.structlog_import import import_structlog
 
 if TYPE_CHECKING:
     from ledgerd.agent.dead_letters.queue import DeadLetterQueue
+    from ledgerd.agent.intake.file_feed import FeedResult
     from ledgerd.agent.spool.spool import Spool
 
 
@@ -72,7 +73,7 @@ def feed(
 
     The exit status is 0 if all are on the agent's disk; otherwise it says how many are not.
     """
-    from ledgerd.agent.intake.file_feed import AgentConnection, HttpSink, SpoolSink, feed_error
+    from ledgerd.agent.intake.file_feed import AgentConnection, HttpSink, SpoolSink
     from ledgerd.agent.intake.file_feed import feed as feed_all
     from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
     from ledgerd.cdr.platforms.registry import Adapters
@@ -116,6 +117,13 @@ def feed(
             )
             sink = SpoolSink(adapter, opened, letters, now_ms=now_ms, sensitive=sensitive)
             outcome = feed_all(adapter, read, sink)
+    _report_feed(outcome, url)
+
+
+def _report_feed(outcome: FeedResult, url: str) -> None:
+    """Print the result of feeding. Raises LedgerError if some CDRs were not stored."""
+    from ledgerd.agent.intake.file_feed import feed_error
+
     for fault in outcome.faults:
         print(escape_unprintable(f"refused: {fault}"), file=sys.stderr)  # noqa: T201 - for the person who has the file
     error = feed_error(outcome)

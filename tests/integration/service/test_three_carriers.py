@@ -72,6 +72,8 @@ def carriers(tmp_path_factory):
     deck.write_text("prefix,destination,rate,currency\n33,France,0.60,EUR\n")
     with ExitStack() as stack:
         directories = [make_carrier(folder, name, dial_out=name == "gamma") for name in Carriers._fields]
+        with directories[2].settings_file.open("a") as settings:
+            settings.write('other_calls = "gamma"\n')
         alpha, beta, gamma = found = Carriers(*(stack.enter_context(serving(each)) for each in directories))
         early = [kamailio_cdr("early-out", CUSTOMER, BETA), kamailio_cdr("early-transit", BETA, GAMMA, talk_s=120)]
         alpha.post_cdrs([*early, kamailio_cdr("internal", CUSTOMER, CUSTOMER)])
@@ -169,6 +171,14 @@ def read_if_there(file):
         return file.read_bytes()
     except FileNotFoundError:
         return b""
+
+
+def test_calls_without_a_partner_go_to_the_own_chain_or_nowhere(carriers):
+    alpha, _, gamma = carriers
+    assert alpha.get("/v1/chains")["calls"]["unassigned"] == 1
+    gamma.post_cdrs([kamailio_cdr("retail", CUSTOMER, CUSTOMER)])
+    gamma.until(lambda: len(records(gamma, "gamma", "gamma")) == 1 and is_drained(gamma))
+    assert (gamma.chain("gamma")["kind"], records(gamma, "alpha", "gamma")) == ("own", [])
 
 
 async def test_the_port_for_partners_shows_no_chain_and_no_api(carriers):
