@@ -15,6 +15,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from benchmarks.processes import end, rss_bytes, tree_cpu_s
 from benchmarks.report import Figure
@@ -59,7 +60,7 @@ def run() -> list[Figure]:
         api = Client(hub.api_url, hub.read_admin_token(), timeout_s=WAIT_S)
         with _serving_here(partners), _serving(hub) as pid:
             _until_all_chains(api, lambda chain: chain["sync"] == "in-step")
-            with ThreadPoolExecutor(2) as threads:
+            with ThreadPoolExecutor(PARTNERS) as threads, _waiting_patiently():
                 list(threads.map(partial(_agree, hub, deck), partners))
             _until_all_chains(api, lambda chain: chain["agreements"])
             before_s = tree_cpu_s(pid)
@@ -162,6 +163,16 @@ def _until(api: Client, condition: Callable[[dict[str, Any]], bool]) -> None:
         if time.monotonic() > deadline_s:
             raise RuntimeError(f"timed out with {status}")
         time.sleep(scaled(2.0, 0.2))
+
+
+@contextmanager
+def _waiting_patiently() -> Iterator[None]:
+    """Let transactions take longer to become final, and poll less: all partners share this process."""
+    with (
+        patch("ledgerd.settlement.ledger.settlement_client.TIMEOUT_S", WAIT_S),
+        patch("ledgerd.remote.governance.POLL_S", 2),
+    ):
+        yield
 
 
 def _agree(hub: Carrier, deck: Path, partner: Carrier) -> None:

@@ -104,7 +104,7 @@ async def test_an_agent_tells_a_node(api: Api, tmp_path: Path) -> None:
     keeper.vault.erasure.erase_party(ANNA, reason="asked to", now_ms=NOW_MS)
     url = str(api.client.make_url("")).rstrip("/")
     asking = NodeClient(lambda: AUTH["Authorization"].removeprefix("Bearer "), lambda _, reason: reason)
-    asking.open()
+    asking.open([url])
     clock = LedgerClock(wall_ms=node.clock, steady_ms=node.clock)
     clock.set_to_node_time(node.now_ms)
     telling = ErasureReporter(

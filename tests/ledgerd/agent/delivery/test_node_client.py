@@ -9,7 +9,7 @@ from ledgerd.agent.delivery.node_client import NodeClient
 
 async def test_a_refused_connection_is_told_in_plain_words() -> None:
     asking = NodeClient(lambda: "", lambda _, reason: reason)
-    asking.open()
+    asking.open([])
     # Bound, so that nobody else takes the port, but not listening.
     with socket.socket() as nobody:
         nobody.bind(("127.0.0.1", 0))
