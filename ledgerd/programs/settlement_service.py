@@ -38,7 +38,7 @@ from ledgerd.settlement.live.account_calls import read_events
 from ledgerd.settlement.live.call_database import FILE_NAME, CallDatabase, ReadPosition
 from ledgerd.settlement.live.live_matching import LiveMatcher
 from ledgerd.settlement.live.partner_records import BlockRecords, ChainEvent, RecordsToMatchReader, RecordToMatch
-from ledgerd.settlement.live.rereading import finish_rereading, reread_height, start_rereading
+from ledgerd.settlement.live.rereading import finish_rereading, reread_height, start_rereading, with_added_agents
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.alerts import AlertSender, Webhook, send_difference_alerts
 from ledgerd.settlement.service.automatic_balances import AutomaticBalances, BalancePeriod
@@ -105,6 +105,7 @@ class SettlementFollower:
         self._log = get_log("ledger-settle")
         self.tables = _open_tables(settings, self._signer.chain_id, self._signer.member_id)
         self._matching = LiveMatcher(self.tables, AgentQueries(settings.agents).look_up_numbers)
+        self._agents = len(settings.agents)
         self._genesis: Genesis | None = None
         self._links: list[ReferenceSecret] = []
         self._agreed = AgreedTerms([], [], {}, None)
@@ -203,9 +204,14 @@ class SettlementFollower:
             self._log.warning("no agreement found", hint="The service takes one up as soon as it is accepted")
         self._matching.set_terms(agreed.terms)
         first_days = {link.member_id: link.day for link in sorted(links, key=lambda link: -link.day)}
-        start_rereading(
-            self.tables, agreed.terms, first_days, partial(height_since, client), partial(self._check_block, client)
-        )
+        node = partial(height_since, client), partial(self._check_block, client)
+        start_rereading(self.tables, agreed.terms, first_days, *node)
+        try:
+            terms = with_added_agents(self.tables, agreed.terms, self._agents, now_ms() // DAY_MS)
+            start_rereading(self.tables, terms, first_days, *node)
+        except LedgerError as error:
+            # The node may have archived these blocks. The calls then stay without a price.
+            self._log.warning("settlement: reading calls failed", error=error.sentence())
         self._agreed, self._links = agreed, links
         self._closer.note_messages()
         self._is_stale, self.is_incomplete = False, bool(agreed.problems) or not links

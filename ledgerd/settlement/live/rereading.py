@@ -9,6 +9,7 @@ Source: docs/settle/partners.md, "Follow the calls".
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Final
 
 from ledger.time_units import DAY_MS
@@ -20,6 +21,8 @@ from ledgerd.settlement.live.partner_terms import PartnerTerms, TermsChange
 
 EARLY_MS: Final = 3_600_000
 """A record may be in a block this long before its call began, if the carrier's clock is ahead."""
+ADDED_AGENT_DAYS: Final = 35
+"""Number of past days whose calls an added agent is asked for."""
 _LAST_DAY: Final = FOR_EVER_MS // DAY_MS
 
 
@@ -29,6 +32,28 @@ def find_unapplied(tables: DatabaseReader, terms: Sequence[PartnerTerms]) -> lis
     return [
         (one.partner, change) for one in terms for change in one.changes if (one.partner, change.key) not in applied
     ]
+
+
+def with_added_agents(
+    tables: DatabaseReader, terms: Sequence[PartnerTerms], agents: int, today: int
+) -> list[PartnerTerms]:
+    """Return the terms with a change for each partner whose calls were never read with this number of agents.
+
+    The change is about the recent days with calls whose called number no agent had: the added agent may have it.
+    """
+    key, applied = f"{agents} agents", set(tables.fetch_rows("FROM book.applied"))
+    latest = {one.partner: one for one in terms if (one.partner, key) not in applied}
+    if not latest or not agents:
+        return list(terms)
+    query = f"""SELECT partner, min(start_ms) // {DAY_MS}, max(start_ms) // {DAY_MS} FROM book.call_row
+        WHERE start_ms >= ? AND record_ours IS NOT NULL AND prefix IS NULL GROUP BY partner"""
+    days = {partner: days for partner, *days in tables.fetch_rows(query, [(today - ADDED_AGENT_DAYS) * DAY_MS])}
+    height, changed = tables.read_position().height, []
+    for one in terms:
+        first_day, last_day = days.get(one.partner, (_LAST_DAY, 0))
+        change = TermsChange(key, first_day, last_day, height, is_rate=False)
+        changed.append(replace(one, changes=[*one.changes, change]) if latest.get(one.partner) is one else one)
+    return changed
 
 
 def start_rereading(

@@ -41,26 +41,29 @@ class AgentQueries:
         """Return the called numbers of some records, in their order; UNKNOWN_NUMBER if no agent has the call.
 
         records: their partner references must have been made with the keys of the same agreement.
-        Raises LedgerError if an agent does not answer.
+        Raises LedgerError if an agent does not answer and the others do not have all calls.
         """
         found: list[HashedCalledNumber] = [UNKNOWN_NUMBER] * len(records)
-        apart_ms = min(terms.clock_tolerance_ms, CLOCK_OFFSET_MS_MAX)
-        left = list(range(len(records)))
-        for agent in self._agents:
-            unknown = []
-            for at in range(0, len(left), CALLS_MAX):
-                places = left[at : at + CALLS_MAX]
-                calls = [(records[place].record_key.hex(), records[place].start_ms) for place in places]
-                asked = DestinationQuery(
-                    terms.partner, calls, terms.digits, -apart_ms, apart_ms, records[0].key_number, self._recognise
-                )
-                sent = _query_agent(agent, asked)
-                for place, called in zip(places, msgspec.convert(sent, CallDestinations).calls, strict=True):
-                    if called is None:
-                        unknown.append(place)
-                    else:
-                        found[place] = _make_hashed_called_number(called)
-            left = unknown
+        apart_ms, failure = min(terms.clock_tolerance_ms, CLOCK_OFFSET_MS_MAX), None
+        for agent in list(self._agents):
+            left = [index for index, number in enumerate(found) if number is UNKNOWN_NUMBER]
+            try:
+                for at in range(0, len(left), CALLS_MAX):
+                    indexes = left[at : at + CALLS_MAX]
+                    calls = [(records[index].record_key.hex(), records[index].start_ms) for index in indexes]
+                    query = DestinationQuery(
+                        terms.partner, calls, terms.digits, -apart_ms, apart_ms, records[0].key_number, self._recognise
+                    )
+                    answer = msgspec.convert(_query_agent(agent, query), CallDestinations)
+                    for index, called in zip(indexes, answer.calls, strict=True):
+                        if called is not None:
+                            found[index] = _make_hashed_called_number(called)
+            except LedgerError as error:
+                # The other agents of a Kafka consumer group have taken over: ask them first from now on.
+                failure = failure or error
+                self._agents = [*(other for other in self._agents if other is not agent), agent]
+        if failure is not None and any(number is UNKNOWN_NUMBER for number in found):
+            raise failure
         return found
 
     def look_up_parties(self, record_key: str) -> CallParties | None:

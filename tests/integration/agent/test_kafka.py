@@ -9,9 +9,11 @@ import re
 import time
 import urllib.request
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from aiokafka import AIOKafkaProducer, TopicPartition
 from harness.warm_start import run_program
@@ -19,16 +21,20 @@ from harness.warm_start import run_program
 from ledgerd.agent.intake.kafka_topic import KafkaTopicReader, parse_topic_settings
 from ledgerd.audit.receipts.receipt import verify_receipt
 from ledgerd.cdr.platforms.registry import Adapters
-from ledgerd.config.options import load_agent_config
+from ledgerd.config.options import load_agent_config, parse_address
 from ledgerd.kafka import clients
 from ledgerd.kafka.clients import KafkaRequestFailed, make_consumer
 from ledgerd.kafka.producer import Producer, ProducerMessage
 from ledgerd.kafka.topic_address import TopicAddress
+from ledgerd.settlement.service.database_socket import open_database
 from ledgerd.setup.cluster import Cluster, add_agent, free_ports, make_cluster
+from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import AGENT, LocalProcess, stop_all
 from tests.integration.cluster_kit import Warm, WarmAgent, WarmNode, get, post, wait_until, wall_ms
 from tests.integration.kafka_kit import Broker, why_no_broker
 from tests.integration.operations.test_runbook import Machine, Operator, commands
+from tests.integration.settlement.test_settle_run import Carrier, Settling, make_cdrs, post_calls
+from tests.ledgerd.settlement.days import as_yesterday, date_of, make_day, write_deck
 
 pytestmark = [
     pytest.mark.slow,
@@ -149,6 +155,64 @@ async def test_each_call_counts_once_whoever_is_killed(tmp_path: Path, broker: B
     assert {field.value for verdict in verdicts for field in verdict.revealed} == {f"call-{sent - 1}".encode()}
     verdict = verify_receipt(found[0].value, cluster.genesis)
     assert (verdict.member_id, verdict.void) == ("alpha", False)
+
+
+async def test_two_agents_in_one_group_feed_one_settlement(tmp_path: Path, broker: Broker) -> None:
+    """Each vault has the numbers of some calls. Halfway, one agent stops, and the other takes over its partitions."""
+    await broker.make_topic("settled", PARTITIONS)
+    parameters = msgspec.structs.replace(DEFAULT_PARAMETERS, slot_ms=250)
+    cluster = make_cluster(tmp_path / "cluster", ["alpha", "beta"], genesis_time_ms=wall_ms(), parameters=parameters)
+    ours, theirs = (Carrier(WarmNode(place), add_agent(cluster, place)) for place in cluster.nodes)
+    day = as_yesterday(make_day(43, lambda _: 41_200, calls=240, common_ids=0.5))
+    cdrs, running = [json.dumps(each).encode() for each in make_cdrs(day.ours)], []
+
+    def start(*processes: LocalProcess) -> None:
+        running.extend(processes)
+        for process in processes:
+            process.start()
+        for process in processes:
+            process.wait_ready()
+
+    def query(sql: str) -> Any:
+        with open_database(ours.folder) as tables:
+            return tables.fetch_rows(sql)
+
+    try:
+        start(ours.node, theirs.node)
+        theirs.said("mailbox")
+        deck = write_deck(tmp_path / "deck.csv")
+        offer = ours.said("propose", "beta", "--prices", deck, "--their-prices", deck, "--from", "2026-01-01")
+        theirs.said("accept", "alpha", offer.split()[-1])
+        wait_until(
+            "the agreement", lambda: ours.agree("show", "beta").returncode == 0 and (ours.folder / "links").exists()
+        )
+        ours.agent_for(theirs)
+        one, other = (Agent(cluster, name, f"kafka://{broker.address}/settled", "agents") for name in ("one", "other"))
+        ours.agent = replace(ours.agent, listen=parse_address(one.url.removeprefix("http://"), where="test"))
+        start(Settling(ours, other.url), one, other, theirs.agent_for(ours))
+        # Calls that name no partner show when both agents have partitions.
+        for wave in range(600):
+            before = one.spooled(), other.spooled()
+            await broker.put("settled", [cdr(30 * wave + number) for number in range(30)])
+            wait_until("the wave", lambda wave=wave: one.spooled() + other.spooled() >= 30 * (wave + 1))
+            if one.spooled() > before[0] and other.spooled() > before[1]:
+                break
+            await asyncio.sleep(0.3)
+        before = one.spooled(), other.spooled()
+        await broker.put("settled", cdrs[:160])
+        post_calls(theirs.agent, day.theirs)
+        wait_until("the first part", lambda: query("SELECT count(record_ours) FROM book.call") == [(160,)])
+        assert min(one.spooled() - before[0], other.spooled() - before[1]) > 10
+        stop_all([one])
+        await broker.put("settled", cdrs[160:])
+        counts = [(len(day.ours), len(day.theirs))]
+        wait_until("all", lambda: query("SELECT count(record_ours), count(record_theirs) FROM book.call") == counts)
+        assert query("SELECT count(*) FROM book.call WHERE outcome = 'matched'") == [(day.matched,)]
+        wait_until("the end of waiting", lambda: not query("FROM book.call WHERE outcome = 'waiting'"))
+        sent = ours.settle("balance", "send", "beta", date_of(day))
+        assert f"alpha pays beta {day.truth()['amount_ours']} EUR" in sent.stdout, sent.stderr
+    finally:
+        stop_all(running)
 
 
 async def test_the_runbook_helps_where_final_records_have_no_topic(tmp_path: Path, broker: Broker) -> None:

@@ -32,7 +32,7 @@ WAIT_S = 5
 class Settling(Warm, LocalSettlement):
     """``ledger-settle run`` of one carrier."""
 
-    def __init__(self, carrier: Carrier) -> None:
+    def __init__(self, carrier: Carrier, *more_agents: str) -> None:
         home, agent = carrier.home, carrier.agent
         text, token = new_token("settle", ["private"])
         tokens = [*read_tokens(agent.home / "ingest-tokens.json"), token]
@@ -40,6 +40,7 @@ class Settling(Warm, LocalSettlement):
         (home / "agent-token").write_text(text)
         self.folder = carrier.folder
         super().__init__(carrier.node.place, agent, wait_s=WAIT_S)
+        self._arguments = [*self._arguments, *(f"--agent={url}" for url in more_agents)]
 
     def said(self, *arguments: object) -> str:
         """Return what a command says of the tables."""
@@ -54,7 +55,17 @@ class Settling(Warm, LocalSettlement):
 
 
 def post_calls(agent: ClusterAgent, calls: Sequence[Call], caller: str = "+442071838750") -> None:
-    """Post the CDRs of calls; one that stands twice comes from two proxies."""
+    """Post the CDRs of calls."""
+    headers = {"Authorization": f"Bearer {agent.token}", "Content-Type": "application/json"}
+    body = json.dumps(make_cdrs(calls, caller)).encode()
+    with urllib.request.urlopen(
+        urllib.request.Request(f"{agent.url}/v1/ingest/kamailio", body, headers), timeout=30
+    ) as response:
+        assert response.status == 202
+
+
+def make_cdrs(calls: Sequence[Call], caller: str = "+442071838750") -> list[dict[str, str]]:
+    """Return Kamailio's CDRs of calls; one that stands twice comes from two proxies."""
     seen = Counter[Call]()
     documents = []
     for call in calls:
@@ -71,12 +82,7 @@ def post_calls(agent: ClusterAgent, calls: Sequence[Call], caller: str = "+44207
                 "trunk": "between-1",
             }
         )
-    headers = {"Authorization": f"Bearer {agent.token}", "Content-Type": "application/json"}
-    request = urllib.request.Request(
-        f"{agent.url}/v1/ingest/kamailio", data=json.dumps(documents).encode(), headers=headers
-    )
-    with urllib.request.urlopen(request, timeout=30) as response:
-        assert response.status == 202
+    return documents
 
 
 @contextmanager
