@@ -4,16 +4,29 @@
 #define SUM_NODE 56
 #define SUMS 24
 #define SALT 16
+#define LEAF_ROOM (96 + 2 * BLOCK) /* for what a leaf hashes besides the destination, and for the padding */
+#define USUAL_NAME 256
 
 static uint64_t read_u64(const unsigned char *at) {
-    uint64_t value = 0;
-    for (int i = 0; i < 8; i++) value = value << 8 | at[i];
-    return value;
+    return (uint64_t)at[0] << 56 | (uint64_t)at[1] << 48 | (uint64_t)at[2] << 40 | (uint64_t)at[3] << 32 |
+           (uint64_t)at[4] << 24 | (uint64_t)at[5] << 16 | (uint64_t)at[6] << 8 | at[7];
 }
 
 static unsigned char *write_big_endian(unsigned char *at, uint64_t value, int size) {
     for (int i = 0; i < size; i++) at[i] = value >> 8 * (size - 1 - i);
     return at + size;
+}
+
+/* Like ``finish``, for a context that has hashed ``done`` bytes in whole blocks. The padding is written behind the data,
+ * which needs room for two more blocks. That is faster than SHA256_Final. */
+static void finish_in_place(const SHA256_CTX *begun, size_t done, unsigned char *data, size_t size, unsigned char *digest) {
+    SHA256_CTX context = *begun;
+    size_t padded = (size + 8) / BLOCK * BLOCK + BLOCK;
+    memset(data + size, 0, BLOCK);
+    data[size] = 0x80;
+    write_big_endian(data + padded - 8, 8 * (done + size), 8);
+    SHA256_Update(&context, data, padded);
+    for (int i = 0; i < 8; i++) write_big_endian(digest + 4 * i, context.h[i], 4);
 }
 
 /* Write a number in MessagePack: below ``short_end`` within the byte ``fixed``, else behind ``marker`` or one of the
@@ -58,7 +71,7 @@ static Py_ssize_t tree_of(PyObject *row, Py_ssize_t trees) {
     return -1;
 }
 
-static int write_call_leaves(SumTree *tree, PyObject *row) {
+static int write_call_leaves(SumTree *tree, PyObject *row, const SHA256_CTX *empty) {
     Py_ssize_t record_size, name_size;
     const unsigned char *record = (const unsigned char *)PyUnicode_AsUTF8AndSize(PyTuple_GET_ITEM(row, 1), &record_size);
     const char *name = record ? PyUnicode_AsUTF8AndSize(PyTuple_GET_ITEM(row, 2), &name_size) : NULL;
@@ -71,30 +84,33 @@ static int write_call_leaves(SumTree *tree, PyObject *row) {
             return -1;
         }
     }
-    unsigned char drawn[HASH], text[128] = {0}, *at = text + 1 + SUMS;
-    finish(&tree->inner, record, record_size, drawn);
-    finish(&tree->outer, drawn, HASH, drawn);
-    *at++ = 0x94;
-    at += write_bin_head(at, SALT);
-    memcpy(at, drawn, SALT);
-    if (name_size > UINT32_MAX || !(at = write_record(at + SALT, record, record_size))) {
+    unsigned char drawn[4 * BLOCK], usual[LEAF_ROOM + USUAL_NAME];
+    unsigned char *text = name_size <= USUAL_NAME ? usual : PyMem_Malloc(LEAF_ROOM + name_size);
+    if (!text) return PyErr_NoMemory(), -1;
+    unsigned char *salt = text + 1 + SUMS + 3;
+    unsigned char *at = name_size <= UINT32_MAX ? write_record(salt + SALT, record, record_size) : NULL;
+    if (at) {
+        memcpy(drawn, "call", 4);
+        memcpy(drawn + 4, record, record_size);
+        finish_in_place(&tree->inner, BLOCK, drawn, 4 + record_size, drawn);
+        finish_in_place(&tree->outer, BLOCK, drawn, HASH, drawn);
+        text[0] = 0, text[1 + SUMS] = 0x94;
+        memcpy(salt - 2 + write_bin_head(salt - 2, SALT), drawn, SALT);
+        at = write_head(at, name_size, 32, 0xa0, 0xd9);
+        memcpy(at, name, name_size);
+        uint64_t first[2];
+        for (int i = 0; i < 2; i++) first[i] = read_u64(drawn + SALT + 8 * i) % ((uint64_t)whole[i] + 1);
+        for (int is_first = 1; is_first >= 0; is_first--, tree->at += SUM_NODE) {
+            write_big_endian(text + 1, is_first, 8);
+            for (int i = 0; i < 2; i++) write_big_endian(text + 9 + 8 * i, is_first ? first[i] : whole[i] - first[i], 8);
+            finish_in_place(empty, 0, text, at - text + name_size, tree->at);
+            memcpy(tree->at + HASH, text + 1, SUMS);
+        }
+    } else {
         PyErr_SetString(PyExc_ValueError, "a record must be TX_ID/INDEX");
-        return -1;
     }
-    at = write_head(at, name_size, 32, 0xa0, 0xd9);
-    uint64_t first[2];
-    for (int i = 0; i < 2; i++) first[i] = read_u64(drawn + SALT + 8 * i) % ((uint64_t)whole[i] + 1);
-    for (int is_first = 1; is_first >= 0; is_first--, tree->at += SUM_NODE) {
-        write_big_endian(text + 1, is_first, 8);
-        for (int i = 0; i < 2; i++) write_big_endian(text + 9 + 8 * i, is_first ? first[i] : whole[i] - first[i], 8);
-        SHA256_CTX context;
-        SHA256_Init(&context);
-        SHA256_Update(&context, text, at - text);
-        SHA256_Update(&context, name, name_size);
-        SHA256_Final(tree->at, &context);
-        memcpy(tree->at + HASH, text + 1, SUMS);
-    }
-    return 0;
+    if (text != usual) PyMem_Free(text);
+    return at ? 0 : -1;
 }
 
 static PyObject *call_leaves(PyObject *module, PyObject *arguments) {
@@ -117,16 +133,17 @@ static PyObject *call_leaves(PyObject *module, PyObject *arguments) {
         }
         begin_hmac(key.data, 0x36, &trees[i].inner);
         begin_hmac(key.data, 0x5c, &trees[i].outer);
-        SHA256_Update(&trees[i].inner, "call", 4);
         PyObject *leaves = new_bytes(trees[i].calls * 2 * SUM_NODE);
         if (!leaves) goto failed;
         PyList_SET_ITEM(result, i, leaves);
         trees[i].at = begin_of(leaves);
     }
+    SHA256_CTX empty;
+    SHA256_Init(&empty);
     /* No Python code runs in this function, so the rows are still those that were counted. */
     for (Py_ssize_t i = 0; i < PyList_GET_SIZE(rows); i++) {
         PyObject *row = PyList_GET_ITEM(rows, i);
-        if (write_call_leaves(&trees[tree_of(row, count)], row) < 0) goto failed;
+        if (write_call_leaves(&trees[tree_of(row, count)], row, &empty) < 0) goto failed;
     }
     PyMem_Free(trees);
     return result;
@@ -180,20 +197,18 @@ static PyObject *sort_nodes(PyObject *module, PyObject *nodes) {
 }
 
 /* Write the root above at least one node; return whether a sum overflows. */
-static int write_sum_root(const unsigned char *nodes, size_t count, unsigned char *root) {
+static int write_sum_root(const SHA256_CTX *empty, const unsigned char *nodes, size_t count, unsigned char *root) {
     if (count == 1) {
         memcpy(root, nodes, SUM_NODE);
         return 0;
     }
     size_t left = 1;
     while (2 * left < count) left *= 2;
-    unsigned char text[1 + 2 * SUM_NODE] = {1};
-    int overflows = write_sum_root(nodes, left, text + 1);
-    overflows |= write_sum_root(nodes + left * SUM_NODE, count - left, text + 1 + SUM_NODE);
-    SHA256_CTX context;
-    SHA256_Init(&context);
-    SHA256_Update(&context, text, sizeof text);
-    SHA256_Final(root, &context);
+    unsigned char text[1 + 2 * SUM_NODE + 2 * BLOCK];
+    text[0] = 1;
+    int overflows = write_sum_root(empty, nodes, left, text + 1);
+    overflows |= write_sum_root(empty, nodes + left * SUM_NODE, count - left, text + 1 + SUM_NODE);
+    finish_in_place(empty, 0, text, 1 + 2 * SUM_NODE, root);
     for (int at = HASH; at < SUM_NODE; at += 8) {
         uint64_t first = read_u64(text + 1 + at), sum = first + read_u64(text + 1 + SUM_NODE + at);
         overflows |= sum < first;
@@ -208,8 +223,10 @@ static PyObject *sum_root(PyObject *module, PyObject *nodes) {
     if (count < 0) return NULL;
     unsigned char root[SUM_NODE] = {0};
     int overflows;
+    SHA256_CTX empty;
+    SHA256_Init(&empty);
     Py_BEGIN_ALLOW_THREADS
-    overflows = count && write_sum_root(given.data, count, root);
+    overflows = count && write_sum_root(&empty, given.data, count, root);
     Py_END_ALLOW_THREADS
     if (overflows) return PyErr_Format(PyExc_OverflowError, "a sum does not fit into 8 bytes");
     return PyBytes_FromStringAndSize((char *)root, SUM_NODE);

@@ -139,7 +139,7 @@ class SettlementFollower:
                 fault = fault or error
             else:
                 return
-        raise fault or ConfigError("no node to ask", where="--node")
+        raise fault or ConfigError("no node is configured", where="--node")
 
     def _catch_up_with(self, client: Client) -> None:
         final_height = client.get("/v1/head")["final"]["height"]
@@ -201,7 +201,9 @@ class SettlementFollower:
         for problem in agreed.problems:
             self._log.warning("agreement incomplete", why=problem)
         if not links and not self.is_incomplete:
-            self._log.warning("no agreement found", hint="The service takes one up as soon as it is accepted")
+            self._log.warning(
+                "no agreement found", hint="The service starts settling as soon as an agreement is accepted"
+            )
         self._matching.set_terms(agreed.terms)
         first_days = {link.member_id: link.day for link in sorted(links, key=lambda link: -link.day)}
         node = partial(height_since, client), partial(self._check_block, client)
@@ -247,7 +249,9 @@ class SettlementFollower:
         if last is not None:
             add(records, last.height, last.time_ms, events)
         if again_until is not None and (reread_height(self.tables) or 0) <= again_until:
-            raise StoreDamaged("the node does not have all blocks that were read", client.url, expected=again_until)
+            raise StoreDamaged(
+                "the node lacks blocks that the service has already read", client.url, expected=again_until
+            )
 
     def _open_blocks(self, client: Client, first_height: int) -> Generator[BlockRecords]:
         """Yield the records with partners of each final block."""
@@ -257,7 +261,7 @@ class SettlementFollower:
             reader = RecordsToMatchReader(self._signer.member_id, self._links, self._genesis, self._agreed.reassigned)
             for height, block in enumerate(source.blocks(), first_height):
                 if block.height != height:
-                    raise StoreDamaged("not the block that was asked for", where=client.url, expected=height)
+                    raise StoreDamaged("the node returned the wrong block", where=client.url, expected=height)
                 yield reader.read(block)
 
     def _add_records(

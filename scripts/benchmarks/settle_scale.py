@@ -43,6 +43,7 @@ from ledgerd.settlement.live.call_sums import Breakdown, make_call_groups, read_
 from ledgerd.settlement.live.live_matching import HashedCalledNumber, LiveMatcher
 from ledgerd.settlement.live.partner_records import RecordsToMatchReader, RecordToMatch, key_of_day, short_token
 from ledgerd.settlement.live.partner_terms import PartnerTerms
+from ledgerd.settlement.service.database_socket import open_database, serve_socket
 from ledgerd.setup.cluster import make_cluster
 
 T = TypeVar("T")
@@ -67,6 +68,14 @@ DELAYED_SHARE: Final = 0.25
 """Calls whose second record is in the next block."""
 WAIT_MS: Final = 300_000
 RSS_MB_MAX: Final = 1_024
+
+
+class Cost(NamedTuple):
+    """Time and memory for a statement."""
+
+    took_s: float
+    cpu_s: float
+    rss_mb: float
 
 
 class Following(NamedTuple):
@@ -169,10 +178,18 @@ def _write_history(directory: Path, genesis: Genesis) -> None:
         tables.duplicates.close()
 
 
-def _make_statement(directory: Path, genesis: Genesis) -> tuple[float, float, float]:
-    """Return the seconds and CPU seconds for the lines and the trees of the month's statement, and the memory in MB."""
+def _serve_statement(directory: Path, genesis: Genesis) -> Cost:
+    """Be the service while a command makes the statement; return what both need together."""
+    with _open(directory, genesis) as tables, serve_socket(directory, tables):
+        began_s = time.process_time()
+        command = _in_new_process(_make_statement, directory, genesis)
+        return Cost(command.took_s, command.cpu_s + time.process_time() - began_s, command.rss_mb + _peak_mb())
+
+
+def _make_statement(directory: Path, genesis: Genesis) -> Cost:
+    """Compute the lines and the trees of the month's statement, as ``ledger-settle balance send`` does."""
     days, began_s, began_cpu_s = (FIRST_DAY, FIRST_DAY + DAYS - 1), time.perf_counter(), time.process_time()
-    with _open(directory, genesis) as tables:
+    with open_database(directory) as reader, reader.snapshot() as tables:
         breakdown = Breakdown(PARTNERS[0], 0, (), (), days[1] + 1)
         books = Books(0, make_call_groups(read_call_sums(tables, breakdown), breakdown))
         entries = draft_statement(books, days, Basis(0)).entries
@@ -181,7 +198,7 @@ def _make_statement(directory: Path, genesis: Genesis) -> tuple[float, float, fl
     totals = [(charge.total.calls, charge.total.amount) for charge in statement.charges]
     if totals != [(entry.calls, entry.amount) for entry in entries] or totals[0][0] + totals[1][0] != MONTH_CALLS:
         raise RuntimeError(f"the statement has {totals}, and its lines are {entries}")
-    return time.perf_counter() - began_s, time.process_time() - began_cpu_s, _peak_mb()
+    return Cost(time.perf_counter() - began_s, time.process_time() - began_cpu_s, _peak_mb())
 
 
 def _follow(directory: Path, genesis: Genesis) -> Following:
@@ -228,7 +245,7 @@ def run() -> list[Figure]:
         directory, empty = Path(name), Path(name) / "cluster"
         genesis = make_cluster(empty, [OURS], genesis_time_ms=1, name="bench").genesis
         _in_new_process(_write_history, directory, genesis)
-        statement_s, statement_cpu_s, statement_mb = _in_new_process(_make_statement, directory, genesis)
+        statement_s, statement_cpu_s, statement_mb = _in_new_process(_serve_statement, directory, genesis)
         aged, young = (_in_new_process(_follow, each, genesis) for each in (directory, empty))
         calls = BLOCKS * BLOCK_CALLS + SMALL_BLOCKS * SMALL_BLOCK_CALLS
         call_bytes = sum((empty / (FILE_NAME + suffix)).stat().st_size for suffix in ("", KEYS_SUFFIX)) / calls
@@ -246,5 +263,7 @@ def run() -> list[Figure]:
         ),
         Figure("settle_small_step_ms", "a step of 240 records", aged.small_step_ms, "ms", note=small),
         Figure("statement_month_s", "a month's statement", statement_s, "s", 60, at_most=True, note=month),
-        Figure("statement_month_rss_mb", "its peak memory", statement_mb, "MB", RSS_MB_MAX, at_most=True),
+        Figure(
+            "statement_month_rss_mb", "peak memory of service and command", statement_mb, "MB", RSS_MB_MAX, at_most=True
+        ),
     ]

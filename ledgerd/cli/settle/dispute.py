@@ -40,7 +40,7 @@ def open_(
         str,
         typer.Option(
             help="duration: calls with different talk times; volume: calls that only one side recorded; destination: "
-            "calls with different called numbers; midnight: calls that go on past midnight, UTC; rate: calls whose "
+            "calls with different called numbers; midnight: calls that run past midnight, UTC; rate: calls whose "
             "price differs because of the caller's origin. With --amount alone also rate, shortfall, time-zone, "
             "declaration, double-count, commitment, reverse-charge."
         ),
@@ -265,7 +265,7 @@ def _describe_next_step(dispute: Dispute) -> str:
     who = f"You may {turn}" if turn else f"It is for {dispute.partner} to answer"
     if dispute.due_ms is None:
         return f"{who}. The arbiter has no deadline."
-    return f"{who}. If nobody does anything until {format_time(dispute.due_ms)}, the claim is {dispute.unanswered}."
+    return f"{who}. If neither carrier acts by {format_time(dispute.due_ms)}, the claim is {dispute.unanswered}."
 
 
 def _call_row(call: ComparedCall) -> dict[str, Any]:

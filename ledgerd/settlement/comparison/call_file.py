@@ -72,7 +72,7 @@ class CallFile:
         named = find_columns(self.sheet.names, CALL_COLUMNS._replace(needed=()), self.own.columns, self.sheet.name)
         self.sample = Sample(db, self.sheet, f"{name}_head")
         if not self.sample.size:
-            raise ConfigError("no calls in it", where=self.sheet.name, expected="rows below the names of the columns")
+            raise ConfigError("the file has no calls", where=self.sheet.name, expected="rows below the header")
         self.roles = ColumnRoles(self.sample.columns, named, self.own.columns)
         self.columns = self.roles.chosen
         self._check_columns([self.sample.columns[place] for place in named.get("called", ())])

@@ -97,7 +97,7 @@ class PricedFiles:
         except duckdb.IOException as error:
             self.close()
             raise ConfigError(
-                "cannot be read, or no room for temporary files", where=str(self._folder), actual=error
+                "cannot be read, or there is no space for temporary files", where=str(self._folder), actual=error
             ) from None
         except BaseException:
             self.close()

@@ -349,4 +349,6 @@ def _check_two_files(ours: Files, theirs: Files) -> None:
             continue
         if is_same:
             where = "--theirs" if other in as_file_list(theirs) else "--ours"
-            raise ConfigError("the same file twice", where=where, expected="another file", actual=str(other))
+            raise ConfigError(
+                "both arguments are the same file", where=where, expected="another file", actual=str(other)
+            )

@@ -134,7 +134,7 @@ def _count_calls(files: RatedCalls) -> tuple[int, int]:
 
 
 def are_unrelated(files: RatedCalls) -> bool:
-    """Return whether hardly any call is in both files."""
+    """Return whether almost no calls are in both files."""
     pairs, fewest = _count_calls(files)
     return pairs < UNRELATED_SHARE * fewest or not fewest
 
@@ -153,7 +153,7 @@ def doubts_on_matches(files: RatedCalls) -> Iterator[Guess]:
             for name, (first, last) in ranges.items()
             if first
         )
-        yield Guess("matches", f"hardly any call is in both files: check their period and carrier ({spans})")
+        yield Guess("matches", f"almost no calls are in both files: check their period and carrier ({spans})")
         return
     if pairs < INCOMPLETE_SHARE * fewest:
         columns = " and ".join(f"{file.columns['called'].name} of {file.file}" for file in call_files)

@@ -66,7 +66,9 @@ def find_unfinished(calendar: Calendar, days: Days) -> Iterator[Obstacle]:
     zone = calendar.zone_on(days[1])
     if now_ms() < max(calendar.start_ms(days[1] + 1), (days[1] + 1) * DAY_MS):
         where = "UTC" if zone == "UTC" else f"{zone} and in UTC"
-        yield Obstacle("not-over", f"this period is not over yet in {where}", "Wait for its end, or settle single days")
+        yield Obstacle(
+            "not-over", f"this period is not over yet in {where}", "Wait until it ends, or settle single days"
+        )
 
 
 class AccountState:

@@ -52,7 +52,9 @@ def read_agreed_terms(
     for partner in sorted({*settlement.partners(), *(link.member_id for link in links)}):
         entry, numbers = settlement.agreement_with(partner), {one.number for one in links if one.member_id == partner}
         if entry is not None and entry.number not in numbers:
-            problems.append(f"agreement {entry.number} with {partner}: its links are not here; restore the file keys")
+            problems.append(
+                f"agreement {entry.number} with {partner}: its link keys are missing; restore the keys file"
+            )
         if not numbers:
             continue
         mail = settlement.correspondence(partner)
@@ -114,19 +116,19 @@ def _find_offer(mail: Correspondence, number: int, agreed: bytes | None) -> Rece
     }
     if not offers:
         unread = f"; {mail.unread} messages cannot be read" if mail.unread else ""
-        return f"no message here has the terms that were agreed{unread}"
+        return f"the message with the agreed terms is missing{unread}"
     if len(offers) > 1:
         return "several offers were made, and the block that says which one was accepted has not been read yet"
     ((digest, received),) = offers.items()
     terms = received.offered.terms
     if terms_digest(terms) != digest:
-        return "the terms in the message are not those that both signed"
+        return "the terms in the message differ from the signed terms"
     if missing_price_lists(terms, mail) or (terms.version > 1 and mail.billing_of(terms) is None):
         return "not all prices have been received"
     if (billing := mail.billing_of(terms)) is not None and not is_known_zone(billing.zone):
-        return f"the time zone {billing.zone} is not known on this machine"
+        return f"the time zone {billing.zone} is unknown on this machine"
     if terms.call_places > CALL_PLACES:
-        return f"prices of calls with {terms.call_places} decimals are not known to this release"
+        return f"this release does not support call prices with {terms.call_places} decimals"
     return received
 
 

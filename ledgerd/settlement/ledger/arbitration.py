@@ -88,7 +88,7 @@ def decode_evidence(data: bytes) -> Evidence:
     try:
         return from_readable(parse_json(data), Evidence)
     except (EncodingError, ValueError) as error:
-        raise InvalidProof(f"not a file of evidence: {error}", where="file") from None
+        raise InvalidProof(f"invalid evidence file: {error}", where="file") from None
 
 
 def verify_evidence(evidence: Evidence, genesis: Genesis) -> VerifiedEvidence:
@@ -97,7 +97,7 @@ def verify_evidence(evidence: Evidence, genesis: Genesis) -> VerifiedEvidence:
     step = _decode_transaction_content(opening, chain_id, DisputeStep, "opening")
     # [REJECT] The transaction is the one that opened the dispute
     if tx_id_of(opening.envelope) != evidence.dispute_id or step.step is not Step.OPEN or step.opening is None:
-        raise InvalidProof("not the transaction that opened the dispute", where="opening")
+        raise InvalidProof("the transaction did not open this dispute", where="opening")
     pair = sorted((opening.envelope.member_id, step.member_id))
     entries = [
         verify_state_answer(_parse_answer(text, kind), genesis, "/".join((kind, *pair))).value
@@ -118,9 +118,9 @@ def verify_evidence(evidence: Evidence, genesis: Genesis) -> VerifiedEvidence:
     terms, statement = evidence.terms, evidence.statement
     # [REJECT] Terms and statement are those that the chain names
     if terms is not None and (not isinstance(entries[1], AgreementEntry) or terms_digest(terms) != entries[1].terms):
-        raise InvalidProof("not the terms that both signed", where="terms")
+        raise InvalidProof("the terms differ from the signed terms", where="terms")
     if statement is not None and statement_digest(statement) != dispute.statement:
-        raise InvalidProof("not the statement that is disputed", where="statement")
+        raise InvalidProof("the statement differs from the disputed one", where="statement")
     return VerifiedEvidence(
         chain_id,
         (pair[0], pair[1]),
@@ -139,14 +139,14 @@ def sign_award(evidence: VerifiedEvidence, key: PrivateKey, amount: int, comment
     if key.public_key != evidence.dispute.rules.arbiter:
         expected = evidence.dispute.rules.arbiter
         raise ConfigError(
-            "not the key of the arbiter whom the two agreed on",
+            "the key does not belong to the agreed arbiter",
             where="--key",
             expected="none" if expected is None else expected.hex(),
             actual=key.public_key.hex(),
         )
     if amount > evidence.claim.whole:
         raise ConfigError(
-            "more than is in dispute",
+            "exceeds the disputed amount",
             where="--award",
             expected=f"at most {format_price(evidence.claim.whole)}",
             actual=format_price(amount),
@@ -166,7 +166,7 @@ def decode_award(data: bytes) -> SignedAward:
     try:
         return from_readable(parse_json(data), SignedAward)
     except (EncodingError, ValueError) as error:
-        raise ConfigError(f"not an award: {error}", where="AWARD") from None
+        raise ConfigError(f"invalid award: {error}", where="AWARD") from None
 
 
 def is_signed_by(signed: SignedAward, arbiter: bytes) -> bool:
@@ -184,7 +184,7 @@ def _parse_answer(text: str, where: str) -> Any:
     try:
         return parse_json(text.encode())
     except (EncodingError, ValueError) as error:
-        raise InvalidProof(f"not the answer of a node: {error}", where=where) from None
+        raise InvalidProof(f"invalid node response: {error}", where=where) from None
 
 
 def _decode_transaction_content(proof: TransactionContent, chain_id: bytes, kind: Any, where: str) -> Any:
@@ -195,11 +195,11 @@ def _decode_transaction_content(proof: TransactionContent, chain_id: bytes, kind
     envelope = proof.envelope
     # [REJECT] It is of this chain, and the item is the one under its root
     if envelope.chain_id != chain_id or envelope.items_root != merkle.root_of([proof.item]):
-        raise InvalidProof("the transaction is of another chain, or has another content", where=where)
+        raise InvalidProof("the transaction belongs to a different chain, or was altered", where=where)
     try:
         return decode(proof.item, kind)
     except EncodingError as error:
-        raise InvalidProof(f"not what it should be: {error}", where=where) from None
+        raise InvalidProof(f"invalid contents: {error}", where=where) from None
 
 
 def _find_dispute_entry(entry: Any, dispute_id: bytes) -> DisputeState:
@@ -240,7 +240,7 @@ def _find_claim(
     claim = letters[tx_id][1].claim if tx_id in letters else None
     # [REJECT] The letter that the chain names is there, and has a claim
     if claim is None or claim.dispute_id != dispute_id or claim.amount > claim.whole:
-        raise InvalidProof("the message with the claim is missing, or has another content", where="letters")
+        raise InvalidProof("the message with the claim is missing or was altered", where="letters")
     return claim
 
 
@@ -289,7 +289,7 @@ def _check_record(side: CallSide, verdict: ReceiptFacts, member: str, where: str
     # [REJECT] The record is that member's, counts, and is as long as the claim says
     if verdict.member_id != member or verdict.void or seconds != side.seconds:
         raise InvalidProof(
-            "the record is not what the claim says",
+            "the record does not match the claim",
             where=where,
             expected=f"{side.seconds} s by {member}",
             actual=f"{seconds} s by {verdict.member_id}{', void' if verdict.void else ''}",
@@ -309,4 +309,4 @@ def _decrypt_partner_reference(verdict: ReceiptFacts, keys: dict[int, bytes], wh
         if tokens is not None:
             return tokens
     # [REJECT] Each record was made for the other of the two
-    raise InvalidProof("nothing proves that this record is about a call between the two", where=where)
+    raise InvalidProof("nothing proves that this record is about a call between the two carriers", where=where)

@@ -115,15 +115,15 @@ def _find_deviation(ours: CallSide | None, theirs: CallSide | None, recorded: Re
     ours, theirs: both carriers' sides of the call, as the claim states them. recorded: the call in our database.
     """
     if recorded is None:
-        return "your tables do not have this call"
+        return "this call is not in your database"
     for name, side, (record, seconds, units) in (
         ("your", ours, recorded.ours),
         ("the partner's", theirs, recorded.theirs),
     ):
         if (None if side is None else side.record_place) != record:
-            return f"by your tables {name} record is {record or 'missing'}"
+            return f"in your database, {name} record is {record or 'missing'}"
         if side is not None and side.seconds != seconds:
-            return f"by your tables {name} record has {seconds} s"
+            return f"in your database, {name} record has {seconds} s"
         if side is not None and units is not None and side.amount != units:
-            return f"by your tables {name} record costs {format_price(units)}"
+            return f"in your database, {name} record costs {format_price(units)}"
     return ""

@@ -162,8 +162,10 @@ def _find_records(
         # Failed attempts of a call have its Call-ID too.
         candidates = [record for record in candidates if record.was_answered] or candidates
         if len(candidates) != 1:
-            what = "several of your records have this Call-ID" if candidates else "no such call of yours in this period"
-            hint = "Name it by its record" if candidates else f"Check that it is a call with {account.partner}"
+            what = "several of your records have this Call-ID" if candidates else "you have no such call in this period"
+            hint = (
+                "Identify the call by its record" if candidates else f"Check that it is a call with {account.partner}"
+            )
             raise ConfigError(what, where=format_period(days), actual=change.record or change.call_id, hint=hint)
         records += candidates
     return records

@@ -158,7 +158,7 @@ def find_dispute(settlement: SettlementClient, dispute_id: str, partner: str = "
     found = [case for case in cases if case.state.dispute_id.hex().startswith(dispute_id.lower())]
     if len(found) != 1 or not dispute_id:
         expected = ", ".join(case.state.dispute_id.hex()[:8] for case in found or cases) or "a dispute"
-        what = "several disputes begin so" if len(found) > 1 else "no such dispute"
+        what = "ambiguous dispute id" if len(found) > 1 else "no such dispute"
         hint = "ledger-settle dispute list shows them"
         raise ConfigError(what, where="ID", expected=expected, actual=dispute_id, hint=hint)
     return found[0]

@@ -57,17 +57,17 @@ from ledgerd.settlement.money import format_amount, parse_amount
 from ledgerd.settlement.periods import Days, format_period
 
 REASONS: Final = {
-    DisputeReason.RATE: "another price than agreed",
-    DisputeReason.DESTINATION: "another destination, or another number called",
+    DisputeReason.RATE: "a different price from the agreed one",
+    DisputeReason.DESTINATION: "a different destination or called number",
     DisputeReason.SHORTFALL: "less traffic or revenue than expected",
-    DisputeReason.VOLUME: "calls that only one side has, or has as answered",
-    DisputeReason.TIME_ZONE: "times of another time zone",
-    DisputeReason.MIDNIGHT: "calls that go on past midnight",
+    DisputeReason.VOLUME: "calls that only one carrier recorded, or recorded as answered",
+    DisputeReason.TIME_ZONE: "times in the wrong time zone",
+    DisputeReason.MIDNIGHT: "calls that continue past midnight",
     DisputeReason.DECLARATION: "a negative amount in a statement",
     DisputeReason.DOUBLE_COUNT: "calls counted twice",
-    DisputeReason.COMMITMENT: "a volume that was promised",
+    DisputeReason.COMMITMENT: "a volume commitment",
     DisputeReason.REVERSE_CHARGE: "charged in the wrong direction",
-    DisputeReason.DURATION: "calls that are longer for one side",
+    DisputeReason.DURATION: "calls with different durations",
 }
 """The reasons for disputes of ITU-T D.170 Supplement 1, in words."""
 
@@ -127,7 +127,7 @@ def parse_reason(name: str) -> DisputeReason:
     )
     if found is None:
         expected = ", ".join(reason_name(reason) for reason in REASONS)
-        raise ConfigError("no such reason", where="--reason", expected=expected, actual=name)
+        raise ConfigError("unknown reason", where="--reason", expected=expected, actual=name)
     return found
 
 
@@ -275,7 +275,7 @@ def answer_dispute(
     standing = 0 if case.standing is None else case.standing.amount
     if taken is Step.ACCEPT and amount and parse_amount(amount) != standing:
         raise ConfigError(
-            "the amount on offer is not the one that you accept",
+            "the offered amount differs from the amount you are accepting",
             where="--amount",
             expected=f"{format_amount(standing)} {case.currency}",
             actual=f"{format_amount(parse_amount(amount))} {case.currency}",
@@ -284,7 +284,9 @@ def answer_dispute(
     messages = [signed_step(name, step.lower(), actor)]
     if taken is Step.COUNTER:
         if case.claim is None:
-            raise ConfigError("the claim cannot be read", where=dispute_id, hint="Reject it, and say so")
+            raise ConfigError(
+                "the claim cannot be read", where=dispute_id, hint="Reject it, and give this as the reason"
+            )
         offered = parse_amount(amount)
         _check_claimed_amount(offered, case.claim.whole, case.currency)
         claim = msgspec.structs.replace(case.claim, dispute_id=name, amount=offered, calls=[], more=[], words=words)
@@ -310,7 +312,7 @@ def submit_award(settlement: SettlementClient, dispute_id: str, signed: SignedAw
         raise ConfigError("the award is not signed by the arbiter of your agreement", where=where)
     if case.claim is not None and award.amount > case.claim.whole:
         actual = f"{format_amount(award.amount)} {case.currency}"
-        raise ConfigError("the award is more than is in dispute", where=where, actual=actual)
+        raise ConfigError("the award exceeds the disputed amount", where=where, actual=actual)
     digest = award_document_digest(award)
     is_known = state.stage is DisputeStage.DECIDED and state.document == digest
     if not is_known:
@@ -408,7 +410,7 @@ def _find_calls_of_records(calls: Sequence[DisputedCall], records: Sequence[str]
     """Return the calls that have one of these records. Raises ConfigError for a record that none of them has."""
     places = {side.record_place: call for call in calls for side in call.sides if side is not None}
     if missing := [record for record in records if record not in places]:
-        hint = "Look at the calls again: they have changed, or are in a dispute already"
+        hint = "Review the calls: they have changed, or are already disputed"
         raise ConfigError("a chosen call cannot be claimed", where="records", actual=missing[0], hint=hint)
     wanted = {id(places[record]) for record in records}
     return [call for call in calls if id(call) in wanted]
@@ -433,14 +435,14 @@ def _check_dispute_limit(cases: Sequence[DisputeCase], own: str) -> None:
         hint = "Wait for an answer, or withdraw one"
         expected = f"fewer than {DISPUTES_PER_MEMBER_MAX}"
         raise ConfigError(
-            "too many disputes of yours are open", where=cases[0].partner, expected=expected, actual=count, hint=hint
+            "you have too many open disputes", where=cases[0].partner, expected=expected, actual=count, hint=hint
         )
 
 
 def _check_claimed_amount(amount: int, maximum: int, currency: str) -> None:
     if amount > maximum:
         raise ConfigError(
-            "more than is in dispute",
+            "exceeds the disputed amount",
             where="--amount",
             expected=f"at most {format_amount(maximum)} {currency}",
             actual=f"{format_amount(amount)} {currency}",

@@ -156,7 +156,7 @@ def encode_evidence(evidence: Evidence) -> bytes:
             where=evidence.dispute_id.hex()[:8],
             expected=f"at most {EVIDENCE_BYTES_MAX} bytes",
             actual=f"{len(data)} bytes with {len(evidence.receipts)} receipts",
-            hint="Show fewer calls, the most expensive first: --calls 50",
+            hint="Include fewer calls, the most expensive first: --calls 50",
         )
     return data
 
@@ -201,7 +201,7 @@ def _download_receipt(settlement: SettlementClient, side: CallSide) -> str:
             return client.get_bytes(f"/v1/records/{side.record_place}/receipt").decode()
         except LedgerError as error:
             fault = fault or error
-    raise fault or ConfigError("no node to ask", where="--node")
+    raise fault or ConfigError("no node is configured", where="--node")
 
 
 def _find_day_reference_keys(

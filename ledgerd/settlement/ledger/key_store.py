@@ -159,10 +159,10 @@ class KeyStore:
                 self._cipher.decrypt(data[:NONCE_BYTES], data[NONCE_BYTES:], None), type=_StoredKeys
             )
         except InvalidTag:
-            hint = "Give the secret that it was made with, or restore the file from a backup"
+            hint = "Use the secret that it was created with, or restore the file from a backup"
             raise ConfigError("cannot be decrypted with this member secret", where=str(self._path), hint=hint) from None
         except (msgspec.DecodeError, ValueError) as error:
-            raise StoreDamaged(f"not a file of keys: {error}", where=str(self._path)) from None
+            raise StoreDamaged(f"invalid key file: {error}", where=str(self._path)) from None
 
     def _write(self, keys: _StoredKeys) -> None:
         nonce = secrets.token_bytes(NONCE_BYTES)

@@ -122,7 +122,9 @@ def propose_note(
     currency = currency.upper() or currencies[own]
     if currency not in currencies:
         expected = " or ".join(sorted(set(currencies)))
-        raise ConfigError("not a currency of your agreement", where="--currency", expected=expected, actual=currency)
+        raise ConfigError(
+            "the agreement does not use this currency", where="--currency", expected=expected, actual=currency
+        )
     to = own if kind == "debit" else other_side(own)
     note = Note(*days, to, currency, units, words, clean_actor(actor), now_ms())
     (note_id,) = settlement.send_messages(partner, [MessageContents(account=note)])
@@ -144,7 +146,7 @@ def answer_note(
         raise ConfigError(f"you cannot {step} this note", where=note_id, expected=expected, actual=f"it is {state}")
     if amount and parse_amount(amount) != case.note.amount:
         expected = f"{format_amount(case.note.amount)} {case.note.currency}"
-        raise ConfigError("the note has another amount", where="--amount", expected=expected, actual=amount)
+        raise ConfigError("the note has a different amount", where="--amount", expected=expected, actual=amount)
     answer = NoteAnswer(case.note_id, step, clean_actor(actor), now_ms())
     settlement.send_messages(partner, [MessageContents(account=answer)])
     # The partner may have answered first.

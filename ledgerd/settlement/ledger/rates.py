@@ -145,7 +145,7 @@ def draft_notice(
     terms, sent_ms = agreements[-1], now_ms() + DELIVERY_MS
     notice_days = notice_periods(agreements).get(partner)
     if notice_days is None:
-        hint = "Make a new agreement with a notice period and a rate deck of yours"
+        hint = "Make a new agreement with a notice period and your own rate deck"
         raise ConfigError("the agreement does not allow you to send rate notices", where=partner, hint=hint)
     first_day = sent_ms // DAY_MS + notice_days + 1
     day = _parse_effective_day(effective) if effective else first_day

@@ -267,7 +267,7 @@ class SettlementClient:
                 where="--prices",
                 expected=f"version {ORIGIN_SINCE}",
                 actual=version,
-                hint="The members decide on it: ledgerctl upgrade",
+                hint="The members can upgrade it with ledgerctl upgrade",
             )
 
     def find_open_offer(self, partner: str, terms: str, mail: Correspondence) -> OfferWithTerms:
@@ -386,7 +386,7 @@ class SettlementClient:
         for key in self.key_store.mailboxes:
             if key.public_key in (letter.sender_key, letter.addressee_key):
                 return recover_message_key(letter, key, chain_id=self.signer.chain_id, sender=sender)
-        raise ConfigError("the key of the mailbox is missing", where=f"a letter of {sender}")
+        raise ConfigError("the mailbox key is missing", where=f"a message from {sender}")
 
     def _read_pages(self, path: str = "/v1/letters", name: str = "letters") -> list[dict[str, Any]]:
         """Return this member's entries in a paged list of the node: messages, or steps of disputes."""
@@ -523,7 +523,7 @@ def offer_problem(offered: OfferWithTerms, mail: Correspondence) -> str:
     """Return why an offer cannot be accepted as it was received; empty if it can."""
     offer, terms = offered.offer, offered.terms
     if terms_digest(terms) != offer.terms:
-        return "the terms in the message are not those of the offer"
+        return "the terms in the message differ from those of the offer"
     # Users name an offer by its terms, which do not cover its first day and its rules for disputes.
     others = (received.offered.offer for received in mail.offers)
     if any((other.terms, other.number) == (offer.terms, offer.number) and other != offer for other in others):

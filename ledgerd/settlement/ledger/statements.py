@@ -212,7 +212,7 @@ def agree_to_statement(
             hint = "Ask for its statement, or send yours"
             raise ConfigError("the partner has sent no statement of this period", where=partner, hint=hint)
         if not sent.digest.hex().startswith(approval.digest.lower()):
-            raise StatementMismatch("the partner has sent another statement meanwhile", partner, hint="Review that one")
+            raise StatementMismatch("the partner has since sent a different statement", partner, hint="Review that one")
         draft = account.draft(days, sent.basis)
         overrides = _apply_approval(account.find_obstacles(days, draft, sent), approval)
     (step_id,) = settlement.send_messages(partner, [signed_step(sent.digest, "agree", approval.actor, overrides)])
@@ -220,7 +220,7 @@ def agree_to_statement(
     settlement.submit_statement(StatementDigest(partner, *chain_days(days), sent.digest))
     agreed = {period.agreed for period in settlement.statements_with(partner)}
     if sent.digest not in agreed:
-        raise StatementMismatch("the partner has replaced its statement meanwhile", partner, hint="Review the account")
+        raise StatementMismatch("the partner has since replaced its statement", partner, hint="Review the account")
     differing = sum(difference.calls for difference in draft.differences.values())
     return AgreedStatement(sent.statement, sent.details, differing, overrides)
 

@@ -288,7 +288,7 @@ class LocalReader(DatabaseReader):
                 path.chmod(0o600)
                 cursor.execute("COPY FROM DATABASE book TO copied")
             except duckdb.Error as error:
-                raise StoreError(f"no copy could be written: {_first_line(error)}", where=str(path)) from None
+                raise StoreError(f"cannot write the copy: {_first_line(error)}", where=str(path)) from None
             finally:
                 with suppress(duckdb.Error):
                     cursor.execute("DETACH copied")
@@ -350,12 +350,12 @@ class CallDatabase(LocalReader):
         except duckdb.IOException as error:
             self.db.close()
             if "lock" in str(error):
-                hint = "Is another ledger-settle run at work, or an analyst's program? Close it"
+                hint = "Stop the other ledger-settle run, or close the program that has the file open"
                 raise StoreLocked("another process has the database open", where=where, hint=hint) from None
             raise StoreError(f"cannot be opened: {_first_line(error)}", where=where) from None
         except duckdb.Error as error:
             self.db.close()
-            hint = "Move the file away: it is created again from the chain"
+            hint = "Move the file elsewhere; the service then rebuilds it from the chain"
             raise StoreError(f"cannot be read: {_first_line(error)}", where=where, hint=hint) from None
         except BaseException:
             self.db.close()
@@ -382,7 +382,7 @@ class CallDatabase(LocalReader):
                 where=where,
                 expected=f"{member_id} on chain {chain_id[:16]}, format {FORMAT_VERSION}",
                 actual=f"{member} on chain {chain[:16]}, format {form}",
-                hint="Move the file away: it is created again from the chain",
+                hint="Move the file elsewhere; the service then rebuilds it from the chain",
             )
 
     @property

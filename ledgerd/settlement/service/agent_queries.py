@@ -74,7 +74,7 @@ class AgentQueries:
                 parties = agent.post("/v1/records/parties", body, content_type="application/json")
             except ApiFault as error:
                 get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
-                raise LedgerError("an agent did not return the numbers", hint="Retry later") from None
+                raise LedgerError("cannot get the numbers from an agent", hint="Retry later") from None
             if parties is not None:
                 return msgspec.convert(parties, CallParties)
         return None
@@ -86,9 +86,9 @@ def _query_agent(agent: Client, query: DestinationQuery) -> Any:
         return agent.post("/v1/records/called", msgspec.json.encode(query), content_type="application/json")
     except ApiFault as error:
         if error.status == 0:
-            what, hint = "this agent does not answer", "Start it; calls wait until it says where they went"
+            what, hint = "this agent does not answer", "Start it; its calls are settled once it responds"
         elif error.status in {401, 403}:
-            what, hint = f"this agent refuses the token: {error.what}", "Give it one with the role private"
+            what, hint = f"the agent rejected the token: {error.what}", "Use a token with the private role"
         elif error.status == BAD_REQUEST and query.agreement:
             # An agent of release 1.0.0 does not know this field.
             return _query_agent(agent, msgspec.structs.replace(query, agreement=0))

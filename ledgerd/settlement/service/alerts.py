@@ -93,7 +93,7 @@ def read_webhook(path: Path, form: str = "auto") -> Webhook:
 
     form: one of ``FORMATS``, or ``auto``. Errors do not contain the address, because it is secret.
     """
-    text = read_small_file(path, "address of a webhook").decode("utf-8", "replace").strip()
+    text = read_small_file(path, "webhook URL").decode("utf-8", "replace").strip()
     is_plain = text.isascii() and text.isprintable() and " " not in text
     try:
         # urlsplit would make one address of two lines.
@@ -101,8 +101,8 @@ def read_webhook(path: Path, form: str = "auto") -> Webhook:
         server = base_url(f"{parts.scheme}://{parts.netloc}")
         target = Request((parts.path or "/") + (f"?{parts.query}" if parts.query else "")).path
     except (ValueError, WrongArgument):
-        expected = "one line, as https://chat.example.net/hooks/..."
-        raise ConfigError("not the address of a webhook", where=str(path), expected=expected) from None
+        expected = "a single line such as https://chat.example.net/hooks/..."
+        raise ConfigError("invalid webhook URL", where=str(path), expected=expected) from None
     return Webhook(server, target, detect_format(parts.hostname or "", parts.path) if form == "auto" else form)
 
 
@@ -209,10 +209,10 @@ class AlertHistory:
         if not self._path.exists():
             return {}
         try:
-            return msgspec.json.decode(read_small_file(self._path, "notes of alerts"), type=dict[str, str])
+            return msgspec.json.decode(read_small_file(self._path, "alert history"), type=dict[str, str])
         except msgspec.DecodeError:
-            hint = "Delete the file: alerts of the last days are then sent again"
-            raise ConfigError("not what ledger-settle wrote", where=str(self._path), hint=hint) from None
+            hint = "Delete the file: recent alerts are then sent again"
+            raise ConfigError("invalid alert history", where=str(self._path), hint=hint) from None
 
     def add(self, key: str, note: str) -> None:
         """Add a note, and delete the notes of the earliest days if there are more than NOTES_MAX."""

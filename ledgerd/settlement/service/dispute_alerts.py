@@ -183,7 +183,7 @@ def describe_change(own: str, change: DisputeChange, case: DisputeCase) -> Dispu
     ends = ""
     if state.stage is DisputeStage.REJECTED and state.due_ms:
         until = _utc(state.due_ms)
-        text += f" If nobody does anything until {until:%Y-%m-%d %H:%M:%S} UTC, the claim is dropped."
+        text += f" If neither carrier acts by {until:%Y-%m-%d %H:%M:%S} UTC, the claim is dropped."
         ends = f"{until:%Y-%m-%dT%H:%M:%SZ}"
     stage = state.stage.name.lower()
     return DisputeAlert(text, own, change.partner, name, reason, amount, currency, ends, stage=stage)
@@ -206,9 +206,9 @@ def _describe_stage(change: DisputeChange, offer: str, worth: str) -> str:
     return {
         DisputeStage.REJECTED: f"{'Less than a day is left: ' if change.is_last_day else ''}{partner} rejected {offer}",
         DisputeStage.ACCEPTED: f"{partner} accepted {offer}",
-        DisputeStage.DROPPED: f"Nobody did anything in time: {offer}, which was rejected, is dropped",
+        DisputeStage.DROPPED: f"Neither carrier acted in time: {offer}, which was rejected, is dropped",
         DisputeStage.WITHDRAWN: f"{partner} withdrew its claim",
-        DisputeStage.REFERRED: f"The arbiter is to decide on {offer}",
+        DisputeStage.REFERRED: f"The arbiter will decide on {offer}",
         DisputeStage.DECIDED: f"The arbiter awarded {worth}",
     }[stage]
 

@@ -255,19 +255,19 @@ def page_requester(folder: Path) -> RequestPage:
                 async with asyncio.timeout(RESPONSE_TIMEOUT_S):
                     sent = await _send_request(folder, request)
             except TimeoutError:
-                raise ServiceDown("the settlement service does not answer in time", hint="Retry later") from None
+                raise ServiceDown("the settlement service did not respond in time", hint="Retry later") from None
             except (OSError, msgspec.DecodeError) as error:
                 # The folder is only logged: users of the explorer must not see it.
                 get_log("api").warning("settlement service: request failed", folder=str(folder), error=str(error))
-                hint = (
-                    "It has to run as the same user as this node" if isinstance(error, PermissionError) else START_HINT
-                )
+                hint = "It must run as the same user as this node" if isinstance(error, PermissionError) else START_HINT
                 raise ServiceDown("the settlement service does not answer", hint=hint) from None
         if sent.export:
             # The two programs may know the folder under different paths.
             return msgspec.structs.replace(sent, export=str(folder / Path(sent.export).name))
         if sent.fault is None and not (sent.task_id or sent.file or bytes(sent.document)):
-            raise ServiceDown("the settlement service is of an earlier release", hint="Ask the operator to restart it")
+            raise ServiceDown(
+                "the settlement service is from an earlier release", hint="Ask the operator to restart it"
+            )
         return sent
 
     return ask
@@ -282,7 +282,7 @@ async def _send_request(folder: Path, request: WebPageRequest) -> WebPageRespons
         while part := await reader.read(1 << 16):
             data += part
             if len(data) > RESPONSE_BYTES_MAX:
-                raise ConnectionError("the answer is too long")
+                raise ConnectionError("the response is too large")
     finally:
         writer.close()
     return msgspec.json.decode(bytes(data), type=WebPageResponse)

@@ -258,7 +258,7 @@ class PageService:
         corrections = read_account(self._settlement, self._tables, request.partner).corrections
         correction = next((each for each in corrections if each.id == request.subject), None)
         if correction is None:
-            raise NoSuchObject("there is no such correction")
+            raise NoSuchObject("correction not found")
         return {"calls": find_calls(self._tables, request.partner, correction.records)}
 
     def _list_rate_notices(self) -> dict[str, Any]:
@@ -270,7 +270,7 @@ class PageService:
         for notice in list_notices(read_agreements(self._settlement)):
             if notice.sent.id == request.subject:
                 return describe_notice(self._tables, notice, limit=RATE_CHANGES_MAX)
-        raise NoSuchObject("there is no such rate notice")
+        raise NoSuchObject("rate notice not found")
 
     def _read_transit(self, request: WebPageRequest) -> dict[str, Any]:
         days = self._days_or_latest_month(request.days)

@@ -183,7 +183,7 @@ class SigningQueue:
         task = self._tasks.get(task_id)
         if task is None:
             hint = "Reload the page to see the result"
-            raise NoSuchObject("there is no such task", where="task", hint=hint)
+            raise NoSuchObject("task not found", where="task", hint=hint)
         try:
             return task.result(wait_s)
         except TimeoutError:

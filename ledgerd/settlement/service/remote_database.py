@@ -72,22 +72,35 @@ def _answer(cursor: Any, request: _Request) -> _Response:
 
 
 class _RemoteCursor:
-    """A ``QueryCursor`` on a connection to the service. Its methods raise StoreError."""
+    """A ``QueryCursor`` on a connection to the service. A result is fetched whole, or in parts of one size.
+
+    Its methods raise StoreError.
+    """
 
     def __init__(self, connection: socket.socket) -> None:
         self._connection, self._responses = connection, connection.makefile("rb")
         self.description: Sequence[tuple[Any, ...]] = []
+        self._is_reading_ahead = False
 
     def execute(self, query: str, parameters: Sequence[Any] | Mapping[str, Any] = (), /) -> Self:
         values = dict(parameters) if isinstance(parameters, Mapping) else list(parameters)
-        self.description = self._ask(_Request(query, values)).columns
+        if self._is_reading_ahead:
+            self._receive()
+        self._send(_Request(query, values))
+        self.description = self._receive().columns
         return self
 
     def fetchall(self) -> list[Any]:
         return self.fetchmany(0)
 
     def fetchmany(self, size: int, /) -> list[Any]:
-        rows = self._ask(_Request(rows=size)).rows
+        if not self._is_reading_ahead:
+            self._send(_Request(rows=size))
+        rows = self._receive().rows
+        if size and rows:
+            # The service reads the next rows while the command works on these.
+            self._send(_Request(rows=size))
+            self._is_reading_ahead = True
         parsers = [_PARSERS.get(kind.partition("(")[0]) for _, kind in self.description]
         if not any(parsers):
             return rows
@@ -99,9 +112,14 @@ class _RemoteCursor:
             for row in rows
         ]
 
-    def _ask(self, request: _Request) -> _Response:
-        try:
+    def _send(self, request: _Request) -> None:
+        # A lost connection shows in the response.
+        with suppress(OSError):
             self._connection.sendall(msgspec.json.encode(request) + b"\n")
+
+    def _receive(self) -> _Response:
+        self._is_reading_ahead = False
+        try:
             size = int.from_bytes(self._responses.read(_LENGTH_BYTES))
             response = msgspec.msgpack.decode(self._responses.read(size), type=_Response)
         except (OSError, msgspec.DecodeError):

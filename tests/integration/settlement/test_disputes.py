@@ -90,7 +90,7 @@ def test_a_claim_an_offer_and_its_acceptance(carriers: list[Carrier]) -> None:
         in ours.settle("dispute", "open", theirs.name, DATE, "--reason", "duration").stderr
     )
     assert "it is not your turn" in ours.settle("dispute", "accept", name).stderr
-    assert "more than is in dispute" in theirs.settle("dispute", "counter", name, "1000000").stderr
+    assert "exceeds the disputed amount" in theirs.settle("dispute", "counter", name, "1000000").stderr
     said(theirs, "dispute", "counter", name, "0,01")
     assert "is credited 0.01 EUR" in said(ours, "dispute", "accept", name)
     shown = [json.loads(said(side, "dispute", "show", name, "--json")) for side in (ours, theirs)]

@@ -282,7 +282,7 @@ def test_a_date_that_may_be_two_is_provisional_if_the_rate_depends_on_it(tmp_pat
         ("who,when\nAnna,today\n", "no names of columns"),
         ("start,duration,called\n2026-12-10 10:00,60,Anna\n", "no telephone numbers"),
         ("start,duration\n2026-12-10 10:00,60\n", "no column with called numbers"),
-        ("start,duration,called\n", "no calls in it"),
+        ("start,duration,called\n", "the file has no calls"),
         ("<!DOCTYPE html>\n<p>Your session has ended", "this is a web page"),
         ("%PDF-1.7\n", "this is a PDF"),
     ],
@@ -353,11 +353,11 @@ def test_a_file_of_another_day_is_told_of(tmp_path: Path) -> None:
     theirs.write_text(PLAIN.replace("2026-12", "2026-11").replace(",a", ",b"))
     with Comparison(ours, theirs) as comparison:
         (doubt,) = comparison.guesses()
-        assert "hardly any call is in both files" in doubt.reading
+        assert "almost no calls are in both files" in doubt.reading
         assert "2026-11-10" in doubt.reading
         assert "clocks could not be measured" in comparison_notes(comparison)[-1]
     theirs.write_text(PLAIN)
     with Comparison(ours, theirs) as comparison:
         assert "the same contents" in comparison_notes(comparison)[0]
-    with pytest.raises(ConfigError, match="the same file twice"):
+    with pytest.raises(ConfigError, match="both arguments are the same file"):
         Comparison(ours, ours)

@@ -42,7 +42,7 @@ def test_only_levels_that_there_are_can_be_logged(tmp_path: Path, monkeypatch: p
 @pytest.mark.parametrize(
     ("options", "said"),
     [
-        (["--webhook-file", "{hook}"], "not the address of a webhook"),
+        (["--webhook-file", "{hook}"], "invalid webhook URL"),
         (["--alert-over", "much"], "not an amount"),
         (["--metrics", "everywhere"], "not an address"),
     ],

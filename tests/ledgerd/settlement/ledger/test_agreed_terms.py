@@ -64,12 +64,15 @@ def test_each_direction_has_its_prices() -> None:
     [
         (
             ReportedPrice(TERMS, prices=PRICES),
-            "no message here has the terms that were agreed; 2 messages cannot be read",
+            "the message with the agreed terms is missing; 2 messages cannot be read",
         ),
-        (ReportedPrice(TERMS, replace(TERMS, currency="USD"), prices=PRICES), "no message here has the terms"),
+        (
+            ReportedPrice(TERMS, replace(TERMS, currency="USD"), prices=PRICES),
+            "the message with the agreed terms is missing",
+        ),
         (ReportedPrice(TERMS, TERMS, prices={}), "not all prices have been received"),
         (ReportedPrice(replace(TERMS, call_places=6), replace(TERMS, call_places=6), prices=PRICES), "with 6 decimals"),
-        (ReportedPrice(TERMS, TERMS, prices=PRICES, number=2), "agreement 2 with bora: its links are not here"),
+        (ReportedPrice(TERMS, TERMS, prices=PRICES, number=2), "agreement 2 with bora: its link keys are missing"),
     ],
     ids=["unread", "not alike", "no prices", "decimals", "no links"],
 )

@@ -171,7 +171,7 @@ def test_disputes_are_found_by_the_beginning_of_their_ids() -> None:
 
 def test_what_happens_next_is_said_in_words() -> None:
     case = ReportedPrice(STATE, {OPENED: letter(CLAIM)}).case()
-    until = "If nobody does anything until"
+    until = "If neither carrier acts by"
     assert describe_dispute(summarize_dispute("bravo", case))[-1].startswith(
         f"You may accept, reject or counter. {until}"
     )
@@ -211,7 +211,7 @@ def test_what_cannot_be_meant_is_refused() -> None:
         with pytest.raises(ConfigError, match="not an amount"):
             parse_amount(text)
     assert parse_reason(" Double Count") is parse_reason("double_count") is DisputeReason.DOUBLE_COUNT
-    with pytest.raises(ConfigError, match="no such reason"):
+    with pytest.raises(ConfigError, match="unknown reason"):
         parse_reason("length")
 
 

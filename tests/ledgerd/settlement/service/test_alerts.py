@@ -149,7 +149,7 @@ def test_old_days_are_no_news(ours: Carrier, tmp_path: Path) -> None:
 def test_what_is_no_webhook_is_refused_and_not_quoted(tmp_path: Path, text: str) -> None:
     file = tmp_path / "webhook"
     file.write_text(text)
-    with pytest.raises(ConfigError, match="not the address of a webhook") as caught:
+    with pytest.raises(ConfigError, match="invalid webhook URL") as caught:
         read_webhook(file)
     assert not text or text not in str(caught.value)
     with pytest.raises(ConfigError, match="cannot be read"):

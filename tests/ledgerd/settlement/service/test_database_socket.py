@@ -47,6 +47,7 @@ def test_a_command_reads_the_running_database_without_a_copy(tmp_path, monkeypat
         assert remote.differences() == local.differences()
         with remote.snapshot() as snapshot:
             local.db.execute("DELETE FROM book.settled")
+            assert next(snapshot.fetch_batches(query, {"name": "bravo"})) == expected[:7]
             assert [row for rows in snapshot.fetch_batches(query, {"name": "bravo"}) for row in rows] == expected
         assert remote.fetch_rows("SELECT count(*) FROM book.settled") == [(0,)]
         for refused in ("DELETE FROM book.record", "SELECT 1; DROP TABLE book.seen", "SELECT missing"):

@@ -122,12 +122,12 @@ OURS = replace(STATE, due_ms=DUE_MS)
         (
             replace(OURS, stage=DisputeStage.REJECTED, due_ms=NOW_MS - 1),
             "reject",
-            "Nobody did anything in time: your claim of",
+            "Neither carrier acted in time: your claim of",
         ),
         (
             replace(OURS, stage=DisputeStage.REFERRED, due_ms=None),
             "refer",
-            "The arbiter is to decide on your claim of 0.0215",
+            "The arbiter will decide on your claim of 0.0215",
         ),
         (replace(THEIRS, due_ms=NOW_MS - 1), "", "You did not answer in time: the claim of 0.0215 EUR is accepted"),
         (
