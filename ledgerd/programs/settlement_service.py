@@ -48,6 +48,7 @@ from ledgerd.settlement.service.dispute_alerts import send_dispute_alerts
 from ledgerd.settlement.service.metrics import ServiceStatus, SettlementMetrics, serve_metrics
 from ledgerd.settlement.service.page_service import PageService
 from ledgerd.settlement.service.periodic_tasks import PeriodicTask, start_tasks
+from ledgerd.settlement.service.restored_calls import RestoredCalls
 
 STEP_RECORDS: Final = 20_000
 """A step ends with the block in which it reaches this number of records."""
@@ -106,6 +107,7 @@ class SettlementFollower:
         self.tables = _open_tables(settings, self._signer.chain_id, self._signer.member_id)
         self._matching = LiveMatcher(self.tables, AgentQueries(settings.agents).look_up_numbers)
         self._agents = len(settings.agents)
+        self._restored = RestoredCalls(settings.folder, self.tables, AgentQueries(settings.agents).look_up_numbers)
         self._genesis: Genesis | None = None
         self._links: list[ReferenceSecret] = []
         self._agreed = AgreedTerms([], [], {}, None)
@@ -134,6 +136,7 @@ class SettlementFollower:
         fault: LedgerError | None = None
         for client in self._signer.clients:
             try:
+                self._is_stale |= self._restored.find_new_numbers(client, self._agreed.terms)
                 self._catch_up_with(client)
             except LedgerError as error:
                 fault = fault or error
@@ -207,7 +210,7 @@ class SettlementFollower:
         self._matching.set_terms(agreed.terms)
         first_days = {link.member_id: link.day for link in sorted(links, key=lambda link: -link.day)}
         node = partial(height_since, client), partial(self._check_block, client)
-        start_rereading(self.tables, agreed.terms, first_days, *node)
+        start_rereading(self.tables, self._restored.with_changes(agreed.terms), first_days, *node)
         try:
             terms = with_added_agents(self.tables, agreed.terms, self._agents, now_ms() // DAY_MS)
             start_rereading(self.tables, terms, first_days, *node)
