@@ -48,7 +48,7 @@ def account(partner: Partner, at: SettlementOptionsWithJson) -> None:
     from ledgerd.settlement.ledger.account_views import read_account
 
     settlement = at.open()
-    with open_database_copy(at.folder, settlement) as tables:
+    with open_tables(at.folder, settlement) as tables:
         found = read_account(settlement, tables, partner)
     if at.as_json:
         print_json(msgspec.to_builtins(found))
@@ -77,7 +77,7 @@ def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) 
     from ledgerd.settlement.ledger.account_views import review_statement
 
     settlement = at.open()
-    with open_database_copy(at.folder, settlement) as tables:
+    with open_tables(at.folder, settlement) as tables:
         found = review_statement(settlement, tables, partner, parse_period_days(period))
     if at.as_json:
         print_json(msgspec.to_builtins(found))
@@ -114,7 +114,7 @@ def send(
 
     approval = Approval(current_user(), "", accept_difference, accept_unpriced, accept_unexplained)
     days, settlement = parse_period_days(period), at.open()
-    with open_database_copy(at.folder, settlement) as tables, _naming_options():
+    with open_tables(at.folder, settlement) as tables, _naming_options():
         sent = send_statement(settlement, tables, partner, days, approval)
         found = review_statement(settlement, tables, partner, days, ours=True)
         gaps = [*statement_gaps(sent.details), *read_left_out(tables, days)]
@@ -146,7 +146,7 @@ def agree(
 
     approval = Approval(current_user(), digest, accept_difference, accept_unpriced, accept_unexplained, force)
     days, settlement = parse_period_days(period), at.open()
-    with open_database_copy(at.folder, settlement) as tables, _naming_options():
+    with open_tables(at.folder, settlement) as tables, _naming_options():
         agreed = agree_to_statement(settlement, tables, partner, days, approval)
         gaps = [*statement_gaps(agreed.details), *read_left_out(tables, days)]
     typer.echo(f"Agreed with {partner}: {describe_balance(agreed.statement, agreed.details)}")
@@ -186,7 +186,7 @@ def show(
     found = find_agreed(settlement, partner, days)
     # The database also has the records that were left out, and statements that the chain's state no longer has.
     if (found is None or pdf is not None) and (at.folder / FILE_NAME).exists():
-        with open_database_copy(at.folder) as tables:
+        with open_tables(at.folder) as tables:
             found = find_agreed(settlement, partner, days, tables)
     if found is None:
         raise ConfigError("no balance is agreed", where=f"{partner}, {period}")
@@ -274,7 +274,7 @@ def current_user() -> str:
 
 
 @contextmanager
-def open_database_copy(folder: Path, settlement: SettlementClient | None = None) -> Iterator[DatabaseReader]:
+def open_tables(folder: Path, settlement: SettlementClient | None = None) -> Iterator[DatabaseReader]:
     """Open the database of ``ledger-settle run``, which may be running.
 
     settlement: wait until the service has read the blocks that are final now.

@@ -12,7 +12,7 @@ import typer
 
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
-from ledgerd.cli.settle.balance import current_user, open_database_copy
+from ledgerd.cli.settle.balance import current_user, open_tables
 from ledgerd.cli.settle.note import Reason
 from ledgerd.cli.settle.run import Agents, AgentTokenFile
 from ledgerd.settlement.periods import parse_period_days
@@ -114,7 +114,7 @@ def _send(
     from ledgerd.settlement.ledger.corrections import read_changes, send_corrections
 
     days, changes, settlement = parse_period_days(period), read_changes(file, kind), at.open()
-    with open_database_copy(at.folder, settlement) as tables:
+    with open_tables(at.folder, settlement) as tables:
         sent = send_corrections(
             settlement, tables, partner, days, changes, kind=kind, reason=reason, actor=current_user()
         )

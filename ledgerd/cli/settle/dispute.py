@@ -12,7 +12,7 @@ import typer
 
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
-from ledgerd.cli.settle.balance import PastPeriod, current_user, open_database_copy
+from ledgerd.cli.settle.balance import PastPeriod, current_user, open_tables
 from ledgerd.settlement.periods import format_day
 
 if TYPE_CHECKING:
@@ -62,7 +62,7 @@ def open_(
     from ledgerd.settlement.periods import parse_period_days
 
     days, choice, settlement = parse_period_days(period), CallFilter(outcome, destination, direction), at.open()
-    with open_database_copy(at.folder, settlement) as tables:
+    with open_tables(at.folder, settlement) as tables:
         found = open_dispute(
             settlement, tables, partner, days, reason, choice, amount=amount, comment=words, actor=current_user()
         )
@@ -106,7 +106,7 @@ def show(
     if not calls:
         _print_dispute(found, at)
         return
-    with open_database_copy(at.folder) as tables:
+    with open_tables(at.folder) as tables:
         rows = compare_claimed_calls(settlement, tables, found.id, partner=found.partner)
     if at.as_json:
         print_json({**msgspec.to_builtins(found), "compared": msgspec.to_builtins(rows)})
@@ -167,7 +167,7 @@ def evidence(
     from ledgerd.settlement.ledger.evidence import encode_evidence, make_evidence
 
     settlement = at.open()
-    with open_database_copy(at.folder) as tables:
+    with open_tables(at.folder) as tables:
         found = make_evidence(settlement, tables, find_dispute(settlement, dispute_id), calls_max=most)
     write_new_file(str(file), encode_evidence(found), force=False, is_private=True)
     days = [format_day(each.day) for each in found.days]

@@ -13,7 +13,7 @@ import typer
 
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.settle.agreement import Partner, SettlementOptionsWithJson, add_settlement_options
-from ledgerd.cli.settle.balance import current_user, open_database_copy
+from ledgerd.cli.settle.balance import current_user, open_tables
 
 if TYPE_CHECKING:
     from ledgerd.settlement.ledger.rates import NoticeDetails, RateView
@@ -40,7 +40,7 @@ def send(
 
     settlement = at.open()
     draft = draft_notice(settlement, partner, prices, effective, is_complete=is_complete, actor=current_user())
-    with open_database_copy(at.folder) as tables:
+    with open_tables(at.folder) as tables:
         notice = draft.notice if is_dry else send_notice(settlement, draft)
         _print_details(describe_notice(tables, notice, draft.notes), as_json=at.as_json)
     if notice.sent.applied.problem:
@@ -86,7 +86,7 @@ def show(
     if len(matches) != 1:
         what = "several rate notices match" if matches else "no such rate notice"
         raise ConfigError(what, where="ID", actual=notice_id, hint="List them with: ledger-settle rates list")
-    with open_database_copy(at.folder) as tables:
+    with open_tables(at.folder) as tables:
         _print_details(describe_notice(tables, matches[0]), as_json=at.as_json)
 
 

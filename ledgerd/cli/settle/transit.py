@@ -14,7 +14,7 @@ from typing import Annotated
 import typer
 
 from ledgerd.cli.common.options import Json
-from ledgerd.cli.settle.balance import open_database_copy
+from ledgerd.cli.settle.balance import open_tables
 from ledgerd.cli.settle.run import Folder
 from ledgerd.settlement.periods import parse_period_days
 
@@ -34,7 +34,7 @@ def transit(
 
     period = period or f"{datetime.now(UTC):%Y-%m}"
     days = parse_period_days(period)
-    with open_database_copy(folder) as tables:
+    with open_tables(folder) as tables:
         routes = read_transit_routes(tables, days)
     if as_json:
         print_json({"period": period, "routes": msgspec.to_builtins(routes)})

@@ -1,23 +1,6 @@
-"""The database of ``ledger-settle run``: a DuckDB file that analysts can open.
+"""The database of ``ledger-settle run``: a DuckDB file that analysts can open. ``database_schema`` has its tables.
 
-docs/operate/settlement-service.md, "The tables", documents the views ``call``, ``difference`` and ``left_out``. The
-other tables are internal:
-
-    settled    calls with a final outcome
-    record     records for which the other carrier has none yet
-    seen       every record that was added, as it is on the chain: to find duplicates, and calls by their Call-ID
-    event      the transactions of agreements and statements with partners
-    calendar   the first day and time zone of each agreement
-    applied    the agreements, rate notices and corrections by which the calls are priced and matched
-    reread     the calls that are being read again because of one of these, and ``known_number`` their destinations
-    about      member, chain, and the last block that was read
-    unmatched  number of our own records that name no partner, by day and reason
-    quality    sums of the MOS of our own records, by day, partner, trunk and destination
-    closed_day the sums of days that no longer change, and ``closed_record`` the calls that they have singly
-    call_row   all calls, with the stored times by which DuckDB skips the rest: ``start_ms`` and ``arrived_ms``
-
-A record that waits longer than ``about.wait_ms`` is a difference, until the partner's record arrives. New blocks are
-added in one transaction, so the service continues where it stopped after a crash.
+New blocks are added in one transaction, so the service continues where it stopped after a crash.
 """
 
 from __future__ import annotations
@@ -36,12 +19,19 @@ from ledger.errors import ConfigError, StoreError, StoreLocked
 from ledger.partner_references import ReferenceSecret
 from ledger.time_units import DAY_MS
 from ledgerd.runtime.clock import now_ms
+from ledgerd.settlement.live.database_schema import (
+    FORMAT_VERSION,
+    PUBLIC_COLUMNS,
+    SCHEMA,
+    SINCE_FORMAT_1,
+    SINCE_FORMAT_2,
+    VIEWS,
+)
 from ledgerd.settlement.live.duplicates import DuplicateFinder
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-FORMAT_VERSION: Final = 3
 MEMORY_MIB: Final = 384
 IDLE_MEMORY_MIB: Final = 8
 BATCH_ROWS: Final = 1_024
@@ -52,93 +42,6 @@ COPY_STORAGE_VERSION: Final = "v1.0.0"
 """The format of copies. DuckDB 1.1 and later can open them."""
 FOR_EVER_MS: Final = 9_000_000_000_000
 
-RECORD_COLUMNS: Final = {
-    "id": "BIGINT", "partner": "VARCHAR", "agreement": "BIGINT", "is_ours": "BOOLEAN", "place": "VARCHAR",
-    "start_ms": "BIGINT", "answer_ms": "BIGINT", "talk_ms": "BIGINT", "call_key": "BIGINT", "number_key": "BIGINT",
-    "final_ms": "BIGINT", "direction": "VARCHAR", "prefix": "VARCHAR", "number": "BIGINT", "first_minute": "BIGINT",
-    "minutes": "BIGINT[]", "announced_key": "BIGINT", "trunk": "VARCHAR", "origin": "BIGINT",
-    "is_timed_out": "BOOLEAN", "height": "BIGINT", "is_corrected": "BOOLEAN",
-    "transit_key": "BIGINT",
-}  # fmt: skip
-"""Columns of the table ``record``; ``direction`` to ``trunk`` are only set for our own records."""
-
-_PRICE: Final = "DECIMAL(18, 4)"
-_SCHEMA: Final = f"""
-CREATE TABLE about (format INTEGER, chain_id VARCHAR, member VARCHAR, height BIGINT, time_ms BIGINT, wait_ms BIGINT,
-    last_id BIGINT);
-CREATE TABLE record ({", ".join(f"{name} {kind}" for name, kind in RECORD_COLUMNS.items())},
-    is_open BOOLEAN, price {_PRICE}, destination VARCHAR, currency VARCHAR);
-CREATE TABLE settled (partner VARCHAR, outcome VARCHAR, why VARCHAR, direction VARCHAR, start_ms BIGINT, prefix VARCHAR,
-    destination VARCHAR, talk_ms_ours BIGINT, talk_ms_theirs BIGINT, price_ours {_PRICE}, price_theirs {_PRICE},
-    currency VARCHAR, record_ours VARCHAR, record_theirs VARCHAR, agreement BIGINT, found_ms BIGINT, trunk VARCHAR);
-"""
-_SINCE_FORMAT_1: Final = """
-ALTER TABLE record ADD COLUMN IF NOT EXISTS announced_key BIGINT;
-ALTER TABLE record ADD COLUMN trunk VARCHAR;
-ALTER TABLE settled ADD COLUMN trunk VARCHAR;
-"""
-_SINCE_FORMAT_2: Final = (
-    "".join(f"ALTER TABLE record ADD COLUMN IF NOT EXISTS {name} {kind};" for name, kind in RECORD_COLUMNS.items())
-    + """
-CREATE TABLE IF NOT EXISTS unmatched (day BIGINT, why VARCHAR, records BIGINT, PRIMARY KEY (day, why));
-CREATE TABLE IF NOT EXISTS quality (day BIGINT, partner VARCHAR, trunk VARCHAR, destination VARCHAR, scale VARCHAR,
-    calls BIGINT, mos_milli BIGINT, poor BIGINT, PRIMARY KEY (day, partner, trunk, destination, scale));
-ALTER TABLE unmatched ADD COLUMN seconds BIGINT;
-ALTER TABLE settled ADD COLUMN shift_ms BIGINT;
-ALTER TABLE settled ADD COLUMN height_ours BIGINT;
-ALTER TABLE settled ADD COLUMN height_theirs BIGINT;
-ALTER TABLE settled ADD COLUMN is_corrected BOOLEAN;
-ALTER TABLE settled ADD COLUMN transit_key BIGINT;
-ALTER TABLE about ADD COLUMN synced_height BIGINT;
-ALTER TABLE about ADD COLUMN reread_height BIGINT;
-CREATE TABLE seen (partner VARCHAR, is_ours BOOLEAN, place VARCHAR, call_key BIGINT, number_key BIGINT,
-    start_ms BIGINT, answer_ms BIGINT, talk_ms BIGINT, origin BIGINT, is_duplicate BOOLEAN);
-CREATE TABLE event (partner VARCHAR, height BIGINT, position BIGINT, sender VARCHAR, kind BIGINT, payload BLOB,
-    PRIMARY KEY (height, position));
-CREATE TABLE calendar (partner VARCHAR, agreement BIGINT, first_day BIGINT, zone VARCHAR);
-CREATE TABLE applied (partner VARCHAR, key VARCHAR);
-CREATE TABLE reread (partner VARCHAR, from_ms BIGINT, until_ms BIGINT, first_day BIGINT, last_day BIGINT);
-CREATE TABLE known_number (partner VARCHAR, place VARCHAR, start_ms BIGINT, prefix VARCHAR, direction VARCHAR,
-    trunk VARCHAR);
-CREATE TABLE closed_day (partner VARCHAR, day BIGINT, sums BLOB);
-CREATE TABLE closed_record (partner VARCHAR, record VARCHAR);
-"""
-)
-"""The table ``applied`` begins empty, so the service reads all calls again whose keys it still has."""
-PUBLIC_COLUMNS: Final = """partner, outcome, why, direction, start, prefix, destination, seconds_ours, seconds_theirs,
-    price_ours, price_theirs, worth, currency, record_ours, record_theirs, agreement, found, trunk"""
-"""The columns of ``call_row`` that the view ``call`` has."""
-_VIEWS: Final = f"""
-CREATE OR REPLACE VIEW left_out AS
-    SELECT CAST(epoch_ms(day * 86400000) AS DATE) AS day, why, records, seconds FROM unmatched;
-CREATE OR REPLACE VIEW call_row AS
-    WITH every AS (
-        SELECT *, found_ms AS arrived_ms FROM settled
-        UNION ALL
-        SELECT partner, CASE WHEN final_ms + wait_ms > time_ms THEN 'waiting' WHEN is_ours THEN 'only-ours'
-                ELSE 'only-theirs' END, NULL, direction, start_ms, prefix, destination,
-            CASE WHEN is_ours THEN talk_ms END, CASE WHEN NOT is_ours THEN talk_ms END,
-            CASE WHEN is_ours THEN price END, CASE WHEN NOT is_ours THEN price END, currency,
-            CASE WHEN is_ours THEN place END, CASE WHEN NOT is_ours THEN place END, agreement,
-            CASE WHEN final_ms + wait_ms > time_ms THEN final_ms ELSE final_ms + wait_ms END, trunk, 0,
-            CASE WHEN is_ours THEN record.height END, CASE WHEN NOT is_ours THEN record.height END, is_corrected,
-            transit_key, final_ms
-        FROM record, about
-    )
-    SELECT partner, outcome, why, direction, epoch_ms(start_ms) AS start, prefix, destination,
-        (talk_ms_ours + 999) // 1000 AS seconds_ours, (talk_ms_theirs + 999) // 1000 AS seconds_theirs,
-        price_ours, price_theirs,
-        CASE WHEN outcome NOT IN ('duplicate', 'waiting') AND coalesce(price_ours, price_theirs) IS NOT NULL
-            -- Versions of DuckDB derive different types, and refuse a view whose type is another than before.
-            THEN CAST(coalesce(price_theirs, 0) - coalesce(price_ours, 0) AS DECIMAL(19, 4)) END AS worth,
-        currency, record_ours, record_theirs, agreement, epoch_ms(found_ms) AS found, trunk, found_ms,
-        -- The start by the clock of the carrier that charges. shift_ms: how much later the partner's record begins.
-        start_ms + CASE WHEN direction = 'outgoing' THEN coalesce(shift_ms, 0) ELSE 0 END AS billed_ms,
-        height_ours, height_theirs, is_corrected, transit_key, start_ms, arrived_ms
-    FROM every;
-CREATE OR REPLACE VIEW call AS SELECT {PUBLIC_COLUMNS} FROM call_row;
-CREATE OR REPLACE VIEW difference AS SELECT * FROM call WHERE outcome NOT IN ('matched', 'waiting');
-"""
 SYNC_POLL_S: Final = 0.05
 
 
@@ -365,16 +268,16 @@ class CallDatabase(LocalReader):
         """Create the tables, or check that they are of this chain and member and update their format."""
         made = self.db.execute("SELECT 1 FROM duckdb_tables() WHERE database_name = 'book'").fetchall()
         if not made:
-            self.db.execute(f"USE book; BEGIN; {_SCHEMA}")
+            self.db.execute(f"USE book; BEGIN; {SCHEMA}")
             self.db.execute("INSERT INTO about VALUES (2, ?, ?, 0, 0, 0, 0)", [chain_id, member_id])
             self.db.execute("COMMIT; USE memory")
         ((form, chain, member),) = self.db.execute("SELECT format, chain_id, member FROM book.about").fetchall()
         if form < FORMAT_VERSION and (chain, member) == (chain_id, member_id):
-            changes = f"{_SINCE_FORMAT_1 if form == 1 else ''}{_SINCE_FORMAT_2}"
+            changes = f"{SINCE_FORMAT_1 if form == 1 else ''}{SINCE_FORMAT_2}"
             # Earlier formats kept matched records for some time. DuckDB cannot alter a table that it has just changed.
             self.db.execute("DELETE FROM book.record WHERE NOT is_open")
             self.db.execute(f"USE book; BEGIN; {changes} ALTER TABLE record DROP COLUMN is_open")
-            self.db.execute(f"UPDATE about SET format = {FORMAT_VERSION}; {_VIEWS} COMMIT; USE memory")
+            self.db.execute(f"UPDATE about SET format = {FORMAT_VERSION}; {VIEWS} COMMIT; USE memory")
             form = FORMAT_VERSION
         if (form, chain, member) != (FORMAT_VERSION, chain_id, member_id):
             raise ConfigError(
@@ -513,7 +416,7 @@ def _connect(spill_directory: str) -> DuckDBPyConnection:
 
     limits = {"threads": "1", "memory_limit": f"{MEMORY_MIB}MiB", "temp_directory": spill_directory}
     db = duckdb.connect(config={**limits, "autoinstall_known_extensions": False})
-    db.execute("SET GLOBAL TimeZone = 'UTC'")
+    db.execute("SET GLOBAL TimeZone = 'UTC'; SET enable_progress_bar = false")
     return db
 
 

@@ -18,7 +18,8 @@ from ledger.errors import ConfigError
 from ledger.time_units import DAY_MS
 from ledgerd.settlement.live.account_calls import IS_ANSWERED
 from ledgerd.settlement.live.billing_totals import CHARGES_SQL, Balance, make_balances
-from ledgerd.settlement.live.call_database import FOR_EVER_MS, PUBLIC_COLUMNS, DatabaseReader
+from ledgerd.settlement.live.call_database import FOR_EVER_MS, DatabaseReader
+from ledgerd.settlement.live.database_schema import PUBLIC_COLUMNS
 from ledgerd.settlement.live.difference_totals import GAIN_SQL, REASON_SQL
 from ledgerd.settlement.money import format_total, to_call_units
 from ledgerd.settlement.periods import Days, format_period, period_of

@@ -9,7 +9,8 @@ import pytest
 
 from ledger.errors import ConfigError
 from ledgerd.settlement.live.billing_totals import balances_by_currency, read_destination_lines
-from ledgerd.settlement.live.call_database import _SCHEMA, FORMAT_VERSION, CallDatabase
+from ledgerd.settlement.live.call_database import CallDatabase
+from ledgerd.settlement.live.database_schema import FORMAT_VERSION, SCHEMA
 from ledgerd.settlement.live.overview import (
     ORDERS,
     CallQuery,
@@ -119,7 +120,7 @@ def test_tables_of_the_first_format_open_with_all_that_is_in_them(tmp_path: Path
     """They had no trunks."""
     path = tmp_path / "calls.duckdb"
     with duckdb.connect(str(path)) as old:
-        old.execute(f"""{_SCHEMA} INSERT INTO about VALUES (1, '{bytes(32).hex()}', 'alfa', 0, 0, 0, 0);
+        old.execute(f"""{SCHEMA} INSERT INTO about VALUES (1, '{bytes(32).hex()}', 'alfa', 0, 0, 0, 0);
             ALTER TABLE record DROP COLUMN trunk; ALTER TABLE record DROP COLUMN origin;
             ALTER TABLE settled DROP COLUMN trunk; CREATE VIEW call AS SELECT * FROM settled;
             INSERT INTO settled (partner, outcome, start_ms) VALUES ('bravo', 'matched', 1)""")
