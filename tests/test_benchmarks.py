@@ -27,6 +27,7 @@ KEYS = {
     *("dense_records_per_s", "dense_rss_mb", "late_file_ms", "dense_audit_records_per_s"),
     *("agent_aged_rss_mb", "agent_aged_start_s"),
     *("settle_million_s", "settle_rss_mb", "settle_plain_join_s", "settle_ten_million_s", "settle_ten_million_rss_mb"),
+    *("settle_20_partners_records_per_s", "settle_small_step_ms", "statement_month_s", "statement_month_rss_mb"),
     *("settle_follow_records_per_s", "settle_seen_s", "link_bytes", "link_us"),
     *("vault_find_ms", "vault_us_per_record"),
     *("fraud_found_percent", "fraud_false_per_week", "fraud_after_calls", "fraud_us_per_call"),

@@ -3,7 +3,7 @@
 A connection to the service's socket becomes one read-only transaction. Requests are lines of JSON, and responses are
 MessagePack behind their length.
 
-Source: docs/settle/settlement-service.md, "The tables".
+Source: docs/operate/settlement-service.md, "The tables".
 """
 
 from __future__ import annotations
