@@ -45,7 +45,11 @@ class PeerPort:
     async def handle(self, request: web.Request) -> web.StreamResponse:
         """Serve a peer's connection until it ends."""
         ws = server_socket(_SocketWithHello)
-        await ws.prepare(request)
+        try:
+            await ws.prepare(request)
+        except ConnectionError:
+            # The peer has given up. Nobody reads this response, but aiohttp would log an exception as an error.
+            return web.Response(status=400)
         transport = None
         with contextlib.suppress(TimeoutError, EncodingError, PeerError, OSError, aiohttp.ClientError):
             async with self._handshakes.begin(Side.ACCEPTOR):
