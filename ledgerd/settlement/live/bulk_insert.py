@@ -5,7 +5,7 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -13,6 +13,12 @@ if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
 Rows = Sequence[Mapping[str, Any]] | Sequence[msgspec.Struct]
+_SHORT_NAMES: Final[dict[str, str]] = {}
+
+
+def short_name(field: str) -> str:
+    """Return a name for a struct's field in the temporary file. The full names would be half of its size."""
+    return _SHORT_NAMES.setdefault(field, f"c{len(_SHORT_NAMES)}")
 
 
 @contextmanager

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from ledger.time_units import DAY_MS, MINUTE_MS
+from ledgerd.settlement.live.bulk_insert import short_name
 
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
@@ -21,7 +22,7 @@ SLOT_MS: Final = 10 * MINUTE_MS
 """Only our records in the same slots of time as a new record of the partner are searched for its called number."""
 
 
-class CallLeg(msgspec.Struct, gc=False):
+class CallLeg(msgspec.Struct, gc=False, rename=short_name):
     """One carrier's record of a call, as corrected: a row of the table ``record``.
 
     Most fields are those of ``RecordToMatch``. Those from ``direction`` on are only known for our own records, or if

@@ -8,14 +8,14 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledger.time_units import DAY_MS
-from ledgerd.settlement.live.bulk_insert import Rows, create_table, json_rows
+from ledgerd.settlement.live.bulk_insert import Rows, create_table, json_rows, short_name
 from ledgerd.settlement.live.call_database import CallDatabase
 from ledgerd.settlement.live.open_records import CallLeg, delete_records
 from ledgerd.settlement.live.partner_records import RecordToMatch
 from ledgerd.settlement.live.partner_terms import ReportedPrice
 
 
-class SettledCall(msgspec.Struct, gc=False):
+class SettledCall(msgspec.Struct, gc=False, rename=short_name):
     """A row of the table ``settled``. Prices are in 10^-4 of the currency."""
 
     partner: str
@@ -42,7 +42,7 @@ class SettledCall(msgspec.Struct, gc=False):
     transit_key: int | None
 
 
-class _SeenRecord(msgspec.Struct, gc=False):
+class _SeenRecord(msgspec.Struct, gc=False, rename=short_name):
     """A row of the table ``seen``."""
 
     partner: str
@@ -99,8 +99,12 @@ def _insert(tables: CallDatabase, table: str, kind: type[msgspec.Struct], rows: 
     """Add rows to a table. Their fields ``units...`` become the columns ``price...``."""
     if not rows:
         return
-    columns = {name: _TYPES[annotation.removesuffix(" | None")] for name, annotation in kind.__annotations__.items()}
-    values = [f"{_price_sql(name)} AS price{name[5:]}" if name.startswith("units") else name for name in columns]
+    columns, values = {}, []
+    for name, annotation in kind.__annotations__.items():
+        short = short_name(name)
+        columns[short] = _TYPES[annotation.removesuffix(" | None")]
+        is_price = name.startswith("units")
+        values.append(f"{_price_sql(short)} AS {name.replace('units', 'price')}" if is_price else f"{short} AS {name}")
     with json_rows(columns, rows) as source:
         tables.db.execute(f"INSERT INTO book.{table} BY NAME SELECT {', '.join(values)} FROM {source}")
 
