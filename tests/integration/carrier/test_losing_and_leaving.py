@@ -76,6 +76,7 @@ def test_a_destroyed_machine_is_restored_and_reaches_the_same_balance(parties):
     assert beta.service.get("/chains/alpha/v1/evidence")["evidence"] == []
 
 
+@pytest.mark.timeout(600)  # Two chains and some thirty commands, each of which waits for finality.
 def test_both_sides_close_alone_and_bill_every_call_once_across_two_chains(parties, tmp_path):
     alpha, beta = parties
     # Beta charges for this call, so its clock decides that the call belongs to the first day.
