@@ -1,6 +1,6 @@
 // The explorer's main module: shows the view that the part of the address after "#" names.
 
-import { ApiError, followEvents, parseHash, readStored, store } from "./lib/api.js";
+import { ApiError, followEvents, parseHash, readStored, serviceUrl, store } from "./lib/api.js";
 import { errorBanner, pageHeading } from "./lib/components.js";
 import { h, setContent } from "./lib/dom.js";
 import { watchNodeStatus } from "./chain/node_status.js";
@@ -53,6 +53,7 @@ const ROUTES = [
   [/^settlement\/note\/(?<id>[0-9a-f]{64})$/, lazyView("./settlement/corrections.js", "showNote"), "settlement"],
   [/^settlement\/agreements$/, lazyView("./settlement/agreements.js", "showAgreements"), "settlement"],
   [/^settlement\/offer\/(?<partner>[a-z0-9-]+)\/(?<id>[0-9a-f]{64})$/, lazyView("./settlement/offer.js", "showOffer"), "settlement"],
+  [/^settlement\/trunks$/, lazyView("./settlement/trunks.js", "showTrunks"), "settlement"],
   [/^settlement\/rates$/, lazyView("./settlement/rates.js", "showRates"), "settlement"],
   [/^settlement\/rates\/(?<id>[0-9a-f]{64})$/, lazyView("./settlement/rates.js", "showRateNotice"), "settlement"],
   [/^settlement\/transit$/, lazyView("./settlement/transit.js", "showTransit"), "settlement"],
@@ -240,6 +241,14 @@ function setUpSearchField() {
   });
 }
 
+/** In a carrier's service, name the chain that is shown, and link to the page of all partners. */
+function showChainName() {
+  if (!serviceUrl()) return;
+  const name = decodeURIComponent(location.pathname.split("/").at(-2));
+  document.querySelector("header").after(h("nav", { class: "wrap crumbs", "aria-label": "Chain" }, h("a", { href: serviceUrl() }, "All partners"), " / ", h("strong", null, name)));
+}
+
+showChainName();
 setUpThemeButton();
 setUpSearchField();
 authoriseApiLinks();

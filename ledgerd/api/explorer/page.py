@@ -18,6 +18,7 @@ from ledgerd.http.page_headers import CONTENT_SECURITY_POLICY, CONTENT_TYPES, HE
 
 PAGE: Final = "index.html"
 CUSTOMERS_PAGE: Final = "customers.html"
+SERVICE_PAGE: Final = "service.html"
 
 
 class PageFile(NamedTuple):
@@ -51,6 +52,11 @@ async def get_customers_page(request: web.Request) -> web.Response:
     return _file_response(request, CUSTOMERS_PAGE)
 
 
+async def get_service_page(request: web.Request) -> web.Response:
+    """Return the start page of a carrier's service, which covers all partners."""
+    return _file_response(request, SERVICE_PAGE)
+
+
 async def get_file(request: web.Request) -> web.Response:
     """Return a file of the web page. Raises NotFound.
 
@@ -72,7 +78,7 @@ def _file_response(request: web.Request, name: str) -> web.Response:
     if file is None:
         raise NotFound("file not found", where="path", actual=name)
     headers = {**HEADERS, "ETag": f'"{file.etag}"'}
-    phone = request.app[CONTEXT].parts.phone
+    phone = request.app[CONTEXT].parts.phone if CONTEXT in request.app else None
     if phone is not None:
         # Telephones in browsers connect to the carrier's SIP proxy.
         policy = CONTENT_SECURITY_POLICY.replace("connect-src 'self'", f"connect-src 'self' {phone.origin}")

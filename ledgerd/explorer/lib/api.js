@@ -20,9 +20,9 @@ export async function request(path, options = {}) {
  * Return the node's answer at `path`, as "v1/head". With a `body`, this posts it as JSON; the `token` defaults to the user's.
  * Throws ApiError for an error status, and Error if the node does not answer.
  */
-export async function fetchAnswer(path, { signal, token = savedToken(), body } = {}) {
+export async function fetchAnswer(path, { signal, token = savedToken(), body, method = "POST" } = {}) {
   const headers = { ...(token && { Authorization: `Bearer ${token}` }), ...(body && { "Content-Type": "application/json" }) };
-  const response = await request(path, { signal, headers, ...(body && { method: "POST", body: JSON.stringify(body) }) });
+  const response = await request(path, { signal, headers, ...(body && { method, body: JSON.stringify(body) }) });
   if (!response.ok) throw new ApiError(response.status, await response.json().catch(() => null));
   return response;
 }
@@ -31,6 +31,9 @@ export async function fetchAnswer(path, { signal, token = savedToken(), body } =
 export const fetchJson = async (path, options) => (await fetchAnswer(path, options)).json().catch(() => null);
 export const fetchText = async (path, options) => (await fetchAnswer(path, options)).text();
 export const fetchFile = async (path, options) => (await fetchAnswer(path, options)).blob();
+
+/** Return the start page of the carrier's service that runs this chain; "" if the node runs on its own. */
+export const serviceUrl = () => (/\/chains\/[^/]+\/$/.test(location.pathname) ? "../../" : "");
 
 const RETRY_MS = 3_000;
 

@@ -9,7 +9,7 @@ import { errorText, requestSettlement } from "./settlement_api.js";
 const SECTIONS = [
   ["To do", "settlement"], ["Statements", "settlement/statements"], ["Calls", "settlement?period=latest"], ["Disputes", "settlement/disputes"],
   ["Corrections", "settlement/corrections"], ["Rates", "settlement/rates"], ["Transit", "settlement/transit"],
-  ["Agreements", "settlement/agreements"],
+  ["Agreements", "settlement/agreements"], ["Trunks", "settlement/trunks"],
 ];
 
 /**

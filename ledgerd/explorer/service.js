@@ -1,0 +1,56 @@
+// The start page of a carrier's service: all partners, and the trunks by which their calls are recognised.
+
+import { ApiError, fetchJson, parseHash, savedToken } from "./lib/api.js";
+import { errorBanner, pageHeading } from "./lib/components.js";
+import { h, setContent } from "./lib/dom.js";
+import { isAboutToken, showSignIn, signOut } from "./lib/sign_in.js";
+import { mountPartners } from "./settlement/partners.js";
+import { mountTrunks } from "./settlement/trunks.js";
+
+const RETRY_MS = 3_000;
+
+/** @param {string} selector @returns {any} */
+const element = (selector) => document.querySelector(selector);
+const main = element("main");
+let requests = new AbortController();
+
+/** Return the name and roles of the token; null while no chain can tell. */
+function readSession({ chains }, signal) {
+  const chain = chains.find((each) => each.state === "running" && each.partners.length);
+  return chain ? fetchJson(`chains/${chain.name}/v1/settlement/session`, { signal }).catch(() => null) : null;
+}
+
+function showAccount({ member, chains }, session) {
+  setContent(element("#account"), h("span", null, session ? ["Signed in as ", h("strong", null, session.name), ` for ${member}`] : member),
+    savedToken() ? h("button", { type: "button", class: "plain", onclick: signOut }, "Sign out") : null);
+  const links = chains.filter((chain) => chain.state === "running").map((chain) => h("a", { href: `chains/${chain.name}/` }, chain.name));
+  setContent(element("#chains"), links.length ? ["Calls and blocks by chain: ", links.map((link, place) => [place ? " · " : "", link])] : null);
+}
+
+async function show() {
+  requests.abort();
+  const { signal } = requests = new AbortController();
+  const isTrunks = parseHash(location.hash).path === "trunks";
+  const title = isTrunks ? "Trunks" : "Partners";
+  document.title = `${title} · ledgerd`;
+  for (const tab of element("nav").children) tab.ariaCurrent = tab.textContent === title ? "page" : null;
+  const page = h("div", { class: "settlement" });
+  try {
+    const status = await fetchJson("v1/chains", { signal });
+    const session = await readSession(status, signal);
+    const partners = [...new Set(status.chains.flatMap((chain) => chain.partners))];
+    if (isTrunks) await mountTrunks(page, { path: "v1/trunks", own: status.member, partners, mayEdit: session?.roles.includes("settle") ?? true });
+    else mountPartners(page, status, signal);
+    signal.throwIfAborted();
+    showAccount(status, session);
+    setContent(main, page);
+  } catch (error) {
+    if (signal.aborted) return;
+    if (isAboutToken(error)) showSignIn(main, "Sign in", error);
+    else setContent(main, pageHeading(title), errorBanner(error));
+    if (!(error instanceof ApiError) || error.status >= 500) setTimeout(() => signal.aborted || show(), RETRY_MS);
+  }
+}
+
+addEventListener("hashchange", () => show().then(() => main.querySelector("h1")?.focus()));
+show();

@@ -1,0 +1,126 @@
+// Assigns trunks and addresses to partners, and suggests those that recent calls have used.
+
+import { ApiError, fetchJson, serviceUrl } from "../lib/api.js";
+import { field, muted, pageHeading } from "../lib/components.js";
+import { ask, h, notify, setContent } from "../lib/dom.js";
+import * as f from "../lib/format.js";
+import { readOnlyNote, select, signingForm, textInput } from "./forms.js";
+import { settlementPage } from "./frame.js";
+import { capitalised, listing, section, tag } from "./parts.js";
+import { errorText, requestSettlement } from "./settlement_api.js";
+
+const LISTED_TRUNKS = 50;
+const ADDRESS = "address";
+const DIRECTIONS = { incoming: "calls from", outgoing: "calls to", "": "" };
+
+/** @typedef {{field: string, value: string, direction: string}} Trunk */
+
+/** @param {Trunk} trunk An address applies to both ends of a call. */
+const keyOf = ({ field: name, value, direction }) => JSON.stringify([name, value, name === ADDRESS ? "" : direction]);
+/** @param {Trunk} trunk */
+const trunkCell = (trunk) => [h("code", null, trunk.value), h("span", { class: "second" }, trunk.field === ADDRESS ? "IP address" : `CDR field ${trunk.field}`)];
+
+/** The page of a node whose agents run separately. A carrier's service has one such page for all its chains. */
+export const showTrunks = settlementPage("Trunks", async (page, { session }, signal) => {
+  if (serviceUrl()) {
+    location.replace(`${serviceUrl()}#/trunks`);
+    return "Trunks";
+  }
+  const { partners } = await requestSettlement("/agreements", { signal });
+  await mountTrunks(page, { path: "v1/settlement/trunks", own: session.member_id, partners: partners.map(({ partner }) => partner), mayEdit: session.maySign });
+  return "Trunks";
+});
+
+/**
+ * Show the trunks in `page`.
+ * @param {HTMLElement} page
+ * @param {{path: string, own: string, partners: string[], mayEdit: boolean}} options `own` stands for "not a partner".
+ */
+export async function mountTrunks(page, { path, own, partners, mayEdit }) {
+  const ownerName = (name) => (name === own ? "Not a partner" : name);
+  const owners = [["", "Choose…"], ...[...partners, own].map((name) => [name, ownerName(name)])];
+  const [summary, seen, assigned, status] = [h("div"), h("div"), h("div"), h("p", { class: "unseen", role: "status" })];
+  const filter = h("input", { type: "search", "aria-label": "Filter trunks", placeholder: "Filter", oninput: () => draw() });
+  let state = await fetchJson(path);
+
+  /** Replace a partner's trunks with `edit(trunks)`; return whether that succeeded. */
+  async function change(partner, edit, done) {
+    try {
+      // Read the list again, because somebody else may have changed it.
+      const trunks = edit((await fetchJson(path)).assigned[partner] ?? []);
+      state = await fetchJson(`${path}/${partner}`, { method: "PUT", body: { trunks } });
+    } catch (error) {
+      await notify(error instanceof ApiError ? capitalised(error.message.replace(/^(partners\.\S+|Authorization): /, "")) : errorText(error));
+      return false;
+    }
+    draw();
+    setContent(status, done);
+    return true;
+  }
+
+  async function assign(partner, { field: name, value, direction }) {
+    const effect = partner === own ? `Mark ${value} as not belonging to a partner?`
+      : `Assign ${value} to ${partner}? ${partner} will see the calls that use it${state.held ? ", including those that are being held" : " from now on"}. Calls cannot be taken back once they are shared.`;
+    return await ask(effect, "Assign") && change(partner, (trunks) => [...trunks, { field: name, value, direction }], `Assigned ${value}.`);
+  }
+
+  async function remove(partner, trunk) {
+    const isOther = (other) => keyOf(other) !== keyOf(trunk);
+    if (!await ask(`Remove the assignment of ${trunk.value}? This affects new calls only.`, "Remove")) return;
+    const isDone = await change(partner, (trunks) => trunks.filter(isOther), `Removed ${trunk.value}.`);
+    if (isDone && !(state.assigned[partner] ?? []).every(isOther)) await notify("This assignment is in a configuration file. Ask your operator to remove it there.");
+  }
+
+  function ownerCell(trunk) {
+    if (trunk.partner || !mayEdit) return trunk.partner ? tag(ownerName(trunk.partner), trunk.partner === own ? "" : "good") : tag("unassigned", "warn-tag");
+    const choice = Object.assign(select("partner", owners), { required: true, ariaLabel: `Partner of ${trunk.value}` });
+    const onsubmit = (event) => {
+      event.preventDefault();
+      assign(choice.value, trunk);
+    };
+    return h("form", { class: "assign", onsubmit }, choice, h("button", null, "Assign"));
+  }
+
+  function draw() {
+    const removeButton = (partner, trunk) => mayEdit && h("button", { type: "button", class: "plain", "aria-label": `Remove ${trunk.value}`, onclick: () => remove(partner, trunk) }, "Remove");
+    setContent(summary, explanation(state.held));
+    setContent(seen, seenTable(state.seen, filter.value, ownerCell));
+    setContent(assigned, listing("Assigned trunks", [["Partner"], ["Trunk", "long"], ["Action", "n"]], Object.entries(state.assigned).flatMap(([partner, trunks]) =>
+      trunks.map((trunk) => [ownerName(partner), trunkCell(trunk), removeButton(partner, trunk)])), "No trunks are assigned yet."));
+  }
+
+  draw();
+  setContent(page, pageHeading("Trunks"), summary, status, section("Seen in recent calls", h("span", null, filter), seen), section("Assigned", null, assigned),
+    mayEdit ? trunkForm(owners, assign) : readOnlyNote());
+}
+
+function explanation(held) {
+  const earlier = !held ? "An assignment applies to new calls. To settle earlier calls, ask your operator to reassign them."
+    : held.unassigned ? `${f.plural(held.unassigned, "call")} with no partner ${held.unassigned === 1 ? "is" : "are"} being held. Calls are held for 35 days, and are settled once you assign their trunk.` : "";
+  return h("p", { class: "lead soft" }, `A call is settled with the partner whose trunk or address it used. ${earlier}`);
+}
+
+/** Return the trunks of recent calls that contain `text`, the unassigned ones first. */
+function seenTable(seen, text, ownerCell) {
+  const matches = seen.filter((trunk) => `${trunk.field} ${trunk.value} ${trunk.partner}`.toLowerCase().includes(text.trim().toLowerCase()));
+  const sum = (ends) => ends.reduce((calls, end) => calls + end.calls, 0);
+  const rows = [...Map.groupBy(matches, keyOf).values()].sort((a, b) => Number(!!a[0].partner) - Number(!!b[0].partner) || sum(b) - sum(a));
+  const usage = (ends) => ends.map((end) => DIRECTIONS[end.direction]).filter(Boolean).sort().join(" and ").replace(" and calls", " and");
+  return [
+    listing("Trunks of recent calls", [["Trunk", "long"], ["Used for"], ["Calls", "n"], ["Last seen, UTC"], ["Partner", "long"]], rows.slice(0, LISTED_TRUNKS).map((ends) => [
+      trunkCell(ends[0]), usage(ends) ? `${usage(ends)} it` : "either direction", f.count(sum(ends)), f.utcHour(Math.max(...ends.map((end) => end.last_ms))), ownerCell(ends[0]),
+    ]), seen.length ? "No trunks match this filter." : "No trunks have been seen yet. They appear here once your platform sends calls."),
+    rows.length > LISTED_TRUNKS ? h("p", { class: "note" }, `Showing ${LISTED_TRUNKS} of ${f.count(rows.length)}. Use the filter to find the others.`) : null,
+  ];
+}
+
+function trunkForm(owners, assign) {
+  const submit = async ({ partner, name, value }, form) => {
+    if (await assign(partner, { field: name.trim() || ADDRESS, value: value.trim(), direction: "" })) form.reset();
+  };
+  return signingForm("Assign another address or trunk", submit,
+    h("div", { class: "fields-grid wide" }, field("Belongs to", Object.assign(select("partner", owners), { required: true })),
+      field("IP address, network or trunk name", textInput("value", { required: true, maxlength: 500, placeholder: "e.g. 203.0.113.0/24 or beta-*" })),
+      field("CDR field (for a trunk name only)", textInput("name", { maxlength: 200, placeholder: "e.g. dstchannel" }))),
+    h("p", { class: "filter-end" }, h("button", null, "Add"), muted("In a trunk name, * matches any text.")));
+}
