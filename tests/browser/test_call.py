@@ -20,16 +20,13 @@ pytestmark = BROWSER
 
 async def test_a_record_of_ones_own_call(page: Page, node: DevNode, faults: list[str], tmp_path: Path) -> None:
     await page.goto(f"{node.url}/#/call")
-    await page.get_by_role("button", name="Make a key").press("Enter")
+    await page.get_by_role("button", name="Create a key").press("Enter")
     public_key = await page.locator("[data-public-key]").inner_text()
     assert re.fullmatch(r"0[23][0-9a-f]{64}", public_key)
-    command = await page.locator("[data-command]").inner_text()
-    words = command.replace("govern.pem", str(node.home / "govern.pem")).split()
-    assert words[0] == "ledgerctl"
 
     await page.get_by_role("button", name="Start the call").press("Enter")
     await expect(page.get_by_role("button", name="Hang up")).to_be_focused()
-    node.ctl(*words[1:])
+    node.ctl("key", "add", public_key, "--role", "submit", "--key", node.home / "govern.pem")
     await expect(page.locator("[data-standing]")).to_have_text("active, of dev")
     await page.wait_for_selector("[data-packets]")
     await expect(page.locator("[data-packets]")).to_have_attribute("data-packets", re.compile(r"^(2[5-9]|[3-9]\d)\d$"))
@@ -39,9 +36,9 @@ async def test_a_record_of_ones_own_call(page: Page, node: DevNode, faults: list
     assert await page.evaluate("document.activeElement.contains(document.querySelector('[data-record]'))")
     record = from_readable(shown, CallRecord)
     assert (record.service.name, record.codec, record.quality is None) == ("WEBRTC", 2, False)
-    token = page.get_by_label("Token of your carrier")
+    token = page.get_by_label("Token from your carrier")
     await token.fill("lt_of-another-node")
-    await page.get_by_role("button", name="Sign and hand in").click()
+    await page.get_by_role("button", name="Sign and submit").click()
     await expect(page.get_by_role("alert")).to_contain_text("the token is not known here")
     assert [fault for fault in faults if "401" not in fault] == []
     faults.clear()
@@ -51,7 +48,7 @@ async def test_a_record_of_ones_own_call(page: Page, node: DevNode, faults: list
     await expect(page.locator("[data-state=final]")).to_have_class("tag good")
     await expect(page.locator("[data-proof-of] [data-step]")).to_have_count(10)
     await expect(page.locator("[data-proof-of] .said strong")).to_have_text(
-        "Proven, if this is the genesis that you trust."
+        "Proven, provided that you trust this genesis."
     )
     await the_key_stays_and_cannot_be_taken_out(page, public_key)
     await some_of_it_is_shown_to_somebody(page, node, record, tmp_path)
@@ -75,11 +72,11 @@ async def the_key_stays_and_cannot_be_taken_out(page: Page, public_key: str) -> 
 async def some_of_it_is_shown_to_somebody(page: Page, node: DevNode, record: CallRecord, tmp_path: Path) -> None:
     """The receipt that the browser makes is one for ledger-verify."""
     kept = page.locator(".kept li")
-    await kept.get_by_text("Show some of it to somebody").click()
-    await kept.get_by_role("button", name="Make the receipt").click()
-    await expect(kept.get_by_role("status")).to_have_text("Choose what to show.")
+    await kept.get_by_text("Disclose selected fields").click()
+    await kept.get_by_role("button", name="Create the receipt").click()
+    await expect(kept.get_by_role("status")).to_have_text("Select the fields to disclose.")
     await kept.get_by_label("caller").check()
-    await kept.get_by_role("button", name="Make the receipt").click()
+    await kept.get_by_role("button", name="Create the receipt").click()
     async with page.expect_download() as waiting:
         await kept.get_by_role("link", name="receipt with caller").click()
     await (await waiting.value).save_as(tmp_path / "receipt.json")

@@ -78,7 +78,7 @@ def call(number: int, **more: Any) -> dict[str, Any]:
 async def choose(page: Page, name: str, content: str | bytes) -> None:
     """Import a file."""
     data = content.encode() if isinstance(content, str) else content
-    await page.get_by_label("Import calls, or a receipt").set_input_files(
+    await page.get_by_label("Import calls or a receipt").set_input_files(
         {"name": name, "mimeType": "application/json", "buffer": data}
     )
 
@@ -118,19 +118,19 @@ async def test_each_call_with_what_is_proven_of_it(page: Page, node: DevNode, re
         f"{OFFICE} · Outgoing · ": "3 min 05 s proven, one end signed",
         f"{OFFICE} · Busy · ": "proven, signed by the carrier",
         f"{FRIEND} · Incoming": "not proven",
-        "Withheld · Refused by you · ": "no receipt",
+        "Withheld · Declined by you · ": "no receipt",
         "Withheld · Incoming · ": "5.0 s no receipt",
     }
     await expect(calls).to_have_count(len(texts))
     for begin, end in texts.items():
         await expect(calls.filter(has_text=begin).filter(has_text=end)).to_have_count(1)
     await calls.filter(has_text="Outgoing").locator("summary").click()
-    await expect(calls.get_by_text("who certified the number was not checked")).to_be_visible()
+    await expect(calls.get_by_text("the number certificate was not checked")).to_be_visible()
     await page.get_by_label("Search by number").fill("020 7946")
     await expect(page.get_by_text("2 of 6 calls")).to_be_visible()
     await page.keyboard.press("Tab")
     await page.keyboard.press("Enter")
-    reason = calls.get_by_text("the numbers or names shown with it are not those of the call")
+    reason = calls.get_by_text("the numbers or names shown do not belong to this call")
     await expect(reason).to_be_visible()
     await calls.filter(has_text="3 min 05 s").locator("summary").click()
     await expect(calls.get_by_text(OWN, exact=True)).to_be_visible()
@@ -142,12 +142,12 @@ async def test_a_node_that_shows_another_chain(page: Page, node: DevNode, receip
     await open_history(page, OTHER_GENESIS.encode())
     calls = await open_history(page, genesis_of(node))
     await page.evaluate(SAVE, [chain_of(node), [call(1, receipt=receipts[0], outcome="answered")]])
-    await expect(page.get_by_role("alert")).to_contain_text("This node now shows another chain than before.")
+    await expect(page.get_by_role("alert")).to_contain_text("This node has switched to a different chain.")
     await expect(page.get_by_role("alert")).to_contain_text(chain_of(node))
     await expect(calls).to_contain_text("chain not trusted")
-    await page.get_by_role("button", name="Trust the new chain").click()
+    await page.get_by_role("button", name="Also trust the new chain").click()
     await answer(page, chain_of(node), "Cancel")
-    await page.get_by_role("button", name="Trust the new chain").click()
+    await page.get_by_role("button", name="Also trust the new chain").click()
     await answer(page, chain_of(node), "Trust this chain")
     await expect(page.get_by_role("alert")).to_have_count(0)
     await expect(calls).to_contain_text("proven, both ends signed")
@@ -201,7 +201,7 @@ async def test_the_history_on_another_device(page: Page, browser: Browser, node:
         status = other.get_by_role("status").last
         lines = [head, answered, refused, answered, forged, foreign, wrong, "[1]", answered[:99]]
         await choose(other, "calls.jsonl", "\r\n".join(lines))
-        await expect(status).to_contain_text("calls.jsonl: 2 calls added, 1 were here before.")
+        await expect(status).to_contain_text("calls.jsonl: 2 calls added, 1 already present.")
         await expect(status.get_by_role("listitem")).to_have_text(
             [
                 re.compile(r"^Line 5: The call is a true record, but the numbers or names"),
@@ -212,7 +212,7 @@ async def test_the_history_on_another_device(page: Page, browser: Browser, node:
             ]
         )
         await choose(other, "again.jsonl", text)
-        await expect(status).to_have_text("again.jsonl: 0 calls added, 2 were here before.")
+        await expect(status).to_have_text("again.jsonl: 0 calls added, 2 already present.")
         await expect(calls.first).to_contain_text("proven")
         await expect(calls).to_have_count(2)
     finally:
@@ -228,7 +228,7 @@ async def test_files_of_other_kinds(page: Page, node: DevNode, receipts: list[st
     refused = {
         "empty.json": ("", "The file is empty."),
         "photo.jpg": (b"\xff\xd8\xff\xe0\n" * 9, "This is neither a saved call history nor a receipt."),
-        "newer.jsonl": ('{"call_history": 2}\n', "A newer release made this file."),
+        "newer.jsonl": ('{"call_history": 2}\n', "This file was created by a newer release."),
         "early.json": (receipts[0], "This call is on a chain that this browser does not know."),
     }
     for name, (content, reason) in refused.items():
@@ -243,7 +243,7 @@ async def test_files_of_other_kinds(page: Page, node: DevNode, receipts: list[st
     await choose(page, "receipt.json", receipts[0])
     await expect(status).to_have_text("receipt.json: 1 call added.")
     await choose(page, "not-mine.json", receipts[3])
-    await answer(page, f"Is {STRANGER} your number, too?", "Cancel")
-    await expect(status).to_have_text(f"not-mine.json: 0 calls added.Calls of {STRANGER} were left out.")
+    await answer(page, f"Is {STRANGER} also your number?", "Cancel")
+    await expect(status).to_have_text(f"not-mine.json: 0 calls added.Calls for {STRANGER} were skipped.")
     await expect(calls).to_contain_text([f"{FRIEND} · Incoming"])
     await expect(calls).to_contain_text(["proven, both ends signed"])

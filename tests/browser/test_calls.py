@@ -37,7 +37,7 @@ async def test_a_filter_is_chosen_kept_in_the_address_and_shown_to_a_colleague(
     assert await places(page) == found_by(node, "")
     await page.get_by_label("Leg").select_option("originating")
     await page.get_by_label("SIP response").fill("4xx")
-    await page.get_by_text("More: quality, codec").click()
+    await page.get_by_text("More filters: quality, codec").click()
     await page.get_by_label("Codec").select_option("unknown")
     await page.get_by_role("button", name="Show", exact=True).click()
     await expect(page.locator(".filter-words")).to_have_text("originating · SIP 4xx · unknown")
@@ -218,11 +218,11 @@ async def test_two_records_of_one_call_with_what_differs(
         "7 s",
     ]
     differing = await page.locator("tr.differs th").all_inner_texts()
-    assert [name.partition(" differs")[0] for name in differing] == ["Talk", "Ended, UTC"]
+    assert [name.partition(" differs")[0] for name in differing] == ["Duration", "Ended, UTC"]
     await expect(page.locator("main")).to_contain_text(
         "The clock of =beta shows 3\N{NO-BREAK SPACE}s more than that of dev."
     )
-    await page.get_by_role("link", name="By the minute").click()
+    await page.get_by_role("link", name="Per minute").click()
     minutes = [-(-seconds // 60) * 60 for seconds in billed]
     await expect(page.locator(".bill .value").first).to_have_text(f"{minutes[0]:,} s billed")
     async with page.expect_download() as download:
@@ -293,7 +293,7 @@ STANDING: list[tuple[dict[str, Any], str]] = [
     ({"final_age_ms": 3_600_000}, "This node has stopped. No new final block since"),
     ({"sync": {"state": "syncing", "behind_blocks": 1200}}, "This node is catching up. 1,200 blocks behind"),
     ({"is_disk_full": True}, "This node's disk is full."),
-    ({"is_store_damaged": True}, "This node's disk is damaged."),
+    ({"is_store_damaged": True}, "This node's data is corrupted."),
 ]
 
 
@@ -327,7 +327,7 @@ async def test_a_node_that_cannot_be_reached_is_told_and_comes_back(
     await page.route("**/v1/**", lambda route: route.abort("connectionrefused"))
     look = "document.dispatchEvent(new Event('visibilitychange'))"
     await page.evaluate(look)
-    await expect(page.locator("#standing")).to_contain_text("This node cannot be reached. This page shows the state at")
+    await expect(page.locator("#standing")).to_contain_text("This node cannot be reached. Showing data as of")
     # What was there is still to be read.
     await expect(page.locator(".calls-table")).to_be_visible()
     await page.unroute("**/v1/**")
@@ -356,8 +356,8 @@ async def test_a_date_is_searched_for_among_calls(page: Page, node: DevNode, tx_
         await expect(page).to_have_url(f"{node.url}/#/calls?{query}")
     await page.get_by_role("searchbox").fill("10/12/2026")
     await page.keyboard.press("Enter")
-    await expect(page.get_by_role("link", name="Calls of 10 December 2026")).to_be_visible()
-    await page.get_by_role("link", name="Calls of 12 October 2026").click()
+    await expect(page.get_by_role("link", name="Calls on 10 December 2026")).to_be_visible()
+    await page.get_by_role("link", name="Calls on 12 October 2026").click()
     await expect(page).to_have_url(f"{node.url}/#/calls?from=2026-10-12&until=2026-10-13")
 
 
@@ -376,7 +376,7 @@ async def test_who_votes_no_more_is_not_said_to_vote(page: Page, node: DevNode, 
     await change_answers(page, be_silent, "/v1/explore")
     await show(page, node)
     rows = page.locator("[aria-labelledby=turns] tbody tr")
-    await expect(rows.nth(0)).to_contain_text("silent since block 2")
+    await expect(rows.nth(0)).to_contain_text("no votes since block 2")
     await expect(rows.nth(1)).to_contain_text("none seen yet")
     await expect(rows.nth(0)).to_contain_text("77")
     await expect(page.locator("[aria-labelledby=turns]")).to_contain_text("across elections")
@@ -390,7 +390,7 @@ async def test_members_are_not_said_to_vote_either(page: Page, node: DevNode, tx
     await change_answers(page, be_silent, "/v1/producers")
     for path in ("members", "member/dev"):
         await show(page, node, path)
-        await expect(page.locator("main")).to_contain_text("silent since block")
+        await expect(page.locator("main")).to_contain_text("no votes since block")
 
 
 async def test_the_overview_is_there_without_the_table_of_records(
@@ -407,5 +407,5 @@ async def test_the_overview_is_there_without_the_table_of_records(
     await expect(page.get_by_text("Call statistics are not available: the table of records is damaged")).to_be_visible()
     await page.unroute("**/v1/records/figures*")
     await page.get_by_role("button", name="All", exact=True).click()
-    await expect(page.locator("dl.stats")).to_contain_text("of all calls")
+    await expect(page.locator("dl.stats")).to_contain_text("all calls")
     faults.clear()

@@ -102,10 +102,10 @@ async def test_an_hour_is_one_of_calls_and_not_of_their_arrival(page: Page, node
     minute = int(time.time()) // 60
     recent = node.client.get(f"/v1/records/figures?from={(minute - 59) * 60_000}")["total"]["records"]
     records = page.locator("dl.stats dd").first
-    await expect(records).to_contain_text("of calls set up in the last hour")
+    await expect(records).to_contain_text("calls set up in the last hour")
     await expect(records).to_have_text(re.compile(f"^{recent:,}of"))
     await page.get_by_role("button", name="Last day").click()
-    await expect(records).to_contain_text("of calls set up in the last day")
+    await expect(records).to_contain_text("calls set up in the last day")
     assert int((await records.inner_text()).split()[0].replace(",", "")) >= 120 > recent
 
 
@@ -122,7 +122,7 @@ async def test_what_a_reader_opened_and_reached_stays_while_figures_change(
     page: Page, node: DevNode, tx_ids: list[str]
 ) -> None:
     await show(page, node)
-    summary = page.locator("summary").filter(has_text="By the hour")
+    summary = page.locator("summary").filter(has_text="By hour")
     await summary.click()
     await page.locator("section[aria-labelledby=latest] a").first.focus()
     counted = page.locator(".tile").nth(3).locator(".value")
@@ -227,14 +227,14 @@ async def test_numbers_and_addresses_of_persons_stay_in_the_page(page: Page, nod
     before = page.url
     await page.get_by_role("searchbox").fill(text)
     await page.keyboard.press("Enter")
-    await expect(page.get_by_role("alert")).to_contain_text("looks like a telephone number")
+    await expect(page.get_by_role("alert")).to_contain_text("looks like a phone number")
     await expect(page.get_by_role("searchbox")).to_have_attribute("aria-invalid", "true")
     await expect(page.get_by_role("searchbox")).to_be_focused()
     assert page.url == before
     # The address of the view is no way around it.
     await page.goto("about:blank")
     await show(page, node, f"search/{quote(text, safe='')}")
-    await expect(page.locator("main").get_by_role("alert")).to_contain_text("The chain holds neither")
+    await expect(page.locator("main").get_by_role("alert")).to_contain_text("The chain contains neither")
     assert [url for url in asked if "/v1/search" in url.partition("#")[0]] == []
 
 
@@ -296,17 +296,17 @@ async def test_a_view_that_comes_late_leaves_whoever_types_alone(page: Page, nod
 
 async def test_the_search_field_says_what_becomes_of_what_is_typed(page: Page, node: DevNode) -> None:
     await show(page, node)
-    note = page.get_by_text("Sent to the node as typed.")
+    note = page.get_by_text("Searches are sent to the node.")
     await expect(note).to_be_hidden()
     await page.keyboard.press("/")
     await expect(note).to_be_visible()
-    await expect(page.get_by_role("searchbox")).to_have_accessible_description(re.compile("No telephone numbers"))
+    await expect(page.get_by_role("searchbox")).to_have_accessible_description(re.compile("Do not enter phone numbers"))
 
 
 async def test_the_keyboard_reaches_everything(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node)
     await page.keyboard.press("Tab")
-    await expect(page.get_by_role("link", name="Skip to the content")).to_be_focused()
+    await expect(page.get_by_role("link", name="Skip to content")).to_be_focused()
     await page.keyboard.press("Enter")
     await expect(page.locator("#main")).to_be_focused()
     assert await page.evaluate("location.hash") == "#/"
@@ -323,7 +323,7 @@ async def test_the_keyboard_reaches_everything(page: Page, node: DevNode, tx_ids
             break
     assert [where for where in reached if where[2] == "none" and where[0] != "BODY"] == []
     texts = [where[1] for where in reached]
-    assert {"dev", "Last day", "Show calls", "By the hour", "All blocks", "API"} <= set(texts)
+    assert {"dev", "Last day", "Show calls", "By hour", "All blocks", "API"} <= set(texts)
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
@@ -347,11 +347,11 @@ async def test_every_view_is_readable_and_fits(
 async def test_the_colours_chosen_stay_chosen(page: Page, node: DevNode) -> None:
     await page.emulate_media(color_scheme="light")
     await show(page, node)
-    await page.get_by_role("button", name="Dark colours").click()
+    await page.get_by_role("button", name="Dark theme").click()
     assert await page.evaluate("getComputedStyle(document.body).backgroundColor") == "rgb(12, 19, 26)"
     await page.reload()
     assert await page.evaluate("document.documentElement.dataset.theme") == "dark"
-    await expect(page.get_by_role("button", name="Dark colours")).to_have_attribute("aria-pressed", "true")
+    await expect(page.get_by_role("button", name="Dark theme")).to_have_attribute("aria-pressed", "true")
 
 
 async def test_landmarks_headings_and_names(page: Page, node: DevNode, tx_ids: list[str]) -> None:

@@ -71,7 +71,7 @@ async def test_a_link_gives_a_number_and_an_account(page: Page, carrier: DevNode
     }"""
     is_extractable, until_ms, phone, damaged, other = await page.evaluate(script)
     assert (is_extractable, other) == (False, None)
-    assert damaged.startswith("This link is not complete.")
+    assert damaged.startswith("This link is incomplete.")
     assert (phone["username"], phone["until_ms"]) == (f"{until_ms // 1000}:{ANNA}", until_ms)
     told = carrier.client.get("/v1/registrations/own/challenge")["phone"]
     assert told == {"url": "ws://127.0.0.1:9", "address": "sip.dev.example:5060"}

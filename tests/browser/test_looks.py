@@ -167,7 +167,7 @@ async def test_an_empty_chain_shows_no_empty_figures(page: Page, node: DevNode) 
     await expect(page.locator("main")).to_contain_text("0 in the last hour")
     await expect(page.locator("main")).not_to_contain_text("Last 0 slots")
     await expect(page.locator(".chart.rate, .slots")).to_have_count(0)
-    await expect(page.get_by_text("By the hour")).to_have_count(0)
+    await expect(page.get_by_text("By hour")).to_have_count(0)
 
 
 async def test_one_is_no_plural(page: Page, node: DevNode) -> None:
@@ -212,8 +212,8 @@ async def test_moments_in_tables_are_in_the_zone_that_they_say(
 async def test_the_newest_block_leads_to_no_next_one(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     head = node.client.get("/v1/head")["head"]["height"]
     await show(page, node, f"block/{head}")
-    neighbours = page.get_by_role("navigation", name="Neighbours")
-    await expect(neighbours).to_contain_text("the latest")
+    neighbours = page.get_by_role("navigation", name="Adjacent blocks")
+    await expect(neighbours).to_contain_text("latest block")
     await expect(neighbours.get_by_role("link")).to_have_count(1)
     # It comes by itself.
     node.submit_records(1, seed=92)
@@ -229,7 +229,7 @@ async def test_a_proof_asked_for_by_keyboard_has_the_keyboard(page: Page, node: 
     await expect(page.get_by_role("button", name="Verify in this browser")).to_have_count(0)
     await expect(page.locator(".proof")).to_be_focused()
     await page.keyboard.press("Tab")
-    await expect(page.get_by_label("Genesis hash that you trust")).to_be_focused()
+    await expect(page.get_by_label("Trusted genesis hash")).to_be_focused()
 
 
 async def test_what_the_keyboard_comes_to_is_not_behind_the_bar(page: Page, node: DevNode, tx_ids: list[str]) -> None:

@@ -77,7 +77,7 @@ async def test_a_month_with_a_transit_carrier(browser, network, tmp_path):
 
 async def correct_a_call(gamma, beta):
     await gamma.go("Calls")
-    await gamma.sees("talk time differs")
+    await gamma.sees("duration differs")
     await gamma.page.get_by_role("table", name="Calls that differ").locator("tbody a").first.click()
     await gamma.sees("+447700900009", "+442079460123", "9@alpha.example")
     await gamma.page.get_by_label("Duration, seconds").fill(str(60 * CALLS[9].minutes - 5))
@@ -225,7 +225,7 @@ async def raise_a_rate(gamma, beta, folder):
     await gamma.press("Preview")
     await gamma.press("Send the notice to beta")
     await gamma.sees("Rate notice to beta")
-    await beta.take_task("gamma changes its rates")
+    await beta.take_task("gamma is changing its rates")
     extra = Decimal("0.01") * sum(call.minutes for call in CALLS if call.prefix == "4477")
     await beta.sees("billing-gamma", "0.0900", "0.1000", f"+{extra}\xa0EUR")
 
@@ -244,7 +244,7 @@ async def audit(alpha, token, digest):
     await alpha.sees("audit-alpha for alpha (read-only)", "Statement with beta", digest)
     await alpha.region("Lines").get_by_role("link", name="Dispute").click()
     await alpha.region("Calls in this dispute").get_by_role("link").first.click()
-    await alpha.sees("your token also needs the role private")
+    await alpha.sees("your token also needs the private role")
     await alpha.page.set_viewport_size({"width": 360, "height": 780})
     for section in ("To do", "Statements", "Disputes", "Corrections", "Rates", "Transit"):
         await alpha.go(section)

@@ -40,13 +40,13 @@ async def test_a_number_that_the_search_refuses_is_found_in_the_vault(
     await page.get_by_role("searchbox").fill(CALLER)
     await page.keyboard.press("Enter")
     await page.get_by_role("link", name="Own calls by number").click()
-    await page.get_by_label("Number, of caller or callee").fill("+44 20 7183 8750")
-    await page.get_by_label("Token of role private").fill("lt_wrong")
+    await page.get_by_label("Calling or called number").fill("+44 20 7183 8750")
+    await page.get_by_label("Token with the private role").fill("lt_wrong")
     await page.keyboard.press("Enter")
     await expect(page.get_by_role("alert")).to_contain_text("the token is not known here")
     assert len(faults) == 1  # the browser's own word for a 401
     faults.clear()
-    await page.get_by_label("Token of role private").fill(node.token)
+    await page.get_by_label("Token with the private role").fill(node.token)
     await page.keyboard.press("Enter")
     table = page.get_by_role("table", name="Own calls")
     await expect(table).to_contain_text(CALLER)
@@ -61,12 +61,12 @@ async def test_a_number_that_the_search_refuses_is_found_in_the_vault(
     assert "7183" not in page.url
     # Until the tab is closed.
     await page.reload()
-    await expect(page.get_by_label("Token of role private")).to_have_value(node.token)
+    await expect(page.get_by_label("Token with the private role")).to_have_value(node.token)
 
 
 async def test_who_is_not_there_is_said_to_be_none(page: Page, node: DevNode) -> None:
     await show(page, node, "own")
-    await page.get_by_label("Number, of caller or callee").fill("+44 20 7183 0000")
-    await page.get_by_label("Token of role private").fill(node.token)
+    await page.get_by_label("Calling or called number").fill("+44 20 7183 0000")
+    await page.get_by_label("Token with the private role").fill(node.token)
     await page.get_by_role("button", name="Find").click()
     await expect(page.get_by_text("No such call was found on this node.")).to_be_visible()

@@ -28,25 +28,28 @@ def verdict(node: DevNode, caller: str, call_id: str) -> tuple[str, bool]:
     return answer["verdict"], answer["refused"]
 
 
+def certify(node, public_key):
+    return node.ctl("numbers", "certificate", NUMBER, public_key, "--key", node.home / "submit.pem")
+
+
 async def test_calls_to_ones_own_number(page: Page, node: DevNode, tmp_path: Path) -> None:
     node.ctl("numbers", "grant", "dev", "+44", "--key", node.home / "govern.pem")
     await page.goto(f"{node.url}/#/number")
     await page.get_by_label("My number").fill(NUMBER)
-    command = await page.locator("[data-command]").inner_text()
-    words = command.replace("submit.pem", str(node.home / "submit.pem")).split()
+    public_key = await page.locator("[data-public-key]").inner_text()
     await page.get_by_label("Number certificate").fill("{}")
     await page.get_by_label("My SIP address").fill("sip:anna@192.0.2.7")
     await page.get_by_role("button", name="Listen for calls").click()
-    await expect(page.get_by_role("alert")).to_contain_text("That is no number certificate")
-    await page.get_by_label("Number certificate").fill(node.ctl(*words[1:]))
-    await page.get_by_label("Refuse callers").fill("+4477")
+    await expect(page.get_by_role("alert")).to_contain_text("Invalid number certificate")
+    await page.get_by_label("Number certificate").fill(certify(node, public_key))
+    await page.get_by_label("Block numbers").fill("+4477")
     await page.get_by_role("button", name="Listen for calls").click()
     await expect(page.locator("[data-said]")).to_contain_text("Listening")
 
     refused = call(node, NUISANCE)
     state = page.locator(f"[data-call='{refused}']")
     await expect(state).to_contain_text(f"{NUISANCE} · announced by dev")
-    await expect(state.locator("[data-state]")).to_have_text("refused by you")
+    await expect(state.locator("[data-state]")).to_have_text("declined by you")
     assert verdict(node, NUISANCE, refused) == ("announced", True)
     await expect(state.locator("[data-state]")).to_have_text("refused · announced")
 
@@ -71,9 +74,8 @@ async def test_a_call_that_rings_is_refused_by_hand(page: Page, node: DevNode) -
     node.ctl("numbers", "grant", "dev", "+4420", "--key", node.home / "govern.pem")
     await page.goto(f"{node.url}/#/number")
     await page.get_by_label("My number").fill(NUMBER)
-    command = await page.locator("[data-command]").inner_text()
-    words = command.replace("submit.pem", str(node.home / "submit.pem")).split()
-    await page.get_by_label("Number certificate").fill(node.ctl(*words[1:]))
+    public_key = await page.locator("[data-public-key]").inner_text()
+    await page.get_by_label("Number certificate").fill(certify(node, public_key))
     await page.get_by_label("My SIP address").fill("sip:anna@192.0.2.7")
     await page.get_by_role("button", name="Listen for calls").click()
     await expect(page.locator("[data-said]")).to_contain_text("Listening")
@@ -82,8 +84,8 @@ async def test_a_call_that_rings_is_refused_by_hand(page: Page, node: DevNode) -
     await expect(state).to_be_visible()
     assert verdict(node, FRIEND, ringing) == ("announced", False)
     await expect(state.locator("[data-state]")).to_have_text("rings \u00b7 announced")
-    await state.get_by_role("button", name="Refuse").click()
-    await expect(state.locator("[data-state]")).to_have_text("refused by you")
+    await state.get_by_role("button", name="Decline").click()
+    await expect(state.locator("[data-state]")).to_have_text("declined by you")
     assert verdict(node, FRIEND, ringing) == ("announced", True)
 
 
@@ -96,9 +98,8 @@ async def test_customers_have_a_page_of_their_own(page: Page, tmp_path: Path) ->
         await expect(page.get_by_role("heading", name="My number")).to_be_visible()
         node.ctl("numbers", "grant", "dev", "+4420", "--key", node.home / "govern.pem")
         await page.get_by_label("My number").fill(NUMBER)
-        command = await page.locator("[data-command]").inner_text()
-        words = command.replace("submit.pem", str(node.home / "submit.pem")).split()
-        await page.get_by_label("Number certificate").fill(node.ctl(*words[1:]))
+        public_key = await page.locator("[data-public-key]").inner_text()
+        await page.get_by_label("Number certificate").fill(certify(node, public_key))
         await page.get_by_label("My SIP address").fill("sip:anna@192.0.2.7")
         await page.get_by_role("button", name="Listen for calls").click()
         await expect(page.locator("[data-said]")).to_contain_text("Listening")

@@ -82,7 +82,7 @@ async def test_a_call_that_both_ends_sign(carrier: StandIn, telephone: Open) -> 
     mute = anna.get_by_role("button", name="Mute")
     await mute.click()
     await expect(mute).to_have_attribute("aria-pressed", "true")
-    await anna.get_by_text("Digits, for menus").click()
+    await anna.get_by_text("Keypad for menus").click()
     await anna.get_by_role("button", name="hash").click()
     await expect(anna.get_by_label("Digits sent")).to_have_text("#")
     await ben.get_by_role("button", name="Hang up").click()
@@ -100,7 +100,7 @@ async def test_a_call_that_both_ends_sign(carrier: StandIn, telephone: Open) -> 
 @pytest.mark.parametrize(
     ("verdict", "name", "button"),
     [
-        ("altered", "Doubtful caller", "Accept anyway"),
+        ("altered", "Suspicious caller", "Accept anyway"),
         ("contradicted", "Forged number", "Accept anyway"),
         ("unknown", "Unconfirmed number", "Accept"),
     ],
@@ -113,8 +113,8 @@ async def test_a_caller_for_whom_nobody_vouches(
     await dial(anna, f"+{BEN}")
     await expect(ben.locator(f"[data-verdict={verdict}]")).to_contain_text(name)
     await expect(ben.get_by_role("button", name=button, exact=True)).to_be_visible()
-    await ben.get_by_role("button", name="Refuse").click()
-    await expect(anna.locator(".last-call")).to_contain_text("did not take the call")
+    await ben.get_by_role("button", name="Decline").click()
+    await expect(anna.locator(".last-call")).to_contain_text("declined the call")
 
 
 async def test_a_call_that_a_rule_refuses_never_rings(telephone: Open) -> None:
@@ -123,16 +123,16 @@ async def test_a_call_that_a_rule_refuses_never_rings(telephone: Open) -> None:
         if (document.body.innerText.includes("Call from")) window.hasRung = true;
     }).observe(document.body, { subtree: true, childList: true })""")
     await ben.get_by_text("Settings").click()
-    rule = ben.get_by_label("Refuse callers")
+    rule = ben.get_by_label("Block numbers")
     await rule.fill("020")
     await rule.press("Enter")
-    await expect(ben.get_by_text("Write the beginnings of numbers")).to_be_visible()
+    await expect(ben.get_by_text("Enter number prefixes")).to_be_visible()
     await rule.fill("+4420718")
     await rule.press("Enter")
     await expect(ben.get_by_text("Saved.")).to_be_visible()
     await expect(ben.locator("[data-line=ready]")).to_be_visible()
     await dial(anna, f"+{BEN}")
-    await expect(anna.locator(".last-call")).to_contain_text("did not take the call")
+    await expect(anna.locator(".last-call")).to_contain_text("declined the call")
     assert await ben.evaluate("window.hasRung") is None
 
 
@@ -156,8 +156,8 @@ async def test_calls_while_another_view_is_shown(carrier: StandIn, telephone: Op
     await dial(anna, f"+{BEN}")
     await expect(ben.get_by_role("heading", name=f"Call from +{ANNA}")).to_be_focused()
     assert await ben.title() == f"Call from +{ANNA}"
-    await ben.get_by_role("button", name="Refuse").click()
-    await expect(calls).to_contain_text(["Refused by you", "Missed"])
+    await ben.get_by_role("button", name="Decline").click()
+    await expect(calls).to_contain_text(["Declined by you", "Missed"])
     assert await ben.title() == "Phone"
 
 
@@ -177,7 +177,7 @@ async def test_a_slow_node(telephone: Open) -> None:
     await ben.get_by_text("Settings").click()
     await ben.get_by_role("button", name="Remove this number").click()
     await ben.get_by_role("dialog").get_by_role("button", name="Remove").click()
-    await expect(ben.get_by_label("Link of your carrier")).to_be_visible()
+    await expect(ben.get_by_label("Link from your carrier")).to_be_visible()
 
 
 async def test_a_link_that_is_pasted(browser: Browser, carrier: StandIn) -> None:
@@ -185,11 +185,11 @@ async def test_a_link_that_is_pasted(browser: Browser, carrier: StandIn) -> None
     context = await browser.new_context()
     page = await context.new_page()
     await page.goto(f"{carrier.url}#/phone")
-    field, go = page.get_by_label("Link of your carrier"), page.get_by_role("button", name="Continue")
+    field, go = page.get_by_label("Link from your carrier"), page.get_by_role("button", name="Continue")
     link = carrier.link(ANNA)
     for text, expected in [
-        ("Hello Anna", "That is no link for a telephone number"),
-        (link[:-9], "This link is not complete"),
+        ("Hello Anna", "Invalid link"),
+        (link[:-9], "This link is incomplete"),
         (f"Hello Anna,\n{link}\nAlpha", f"Use +{ANNA} in this browser?"),
     ]:
         await field.fill(text)
@@ -211,7 +211,7 @@ async def test_without_a_microphone(telephone: Open) -> None:
     await ben.evaluate(NO_MICROPHONE, "NotFoundError")
     await dial(anna, f"+{BEN}")
     await ben.get_by_role("button", name="Accept").click()
-    await expect(ben.get_by_role("alert")).to_contain_text("There is no microphone. Connect one")
+    await expect(ben.get_by_role("alert")).to_contain_text("No microphone was found")
     await ben.get_by_role("button", name="Accept").click()  # it still rings
     await expect(anna.get_by_role("button", name="Hang up")).to_be_visible()
 
@@ -257,7 +257,7 @@ async def test_an_ordinary_telephone_and_a_server_that_is_away(carrier: StandIn,
     await talk(anna, ben)
     await anna.get_by_role("button", name="Hang up").click()
     await expect(anna.locator("[data-signers='1']")).to_be_visible()
-    await expect(anna.get_by_role("alert")).to_contain_text("This page tries again when it is opened next")
+    await expect(anna.get_by_role("alert")).to_contain_text("This page will retry the next time you open it")
     for socket in list(carrier.sockets.values()):
         await socket.close()
     await expect(anna.locator("[data-line='ready']")).to_be_visible()

@@ -123,8 +123,8 @@ async def test_a_forged_caller_is_labelled(phones: Phones) -> None:
     try:
         headers = [("X-Call-Announcement", str(answer["id"]))]
         calling = asyncio.create_task(forger.invite(ANNA.number, BEN.number, 9, headers=headers))
-        await expect(ben.locator("[data-verdict=altered]")).to_contain_text("Doubtful caller")
-        await ben.get_by_role("button", name="Refuse").click()
+        await expect(ben.locator("[data-verdict=altered]")).to_contain_text("Suspicious caller")
+        await ben.get_by_role("button", name="Decline").click()
         assert (await calling)[1].status == 603
     finally:
         forger.close()
@@ -133,15 +133,15 @@ async def test_a_forged_caller_is_labelled(phones: Phones) -> None:
 async def test_whom_one_refuses_does_not_make_it_ring(phones: Phones) -> None:
     anna, ben = phones.anna, phones.ben
     await ben.get_by_text("Settings").click()
-    await ben.get_by_label("Refuse callers").fill(ANNA.prefix)
+    await ben.get_by_label("Block numbers").fill(ANNA.prefix)
     await ben.get_by_role("button", name="Save", exact=True).click()
     await expect(ben.get_by_text("Saved.")).to_be_visible()
     await ben.reload()
     await expect(ben.locator("[data-line=ready]")).to_be_visible()
     await ben.evaluate(WATCH_FOR_RINGING)
     await dial(anna, BEN)
-    await expect(anna.get_by_label("Last call")).to_contain_text(f"{BEN.number} did not take the call.")
-    await expect(ben.locator(".history > li").first).to_contain_text(f"{ANNA.number} · Refused by you")
+    await expect(anna.get_by_label("Last call")).to_contain_text(f"{BEN.number} declined the call.")
+    await expect(ben.locator(".history > li").first).to_contain_text(f"{ANNA.number} · Declined by you")
     assert not await ben.evaluate("hasRung")
 
 
@@ -155,7 +155,7 @@ async def test_a_window_that_is_closed_in_a_call(phones: Phones, tmp_path: Path)
     await anna.close()
     # Her browser may have had time to hang up. Otherwise he is told that she seems to be gone.
     final = ben.locator("[data-state=final][aria-current]")
-    gone = ben.get_by_text("It may be gone")
+    gone = ben.get_by_text("may have disconnected")
     await expect(final.or_(gone)).to_be_visible()
     if await gone.is_visible():
         await ben.get_by_role("button", name="Hang up").click()

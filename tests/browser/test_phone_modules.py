@@ -49,10 +49,10 @@ NUMBERS = [
     ("06 1234 5678", "390612345678", "with its country code"),  # Italy keeps the 0 after its code
     ("612 34 56 78", "34612345679", "with its country code"),  # +61 is Australia
     ("7946 0000", "442071838750", "with its country code"),
-    ("999", "442071838750", "emergency numbers"),
-    ("020 7946 0000 ext. 12", "442071838750", "an extension after"),
+    ("999", "442071838750", "Emergency numbers"),
+    ("020 7946 0000 ext. 12", "442071838750", "any extension after"),
     ("+44 20 7946 0000 0000 0000", "442071838750", "with its country code"),
-    ("", "442071838750", "Type a number"),
+    ("", "442071838750", "Enter a number"),
 ]
 READ = """async (typed) => {
     const { readNumber } = await import("/phone/dialled_number.js");

@@ -36,12 +36,12 @@ async def test_a_record_is_proven_against_the_hash_that_a_person_trusts(
     page: Page, node: DevNode, tx_ids: list[str]
 ) -> None:
     await open_proof(page, node, tx_ids[0])
-    await expect(verdict(page)).to_have_text("Proven, if this is the genesis that you trust.")
+    await expect(verdict(page)).to_have_text("Proven, provided that you trust this genesis.")
     steps = page.locator("[data-step]")
     await expect(steps).to_have_count(10)
     assert await steps.locator("summary .tag").all_inner_texts() == ["holds"] * 10
 
-    trusted = page.get_by_label("Genesis hash that you trust")
+    trusted = page.get_by_label("Trusted genesis hash")
     chain_id = chain_id_of(node.genesis()).hex()
     await trusted.fill(f" {chain_id.upper()}\n")
     await expect(verdict(page)).to_have_text("Proven.")
@@ -50,7 +50,7 @@ async def test_a_record_is_proven_against_the_hash_that_a_person_trusts(
     await expect(page.locator(".said")).to_contain_text(f"Found: {chain_id}")
     await expect(steps).to_have_count(1)
     await trusted.fill(chain_id[:-1])
-    await expect(verdict(page)).to_have_text("That is no genesis hash.")
+    await expect(verdict(page)).to_have_text("Invalid genesis hash.")
 
 
 async def test_receipts_from_files(page: Page, node: DevNode, tmp_path: Path) -> None:
@@ -65,12 +65,12 @@ async def test_receipts_from_files(page: Page, node: DevNode, tmp_path: Path) ->
     await receipt.set_input_files(tmp_path / "good")
     await expect(verdict(page)).to_have_text("good: Proven.")
     # The file is all that there is to see: what it proves is shown beside the verdict.
-    said = page.locator(".proof, main").filter(has_text="The record that was proven").last
+    said = page.locator(".proof, main").filter(has_text="Proven record").last
     packets = f"{json.loads(known['good'])['record']['packets_sent']:,}"
     await expect(said).to_contain_text(packets)
     await receipt.set_input_files(tmp_path / "<b>forged<b>")
     await expect(verdict(page)).to_have_text("<b>forged<b>: Not proven.")
-    await expect(page.get_by_text("The record that was proven")).to_have_count(0)
+    await expect(page.get_by_text("Proven record")).to_have_count(0)
     await expect(page.locator(".said")).to_contain_text(f"{forgery['where']}: ")
 
     script = """(text) => {
@@ -104,7 +104,7 @@ async def test_a_file_is_taken_as_its_bytes(
         (tmp_path / name).write_bytes(data)
         await page.get_by_label("Receipt").set_input_files(tmp_path / name)
         await expect(verdict(page)).to_have_text(f"{name}: {'Proven' if holds else 'Not proven'}.")
-        with nullcontext() if holds else pytest.raises(InvalidProof, match=r"^receipt: not valid JSON"):
+        with nullcontext() if holds else pytest.raises(InvalidProof, match=r"^receipt: invalid JSON"):
             verify_receipt(data, world.genesis)
 
 
@@ -156,7 +156,7 @@ async def test_a_void_record_is_called_one(page: Page, node: DevNode, tmp_path: 
     await page.goto(f"{node.url}/#/verify")
     await page.get_by_label("or its genesis file").set_input_files(tmp_path / "genesis")
     await page.get_by_label("Receipt").set_input_files(tmp_path / "receipt")
-    await expect(verdict(page)).to_have_text("receipt: Proven, and void.")
+    await expect(verdict(page)).to_have_text("receipt: Proven, but void.")
     await expect(page.locator(".said")).to_contain_text("it does not count")
 
 
@@ -169,7 +169,7 @@ async def test_a_record_without_a_proof(page: Page, node: DevNode, faults: list[
 
     await page.route("**/receipt", refuse)
     await open_proof(page, node, tx_ids[0])
-    await expect(verdict(page)).to_have_text("The node gave no proof.")
+    await expect(verdict(page)).to_have_text("The node did not return a proof.")
     await expect(page.locator(".said")).to_contain_text("not final yetAsk again")
     assert len(faults) == 1
     faults.clear()
@@ -191,8 +191,7 @@ async def test_without_a_secure_context_the_page_says_what_to_do(page: Page) -> 
         script = f"async () => (await import('/{module}.js')).{mount}(document.querySelector('main'))"
         await page.evaluate(script)
         said = page.get_by_role("alert")
-        await expect(said).to_contain_text("ssh -L 8080:127.0.0.1:8080 HOST")
-        await expect(said).to_contain_text("ledger-verify receipt receipt.json --genesis genesis.json")
+        await expect(said).to_contain_text("Open it over HTTPS")
         await page.evaluate("document.querySelector('main').replaceChildren()")
 
 
@@ -202,12 +201,12 @@ async def test_it_is_readable(page: Page, node: DevNode, tx_ids: list[str], sche
     await page.emulate_media(color_scheme=scheme, reduced_motion="reduce")
     await open_proof(page, node, tx_ids[0])
     for text, said in (("", "Proven, if"), ("0" * 64, "Not proven"), (chain_id_of(node.genesis()).hex(), "Proven.")):
-        await page.get_by_label("Genesis hash that you trust").fill(text)
+        await page.get_by_label("Trusted genesis hash").fill(text)
         await expect(verdict(page)).to_contain_text(said)
         await page.locator("[data-step] summary").first.click()
         assert (await page.evaluate(CONTRAST))["faults"] == []
     await page.goto(f"{node.url}/#/call")
-    await page.get_by_role("button", name="Make a key").click()
+    await page.get_by_role("button", name="Create a key").click()
     await expect(page.locator("[data-command]")).to_be_visible()
     assert (await page.evaluate(CONTRAST))["faults"] == []
 
@@ -220,7 +219,7 @@ async def test_it_fits_a_phone(page: Page, node: DevNode, tx_ids: list[str]) -> 
         await summary.click()
     assert await page.evaluate("document.documentElement.scrollWidth") == PHONE["width"]
     await page.goto(f"{node.url}/#/call")
-    await page.get_by_role("button", name="Make a key").click()
+    await page.get_by_role("button", name="Create a key").click()
     await expect(page.locator("[data-command]")).to_be_visible()
     assert await page.evaluate("document.documentElement.scrollWidth") == PHONE["width"]
 
@@ -247,6 +246,6 @@ async def test_a_true_receipt_of_something_else_proves_nothing(
     else:
         await page.route(f"**/v1/records/{tx_ids[0]}/3", other_record)
     await open_proof(page, node, tx_ids[0])
-    await page.get_by_label("Genesis hash that you trust").fill(chain_id_of(node.genesis()).hex())
-    await expect(verdict(page)).to_have_text("Proven, and not what is shown here.")
+    await page.get_by_label("Trusted genesis hash").fill(chain_id_of(node.genesis()).hex())
+    await expect(verdict(page)).to_have_text("Proven, but for a different record.")
     await expect(page.locator(".said.bad")).to_be_visible()

@@ -81,7 +81,7 @@ async def test_an_analyst_goes_from_the_day_to_a_call_by_keyboard(
         await enter(page, settled.node.token)
         table = page.get_by_role("table", name="Calls that differ")
         await expect(table).to_contain_text(MARKUP)
-        await expect(page.get_by_text("1,200 of streaming sessions, which name no partner")).to_be_visible()
+        await expect(page.get_by_text("1,200 for streaming sessions, which have no partner")).to_be_visible()
         await expect(page.get_by_role("region", name="Trunks with the largest differences")).to_contain_text("bravo-1")
         await expect(page.get_by_role("region", name="Charges by month", exact=True)).to_contain_text("you pay")
         quality = page.get_by_role("table", name="Voice quality by your trunk").get_by_role("row").last
@@ -100,7 +100,7 @@ async def test_an_analyst_goes_from_the_day_to_a_call_by_keyboard(
         await expect(page.get_by_role("heading", name="Calls that differ: bravo-1")).to_be_visible()
         await expect(page.get_by_role("link", name="Largest")).to_have_attribute("aria-current", "true")
         await (
-            table.get_by_role("row").filter(has_text="talk time differs").first.get_by_role("link").first.press("Enter")
+            table.get_by_role("row").filter(has_text="duration differs").first.get_by_role("link").first.press("Enter")
         )
         await expect(page.get_by_role("heading", level=1)).to_have_text("A call with bravo")
         await expect(page.get_by_role("region", name="Billed amounts")).to_contain_text("EUR")
@@ -135,7 +135,7 @@ async def test_all_sums_are_made_of_what_is_shown(
         await enter(page, settled.node.token)
         *reasons, total = await read_cells(page, "Why the balances differ")
         assert sum(amount_of(row[-1]) for row in reasons) == amount_of(total[-1]) != 0
-        headline = await page.locator(".tile", has_text="Difference in money").locator(".sum").inner_text()
+        headline = await page.locator(".tile", has_text="Difference in charges").locator(".sum").inner_text()
         assert amount_of(headline.replace("\xa0", "")) == abs(amount_of(total[-1]))
         *lines, we_charge, they_charge, owed = await read_cells(page, "Charges by destination")
         by_way = [sum(amount_of(row[-1]) for row in lines if row[0] == way) for way in ("incoming", "outgoing")]
@@ -154,7 +154,7 @@ async def test_all_sums_are_made_of_what_is_shown(
         assert any(row["difference"].startswith("-") for row in every)
         # By a click: only these calls, sorted by a column.
         await page.get_by_role("link", name="Talk time differs", exact=True).click()
-        await expect(page.get_by_role("heading", name="Calls that differ: talk time differs")).to_be_visible()
+        await expect(page.get_by_role("heading", name="Calls that differ: duration differs")).to_be_visible()
         await page.get_by_role("columnheader", name="Yours").get_by_role("link").click()
         await expect(page.get_by_role("columnheader", name="Yours")).to_have_attribute("aria-sort", "ascending")
         cells = await read_cells(page, "Calls that differ")

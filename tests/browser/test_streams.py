@@ -35,12 +35,12 @@ async def test_a_session_is_found_and_shown(page: Page, node: DevNode) -> None:
     for heading, text in (
         ("Session", "1 · 1.5 s in all, the longest 1.5 s"),
         ("Media", "AAC-LC · 128 kbit/s"),
-        ("Quality of watching", "4.29 MOS by summary-1"),
-        ("What was shown", "H.264 · 25 frames/s"),
-        ("What was shown", "81.5 %"),
+        ("Viewing quality", "4.29 MOS by summary-1"),
+        ("Renditions played", "H.264 · 25 frames/s"),
+        ("Renditions played", "81.5 %"),
     ):
         panel = page.locator("section.panel", has=page.get_by_role("heading", name=heading, exact=True))
         await expect(panel).to_contain_text(text)
     # The record is hashed anew in the browser, by its own list of the fields.
     await page.get_by_role("button", name="Verify in this browser").click()
-    await expect(page.locator(".said strong")).to_have_text("Proven, if this is the genesis that you trust.")
+    await expect(page.locator(".said strong")).to_have_text("Proven, provided that you trust this genesis.")

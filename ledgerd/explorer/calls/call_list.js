@@ -30,12 +30,12 @@ export async function showCalls(main, { query }, signal) {
   // If the totals arrive in time, nothing on the page moves.
   await Promise.race([drawn, new Promise((resolve) => setTimeout(resolve, TOTALS_WAIT_MS))]);
   signal.throwIfAborted();
-  setContent(main, pageHeading("Calls"), h("p", { class: "pages" }, link("own", "Own calls by number or Call-ID")),
+  setContent(main, pageHeading("Calls"), h("p", { class: "pages" }, link("own", "Find your own calls by number or Call-ID")),
     filterPanel({ path: "calls", query: filters, more, choices, wrong: found.wrong }),
     found.problem ? filterProblemBanner(found.problem) : h("section", { class: "panel calls", "aria-label": "Calls found" },
       place, h("div", { class: "tools" }, orderLinks(filters, order), downloadLinks(filters)), syncNotices(found),
       found.records.length ? callsTable(found.records, choices.rows) : emptyResult(filters),
-      pageLinks(filters, more, query, found), commandExamples(filters, order)));
+      pageLinks(filters, more, query, found), apiAddress(filters, order)));
   return "Calls";
 }
 
@@ -51,7 +51,7 @@ export function filterProblemBanner(problem) {
 }
 
 function orderLinks(filters, order) {
-  return choiceLinks("Shown first", ORDERS.map(([name, text]) => (
+  return choiceLinks("Sort order", ORDERS.map(([name, text]) => (
     [text, viewUrl("calls", { ...filters, order: name === "newest" ? "" : name }), name === order])));
 }
 
@@ -69,7 +69,7 @@ function totalsView(total, filters, order) {
         total.answered ? [" · ", h("strong", null, f.count(total.billed_s)), " s billed"] : null,
         scales.length ? [" · MOS ", scales.map((scale, place) => [place ? ", " : "", scale])] : null]),
     order === "worst" && !filters.mos_method && scales.length > 1 ? h("p", { class: "note" },
-      "MOS of different methods are no measure of each other. Of one alone: ", total.mos.map((mos, place) => [place ? " · " : "",
+      "MOS values from different methods are not comparable. Show one method: ", total.mos.map((mos, place) => [place ? " · " : "",
         h("a", { href: viewUrl("calls", { ...filters, mos_method: mos.method, order }) }, f.methodName(mos.method))])) : null,
   ];
 }
@@ -83,16 +83,13 @@ function pageLinks(filters, more, { page }, found) {
 
 function downloadLinks(filters) {
   return h("p", { class: "downloads" }, "Download all: ",
-    h("a", { href: `v1/records/calls.csv${queryString(filters)}`, download: "calls.csv" }, "CSV"), " · ",
+    h("a", { href: `v1/records/calls.csv${queryString(filters)}`, download: "calls.csv" }, "CSV"), " ",
     h("a", { href: `v1/records/calls.jsonl${queryString(filters)}`, download: "calls.jsonl" }, "JSON lines"));
 }
 
-function commandExamples(filters, order) {
-  const options = Object.entries(filters).map(([name, value]) => ` --${name.replaceAll("_", "-")} ${value}`).join("");
-  return h("details", null, h("summary", null, "The same for a program"),
-    h("pre", { tabindex: "0" }, `ledgerctl records${options}${order === "newest" ? "" : ` --order ${order}`}\n`
-      + `ledgerctl export calls.parquet${options}\n`
-      + `curl "${new URL(`v1/records${queryString({ ...filters, order })}`, document.baseURI)}"`));
+function apiAddress(filters, order) {
+  return h("details", null, h("summary", null, "API address of this list"),
+    h("pre", { tabindex: "0" }, String(new URL(`v1/records${queryString({ ...filters, order })}`, document.baseURI))));
 }
 
 /** Return the SIP response that ended a call, coloured if the network failed. */
@@ -115,7 +112,7 @@ export function callsTable(records, codecs, caption = "Calls") {
   const today = f.utcDay(Date.now());
   const at = records.every((record) => f.utcDay(record.setup_ms) === today) ? f.utcTime : f.utcSecond;
   return h("div", { class: "calls-table" }, table(caption,
-    [["Set up, UTC"], ["Carrier"], ["Leg"], ["Ended"], ["Talk", "n"], ["Billed, s", "n"], ["Codec"], ["MOS", "n"]],
+    [["Set up, UTC"], ["Carrier"], ["Leg"], ["Ended"], ["Duration", "n"], ["Billed, s", "n"], ["Codec"], ["MOS", "n"]],
     records.map((record) => {
       const talk = f.talkMs(record);
       return [

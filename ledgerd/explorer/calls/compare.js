@@ -46,25 +46,25 @@ async function otherRecordForm(mine, signal) {
       const { tx_id: txId, index } = JSON.parse(text);
       goTo(`${txId}/${index}`);
     } catch {
-      note.textContent = "That file is no receipt: it is not JSON.";
+      note.textContent = "That file is not a receipt (invalid JSON).";
     }
   };
   return [
     panel("This record", h("p", { class: "lead" }, link(`record/${positionOf(mine)}`, f.utcSecond(mine.record.setup_ms), " UTC"), ` · ${mine.member_id}, ${mine.record.leg} · `,
       sipResponseText(mine.record.sip_code), ` · ${f.count(f.billedSeconds(f.talkMs(mine.record)))} s billed`)),
     partners ? panel("The partner's record of this call", h("p", { class: "lead" }, h("a", { href: `#/compare/${positionOf(mine)}/${partners}` }, "Side by side"),
-      muted(" · settlement has matched the two"))) : null,
+      muted(" · matched by settlement"))) : null,
     panel("Select the other record", h("form", { class: "other", onsubmit: (event) => {
       event.preventDefault();
       goTo(event.target.elements.place.value);
     } },
-    h("label", null, h("span", null, "Transaction id/number"), h("input", { name: "place", type: "text", autocomplete: "off", spellcheck: "false" })),
+    h("label", null, h("span", null, "Transaction id/index"), h("input", { name: "place", type: "text", autocomplete: "off", spellcheck: "false" })),
     h("button", { class: "primary" }, "Compare"),
     h("label", null, h("span", null, "or the receipt that the other carrier sent"), h("input", { type: "file", accept: ".json", onchange: openReceipt }))), note),
     panel("Similar records", !near.length
       ? h("p", { class: "empty-note" }, "No similar records of other carriers were found.")
       : [table("Records of other carriers at that time",
-        [["Carrier"], ["Leg"], ["Set up", "n"], ["Talk", "n"], ["Longer by", "n"], ["Ended"], ["Record"]],
+        [["Carrier"], ["Leg"], ["Set up", "n"], ["Duration", "n"], ["Longer by", "n"], ["Ended"], ["Record"]],
         near.map((other) => [other.member_id, other.leg, f.signedSeconds(other.setup_ms - mine.record.setup_ms), f.duration(f.talkMs(other)),
           f.signedSeconds(f.talkMs(other) - f.talkMs(mine.record)), sipResponseText(other.sip_code),
           h("a", { href: `#/compare/${positionOf(mine)}/${positionOf(other)}` }, "Side by side")]), { hidden: true }),
@@ -119,15 +119,15 @@ function comparisonView(sides, billing, codecs) {
     h("section", { class: "panel bill", "aria-label": "Seconds billed" },
       sides.map((side, place) => h("div", null, h("h2", null, side.member_id, muted(` ${side.record.leg}`)),
         h("p", { class: "value" }, f.count(seconds[place]), h("span", { class: "unit" }, " s billed")),
-        side.promise.state === "void" ? h("p", null, h("span", { class: "tag bad" }, "void"), " not to be billed") : null,
-        h("p", { class: "note" }, `${f.exactSeconds(f.talkMs(side.record))} of talk`))),
+        side.promise.state === "void" ? h("p", null, h("span", { class: "tag bad" }, "void"), " not billable") : null,
+        h("p", { class: "note" }, `${f.exactSeconds(f.talkMs(side.record))} of talk time`))),
       h("div", { class: more ? "apart" : "alike" }, h("h2", null, "Difference"),
         h("p", { class: "value" }, f.count(more), h("span", { class: "unit" }, " s")),
         h("p", { class: "note" }, more ? `${who.member_id} bills more` : "Both bill the same"))),
     choiceLinks("Billed by", BILLING.map(([name, text]) => [
       text, viewUrl(`compare/${positionOf(one)}/${positionOf(other)}`, { billed: name === BILLING[0][0] ? "" : name }), name === billing.name])),
-    recordedBeside(sides, codecs, h("p", { class: "pages" }, sides.map((side) => link(`record/${positionOf(side)}`, `${side.member_id}: whole record and proof`)),
-      h("a", { href: `#/compare/${positionOf(one)}` }, "Another record"))),
+    recordedBeside(sides, codecs, h("p", { class: "pages" }, sides.map((side) => link(`record/${positionOf(side)}`, `${side.member_id}: full record and proof`)),
+      h("a", { href: `#/compare/${positionOf(one)}` }, "Choose another record"))),
   ];
 }
 
@@ -171,11 +171,11 @@ function comparisonRows(sides, codecs) {
   };
   const mean = (show) => (record) => record.quality && show(record.quality.mean);
   return [
-    near("Talk", f.talkMs, f.exactSeconds, TALK_TOLERANCE_MS),
+    near("Duration", f.talkMs, f.exactSeconds, TALK_TOLERANCE_MS),
     moment("Set up, UTC", "setup_ms"), moment("Answered, UTC", "answer_ms"), moment("Ended, UTC", "end_ms"),
     same("SIP response", (r) => f.sip(r.sip_code)), same("Q.850 cause", (r) => f.q850(r.q850_cause)),
     same("Released by", (r) => r.released_by), same("Service", (r) => f.words(r.service)), same("Codec", (r) => codec(r.codec)),
-    own("MOS", mean((m) => f.milli(m.mos_milli))), own("MOS by", (r) => r.quality && `${f.methodName(r.quality.method)}, ${f.words(r.quality.band)}`),
+    own("MOS", mean((m) => f.milli(m.mos_milli))), own("MOS method", (r) => r.quality && `${f.methodName(r.quality.method)}, ${f.words(r.quality.band)}`),
     own("Loss", mean((m) => f.ppm(m.loss_ppm))), own("Jitter", mean((m) => f.usAsMs(m.jitter_us))), own("Round trip", mean((m) => f.usAsMs(m.rtt_us))),
     own("Packets sent", (r) => f.count(r.packets_sent)), own("Packets received", (r) => f.count(r.packets_received)),
     own("CO\u2082e", (r) => r.energy && f.mass(r.energy.co2_ug)),
@@ -186,7 +186,7 @@ function comparisonRows(sides, codecs) {
 
 function sideTable(sides, rows) {
   return h("div", { class: "sides", role: "region", "aria-label": "Recorded values", tabindex: "0" }, h("table", null,
-    h("caption", { class: "unseen" }, "What each carrier recorded, with what differs marked"),
+    h("caption", { class: "unseen" }, "Each carrier's record, with differences highlighted"),
     h("thead", null, h("tr", null, h("th", { scope: "col" }, "Field"), sides.map((side) => h("th", { scope: "col" }, `${side.member_id}, ${side.record.leg}`)))),
     h("tbody", null, rows.map((row) => h("tr", { class: row.differs && "differs" },
       h("th", { scope: "row" }, row.name, row.differs ? [" ", h("span", { class: "tag warn-tag" }, "differs")] : null),
@@ -203,7 +203,7 @@ function clockNote(sides) {
   const offset = clockOffset(sides);
   if (Math.abs(offset) < 1) return h("p", { class: "note" }, "The clocks agree.");
   const [ahead, behind] = offset > 0 ? [sides[1], sides[0]] : sides;
-  return h("p", { class: "note" }, `The clock of ${ahead.member_id} shows ${f.exactSeconds(Math.abs(offset))} more than that of ${behind.member_id}. `
+  return h("p", { class: "note" }, `${ahead.member_id}'s clock is ${f.exactSeconds(Math.abs(offset))} ahead of ${behind.member_id}'s. `
     + "This offset is not counted as a difference.");
 }
 
@@ -219,13 +219,13 @@ function timeChart(sides) {
     return node;
   };
   return h("div", { class: "lanes" }, sides.map(({ member_id: name, record: r }) => [h("span", null, name),
-    h("div", { role: "img", "aria-label": `${name}: ${r.answer_ms ? `rang for ${f.exactSeconds(r.answer_ms - r.setup_ms)}, then ${f.exactSeconds(f.talkMs(r))} of talk` : `never answered, ${f.exactSeconds(r.end_ms - r.setup_ms)} long`}` },
+    h("div", { role: "img", "aria-label": `${name}: ${r.answer_ms ? `rang for ${f.exactSeconds(r.answer_ms - r.setup_ms)}, then ${f.exactSeconds(f.talkMs(r))} of talk time` : `never answered, ${f.exactSeconds(r.end_ms - r.setup_ms)} long`}` },
       bar("ringing", r.setup_ms, r.answer_ms || r.end_ms, "ringing"), r.answer_ms ? bar("talk", r.answer_ms, r.end_ms, "talk") : null)]),
   h("span"), h("div", { class: "ticks", "aria-hidden": "true" }, h("span", null, f.utcTime(first)), h("span", null, `${f.utcTime(first + width)} UTC`)));
 }
 
 /** Billing increments by their name in the address, with the name that carriers use. */
-const BILLING = [["1/1", "By the second"], ["6/6", "6/6"], ["30/6", "30/6"], ["60/1", "60/1"], ["60/60", "By the minute"]];
+const BILLING = [["1/1", "Per second"], ["6/6", "6/6"], ["30/6", "30/6"], ["60/1", "60/1"], ["60/60", "Per minute"]];
 
 /** Return {name, least, step} of a billing increment; by the second if it is unknown. */
 export function readBilling(text) {

@@ -10,7 +10,7 @@ const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 const SERVICES = ["voice", "video", "conference", "webrtc", "emergency", "streaming"];
 const LEGS = ["originating", "terminating", "transit"];
-const COUNTS = [["", "that count"], ["no", "void ones"], ["any", "all"]];
+const COUNTS = [["", "counted"], ["no", "void"], ["any", "all"]];
 const RESPONSES = ["200", "4xx", "404", "408", "480", "486", "487", "5xx", "503", "6xx", "603"];
 const RECENT_PERIODS = [["Last hour", HOUR_MS], ["Last 24 hours", DAY_MS], ["Last 7 days", 7 * DAY_MS]];
 
@@ -52,7 +52,7 @@ const DESCRIPTIONS = {
   talk_below: (text) => `shorter than ${text} s`,
   energy_above: (text) => `more than ${text} Wh`,
   energy_below: (text) => `less than ${text} Wh`,
-  counts: (text) => (text === "no" ? "void" : "void ones, too"),
+  counts: (text) => (text === "no" ? "void" : "including void records"),
 };
 
 /** Return a filter in words: "alpha, SIP 4xx, since 2026-11-21". */
@@ -75,7 +75,7 @@ const select = (name, value, options) => h("select", { name }, options.map((opti
   const [key, text] = Array.isArray(option) ? option : [option, option];
   return h("option", { value: key, selected: key === value }, text);
 }));
-const NUMBERS = { mos: "MOS", talk: "Talk in seconds", energy: "Energy in watt-hours" };
+const NUMBERS = { mos: "MOS", talk: "Duration in seconds", energy: "Energy in watt-hours" };
 const any = (options) => [["", "any"], ...options];
 
 /** Return the options of a list, with the value from the address added even if it is unknown: the node reports that. */
@@ -98,7 +98,7 @@ function dateTimeFields(name, title, value, isEnd) {
   const text = Number.isNaN(ms) ? "" : new Date(isEnd && isWhole ? ms - DAY_MS : ms).toISOString();
   return pair(`${title}, UTC`,
     h("input", { type: "date", name: `${name}_day`, "aria-label": `${title}: day`, value: text.slice(0, 10) }),
-    h("input", { type: "time", name: `${name}_hour`, "aria-label": `${title}: time, may be left out`, step: "any",
+    h("input", { type: "time", name: `${name}_hour`, "aria-label": `${title}: time (optional)`, step: "any",
       value: isWhole ? "" : text.slice(11, 23).replace(/(:00)?\.000$/, "") }));
 }
 
@@ -131,13 +131,13 @@ function filterForm({ path, query, more = {}, choices, wrong = "" }) {
     label("SIP response", input("sip", query.sip, { type: "text", list: "responses", placeholder: "486, 4xx" }),
       h("datalist", { id: "responses" }, RESPONSES.map((code) => h("option", { value: code }))))),
   h("details", { class: "more", open: NAMES.slice(VISIBLE_FILTERS).some((name) => query[name]) },
-    h("summary", null, "More: quality, codec, length, energy"),
+    h("summary", null, "More filters: quality, codec, duration, energy"),
     h("div", { class: "fields-grid eight" },
       pair("MOS", number("mos_above", query.mos_above, "above"), number("mos_below", query.mos_below, "below")),
-      label("MOS by", select("mos_method", query.mos_method,
-        any([...[...f.METHODS.slice(1), ...f.STREAM_METHODS].map((name) => [name, f.methodName(name)]), ["none", "nothing: no MOS"]]))),
+      label("MOS method", select("mos_method", query.mos_method,
+        any([...[...f.METHODS.slice(1), ...f.STREAM_METHODS].map((name) => [name, f.methodName(name)]), ["none", "none (no MOS)"]]))),
       label("Codec", select("codec", query.codec, any(optionsWith(query.codec, choices.codecs)))),
-      pair("Talk in seconds", number("talk_above", query.talk_above, "above"), number("talk_below", query.talk_below, "below")),
+      pair("Duration in seconds", number("talk_above", query.talk_above, "above"), number("talk_below", query.talk_below, "below")),
       pair("Energy in Wh", number("energy_above", query.energy_above, "above"), number("energy_below", query.energy_below, "below")),
       label("Grid zone", input("zone", query.zone, { type: "text", placeholder: "GB, US-CA" })),
       label("Service", select("service", query.service, any(optionsWith(query.service, SERVICES)))),

@@ -19,13 +19,13 @@ export async function showOwn(main) {
     setContent(found, await searchCalls(form.elements, () => found.isConnected).catch(errorBanner));
   } },
   h("div", { class: "fields-grid" },
-    field("number", "Number, of caller or callee", { type: "text", placeholder: "+44 20 7183 8750" }),
+    field("number", "Calling or called number", { type: "text", placeholder: "+44 20 7183 8750" }),
     field("call_id", "Call-ID", { type: "text" }),
     field("from", "From, UTC", { type: "date" }),
     field("until", "To, UTC", { type: "date" }),
-    field("token", "Token of role private", { type: "password", value: savedToken(), placeholder: "lt_…" })),
+    field("token", "Token with the private role", { type: "password", value: savedToken(), placeholder: "lt_…" })),
   h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Find"),
-    h("span", { class: "note" }, "Calls that this node took in, at any age. Neither number nor token is kept in an address; the token is kept until this tab is closed.")));
+    h("span", { class: "note" }, "Searches all calls that this node has received. The number and the token never appear in a URL. The token is kept until you close this tab.")));
   setContent(main, pageHeading("Own calls by number"), form, found);
   return "Own calls by number";
 }
@@ -40,8 +40,7 @@ async function searchCalls({ number, call_id: callId, from, until, token }, isAw
   while (!answer.records.length && answer.looked_back_to_ms !== null && isAwaited()) {
     answer = await requestCalls({ ...wanted, until: String(answer.looked_back_to_ms) }, token.value.trim());
   }
-  return answer.records.length ? resultsView(answer) : h("p", { class: "panel empty-note" }, "No such call was found on this node. Agents store their calls themselves: ",
-    h("code", null, "ledgerctl records --number NUMBER --agent URL"));
+  return answer.records.length ? resultsView(answer) : h("p", { class: "panel empty-note" }, "No calls were found on this node. Calls received by a separate agent are stored there: ask your operator to search it.");
 }
 
 function requestCalls(wanted, token) {
@@ -51,13 +50,13 @@ function requestCalls(wanted, token) {
 /**
  * Return a private field as text, or that it was erased, so that an empty cell does not look like an unknown caller.
  */
-const privateText = (field) => (field === undefined ? "–" : field.value ?? `forgotten${field.reason ? `: ${field.reason}` : ""}`);
+const privateText = (field) => (field === undefined ? "–" : field.value ?? `erased${field.reason ? `: ${field.reason}` : ""}`);
 
 function resultsView({ records, has_more: hasMore }) {
   return h("section", { class: "panel", "aria-label": "Own calls found" },
     h("p", { class: "lead" }, h("strong", null, f.count(records.length)), records.length === 1 ? " call" : " calls",
-      hasMore ? ", the newest: there are more. Say when it was." : ""),
-    table("Own calls", [["Set up, UTC"], ["Caller", "long"], ["Callee", "long"], ["Ended"], ["Billed, s", "n"], ["State"], ["The other side"]],
+      hasMore ? ". Only the newest are shown: narrow the date range to see others." : ""),
+    table("Own calls", [["Set up, UTC"], ["Caller", "long"], ["Callee", "long"], ["Ended"], ["Billed, s", "n"], ["State"], ["Other carrier"]],
       records.map((found) => [link(`record/${found.tx_id}/${found.index}`, f.utcSecond(found.record.setup_ms)),
         privateText(found.private?.caller), privateText(found.private?.callee), sipResponseText(found.record.sip_code), f.count(f.billedSeconds(f.talkMs(found.record))),
         stateTag(found.promise.state), link(`compare/${found.tx_id}/${found.index}`, "Compare")]), { hidden: true }),

@@ -69,7 +69,7 @@ function mosDistribution(mos, total) {
       h("p", { class: "note" }, h("strong", null, f.percent(mos.poor, mos.count)), " below 3.6, where many users are dissatisfied")),
     barChart({
       values: mos.bins, height: 80, kind: "mos", ticks: ["1", "2", "3", "4", "5"], axes: ["MOS", "Calls"],
-      label: `How MOS is spread: mean ${f.milli(mean(mos))}, ${f.percent(mos.poor, mos.count)} below 3.6.`,
+      label: `MOS distribution: mean ${f.milli(mean(mos))}, ${f.percent(mos.poor, mos.count)} below 3.6.`,
       titles: mos.bins.map((count, place) => `MOS ${part(place)}: ${f.count(count)}`),
     }));
 }
@@ -87,7 +87,7 @@ function groups(by, rows, scale, filters, address) {
     isTime && rows.length > 1 ? timeChart(fillGaps(rows, by === "hour" ? HOUR_MS : DAY_MS).map(withMos), name) : null,
     table(`Quality by ${heading.toLowerCase()}`,
       [[isTime ? `${heading}, UTC` : heading, "long"], ["Records", "n"], ["Answered", "n"], ["Rated", "n extra"], ["Mean MOS", "n"], ["Below 3.6", "n"],
-        ["Compared", "wide"], ["Loss", "n extra"], ["Jitter", "n extra"], ["Round trip", "n extra"]],
+        ["Relative share", "wide"], ["Loss", "n extra"], ["Jitter", "n extra"], ["Round trip", "n extra"]],
       sorted.map(({ row, mos }) => [
         h("a", { href: address(next(row)) }, name(row)), f.count(row.records), f.percent(row.answered, row.records, 0),
         ...(mos ? [f.count(mos.count), meanMosLink(row, mos, by, filters), f.percent(mos.poor, mos.count),

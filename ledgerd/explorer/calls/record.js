@@ -14,18 +14,18 @@ export async function showRecord(main, { tx, index }, signal) {
   setContent(main,
     pageHeading("Call record ", stateTag(promise.state)),
     h("p", { class: "lead" }, summary(record), muted(" · reported by "), link(`member/${found.member_id}`, found.member_id)),
-    h("p", { class: "pages" }, link(`compare/${tx}/${index}`, "Compare with the other carrier's record"), link(`tx/${tx}`, "All records of this transaction")),
+    h("p", { class: "pages" }, link(`compare/${tx}/${index}`, "Compare with the other carrier's record"), link(`tx/${tx}`, "All records in this transaction")),
     flagsView(found.flags),
     recordPanels(record, codecs),
     panel("On the chain", factList(
       ["State", [stateTag(promise.state), " ", muted(PROMISES[promise.state] ?? "")]],
-      ["Block", promise.height ? link(`block/${promise.height}`, f.count(promise.height)) : "in none yet"],
+      ["Block", promise.height ? link(`block/${promise.height}`, f.count(promise.height)) : "not in a block yet"],
       ["Transaction", link(`tx/${found.tx_id}`, fullId(found.tx_id))],
-      ["Place in it", found.index],
+      ["Index", found.index],
       ["Record key", fullId(found.record_key)],
       ["Call commitment", fullId(record.call_commitment)],
-      ["Link", /[^0]/.test(record.link ?? "") ? [fullId(record.link), muted(" Tells one other carrier which call this is, and nobody else.")] : null],
-      ["Party commitment", [fullId(record.party_commitment), muted(" Numbers, names and addresses are not on the chain: only this is.")]],
+      ["Link", /[^0]/.test(record.link ?? "") ? [fullId(record.link), muted(" Lets the partner, and nobody else, identify this call.")] : null],
+      ["Party commitment", [fullId(record.party_commitment), muted(" The chain stores this commitment instead of numbers, names and addresses.")]],
     )),
     proofPanel(found, tx, index));
   return "Call record";
@@ -35,15 +35,15 @@ const PROMISES = {
   stored: "stored on this node",
   accepted: "stored by a quorum of nodes",
   included: "in a block",
-  final: "cannot be changed any more",
-  void: "duplicate: it is on the chain, but does not count",
-  expired: "it expired before a block included it",
+  final: "can no longer be changed",
+  void: "duplicate: on the chain, but not counted",
+  expired: "expired before it was included in a block",
 };
 
 function summary(record) {
   if (record.stream) return streamSummary(record);
   const service = record.service === "webrtc" ? "WebRTC" : f.words(record.service);
-  const talk = record.answer_ms ? `${f.duration(f.talkMs(record))} of talk` : "never answered";
+  const talk = record.answer_ms ? `${f.duration(f.talkMs(record))} of talk time` : "never answered";
   const { topology, participants } = record.conference ?? {};
   const room = topology ? `, ${{ mesh: "mesh", mcu: "MCU", sfu: "SFU" }[topology]} with ${f.count(participants)} participants` : "";
   return `${service[0].toUpperCase()}${service.slice(1)} call, ${record.leg} leg, ${talk}${room}`;
@@ -75,6 +75,6 @@ function proofPanel({ record, member_id: memberId, promise }, tx, index) {
   }
   const isProvable = promise.state === "final" || (promise.state === "void" && promise.height);
   return h("section", { class: "panel" }, h("h2", null, "Proof"),
-    h("p", null, "A receipt proves this record by itself, with the genesis file alone: nobody's word is needed, not even this node's."),
-    isProvable ? [button, place] : h("p", { class: "note" }, "There is one once the record is final."));
+    h("p", null, "A receipt and the genesis file are enough to prove this record. You do not have to trust anyone, not even this node."),
+    isProvable ? [button, place] : h("p", { class: "note" }, "A receipt will be available once the record is final."));
 }

@@ -14,7 +14,7 @@ export function recordPanels(record, codecs) {
     h("div", { class: "grid two" },
       h("div", null, panel("Call", callFacts(record)), panel("Media", mediaFacts(record, codecs))),
       h("div", null, panel("Voice quality", qualityFacts(record.quality)), panel("Energy", energyFacts(record.energy)))),
-    record.levels ? panel("Levels and bursts", muted("What an RFC 3611 voice metrics report adds."), levelFacts(record.levels)) : null,
+    record.levels ? panel("Levels and bursts", muted("Additional values from an RFC 3611 voice metrics report."), levelFacts(record.levels)) : null,
   ];
 }
 
@@ -25,7 +25,7 @@ function streamingPanels(record, codecs) {
     shown,
     // A session over RTP has the same packet figures as a call.
     record.quality ? h("div", { class: "grid two" }, panel("Packets", mediaFacts(record, codecs)),
-      panel("Quality of packets", qualityFacts(record.quality))) : null,
+      panel("Packet quality", qualityFacts(record.quality))) : null,
   ];
 }
 
@@ -35,7 +35,7 @@ function callFacts(record) {
     ["Setup", localAndUtcTime(setup)],
     ["Answered", answer ? [localAndUtcTime(answer), muted(` · after ${f.duration(Math.max(0, answer - setup))}`)] : "never"],
     ["Ended", localAndUtcTime(end)],
-    ["Talk", answer ? [f.duration(Math.max(0, end - answer)), muted(` · ${f.count(f.billedSeconds(Math.max(0, end - answer)))} s billed`)] : "none"],
+    ["Duration", answer ? [f.duration(Math.max(0, end - answer)), muted(` · ${f.count(f.billedSeconds(Math.max(0, end - answer)))} s billed`)] : "none"],
     ["SIP response", f.sip(record.sip_code)],
     ["Q.850 cause", f.q850(record.q850_cause)],
     ["Released by", record.released_by],
@@ -44,7 +44,7 @@ function callFacts(record) {
 
 function mediaFacts(record, codecs) {
   const codec = codecs.find((row) => row.row === record.codec);
-  const named = record.codec === 0 ? "unknown" : !codec ? "of the chain's table" : [codec.name, codec.packet_us ? `, ${f.usAsMs(codec.packet_us)} packets` : "",
+  const named = record.codec === 0 ? "unknown" : !codec ? "from the chain's codec table" : [codec.name, codec.packet_us ? `, ${f.usAsMs(codec.packet_us)} packets` : "",
     codec.concealment === "plc" ? ", loss concealed" : ""];
   return factList(
     ["Codec", [named, muted(` · row ${record.codec}`)]],
@@ -69,7 +69,7 @@ function qualityFacts(quality) {
     factList(
       ["Mean", mosWithLabel(quality.mean)], ["Worst", worst(quality.worst)], ["Best", worst(quality.best)],
       ["R factor", given(quality.r_milli, f.milli)],
-      ["One way", given(quality.one_way_us, (value) => `${f.usAsMs(value)} mouth to ear`)],
+      ["One-way delay", given(quality.one_way_us, (value) => `${f.usAsMs(value)} mouth to ear`)],
       ["Measured by", quality.observer],
       ["Reports", f.count(quality.samples)],
       ...packetFacts(quality),
@@ -103,7 +103,7 @@ function energyFacts(energy) {
     factList(
       ["Device", [f.energy(energy.device_mj), muted(` · ${f.words(energy.device_class)}`)]],
       ["Network", [f.energy(energy.network_mj), muted(` · ${NETWORK_METHODS[energy.method]}, ${f.words(energy.boundary)}`)]],
-      ["Servers", [f.energy(energy.server_mj), muted(` · PUE ${f.milli(energy.pue_milli)}, ${f.energy(server)} in all`)]],
+      ["Servers", [f.energy(energy.server_mj), muted(` · PUE ${f.milli(energy.pue_milli)}, ${f.energy(server)} in total`)]],
       ["Grid", [h("code", null, energy.grid_zone),
         muted(` · ${f.significant(energy.intensity_mg_per_kwh / 1000)} g CO\u2082e/kWh by ${energy.intensity_table}`)]],
     ),
@@ -116,18 +116,18 @@ function levelFacts(levels) {
     ["Noise", given(levels.noise_dbm0, (value) => `${value} dBm0`)],
     ["Residual echo return loss", given(levels.rerl_db, (value) => `${value} dB`)],
     ["Lost or discarded in bursts", given(levels.burst_density, (value) => f.percent(value, 256))],
-    ["In gaps between", given(levels.gap_density, (value) => f.percent(value, 256))],
+    ["Lost or discarded in gaps", given(levels.gap_density, (value) => f.percent(value, 256))],
     ["Mean burst", given(levels.burst_ms, (value) => `${value} ms`)],
     ["Mean gap", given(levels.gap_ms, (value) => `${value} ms`)],
     ["Jitter buffer", given(levels.jitter_buffer_ms, (value) => `${value} ms`)],
-    ["Jitter buffer at most", given(levels.jitter_buffer_max_ms, (value) => `${value} ms`)],
+    ["Maximum jitter buffer", given(levels.jitter_buffer_max_ms, (value) => `${value} ms`)],
     ["End system delay", given(levels.end_system_delay_ms, (value) => `${value} ms`)],
   );
 }
 
-const CONTENTS = { live: "live", on_demand: "on demand", unknown: "not told" };
+const CONTENTS = { live: "live", on_demand: "on demand", unknown: "not reported" };
 const DELIVERIES = { adaptive_http: "in segments over HTTP", progressive: "as one file over HTTP", real_time: "in real time" };
-const ENDED_BY = { caller: "whoever watched", callee: "its end, or the service", network: "the network", unknown: "unknown" };
+const ENDED_BY = { caller: "the viewer", callee: "the service, or the end of the content", network: "the network", unknown: "unknown" };
 const CODECS = {
   h264: "H.264", h265: "H.265", h266: "H.266", vp8: "VP8", vp9: "VP9", av1: "AV1", mpeg2: "MPEG-2",
   mp2: "MP2", mp3: "MP3", ac3: "AC-3", eac3: "E-AC-3", aac_lc: "AAC-LC", he_aac: "HE-AAC", opus: "Opus", unknown: "unknown codec",
@@ -147,8 +147,8 @@ function streamPanels(record) {
   const { stream } = record;
   return {
     session: [panel("Session", sessionFacts(record)), panel("Media", streamMediaFacts(record))],
-    quality: panel("Quality of watching", streamQualityFacts(stream.quality)),
-    shown: stream.video.length ? panel("What was shown", shownTable(stream.video)) : null,
+    quality: panel("Viewing quality", streamQualityFacts(stream.quality)),
+    shown: stream.video.length ? panel("Renditions played", shownTable(stream.video)) : null,
   };
 }
 
@@ -156,28 +156,28 @@ function sessionFacts(record) {
   const { setup_ms: setup, answer_ms: answer, end_ms: end, stream } = record;
   const rest = Math.max(0, end - answer) - stream.played_ms - (stream.stalls?.total_ms ?? 0);
   return factList(
-    ["Asked for", localAndUtcTime(setup)],
-    ["Began", answer ? [localAndUtcTime(answer), muted(` · after ${f.duration(Math.max(0, answer - setup))}`)] : "never"],
+    ["Requested", localAndUtcTime(setup)],
+    ["Started", answer ? [localAndUtcTime(answer), muted(` · after ${f.duration(Math.max(0, answer - setup))}`)] : "never"],
     ["Ended", [localAndUtcTime(end), muted(` · by ${ENDED_BY[record.released_by]}`)]],
     ["Played", f.duration(stream.played_ms)],
-    ["Stalls", stream.stalls ? stallsOf(stream.stalls) : muted("nobody watched for them")],
-    ["Paused, or else", answer && stream.stalls && rest > 0 ? f.duration(rest) : null],
+    ["Stalls", stream.stalls ? stallsOf(stream.stalls) : muted("not monitored")],
+    ["Paused or idle", answer && stream.stalls && rest > 0 ? f.duration(rest) : null],
   );
 }
 
 function stallsOf({ count, total_ms: total, longest_ms: longest }) {
   if (!count) return "none";
-  return [h("span", { class: "warn" }, f.count(count)), muted(` · ${f.duration(total)} in all`,
+  return [h("span", { class: "warn" }, f.count(count)), muted(` · ${f.duration(total)} in total`,
     longest === null ? "" : `, the longest ${f.duration(longest)}`)];
 }
 
 function streamMediaFacts({ stream, octets_sent: sent, octets_received: received }) {
   return factList(
     ["Content", CONTENTS[stream.content]],
-    ["Came", DELIVERIES[stream.delivery]],
+    ["Delivery", DELIVERIES[stream.delivery]],
     ["Screen", [f.words(stream.screen), muted(` · ${size(stream.screen_width_px, stream.screen_height_px)}`)]],
-    ["Sound", [CODECS[stream.audio_codec], muted(` · ${rate(stream.audio_kbps)}`)]],
-    ["Changes of version", given(stream.switches, f.count)],
+    ["Audio", [CODECS[stream.audio_codec], muted(` · ${rate(stream.audio_kbps)}`)]],
+    ["Rendition switches", given(stream.switches, f.count)],
     ["Frames dropped", given(stream.frames_dropped, (dropped) => [f.count(dropped),
       given(stream.frames, (all) => muted(` of ${f.count(all)}`))])],
     ["Sent", f.octets(sent)],
@@ -186,14 +186,14 @@ function streamMediaFacts({ stream, octets_sent: sent, octets_received: received
 }
 
 function streamQualityFacts(quality) {
-  if (!quality) return h("p", { class: "empty-note" }, "Nobody estimated it. A missing MOS is not a bad one.");
+  if (!quality) return h("p", { class: "empty-note" }, "Not estimated. A missing MOS does not mean poor quality.");
   return [
     h("p", { class: "score" }, h("strong", null, f.milli(quality.mos_milli)), " MOS by ", h("code", null, f.methodName(quality.method))),
     factList(
-      ["Picture", given(quality.video_milli, f.milli)],
-      ["Sound", given(quality.audio_milli, f.milli)],
-      ["Both, without stalls", given(quality.coding_milli, f.milli)],
-      ["What stalls leave of 5", given(quality.stalling_milli, f.milli)],
+      ["Video", given(quality.video_milli, f.milli)],
+      ["Audio", given(quality.audio_milli, f.milli)],
+      ["Audio and video, excluding stalls", given(quality.coding_milli, f.milli)],
+      ["Stalling score, out of 5", given(quality.stalling_milli, f.milli)],
     ),
   ];
 }
@@ -201,7 +201,7 @@ function streamQualityFacts(quality) {
 function shownTable(video) {
   const whole = video.reduce((sum, shown) => sum + shown.played_ms, 0);
   const longestFirst = [...video].sort((one, other) => other.played_ms - one.played_ms);
-  return table("Versions of the video", [["Size"], ["Video"], ["Bitrate", "n"], ["Seen for", "n"]],
+  return table("Video renditions", [["Size"], ["Video"], ["Bitrate", "n"], ["Played for", "n"]],
     longestFirst.map((shown) => [
       size(shown.width_px, shown.height_px),
       [CODECS[shown.codec], shown.fps_milli ? muted(` · ${f.significant(shown.fps_milli / 1000)} frames/s`) : null],

@@ -20,7 +20,7 @@ const arrowIcon = (text) => h("span", { "aria-hidden": "true" }, text);
 export async function showBlocks(main, { before }, signal) {
   const found = await fetchJson(`v1/explore/blocks?count=50${before ? `&before=${before}` : ""}`, { signal });
   const lowest = found.blocks.at(-1)?.height ?? 1;
-  setContent(main, pageHeading("Blocks"), panel(null, blocksTable(found.blocks, "Blocks of the best chain, newest first", true),
+  setContent(main, pageHeading("Blocks"), panel(null, blocksTable(found.blocks, "Blocks, newest first", true),
     downloadButtons("blocks", () => found.blocks),
     h("nav", { class: "pages", "aria-label": "Pages" },
       before ? link("blocks", "Newest") : null,
@@ -39,10 +39,10 @@ export async function showBlock(main, { block, from = "0" }, signal) {
   setContent(main,
     pageHeading(`Block ${f.count(header.height)} `, found.is_final ? stateTag("final")
       : h("span", { class: "tag", "data-unsettled": true }, found.is_on_best_chain ? "not final yet" : "on another branch")),
-    h("nav", { class: "pages", "aria-label": "Neighbours" },
+    h("nav", { class: "pages", "aria-label": "Adjacent blocks" },
       header.height > 1 ? link(`block/${header.height - 1}`, arrowIcon("← "), f.count(header.height - 1)) : null,
       header.height < head.height ? link(`block/${header.height + 1}`, f.count(header.height + 1), arrowIcon(" →"))
-        : h("span", { class: "soft", "data-unsettled": true }, "the latest")),
+        : h("span", { class: "soft", "data-unsettled": true }, "latest block")),
     h("div", { class: "grid two" },
       panel("Block", factList(
         ["Sealed by", link(`member/${found.producer}`, found.producer)],
@@ -51,10 +51,10 @@ export async function showBlock(main, { block, from = "0" }, signal) {
         ["Parent", header.height > 1 ? link(`block/${header.parent_id}`, fullId(header.parent_id)) : ["genesis ", fullId(header.parent_id)]],
         ["Transactions", f.count(header.tx_count)],
       )),
-      panel("Votes for it", signers(found.certified, "No votes for this block are known yet."))),
-    panel("Totals of its records", factList(
+      panel("Votes", signers(found.certified, "No votes have been received for this block yet."))),
+    panel("Record totals", factList(
       ["Records", [f.count(totals.records), totals.void ? ` and ${f.count(totals.void)} void` : ""]],
-      ["Talk", f.duration(totals.talk_ms)],
+      ["Duration", f.duration(totals.talk_ms)],
       ["Media", f.octets(totals.octets)],
       ["Energy", [f.energy(totals.device_mj + totals.network_mj + totals.server_mj), h("span", { class: "soft" },
         ` · devices ${f.energy(totals.device_mj)}, network ${f.energy(totals.network_mj)}, servers ${f.energy(totals.server_mj)}`)]],
@@ -63,7 +63,7 @@ export async function showBlock(main, { block, from = "0" }, signal) {
         [f.milli(mos.sum_milli / mos.count), h("span", { class: "soft" }, ` · lowest ${f.milli(mos.minimum_milli)} · ${f.count(mos.count)} rated`)]]),
     )),
     found.header.tx_count ? panel("Transactions",
-      table("Transactions of this block", [["Transaction"], ["Contents"], ["Signed by", "long"], ["Void", "n"], ["Created, UTC"]],
+      table("Transactions in this block", [["Transaction"], ["Contents"], ["Signed by", "long"], ["Void", "n"], ["Created, UTC"]],
         found.transactions.map((tx) => [shortIdLink(`tx/${tx.tx_id}`, tx.tx_id),
           tx.kind === "records" ? f.plural(tx.items, "record") : tx.kind,
           link(`member/${tx.member_id}`, tx.member_id), f.count(tx.void), utcTimeCell(tx.created_ms)]), { hidden: true }),
@@ -90,7 +90,7 @@ function signers(certificate, none) {
       h("span", { class: "soft" }, ` · ${part.quorum} needed · voting set ${part.set_id}`)),
     h("ul", { class: "names" },
       part.signed.map((name) => h("li", { class: "yes" }, h("span", { "aria-hidden": "true" }, "✓ "), link(`member/${name}`, name))),
-      part.not_signed.map((name) => h("li", { class: "no" }, link(`member/${name}`, name), ": no vote in it"))),
+      part.not_signed.map((name) => h("li", { class: "no" }, link(`member/${name}`, name), ": did not vote"))),
   ]);
 }
 
@@ -113,11 +113,11 @@ export async function showTransaction(main, { tx }, signal) {
       ["Id", fullId(found.tx_id)],
       ["Contents", envelope.kind === "records" ? f.plural(envelope.item_count, "record") : envelope.kind],
       ["Signed by", link(`member/${envelope.member_id}`, envelope.member_id)],
-      ["Block", promise.height ? link(`block/${promise.height}`, f.count(promise.height)) : "in none yet"],
+      ["Block", promise.height ? link(`block/${promise.height}`, f.count(promise.height)) : "not in a block yet"],
       ["Created", localAndUtcTime(envelope.created_ms)],
       ["Expires", localAndUtcTime(envelope.expires_ms)],
       ["Key", link(`key/${envelope.key_id}`, fullId(envelope.key_id))],
-      ["Root of its items", fullId(envelope.items_root)],
+      ["Merkle root", fullId(envelope.items_root)],
       ["Signature", fullId(found.signature)],
     )),
     found.payload ? panel("Payload", h("pre", { tabindex: "0" }, JSON.stringify(found.payload, shortenMessage, 2))) : panel("Records", list));
@@ -131,8 +131,8 @@ function shortenMessage(_name, value) {
 }
 
 function recordsTable(found, isVoid, shown) {
-  return table("Records of this transaction",
-    [["Record"], ["Setup, UTC", "long"], ["Leg"], ["Ended"], ["Talk", "n"], ["MOS", "n"], ["Method"], ["Counts"]],
+  return table("Records in this transaction",
+    [["Record"], ["Setup, UTC", "long"], ["Leg"], ["Ended"], ["Duration", "n"], ["MOS", "n"], ["Method"], ["Counted"]],
     found.records.slice(0, shown).map((record, place) => [
       link(`record/${found.tx_id}/${place}`, `/${place}`), utcTimeCell(record.setup_ms), record.leg, f.sip(record.sip_code),
       record.answer_ms ? f.duration(f.talkMs(record)) : "–",
@@ -157,7 +157,7 @@ export async function showMembers(main, _place, signal) {
       ["Voting set", `${producers.voting.set_id}${producers.pending ? ", changing" : ""}`],
       ["Next election", localAndUtcTime(producers.next_epoch_ms)],
       ["Ejected", producers.struck.length ? producers.struck.map((entry) => entry.member_id).join(", ") : "nobody"],
-    ), table("Producers of this epoch", [["Rank"], ["Member", "long"], ["Sealed", "n"], ["Missed", "n"], ["Zone"], ["Address", "long"]],
+    ), table("Producers in this epoch", [["Rank"], ["Member", "long"], ["Sealed", "n"], ["Missed", "n"], ["Zone"], ["Address", "long"]],
       producers.producers.map((p) => [p.rank + 1, link(`member/${p.member_id}`, p.member_id), f.count(p.sealed),
         f.count(p.missed), p.grid_zone || "–", p.endpoint || "–"]))),
     panel("All members", table("All members", [["Member", "long"], ["Weight", "n"], ["Share", "n"], ["Seat"], ["Votes"], ["Status"]],
@@ -190,7 +190,7 @@ export async function showMember(main, { member }, signal) {
       ["Delegated by", Object.keys(m.delegated_by).length ? weights(m.delegated_by) : "nobody"],
       ["Location", m.candidate ? `${m.candidate.endpoint || "no address"} · ${m.candidate.grid_zone || "no zone"}` : null],
     )),
-    panel("Keys", table("Keys of this member", [["Key"], ["Roles"], ["Status"]],
+    panel("Keys", table("Member's keys", [["Key"], ["Roles"], ["Status"]],
       m.keys.map((key) => [link(`key/${key.key_id}`, fullId(key.key_id)), key.roles.join(", "), key.standing]), { hidden: true })));
   return m.member_id;
 }
@@ -200,9 +200,9 @@ export async function showKey(main, { key }, signal) {
   const { keys } = await fetchJson("v1/keys", { signal });
   const found = keys.find((one) => one.key_id === key);
   setContent(main, pageHeading("Key"), found ? panel(null, factList(
-    ["Id", fullId(found.key_id)], ["Of", link(`member/${found.member_id}`, found.member_id)],
+    ["Id", fullId(found.key_id)], ["Member", link(`member/${found.member_id}`, found.member_id)],
     ["Roles", found.roles.join(", ")], ["Status", found.standing], ["Public key", fullId(found.public_key)],
-  )) : h("p", { class: "empty-note" }, "There is no such key on the chain."));
+  )) : h("p", { class: "empty-note" }, "This key is not on the chain."));
   return "Key";
 }
 
@@ -229,7 +229,7 @@ export async function showSearch(main, { text }, signal) {
   // The search field has checked its text, but this address may have been typed or received from somebody.
   if (await isPersonalData(text, signal)) {
     setContent(main, pageHeading("Search not sent"), h("div", { class: "banner warn", role: "alert" },
-      h("p", null, REFUSAL_TEXT), h("p", { class: "note" }, SEARCH_HINT)), h("p", null, link("own", "Own calls by number")));
+      h("p", null, REFUSAL_TEXT), h("p", { class: "note" }, SEARCH_HINT)), h("p", null, link("own", "Find your own calls by number")));
     return "Search";
   }
   const spans = parseDate(text).map(({ from, until }) => ({ from: isoTime(from), until: isoTime(until) }));
@@ -238,8 +238,8 @@ export async function showSearch(main, { text }, signal) {
     return "Search";
   }
   if (spans.length) {
-    setContent(main, pageHeading("Which day?"), panel(null, h("ul", { class: "names" }, spans.map((span) =>
-      h("li", null, h("a", { href: viewUrl("calls", span) }, `Calls of ${f.dayName(span.from)}`))))));
+    setContent(main, pageHeading("Choose a day"), panel(null, h("ul", { class: "names" }, spans.map((span) =>
+      h("li", null, h("a", { href: viewUrl("calls", span) }, `Calls on ${f.dayName(span.from)}`))))));
     return "Search";
   }
   const [{ q, results: onChain }, settled] = await Promise.all([
@@ -250,12 +250,12 @@ export async function showSearch(main, { text }, signal) {
     location.replace(`#/${pathOf(results[0])}`);
     return "Search";
   }
-  setContent(main, pageHeading("Search"), h("p", { class: "lead" }, results.length ? `${results.length} results for ` : "Nothing found for ",
+  setContent(main, pageHeading("Search"), h("p", { class: "lead" }, results.length ? `${results.length} results for ` : "No results for ",
     h("code", { class: "id" }, q)),
-    results.length ? panel(null, table("Results", [["What"], ["Id"], ["Which"]], results.map((r) => [
+    results.length ? panel(null, table("Results", [["Type"], ["Id"], ["Id"]], results.map((r) => [
       r.kind, h("a", { href: `#/${pathOf(r)}` }, fullId(r.id)), r.about ?? about[r.kind](r)]), { hidden: true }))
-      : h("p", { class: "note" }, "Heights, ids of blocks, transactions, members and keys are known, of ids the first four digits "
-        + "or more; records as transaction/place, or by record key for some time. Numbers and Call-IDs are not on the chain. "
+      : h("p", { class: "note" }, "You can search for a block height, a member, or the first four or more digits of a block, transaction or key id. "
+        + "Enter a record as transaction/index, or a recent one by its record key. Phone numbers and Call-IDs are not on the chain. "
         + "To find older statements by their digest, sign in under Settlement first."));
   return "Search";
 }

@@ -20,22 +20,22 @@ async function finalityTimeoutMs(waiting) {
   return slot * (STALLED_AFTER_SLOTS + (waiting ? 0 : STALLED_AFTER_HEARTBEATS * beat));
 }
 
-const RECORDS_ARE_SAFE = "Submitted records are stored, and become final once it continues.";
+const RECORDS_ARE_SAFE = "Submitted records are stored and will become final once the chain resumes.";
 
 /** Return [kind, headline, sentence] for a node with a problem, null for a healthy one. */
 async function describeFault(status) {
   const since = `No new final block since ${f.utcShort(status.now_ms - status.final_age_ms)} UTC`;
   const waiting = status.pool_records;
-  const wait = waiting ? `, and ${f.plural(waiting, "record")} ${waiting === 1 ? "waits" : "wait"}` : "";
-  if (status.is_store_damaged) return ["bad", "This node's disk is damaged.", "Do not rely on what it shows; its log names the file."];
-  if (status.is_disk_full) return ["bad", "This node's disk is full.", "It stores nothing until there is room."];
+  const wait = waiting ? `, and ${f.plural(waiting, "record")} ${waiting === 1 ? "is waiting" : "are waiting"}` : "";
+  if (status.is_store_damaged) return ["bad", "This node's data is corrupted.", "Do not rely on the data shown here. The node's log identifies the damaged file."];
+  if (status.is_disk_full) return ["bad", "This node's disk is full.", "It cannot store anything until space is freed."];
   const { state, behind_blocks: behind } = status.sync;
   if (state === "syncing") {
-    return ["warn", "This node is catching up.", `${f.plural(behind, "block")} behind: the latest calls are not here yet.`];
+    return ["warn", "This node is catching up.", `${f.plural(behind, "block")} behind. The latest calls are not shown yet.`];
   }
-  if (state === "joining") return ["warn", "This node waits to be admitted.", "No member of the chain, as far as it is known here, has its key."];
+  if (state === "joining") return ["warn", "This node is waiting to be admitted.", "Its key does not belong to any known member of the chain."];
   if (state === "alone") {
-    return ["bad", "This node has stopped.", `${since}${wait}: too few producers are connected to make anything final. ${RECORDS_ARE_SAFE}`];
+    return ["bad", "This node has stopped.", `${since}${wait}: too few producers are connected to finalise blocks. ${RECORDS_ARE_SAFE}`];
   }
   // A chain that has not begun has no block to be late.
   if (status.slot < 0 || (state === "in-step" && status.final_age_ms <= await finalityTimeoutMs(waiting))) return null;
@@ -66,8 +66,8 @@ export function watchNodeStatus(bar, onFault) {
       showFault(await describeFault(status));
     } catch (error) {
       // The view asks the user to sign in.
-      showFault(error.status === 401 ? null : ["bad", error instanceof ApiError ? "This node has a fault." : "This node cannot be reached.",
-        `This page shows the state at ${f.utcShort(answeredMs)} UTC. It tries again automatically.`]);
+      showFault(error.status === 401 ? null : ["bad", error instanceof ApiError ? "This node reports an error." : "This node cannot be reached.",
+        `Showing data as of ${f.utcShort(answeredMs)} UTC. Retrying automatically.`]);
     }
     clearTimeout(due);
     due = setTimeout(check, CHECK_INTERVAL_MS);

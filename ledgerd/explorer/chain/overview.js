@@ -139,7 +139,7 @@ function nowView(data) {
       head.height ? [h("span", { "data-age": "head" }), ` · ${ahead(head.height - final.height)}`] : "genesis"),
     tile("Records per second", f.significant(data.records_last_minute / 60),
       `${f.count(data.records_last_minute)} in the last minute`),
-    tile("Records in total", f.abbreviated(periods.all.records),
+    tile("Total records", f.abbreviated(periods.all.records),
       data.counted.from_height ? `since height ${f.count(data.counted.from_height)}` : "none yet"));
 }
 
@@ -152,16 +152,16 @@ function rateView(data) {
   const hours = data.hours.filter((hour) => hour.records + hour.void > 0).reverse();
   return [
     h("p", { class: "lead" }, h("strong", null, f.count(total)), " in the last hour",
-      most ? h("span", { class: "soft" }, ` · at most ${f.count(most)} in a minute`) : null),
+      most ? h("span", { class: "soft" }, ` · peak ${f.count(most)} per minute`) : null),
     !most ? null : barChart({
       values, height: 110, kind: "rate", isGrowing: true, axes: ["Time, UTC", "Records"],
-      label: `Records of each of the last 60 minutes: ${f.count(total)} in all, at most ${f.count(most)} in a minute.`,
+      label: `Records per minute in the last 60 minutes: ${f.count(total)} in total, peak ${f.count(most)}.`,
       titles: data.minutes.map((m, place) => `${f.utcMinute(m.start_ms)} UTC: ${f.plural(m.records, "record")}`
         + (place === data.minutes.length - 1 ? " so far" : "")),
       ticks: [f.utcMinute(data.minutes[0].start_ms), f.utcMinute(data.minutes[30].start_ms),
         f.utcMinute(data.minutes.at(-1).start_ms)],
     }),
-    !hours.length ? null : h("details", null, h("summary", null, "By the hour"), table("Records of the last 24 hours",
+    !hours.length ? null : h("details", null, h("summary", null, "By hour"), table("Records in the last 24 hours",
       [["Hour, UTC"], ["Records", "n"], ["Void", "n"]],
       hours.map((hour) => [f.utcMinute(hour.start_ms), f.count(hour.records), f.count(hour.void)]), { hidden: true })),
   ];
@@ -172,7 +172,7 @@ function turnsView(data) {
   const colour = (name) => `p${names.length > COLOURS_MAX || !names.includes(name) ? 0 : names.indexOf(name)}`;
   const width = data.slots.length;
   const sealed = data.slots.filter((slot) => slot.height !== null).length;
-  const strip = h("ol", { class: "slots", "aria-label": `The last ${width} slots: a block in ${sealed} of them.` },
+  const strip = h("ol", { class: "slots", "aria-label": `${sealed} of the last ${width} slots have a block.` },
     data.slots.map((slot) => {
       const what = slot.height === null ? "no block" : `block ${f.count(slot.height)}`;
       const title = `Slot ${f.count(slot.slot)}, ${slot.member_id}: ${what}`;
@@ -183,14 +183,14 @@ function turnsView(data) {
     table("Producers", [["Producer", "long"], ["Votes"], ["Sealed", "n"], ["Missed", "n"]],
       data.turns.producers.map((producer) => [
         [names.length > COLOURS_MAX || !producer.is_seated ? null : h("i", { class: `key ${colour(producer.member_id)}`, "aria-hidden": "true" }),
-          link(`member/${producer.member_id}`, producer.member_id), producer.is_seated ? null : muted(" no seat any more")],
+          link(`member/${producer.member_id}`, producer.member_id), producer.is_seated ? null : muted(" no longer a producer")],
         voteStatus(producer, data.final.height),
         f.count(producer.sealed),
         producer.missed ? h("span", { class: "warn" }, f.count(producer.missed)) : "0",
       ]), { hidden: true }),
     h("p", { class: "note" }, `Since ${f.utcShort(data.turns.since_ms)} UTC, across elections.`),
     !width ? null : [h("h3", null, width === 1 ? "Last slot" : `Last ${width} slots`), strip],
-    h("p", { class: "note" }, "Without new records the chain produces hardly any blocks, so empty slots are normal."),
+    h("p", { class: "note" }, "Empty slots are normal: an idle chain produces very few blocks."),
   ];
 }
 
@@ -202,12 +202,12 @@ function callsView(calls, period) {
   return [
     h("dl", { class: "stats" },
       stat("Records", h("a", { href: viewUrl("calls", { from: calls.from && isoTime(calls.from) }) }, f.count(total.records)),
-        { hour: "of calls set up in the last hour", day: "of calls set up in the last day", all: "of all calls" }[period]),
+        { hour: "calls set up in the last hour", day: "calls set up in the last day", all: "all calls" }[period]),
       stat(h("abbr", { title: "Answer-seizure ratio" }, "ASR"), f.percent(total.answered, total.records),
         `${f.count(total.answered)} answered of ${f.count(total.records)}`),
       stat(h("abbr", { title: "Average call duration" }, "ACD"),
-        total.answered ? f.duration(total.talk_ms / total.answered) : "–", "average talk time"),
-      stat("Talk", f.duration(total.talk_ms), `${f.octets(total.octets)} of media`),
+        total.answered ? f.duration(total.talk_ms / total.answered) : "–", "average call duration"),
+      stat("Total duration", f.duration(total.talk_ms), `${f.octets(total.octets)} of media`),
       stat("Void", calls.void ? h("a", { href: viewUrl("calls", { from: calls.from && isoTime(calls.from), counts: "no" }) }, f.count(calls.void)) : "0",
         "duplicates, not counted"),
       stat("CO\u2082e", f.mass(total.co2_ug), f.energy(energy))),
@@ -236,7 +236,7 @@ function methodView(scale, { trend, by }) {
       muted(` · ${f.percent(scale.poor, scale.count)} below 3.6 · ${f.count(scale.count)} rated`)),
     barChart({
       values: scale.bins, height: 80, kind: "mos", ticks: ["1", "2", "3", "4", "5"], axes: ["MOS", "Calls"],
-      label: `How MOS is spread: mean ${mean}, ${f.percent(scale.poor, scale.count)} below 3.6.`,
+      label: `MOS distribution: mean ${mean}, ${f.percent(scale.poor, scale.count)} below 3.6.`,
       titles: bins.map((bin) => `MOS ${span(bin)}: ${f.count(bin[1])}`),
     }),
     points.filter((value) => value !== null).length > 1 ? [
@@ -278,7 +278,7 @@ export function blocksTable(blocks, caption, isHidden = false) {
       link(`block/${block.height}`, f.count(block.height)),
       utcTimeCell(block.time_ms),
       link(`member/${block.producer}`, block.producer),
-      block.is_final ? h("span", { class: "tag good" }, "final") : h("span", { class: "tag", "data-unsettled": true }, "not yet"),
+      block.is_final ? h("span", { class: "tag good" }, "final") : h("span", { class: "tag", "data-unsettled": true }, "pending"),
       f.count(block.records), f.count(block.void), f.count(block.transactions),
     ]), { hidden: isHidden });
 }

@@ -10,7 +10,6 @@ import { toHex } from "../protocol/wire.js";
 
 const GENESIS_PATH = "v1/genesis";
 const HASH = /^[0-9a-f]{64}$/;
-const OFFLINE = "ledger-verify receipt receipt.json --genesis genesis.json";
 
 /** Add a stylesheet to the page, once; without a name that of these components. */
 export function addStyle(name = "proof.css") {
@@ -23,10 +22,8 @@ export function addStyle(name = "proof.css") {
 export function whyNotSecure() {
   if (globalThis.isSecureContext && globalThis.crypto?.subtle) return null;
   return h("div", { class: "banner warn", role: "alert" },
-    h("p", null, "Browsers keep their cryptography from pages that come over plain HTTP from another machine, and this is one."),
-    h("p", null, "Open it over HTTPS (a reverse proxy with a certificate in front of the node), or through a tunnel as ",
-      h("code", null, "ssh -L 8080:127.0.0.1:8080 HOST"), " at ", h("code", null, "http://127.0.0.1:8080"),
-      ". Or verify offline: ", h("code", null, OFFLINE)));
+    h("p", null, "This page was loaded over plain HTTP, so your browser has disabled the cryptography that it needs."),
+    h("p", null, "Open it over HTTPS, or on the node's own machine as localhost. Your operator can set up either."));
 }
 
 /**
@@ -85,18 +82,17 @@ class Proof {
 
   form() {
     return h("div", { class: "proof-form" },
-      h("label", null, h("span", null, "Genesis hash that you trust"), this.hash,
-        h("span", { class: "note" }, "From the founders, or a member that you trust; not from this page.")),
+      h("label", null, h("span", null, "Trusted genesis hash"), this.hash,
+        h("span", { class: "note" }, "Get it from the founders or from a member you trust, not from this page.")),
       h("label", null, h("span", null, "or its genesis file"), this.genesisFile),
       h("label", null, h("span", null, this.receiptPath ? "Another receipt" : "Receipt"), this.receiptFile,
-        h("span", { class: "note" }, "Or drop it here. It does not leave this page.")));
+        h("span", { class: "note" }, "Or drop the file here. It is not uploaded.")));
   }
 
   downloadNote() {
-    if (!this.receiptPath) return h("p", { class: "note" }, "The same offline: ", h("code", null, OFFLINE));
-    return h("p", { class: "note" }, "Keep it: ", h("a", { href: this.receiptPath, download: "receipt.json" }, "receipt.json"),
-      ", ", h("a", { href: GENESIS_PATH, download: "genesis.json" }, "genesis.json"), ". The same offline: ",
-      h("code", null, OFFLINE));
+    if (!this.receiptPath) return null;
+    return h("p", { class: "note" }, "Download for offline verification: ", h("a", { href: this.receiptPath, download: "receipt.json" }, "receipt.json"),
+      " and ", h("a", { href: GENESIS_PATH, download: "genesis.json" }, "genesis.json"));
   }
 
   acceptDrops(container) {
@@ -114,7 +110,7 @@ class Proof {
       this.nodeGenesis = await fetchText(GENESIS_PATH);
       if (this.receiptPath) this.receipt = await fetchText(this.receiptPath);
     } catch (error) {
-      this.showVerdict("warn", "The node gave no proof.", error.message, error instanceof ApiError ? error.document.hint : "");
+      this.showVerdict("warn", "The node did not return a proof.", error.message, error instanceof ApiError ? error.document.hint : "");
     }
     await this.verify();
   }
@@ -150,7 +146,7 @@ class Proof {
     const hash = this.hash.value.trim().toLowerCase();
     if (hash && !HASH.test(hash)) {
       setContent(this.steps);
-      this.showVerdict("warn", "That is no genesis hash.", "It has 64 hexadecimal digits: 0 to 9 and a to f.");
+      this.showVerdict("warn", "Invalid genesis hash.", "Enter 64 hexadecimal digits (0 to 9 and a to f).");
       return;
     }
     const items = new Map();
@@ -169,7 +165,7 @@ class Proof {
     const { recordPanels } = await import("../calls/record_panels.js");
     // The names of codecs are not proven: they come from the node.
     const { codecs } = await fetchJson("v1/explore/codecs").catch(() => ({ codecs: [] }));
-    if (mine === this.run) setContent(this.record, h("h2", null, "The record that was proven"), ...recordPanels(record, codecs));
+    if (mine === this.run) setContent(this.record, h("h2", null, "Proven record"), ...recordPanels(record, codecs));
   }
 
   showResult(result, isTrusted) {
@@ -184,23 +180,23 @@ class Proof {
     // Only the node's own receipt must be of the record on the page; a file may prove any other record.
     const isMeant = Object.entries(this.shownRecord ?? {}).every(([name, value]) => isProven(value, verdict[name]));
     if (!this.receiptName && !isMeant) {
-      this.showVerdict("bad", "Proven, and not what is shown here.", `The receipt is a true one of record ${verdict.index} of `
-        + `${verdict.tx_id} by ${verdict.member_id}. What this page shows is something else: the node does not tell the truth.`);
+      this.showVerdict("bad", "Proven, but for a different record.", `The receipt is valid for record ${verdict.index} of `
+        + `${verdict.tx_id} by ${verdict.member_id}. It does not match the record on this page, so the node is returning false data.`);
       return;
     }
     const counts = verdict.void
-      ? "It is void: its call and leg were recorded before, and it does not count."
-      : "It counts: no record of the same call and leg came before.";
-    const proven = verdict.void ? "Proven, and void" : "Proven";
+      ? "The record is void: its call and leg were already recorded, so it does not count."
+      : "The record counts: it is the first one for this call and leg.";
+    const proven = verdict.void ? "Proven, but void" : "Proven";
     this.showVerdict(isTrusted ? "good" : "warn",
-      `${of}${proven}${isTrusted ? "." : ", if this is the genesis that you trust."}`,
-      `Record ${verdict.index} of ${verdict.tx_id} was signed by ${verdict.member_id}, is in block ${verdict.height} of `
-        + `${utc(verdict.block_ms)}, and final: a quorum of voting set ${verdict.set_id} `
-        + `made block ${verdict.final_height} final, which has it in its history.`,
+      `${of}${proven}${isTrusted ? "." : ", provided that you trust this genesis."}`,
+      `Record ${verdict.index} of ${verdict.tx_id} was signed by ${verdict.member_id} and is in block ${verdict.height} of `
+        + `${utc(verdict.block_ms)}. It is final: a quorum of voting set ${verdict.set_id} `
+        + `finalised block ${verdict.final_height}, whose history includes it.`,
       counts,
       signaturesView(verdict.joint_call),
       revealedFieldsView(result.steps),
-      isTrusted ? "" : "Which chain this is, only the node says so far. Paste the genesis hash that you trust.");
+      isTrusted ? "" : "So far only this node vouches for the chain's identity. Paste a trusted genesis hash to confirm it.");
   }
 }
 
@@ -216,7 +212,7 @@ function revealedFieldsView(steps) {
   const facts = steps.find((step) => step.name === "revealed")?.facts ?? [];
   // What the ends of a call signed is shown above.
   const found = steps.some((step) => step.name === "joint_call") ? facts.filter(([name]) => name !== "raw") : facts;
-  return found.length ? h("div", { class: "revealed" }, h("h3", null, "It shows, of this call"),
+  return found.length ? h("div", { class: "revealed" }, h("h3", null, "Disclosed call details"),
     factList(...found.map(([name, value]) => [fieldName(name), h("b", null, value)]))) : null;
 }
 
@@ -245,22 +241,22 @@ function stepView({ name, title, ok, facts: found }) {
       factList(...found.map(([label, value]) => [label, h("code", null, value)]))));
 }
 
-const ASK_FOR_FILE = "Ask whoever sent it for the file itself, not for a copied text.";
-const DO_NOT_TRUST = "Believe nothing that it says of the call.";
+const ASK_FOR_FILE = "Ask the sender for the original file rather than pasted text.";
+const DO_NOT_TRUST = "Do not rely on anything it says about the call.";
 
 const MEANINGS = {
-  genesis: ["The genesis file is not the one that you trust, or no genesis file.", "Get it from the founders, or from a member that you trust."],
-  file: ["This is no whole receipt: something in it is missing, misspelt or of another kind.", ASK_FOR_FILE],
-  chain_id: ["The receipt is of another chain than the genesis file.", "It may be true there: choose the genesis file of that chain."],
-  transaction: ["The call was changed after its carrier signed it: what stands here is not what was recorded.", DO_NOT_TRUST],
-  block: ["The block does not have this record as the receipt says: not there, not then, or not with that standing.", DO_NOT_TRUST],
-  key: ["The key that signed the record was not this carrier's, or not one for records.", DO_NOT_TRUST],
-  signature: ["The carrier did not sign this record: the signature is not by its key.", DO_NOT_TRUST],
-  history: ["The block that it names is not part of the chain.", DO_NOT_TRUST],
-  voting_sets: ["Who was to vote on the chain does not follow from its genesis: these voters were made up.", DO_NOT_TRUST],
+  genesis: ["The genesis file is invalid or does not match the trusted hash.", "Get it from the founders or from a member you trust."],
+  file: ["This is not a valid receipt: a field is missing, misspelt or of the wrong type.", ASK_FOR_FILE],
+  chain_id: ["The receipt and the genesis file belong to different chains.", "To verify the receipt, choose the genesis file of its chain."],
+  transaction: ["This receipt does not match the ledger: the call was changed after its carrier signed it.", DO_NOT_TRUST],
+  block: ["The record's position, time or status in the receipt does not match the block.", DO_NOT_TRUST],
+  key: ["The signing key did not belong to this carrier or was not allowed to sign records.", DO_NOT_TRUST],
+  signature: ["The carrier did not sign this record: the signature does not match its key.", DO_NOT_TRUST],
+  history: ["The block in the receipt is not part of the chain.", DO_NOT_TRUST],
+  voting_sets: ["The voters in the receipt cannot be derived from the chain's genesis, so they are forged.", DO_NOT_TRUST],
   final: ["Too few of the chain's producers signed the block: it was never final.", DO_NOT_TRUST],
-  joint_call: ["The call is a true record, but the signatures of caller and callee with it are not theirs, or of another call.", "Do not believe that they signed it."],
-  revealed: ["The call is a true record, but the numbers or names shown with it are not those of the call.", "Ask for a receipt that shows the true ones."],
+  joint_call: ["The record is genuine, but the caller's and callee's signatures are forged or belong to another call.", "Do not treat the call as signed by them."],
+  revealed: ["The record is genuine, but the numbers or names shown do not belong to this call.", "Ask for a receipt with the correct details."],
 };
 
 /** Return an explanation of a failure, given the steps taken: what is wrong, and what to do. */
@@ -300,12 +296,12 @@ function differencesButton(receipt) {
       const theirs = new Map(flattenFields({ member_id: envelope?.member_id, ...record }));
       const names = [...new Set([...ours.keys(), ...theirs.keys()])].filter((name) => ours.get(name) !== theirs.get(name));
       setContent(place, names.length
-        ? table("What differs", [["Field"], ["In the file"], ["On the chain"]], names.map((name) =>
+        ? table("Differences", [["Field"], ["In the file"], ["On the chain"]], names.map((name) =>
           [fieldName(name), shown(name, theirs.get(name)), h("b", null, shown(name, ours.get(name)))]))
-        : "The call itself stands in the file as on the chain: its proof alone was changed.",
+        : "The call in the file matches the chain. Only its proof was changed.",
       h("p", null, h("a", { href: `#/record/${txId}/${index}` }, "The record on the chain")));
     } catch (error) {
-      setContent(place, `The chain has no such record, as far as this node knows: ${error.message}`);
+      setContent(place, `This node cannot find the record on the chain: ${error.message}`);
     }
   };
   const button = h("button", { type: "button", onclick: open }, "Compare with the chain");

@@ -62,7 +62,7 @@ const SILENT_BLOCKS = 3;
 export function voteStatus({ votes, last_vote_height: last }, finalHeight) {
   if (!votes) return "not yet";
   if (last === null) return muted("none seen yet");
-  return finalHeight - last > SILENT_BLOCKS ? h("span", { class: "warn" }, `silent since block ${f.count(last + 1)}`) : "yes";
+  return finalHeight - last > SILENT_BLOCKS ? h("span", { class: "warn" }, `no votes since block ${f.count(last + 1)}`) : "yes";
 }
 
 /** Blocks by which the table of records may lag behind the final block. */
@@ -71,12 +71,12 @@ const BEHIND_BLOCKS = 10;
 /** Return notices if a node lacks the beginning of its chain, or has not read or compared all of it yet. */
 export function syncNotices({ from_height: first, to_height: height, final_height: final, unverified_height: unverified }) {
   return [
-    first > 1 ? h("p", { class: "banner" }, `This node joined the chain at block ${f.count(first - 1)}: other nodes have the calls before that.`) : null,
+    first > 1 ? h("p", { class: "banner" }, `This node joined the chain at block ${f.count(first - 1)}. Earlier calls are available on other nodes.`) : null,
     final - height < BEHIND_BLOCKS ? null : h("p", { class: "banner warn" },
-      `This node is still reading its chain: these are the calls up to block ${f.count(height)} of ${f.count(final)}.`),
+      `This node is still indexing the chain. Showing calls up to block ${f.count(height)} of ${f.count(final)}.`),
     !unverified ? null : h("p", { class: "banner warn" },
-      `This node has just started, and has not compared the calls up to block ${f.count(unverified)} with the chain yet.`
-      + " Before you bill from them, load this page again."),
+      `This node has just started and has not yet verified the calls up to block ${f.count(unverified)} against the chain.`
+      + " Reload this page before you use them for billing."),
   ];
 }
 

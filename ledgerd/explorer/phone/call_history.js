@@ -25,7 +25,7 @@ export async function showHistory(container) {
     else await new History(container).show();
   } catch (error) {
     // Some browsers let no page store anything, for example in private windows.
-    setContent(container, errorBanner(error, "This browser cannot show or keep your calls here."));
+    setContent(container, errorBanner(error, "This browser cannot store or show your call history."));
   }
 }
 
@@ -62,9 +62,9 @@ class History {
     setContent(this.container, h("h2", null, "Calls"), this.warning,
       h("div", { class: "call-form" }, field("Search by number", this.search)), this.count, this.list, this.more,
       h("details", null, h("summary", null, "Save, import, delete"),
-        h("p", null, "Only this browser has these calls. Save them to a file, to have them elsewhere or after a repair."),
+        h("p", null, "These calls are stored only in this browser. Save them to a file to back them up or move them."),
         h("p", null, downloadButton("Save all calls to a file", `calls-${day}.jsonl`, exportHistory)),
-        h("div", { class: "call-form" }, field("Import calls, or a receipt, from a file", file)),
+        h("div", { class: "call-form" }, field("Import calls or a receipt from a file", file)),
         h("p", null, h("button", { type: "button", onclick: () => this.delete(this.calls, `all ${f.plural(this.calls.length, "call")}`) }, "Delete all calls")),
         this.trusted),
       this.said);
@@ -80,7 +80,7 @@ class History {
     const text = await fetchText("v1/genesis").catch(() => "");
     if (!text) return;
     const shown = await readChain(text).catch((error) => {
-      setContent(this.warning, errorBanner(error, "This node shows no valid chain. Tell your carrier."));
+      setContent(this.warning, errorBanner(error, "This node returned an invalid chain. Contact your carrier."));
     });
     if (!shown) return;
     if (!chains.size) await trustChain(shown);
@@ -92,9 +92,9 @@ class History {
       this.search.focus();
     };
     setContent(this.warning, h("div", { class: "banner warn", role: "alert" },
-      h("p", null, h("strong", null, "This node now shows another chain than before."), " Calls on it are not proven. Ask your "
-        + "carrier whether it has a new chain with this genesis hash, and trust it only then:"),
-      chainFacts([[shown.id, shown]]), h("button", { type: "button", onclick: trust }, "Trust the new chain, too")));
+      h("p", null, h("strong", null, "This node has switched to a different chain."), " Calls on that chain are not proven. Ask your "
+        + "carrier to confirm this genesis hash before you trust the new chain:"),
+      chainFacts([[shown.id, shown]]), h("button", { type: "button", onclick: trust }, "Also trust the new chain")));
   }
 
   /** Show the calls as they are stored now. Changes meanwhile, however many, lead to one further pass. */
@@ -114,8 +114,8 @@ class History {
       // The page may stay open for weeks: only rows that are shown are kept.
       for (const [name, { item }] of this.rows) if (item.parentNode !== this.list) this.rows.delete(name);
     }
-    setContent(this.trusted, h("p", null, "Receipts are checked in this page, with the genesis file that the node showed at first. "
-      + "Compare its hash with one from somebody whom you trust:"), chainFacts(this.chains));
+    setContent(this.trusted, h("p", null, "Receipts are verified in your browser against the genesis file that the node first provided. "
+      + "Compare its hash with one from a source you trust:"), chainFacts(this.chains));
   }
 
   showMore() {
@@ -156,7 +156,7 @@ class History {
   }
 
   async delete(calls, what) {
-    if (!calls.length || !(await ask(`Delete ${what}? Without its receipt, nobody can prove a call any more.`, "Delete"))) return;
+    if (!calls.length || !(await ask(`Delete ${what}? A call cannot be proven without its receipt.`, "Delete"))) return;
     await deleteCalls(calls);
     await this.load();
     this.search.focus();
@@ -181,7 +181,7 @@ const chainFacts = (chains) => factList(...Array.from(chains, ([id, { name }]) =
 /** Return what an import did. */
 function resultText({ added, known, faults }) {
   const rest = faults.length - FAULTS_SHOWN;
-  return [`${f.plural(added, "call")} added`, known ? `, ${f.count(known)} were here before` : "", ".",
+  return [`${f.plural(added, "call")} added`, known ? `, ${f.count(known)} already present` : "", ".",
     faults.length ? h("ul", null, faults.slice(0, FAULTS_SHOWN).map((fault) => h("li", null, fault)),
       rest > 0 ? h("li", null, `And ${f.count(rest)} more.`) : null) : null];
 }

@@ -1,6 +1,6 @@
 // Reads a telephone number as people type or paste it.
 
-const WRITE_IT_SO = "Write the number with its country code, as +44 20 7946 0000.";
+const WRITE_IT_SO = "Enter the number with its country code, e.g. +44 20 7946 0000.";
 
 /**
  * Country codes of the countries in which a national number begins with a 0 that is left out after the country code.
@@ -39,14 +39,14 @@ function countryCodeOf(digits) {
 export function readNumber(text, own) {
   // Numbers that are copied from an address book often contain invisible characters.
   const typed = text.normalize("NFKC").replace(/\p{Cf}/gu, "").replace(/^\s*tel:/i, "").trim();
-  if (!typed) throw new Error("Type a number.");
+  if (!typed) throw new Error("Enter a number.");
   if (/[^\d\s+()./\p{Pd}]/u.test(typed)) {
-    throw new Error("A number has only digits. Type an extension after the call was answered.");
+    throw new Error("A number can contain only digits. Enter any extension after the call is answered.");
   }
   const country = countryCodeOf(own);
   const plain = typed.replace(/\(0\)/, /^\s*(?:\+|00)/.test(typed) ? "" : "0").replace(/[^\d+]/g, "");
   if (/^\d{2,6}$/.test(plain)) {
-    throw new Error("Short numbers cannot be called from here, nor can emergency numbers: use another telephone.");
+    throw new Error("Emergency numbers and short codes cannot be called from here. Use another phone.");
   }
   const digits = international(plain, country);
   if (!/^[1-9]\d{6,14}$/.test(digits ?? "") || (digits[0] === "1" && !NORTH_AMERICA.test(digits))) throw new Error(WRITE_IT_SO);

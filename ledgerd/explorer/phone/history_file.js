@@ -40,7 +40,7 @@ async function* linesOf(file) {
       }
       parts.push(lines[0]);
       size += lines[0].length;
-      if (size > LINE_CHARACTERS_MAX) throw new Error(`Line ${number + 1} is too long for a call: this is no call history.`);
+      if (size > LINE_CHARACTERS_MAX) throw new Error(`Line ${number + 1} is too long. This file is not a call history.`);
       if (done) break;
     }
   } finally {
@@ -92,7 +92,7 @@ class HistoryImport {
   }
 
   async readHistory({ call_history: version, chains }, lines) {
-    if (version !== VERSION) throw new Error("A newer release made this file. Open it there, or on a newer node.");
+    if (version !== VERSION) throw new Error("This file was created by a newer release. Open it on a node that runs that release.");
     for (const text of Array.isArray(chains) ? chains : []) await this.addChain(String(text));
     for await (const [number, line] of lines) {
       if (!line.trim()) continue;
@@ -116,15 +116,15 @@ class HistoryImport {
 
   async addChain(text) {
     const chain = await readChain(text);
-    const question = `This file is of the chain ${chain.name}, which this browser does not know yet. Trust it only if your `
-      + `carrier, or somebody else whom you trust, gave you this genesis hash: ${chain.id}`;
+    const question = `This file belongs to the chain ${chain.name}, which this browser does not know yet. Trust it only if your `
+      + `carrier or another trusted source gave you this genesis hash: ${chain.id}`;
     if (this.chains.has(chain.id) || !(await this.ask(question, "Trust this chain"))) return;
     await trustChain(chain);
     this.chains.set(chain.id, chain);
   }
 
   async add(line) {
-    if (typeof line?.chain !== "string") throw new Error("This is no call: the line is damaged, or cut off.");
+    if (typeof line?.chain !== "string") throw new Error("Invalid call: the line is damaged or truncated.");
     const chain = this.chains.get(line.chain);
     if (!chain) throw new Error("This call is on a chain that this browser does not know. Import the chain's genesis file first.");
     if (this.isKnown(line)) return;
@@ -149,10 +149,10 @@ class HistoryImport {
   async isOwn(own) {
     if (!own || !this.ownNumbers.size || this.ownNumbers.has(own)) return true;
     if (!this.answers.has(own)) {
-      const isOwn = await this.ask(`The file has calls of ${own}. This browser keeps those of `
-        + `${[...this.ownNumbers].join(" and ")}. Is ${own} your number, too?`, "Yes, add its calls");
+      const isOwn = await this.ask(`The file contains calls for ${own}, but this browser stores calls for `
+        + `${[...this.ownNumbers].join(" and ")}. Is ${own} also your number?`, "Yes, add its calls");
       this.answers.set(own, isOwn);
-      if (!isOwn) this.result.faults.push(`Calls of ${own} were left out.`);
+      if (!isOwn) this.result.faults.push(`Calls for ${own} were skipped.`);
     }
     return this.answers.get(own);
   }
@@ -167,7 +167,7 @@ class HistoryImport {
 function unprovenCall({ id, other, own = "", direction, outcome, at_ms: atMs, talk_ms: talkMs = 0 }) {
   const isValid = typeof id === "string" && id.length <= 200 && NUMBER.test(other) && NUMBER.test(own)
     && ["in", "out"].includes(direction) && ["answered", ...UNANSWERED].includes(outcome) && isTime(atMs) && isTime(talkMs);
-  if (!isValid) throw new Error("This is no call: a field is missing or damaged.");
+  if (!isValid) throw new Error("Invalid call: a field is missing or damaged.");
   return { id, other, own, direction, outcome, at_ms: atMs, talk_ms: talkMs };
 }
 

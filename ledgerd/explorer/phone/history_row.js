@@ -9,7 +9,7 @@ import { readProvenCall } from "./proven_call.js";
 import { signatureText } from "../protocol/receipt.js";
 
 const KINDS = {
-  in: { answered: "Incoming", missed: "Missed", refused: "Refused by you", busy: "Missed, line busy", failed: "Failed" },
+  in: { answered: "Incoming", missed: "Missed", refused: "Declined by you", busy: "Missed, line busy", failed: "Failed" },
   out: { answered: "Outgoing", missed: "No answer", refused: "Declined", busy: "Busy", failed: "Failed" },
 };
 

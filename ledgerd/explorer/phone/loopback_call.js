@@ -47,7 +47,7 @@ export class LoopbackCall {
   preferred() {
     const { codecs } = RTCRtpReceiver.getCapabilities("audio");
     const wanted = codecs.filter((one) => one.mimeType.toLowerCase() === `audio/${this.codec}`.toLowerCase());
-    if (!wanted.length) throw new Error(`This browser does not speak ${this.codec}.`);
+    if (!wanted.length) throw new Error(`This browser does not support ${this.codec}.`);
     return wanted;
   }
 

@@ -52,12 +52,12 @@ class CallPage {
   async show() {
     const part = (heading, box) => h("li", null, h("h2", null, heading), box);
     setContent(this.container,
-      h("p", null, "A call between two ends in this page, recorded and signed by you: the way that an application of "
-        + "your own takes as well."),
+      h("p", null, "Make a test call within this page, then record and sign it. Your own application can "
+        + "follow the same steps."),
       h("ol", { class: "call-steps" },
         part("1. My key", this.keyBox), part("2. My call", this.callBox), part("3. My record", this.recordBox),
         part("My records so far", this.savedCallsBox)));
-    setContent(this.recordBox, h("p", { class: "note" }, "Once the call is over."));
+    setContent(this.recordBox, h("p", { class: "note" }, "Available once the call has ended."));
     await this.showKey(await loadKeys(this.chain));
     await this.showSavedCalls();
   }
@@ -68,9 +68,9 @@ class CallPage {
     this.keys = keys;
     if (!keys) {
       setContent(this.keyBox,
-        h("p", null, "It signs your records. It is made in this browser and cannot be taken out of it, not even by you."),
-        h("button", { type: "button", class: "primary", onclick: () => this.makeKey() }, "Make a key"));
-      setContent(this.callBox, h("p", { class: "note" }, "Make a key first."));
+        h("p", null, "This key signs your records. It is created in this browser and cannot be exported."),
+        h("button", { type: "button", class: "primary", onclick: () => this.makeKey() }, "Create a key"));
+      setContent(this.callBox, h("p", { class: "note" }, "Create a key first."));
       return;
     }
     this.publicKey = await publicKeyOf(keys.pair);
@@ -112,17 +112,12 @@ class CallPage {
         ["Key id", h("code", null, this.keyId)],
         ["Status", h("span", { class: `tag ${isGood ? "good" : ""}`, "data-standing": true }, standing)]),
       isGood ? null : [
-        h("p", null, "Your carrier admits it with its govern key:"),
-        h("div", { class: "command" }, h("code", { "data-command": true }, this.admissionCommand()),
-          h("button", { type: "button", onclick: (event) => copy(this.admissionCommand(), event.target) }, "Copy")),
-        h("p", { class: "note", role: "status" }, "This page looks for it and goes on once it is there.")],
-      h("button", { type: "button", onclick: () => this.forgetKey() }, "Forget this key"));
+        h("p", null, "Send the public key to your carrier, and ask for it to be admitted as a submit key. ",
+          h("button", { type: "button", onclick: (event) => copy(toHex(this.publicKey), event.target) }, "Copy the public key")),
+        h("p", { class: "note", role: "status" }, "This page will continue automatically once the key is admitted.")],
+      h("button", { type: "button", onclick: () => this.forgetKey() }, "Delete this key"));
     if (this.submitButton) this.submitButton.disabled = !isGood;
     if (!isGood) this.pollKeyStatus(this.keyId);
-  }
-
-  admissionCommand() {
-    return `ledgerctl key add ${toHex(this.publicKey)} --role submit --key govern.pem --node ${location.origin}`;
   }
 
   async pollKeyStatus(keyId) {
@@ -142,8 +137,8 @@ class CallPage {
       field("Codec", h("select", { name: "codec" },
         h("option", { value: "PCMU" }, "G.711 \u00b5-law: can be rated"),
         h("option", { value: "PCMA" }, "G.711 A-law: can be rated"),
-        h("option", { value: "opus" }, "Opus: no confirmed values, so no MOS"))),
-      field("Sound", h("select", { name: "source" },
+        h("option", { value: "opus" }, "Opus: cannot be rated"))),
+      field("Audio", h("select", { name: "source" },
         h("option", { value: "tone" }, "a tone"), h("option", { value: "microphone" }, "the microphone"))));
     this.button = h("button", { type: "button", class: "primary", onclick: () => this.startCall() }, "Start the call");
     this.meter = h("div", { "data-meter": true });
@@ -178,7 +173,7 @@ class CallPage {
     const of = (type) => report.find((one) => one.type === type && (one.kind ?? "audio") === "audio") ?? {};
     const received = of("inbound-rtp");
     setContent(this.meter, factList(
-      ["Talk", `${Math.round(ms / 1000)} s`],
+      ["Duration", `${Math.round(ms / 1000)} s`],
       ["Packets", h("span", { "data-packets": received.packetsReceived ?? 0 },
         `${of("outbound-rtp").packetsSent ?? 0} sent, ${received.packetsReceived ?? 0} received, `
           + `${received.packetsLost ?? 0} lost`)],
@@ -220,7 +215,7 @@ class CallPage {
     this.token = h("input", {
       type: "password", name: "token", autocomplete: "off", value: savedToken(), placeholder: "lt_…", maxlength: 512,
     });
-    this.submitButton = h("button", { type: "submit", class: "primary", disabled: !this.memberId }, "Sign and hand in");
+    this.submitButton = h("button", { type: "submit", class: "primary", disabled: !this.memberId }, "Sign and submit");
     const onsubmit = (event) => {
       event.preventDefault();
       this.submit();
@@ -228,17 +223,17 @@ class CallPage {
     this.said = h("div", { role: "status", "data-said": true });
     setContent(this.recordBox,
       factList(
-        ["Talk", `${((readable.end_ms - readable.answer_ms) / 1000).toFixed(1)} s`],
+        ["Duration", `${((readable.end_ms - readable.answer_ms) / 1000).toFixed(1)} s`],
         ["Packets", `${readable.packets_sent} sent, ${readable.packets_received} received`],
         ["Quality", quality
           ? `MOS ${(quality.mean.mos_milli / 1000).toFixed(2)}, R ${(quality.r_milli / 1000).toFixed(2)} by g107`
-          : "none: too short, or a codec without confirmed values. A missing MOS is not a bad one"],
-        ["Energy", "none: a browser cannot measure it"]),
-      h("details", null, h("summary", null, "The record as it will be signed"),
+          : "not rated: the call is too short or its codec cannot be rated"],
+        ["Energy", "not available in a browser"]),
+      h("details", null, h("summary", null, "Record to be signed"),
         h("pre", { "data-record": true }, JSON.stringify(readable, null, 2))),
       h("form", { onsubmit },
-        h("div", { class: "call-form" }, h("label", null, h("span", null, "Token of your carrier, with the role transactions"),
-          this.token, h("span", { class: "note" }, "Kept until this tab is closed."))),
+        h("div", { class: "call-form" }, h("label", null, h("span", null, "Token from your carrier, with the transactions role"),
+          this.token, h("span", { class: "note" }, "Kept until you close this tab."))),
         this.submitButton),
       this.said);
   }
@@ -295,12 +290,12 @@ class CallPage {
 
   async showOutcome(txId, state, said) {
     if (state !== "final") {
-      said.append(h("p", { class: "warn" }, state === "void" ? "It came twice: it does not count."
-        : "No block took it in time: sign it anew."));
+      said.append(h("p", { class: "warn" }, state === "void" ? "This record is a duplicate and does not count."
+        : "The record expired before it was included in a block. Sign it again."));
       return;
     }
     const place = h("div", { "data-proof-of": txId });
-    said.append(h("h3", null, "Its proof, verified in this page"), place);
+    said.append(h("h3", null, "Proof, verified in your browser"), place);
     await mountProof(place, { tx_id: txId, index: 0 });
   }
 
@@ -308,8 +303,8 @@ class CallPage {
     const calls = await loadCalls(this.chain);
     setContent(this.savedCallsBox, calls.length
       ? h("ul", { class: "kept" }, calls.map(([txId, call]) => savedCallView(txId, call)))
-      : h("p", { class: "note" }, "None. Numbers and salts stay in this browser; keep the private part, or nobody can "
-        + "ever show whose call it was."));
+      : h("p", { class: "note" }, "None. Numbers and salts stay in this browser. Keep the private part: without it, you cannot "
+        + "prove whose call it was."));
   }
 }
 
@@ -321,13 +316,13 @@ function savedCallView(txId, { record, private: kept }) {
   const onsubmit = async (event) => {
     event.preventDefault();
     const names = new FormData(event.target).getAll("field");
-    setContent(said, names.length ? await partialReceiptView(txId, kept, names) : h("p", { class: "warn" }, "Choose what to show."));
+    setContent(said, names.length ? await partialReceiptView(txId, kept, names) : h("p", { class: "warn" }, "Select the fields to disclose."));
   };
   return h("li", null,
     link(`record/${txId}/0`, h("code", null, txId)), ` \u00b7 ${new Date(record.setup_ms).toLocaleString()} \u00b7 `,
     h("a", { href: jsonFileUrl(JSON.stringify(kept, null, 2)), download: `private-${txId.slice(0, 16)}.json` }, "private part"),
-    h("details", null, h("summary", null, "Show some of it to somebody"),
-      h("form", { class: "fields", onsubmit }, boxes, h("button", { type: "submit" }, "Make the receipt")), said));
+    h("details", null, h("summary", null, "Disclose selected fields"),
+      h("form", { class: "fields", onsubmit }, boxes, h("button", { type: "submit" }, "Create the receipt")), said));
 }
 
 /** Return a link to a receipt that reveals the private fields `names`. */
@@ -335,7 +330,7 @@ async function partialReceiptView(txId, kept, names) {
   try {
     const [receipt, genesis] = [await fetchText(`v1/records/${txId}/0/receipt`), await fetchText("v1/genesis")];
     const made = await revealFields(receipt, kept, names, genesis);
-    return h("p", null, "It holds personal data: ",
+    return h("p", null, "Contains personal data: ",
       h("a", { href: jsonFileUrl(made), download: `receipt-${txId.slice(0, 16)}.json` }, "receipt with ", names.join(", ")));
   } catch (error) {
     return h("p", { class: "warn", role: "alert" }, error.message);
@@ -362,5 +357,5 @@ async function postTransaction(raw, token) {
   });
   if (response.ok) return;
   const problem = await response.json().catch(() => ({}));
-  throw new Error([problem.detail ?? `The node answered ${response.status}`, problem.hint].filter(Boolean).join(". "));
+  throw new Error([problem.detail ?? `The node returned status ${response.status}`, problem.hint].filter(Boolean).join(". "));
 }

@@ -40,20 +40,17 @@ class NumberPage {
     this.keys = await loadKeys(this.place) ?? await saveKeys(this.place, { pair: await generateKey() });
     const typed = await loadKeys(`${this.place}/typed`) ?? {};
     this.publicKey = toHex(await publicKeyOf(this.keys.pair));
-    const command = h("code", { "data-command": true });
     const number = h("input", {
       name: "number", type: "tel", required: true, value: typed.number ?? "", placeholder: "+442071838750",
-      oninput: () => setContent(command, this.certificateCommand(number.value)),
     });
-    setContent(command, this.certificateCommand(number.value));
     const onsubmit = (event) => {
       event.preventDefault();
       this.listen(Object.fromEntries(new FormData(event.target)));
     };
     this.button = h("button", { type: "submit", class: "primary" }, "Listen for calls");
     setContent(this.container,
-      h("p", null, "Hear of calls to your number before it rings, refuse those you do not want, and keep a receipt of "
-        + "each that no carrier can change."),
+      h("p", null, "Get notified of calls to your number before it rings, decline unwanted ones, and keep a receipt for "
+        + "each call that no carrier can change."),
       factList(["Public key", h("code", { "data-public-key": true }, this.publicKey)]),
       h("form", { onsubmit },
         h("div", { class: "call-form" }, field("My number", number),
@@ -61,19 +58,12 @@ class NumberPage {
             name: "address", required: true, maxlength: 200, value: typed.address ?? "",
             placeholder: "sip:anna@192.0.2.7",
           })),
-          field("Refuse callers that begin with", h("input", { name: "refuse", placeholder: "+4470, withheld" }))),
-        h("p", null, "Your carrier makes the number certificate:"),
-        h("div", { class: "command" }, command),
+          field("Block numbers starting with", h("input", { name: "refuse", placeholder: "+4470, withheld" }))),
+        h("p", null, "Send your number and the public key above to your carrier, and paste the number certificate that you receive."),
         h("div", { class: "call-form" }, field("Number certificate",
           h("textarea", { name: "certificate", rows: 4, required: true }, typed.certificate ?? typed.card ?? ""))),
         this.button),
       this.said, h("h2", { class: "below" }, "Calls"), this.list);
-  }
-
-  certificateCommand(number) {
-    // Without --node: the carrier runs it beside a node of its own, and this address may not answer it.
-    return `ledgerctl numbers certificate ${number.replace(/[^+\d]/g, "") || "NUMBER"} ${this.publicKey} `
-      + "--key submit.pem";
   }
 
   async listen({ number, address, refuse, certificate }) {
@@ -123,8 +113,8 @@ class NumberPage {
   }
 
   add(event) {
-    const call = { event, state: h("span", { "data-state": true }, "on its way"), buttons: h("span") };
-    setContent(call.buttons, h("button", { type: "button", onclick: () => this.answer(call, true) }, "Refuse"));
+    const call = { event, state: h("span", { "data-state": true }, "incoming"), buttons: h("span") };
+    setContent(call.buttons, h("button", { type: "button", onclick: () => this.answer(call, true) }, "Decline"));
     call.row = h("li", { "data-call": event.id }, h("strong", null, event.caller || "withheld"),
       ` \u00b7 announced by ${event.carrier} \u00b7 `, call.state, " ", call.buttons);
     this.calls.set(event.id, call);
@@ -139,11 +129,11 @@ class NumberPage {
   async answer(call, isRefused) {
     setContent(call.buttons);
     const isInTime = await this.own.answer(call.event.id, isRefused);
-    if (isRefused) setContent(call.state, isInTime ? "refused by you" : "refused too late");
+    if (isRefused) setContent(call.state, isInTime ? "declined by you" : "declined too late");
   }
 
   async prove(call, ended) {
-    setContent(call.state, "over, its receipt is made");
+    setContent(call.state, "ended, creating the receipt");
     const receipt = await this.own.prove(call.event, ended);
     const href = URL.createObjectURL(new Blob([receipt], { type: "application/json" }));
     setContent(call.state, "over \u00b7 ", h("a", { href, download: `receipt-${call.event.id}.json` }, "receipt"));
@@ -156,6 +146,6 @@ export function parseRefusalRule(text) {
   if (!parts.length) return null;
   const beginnings = parts.filter((part) => part !== "withheld").map((part) => part.replace(/[^\d]/g, ""));
   // In international form no number begins with 0.
-  if (beginnings.some((one) => !one || one.startsWith("0"))) throw new Error("Write the beginnings of numbers, as +4470, or withheld.");
+  if (beginnings.some((one) => !one || one.startsWith("0"))) throw new Error("Enter number prefixes such as +4470, or the word withheld.");
   return (caller) => (caller ? beginnings.some((one) => caller.slice(1).startsWith(one)) : parts.includes("withheld"));
 }

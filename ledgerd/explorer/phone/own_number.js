@@ -24,7 +24,7 @@ const CERTIFICATE_SIZES = { number: 16, public_key: 33, key_id: 20, signature: 6
 /** Return the digits of a phone number in any common format, without the plus. Throws Error. */
 export function digitsOf(number) {
   const digits = number.replace(/[\s()./-]/g, "").replace(/^\+/, "");
-  if (!/^[1-9]\d{6,14}$/.test(digits)) throw new Error("Write the number with its country code, as +442071838750.");
+  if (!/^[1-9]\d{6,14}$/.test(digits)) throw new Error("Enter the number with its country code, e.g. +442071838750.");
   return digits;
 }
 
@@ -38,7 +38,7 @@ export function readCertificate(text) {
   }
   const isHex = ([name, size]) => fromHex(certificate[name])?.length === size;
   if (!certificate || !Number.isSafeInteger(certificate.until_ms) || !Object.entries(CERTIFICATE_SIZES).every(isHex)) {
-    throw new Error("That is no number certificate: paste all that ledgerctl numbers certificate printed.");
+    throw new Error("Invalid number certificate. Paste the complete text that your carrier gave you.");
   }
   return certificate;
 }
@@ -58,7 +58,7 @@ export class OwnNumber {
     Object.assign(this, { chainId, pair, digits: digitsOf(number), address, certificate });
     /** How far the clock of the carrier's node is ahead of this device's, as measured at each registration. */
     this.clockOffsetMs = 0;
-    if (!/^[\x21-\x7e]{1,200}$/.test(address)) throw new Error("Write a SIP address, as sip:anna@192.0.2.7.");
+    if (!/^[\x21-\x7e]{1,200}$/.test(address)) throw new Error("Enter a SIP address, e.g. sip:anna@192.0.2.7.");
   }
 
   /**
@@ -69,13 +69,13 @@ export class OwnNumber {
   async register() {
     const { certificate, chainId, digits } = this;
     const number = (await hashOf("number", [chainId, digits])).slice(0, 16);
-    if (certificate.number !== toHex(number)) throw new Error("This certificate is of another number, or of another chain.");
-    if (certificate.public_key !== toHex(await publicKeyOf(this.pair))) throw new Error("This certificate is of another key.");
+    if (certificate.number !== toHex(number)) throw new Error("This certificate is for a different number or chain.");
+    if (certificate.public_key !== toHex(await publicKeyOf(this.pair))) throw new Error("This certificate is for a different key.");
     // The node's clock is used, because the user's may be wrong.
     const askedMs = Date.now();
     const { now_ms: fromMs, member_id: memberId, phone: proxy } = await fetchJson(`${REGISTRATION_PATH}/challenge`);
     this.clockOffsetMs = Math.round(fromMs - (askedMs + Date.now()) / 2);
-    if (certificate.until_ms <= fromMs) throw new LastingError("This certificate has ended: ask your carrier for another one.");
+    if (certificate.until_ms <= fromMs) throw new LastingError("This certificate has expired. Ask your carrier for a new one.");
     const untilMs = Math.min(fromMs + REGISTRATION_LIFETIME_MS, certificate.until_ms);
     const place = await this.sealAddress();
     const wire = [number, fromHex(certificate.public_key), certificate.until_ms, fromHex(certificate.key_id), fromHex(certificate.signature)];
@@ -121,7 +121,7 @@ export class OwnNumber {
         yield { event: "listening" };
         for await (const event of eventsIn(response.body)) {
           if (event?.event === "replaced") {
-            throw new LastingError("This number is now used elsewhere, with a newer link or certificate. If that was not you, tell your carrier.");
+            throw new LastingError("This number is now in use elsewhere with a newer link or certificate. If that was not you, contact your carrier.");
           }
           if (event) yield event;
           if (Date.now() > this.renewMs) await this.register();
@@ -227,7 +227,7 @@ export class OwnNumber {
     const given = await (await request(`v1/records/${place.tx_id}/${place.index}/receipt${query}`)).text();
     const receipt = await revealFields(given, kept, Object.keys(kept).filter((name) => kept[name].value), genesis);
     if (!sameBytes(encodeAs(AnyRecord, readReceipt(receipt).file.record), encodeAs(CallRecord, asStruct(CallRecord, record)))) {
-      throw new Error("The carrier recorded something else.");
+      throw new Error("The carrier's record does not match the call.");
     }
     return receipt;
   }

@@ -32,7 +32,7 @@ export async function mountPhone(container) {
   if (!isSecureContext || !navigator.mediaDevices || !globalThis.RTCPeerConnection) {
     setContent(container, h("p", { class: "banner warn", role: "alert" }, isSecureContext
       ? "This browser cannot make calls. Use a current version of Chrome, Edge, Firefox or Safari."
-      : "This page came over an unprotected connection, so your browser keeps the microphone from it. Open it with https:// instead."));
+      : "This page was loaded over an insecure connection, so your browser blocks the microphone. Open it with https:// instead."));
     return;
   }
   setContent(container, h("p", { class: "empty-note" }, "Loading…"));
@@ -129,7 +129,7 @@ class Phone {
       await this.setAccount({ refuse: "", ...this.account, ...this.link });
       this.link = null;
     } catch {
-      this.problem = "This browser cannot keep your number. In a private window that is usual: open the link in an ordinary one.";
+      this.problem = "This browser cannot store your number. If this is a private window, open the link in a normal one.";
     }
     this.show();
   }
@@ -149,8 +149,8 @@ class Phone {
   }
 
   async removeAccount() {
-    const question = `Remove ${this.account.number} from this browser? To use it here again, you need the link of your carrier. `
-      + "The list of your calls stays.";
+    const question = `Remove ${this.account.number} from this browser? To use it here again, you will need the link from your carrier. `
+      + "Your call history will be kept.";
     if (!(await ask(question, "Remove"))) return;
     this.line?.stop();
     this.records?.store([]);
@@ -225,7 +225,7 @@ class Phone {
     // A slow node may tell of a call that is over already.
     if (call?.session && !call.id && callee.replace("+", "") === call.other) call.id = id;
     else {
-      this.notice = `Somebody called ${callee} with your number, and not from this page. If that was not you, tell your carrier.`;
+      this.notice = `Someone called ${callee} from your number, but not from this page. If that was not you, contact your carrier.`;
       this.showStatus();
     }
   }
@@ -276,7 +276,7 @@ class Phone {
 
   /** Call a number. Throws Error if that is not possible now. */
   dial(digits) {
-    if (!this.lineState.isReady) throw new Error("This telephone is not connected yet: see above.");
+    if (!this.lineState.isReady) throw new Error("This phone is not connected yet. See the message above.");
     if (digits === this.line.own.digits) throw new Error("That is your own number.");
     this.typed = shownNumber(digits);
     this.call = this.dialled = this.makeCall("out", digits);
@@ -324,13 +324,13 @@ class Phone {
     this.call = null;
     this.show();
     if (this.isElsewhere || this.lineState.isOver || call.line !== this.line) call.line.stop();
-    this.spoken.textContent = result.text || "The call is over.";
+    this.spoken.textContent = result.text || "The call has ended.";
     const { signed, outcome } = result;
     if (!call.session) return;
     if (!signed || !call.id) {
       const talkMs = call.answerMs ? call.endMs - call.answerMs : undefined;
       this.log({ id: call.id, other: call.other && `+${call.other}`, direction: call.direction, outcome, talk_ms: talkMs });
-      if (signed) this.last.problem = "Your carrier was not told of this call, so it has no record.";
+      if (signed) this.last.problem = "Your carrier was not notified of this call, so it was not recorded.";
       this.showLast();
       return;
     }

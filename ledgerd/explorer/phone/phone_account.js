@@ -7,7 +7,7 @@ import { readPhoneLink } from "./phone_link.js";
 export async function readPastedLink(text) {
   const find = (where) => /#\/phone\/take\/[\w-]+/.exec(where)?.[0];
   const fragment = find(text);
-  if (!fragment) throw new Error("That is no link for a telephone number. Paste the whole link that your carrier gave you.");
+  if (!fragment) throw new Error("Invalid link. Paste the complete link that your carrier gave you.");
   // Mail programs break long lines.
   return readPhoneLink(fragment).catch(() => readPhoneLink(find(text.replace(/\s/g, ""))));
 }

@@ -20,11 +20,11 @@ const LOST = ["RTP Timeout", "Connection Error", "Request Timeout", "Dialog Erro
 
 /** What a call that was not answered ended with, by its SIP response: outcome, and words for the user. */
 const ENDINGS = [
-  [[486, 600], "busy", "is in another call."],
-  [[403, 603, 607, 608], "refused", "did not take the call."],
-  [[404, 484, 604], "failed", "cannot be reached: there is no such number, or no carrier here serves it."],
+  [[486, 600], "busy", "is on another call."],
+  [[403, 603, 607, 608], "refused", "declined the call."],
+  [[404, 484, 604], "failed", "cannot be reached: the number does not exist or is not served by a connected carrier."],
   [[408, 480, 487], "missed", "did not answer."],
-  [[488, 415, 606], "failed", "has a telephone that does not work with this one."],
+  [[488, 415, 606], "failed", "is using an incompatible phone."],
 ];
 
 export class PhoneCall {
@@ -231,15 +231,15 @@ export class PhoneCall {
     try {
       this.finish({ outcome: "answered", text, signed: await this.exchange.result() });
     } catch (error) {
-      this.finish({ outcome: "answered", text: `${text} The call has no record.`.trim(), detail: error.message });
+      this.finish({ outcome: "answered", text: `${text} The call was not recorded.`.trim(), detail: error.message });
     }
   }
 
   fail({ message, cause }) {
     const code = message?.status_code ?? 0;
-    const who = this.other ? `+${this.other}` : "The other side";
+    const who = this.other ? `+${this.other}` : "The other party";
     if (this.direction === "in") {
-      if (this.isGivenUp) this.finish({ outcome: "refused", text: "You refused the call." });
+      if (this.isGivenUp) this.finish({ outcome: "refused", text: "You declined the call." });
       else if (this.phase === "ringing") this.finish({ outcome: "missed", text: "You did not answer this call." });
       else if (cause === "Canceled") this.finish({ outcome: "missed", text: "The caller hung up before you were connected." });
       else this.finish({ outcome: "failed", text: "The call could not be connected.", detail: cause });

@@ -51,7 +51,7 @@ export class PhoneLine {
   async askNode() {
     const { phone } = await fetchJson("v1/registrations/own/challenge");
     if (!phone) {
-      throw new LastingError("Your carrier has no telephone service for browsers at this address. Ask it for the right one.");
+      throw new LastingError("Your carrier does not offer browser calling at this address. Ask your carrier for the correct one.");
     }
     this.server = phone.url;
     this.host = phone.address.replace(/:\d+$/, "");
@@ -60,7 +60,7 @@ export class PhoneLine {
 
   /** Connect to the telephone server; if this is connected to it, only register again with the latest password. */
   async connect() {
-    if (!this.own.phone) throw new LastingError("Your number belongs to another carrier than this page. Open the link that your carrier gave you.");
+    if (!this.own.phone) throw new LastingError("This page belongs to a different carrier than your number. Open the link that your carrier gave you.");
     if (this.ua) {
       this.register();
       return;
@@ -78,10 +78,10 @@ export class PhoneLine {
     });
     this.ua.on("registrationExpiring", () => this.register());
     this.ua.on("registered", () => this.tell({ isReady: true }));
-    this.ua.on("disconnected", () => this.tell({ problem: "Your carrier's telephone server does not answer. This page keeps trying." }));
+    this.ua.on("disconnected", () => this.tell({ problem: "Your carrier's phone server is not responding. Retrying automatically." }));
     this.ua.on("registrationFailed", ({ cause, response }) => {
       this.tell({
-        problem: "Your carrier's telephone server does not accept this telephone. This page keeps trying; if it goes on, tell your carrier.",
+        problem: "Your carrier's phone server rejected this phone. Retrying automatically. If the problem persists, contact your carrier.",
         detail: `REGISTER: ${response?.status_code ?? ""} ${cause}`,
       });
       // The proxy may refuse a password before it expires, after a link of this number was revoked.

@@ -23,6 +23,6 @@ export async function readPhoneLink(fragment) {
     const pair = await importPair(privateKey, certificate.public_key);
     return { number: `+${digits}`, pair, certificate: readableRecord(certificate) };
   } catch {
-    throw new Error("This link is not complete. Copy all of it, or ask your carrier for another one.");
+    throw new Error("This link is incomplete. Copy the entire link, or ask your carrier for a new one.");
   }
 }

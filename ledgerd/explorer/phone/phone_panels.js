@@ -13,9 +13,9 @@ const KEY_NAMES = { "*": "star", "#": "hash" };
 /** By verdict: how it is marked, its name, and what it means for the user. */
 const VERDICTS = {
   announced: ["good", "Confirmed number", (carrier) => `${carrier || "The caller's carrier"} confirms that this number is calling.`],
-  altered: ["bad", "Doubtful caller", () => "The number was changed on the way: somebody else may be calling."],
-  contradicted: ["bad", "Forged number", () => "The carrier of this number says that it is not calling. Do not trust this caller."],
-  unknown: ["", "Unconfirmed number", () => "No carrier vouches for this number: it can be genuine, or somebody else may be calling."],
+  altered: ["bad", "Suspicious caller", () => "The caller's number was changed in transit. Someone else may be calling."],
+  contradicted: ["bad", "Forged number", () => "This number's carrier reports that the call is not from this number. Do not trust this caller."],
+  unknown: ["", "Unconfirmed number", () => "No carrier has confirmed this number. It may or may not be genuine."],
 };
 
 /** Return a heading that gets the focus when its panel appears. */
@@ -39,15 +39,15 @@ export function statusPanel({ account, state, notice, isElsewhere, canRing, onRe
   return [
     h("p", { class: "own-number" }, h("span", { class: "soft" }, "Your number "), h("strong", null, account.number), " ",
       h("span", { class: `tag ${isReady && !isElsewhere ? "good" : ""}`, "data-line": word }, word)),
-    isElsewhere ? h("div", { class: "banner" }, h("p", null, "This telephone is open in another tab or window of this browser. Calls arrive there."),
+    isElsewhere ? h("div", { class: "banner" }, h("p", null, "This phone is open in another tab or window. Calls will ring there."),
       button("Use it here", onTake)) : null,
     !isElsewhere && problem ? h("div", { class: "banner warn" },
-      h("p", null, navigator.onLine ? problem : "This device has no network. Calls are possible again once it has."),
+      h("p", null, navigator.onLine ? problem : "This device is offline. You can make calls again once it reconnects."),
       detail ? h("details", null, h("summary", null, "Technical details"), detail) : null, isOver ? button("Try again", onRetry) : null) : null,
     notice ? h("p", { class: "banner warn" }, notice) : null,
-    isReady && !canRing ? h("p", { class: "note" }, "Click on this page once, so that your browser lets it ring.") : null,
+    isReady && !canRing ? h("p", { class: "note" }, "Click anywhere on this page to enable the ringtone.") : null,
     isReady && untilMs - Date.now() < CERTIFICATE_WARNING_MS
-      ? h("p", { class: "note warn" }, `You can use this number until ${f.localTime(untilMs)}. Ask your carrier for a new link before that.`) : null,
+      ? h("p", { class: "note warn" }, `You can use this number until ${f.localTime(untilMs)}. Ask your carrier for a new link before then.`) : null,
   ];
 }
 
@@ -65,10 +65,10 @@ export function settingsPanel({ account, onRefuse, onRemove }) {
   };
   return h("details", { class: "settings" }, h("summary", null, "Settings"),
     h("form", { class: "dial", onsubmit },
-      field("Refuse callers whose number begins with",
+      field("Block numbers starting with",
         h("input", { name: "refuse", value: account.refuse ?? "", placeholder: "+4470, withheld", autocomplete: "off" })),
       h("button", null, "Save")), said,
-    h("p", { class: "note" }, "Their calls do not ring here."),
+    h("p", { class: "note" }, "Calls from these numbers will not ring."),
     h("p", null, button("Remove this number from this browser", onRemove)));
 }
 
@@ -76,9 +76,9 @@ export function settingsPanel({ account, onRefuse, onRemove }) {
 export function setUpPanel({ link, account, trouble, onUse, onPaste, onCancel }) {
   if (link) {
     return h("section", null, heading("Use ", link.number, " in this browser?"), trouble,
-      h("p", null, "This browser can then make and take calls with this number. Anybody with the link can do so, too: do not pass it on."),
+      h("p", null, "This browser will be able to make and receive calls with this number. So can anyone else who has the link, so do not share it."),
       account && account.number !== link.number
-        ? h("p", { class: "banner warn" }, `It takes the place of ${account.number}, which this browser has now.`) : null,
+        ? h("p", { class: "banner warn" }, `It replaces ${account.number}, which this browser currently uses.`) : null,
       h("p", { class: "phone-buttons" },
         button("Use this number", onUse, { class: "primary" }), account ? button("Cancel", onCancel) : null));
   }
@@ -89,7 +89,7 @@ export function setUpPanel({ link, account, trouble, onUse, onPaste, onCancel })
   return h("section", null, heading("Your number in this browser"), trouble,
     h("p", null, "Your carrier gives you a link for your number. Open it in this browser, or paste it here."),
     h("form", { class: "dial", onsubmit },
-      field("Link of your carrier", h("textarea", { name: "link", rows: 3, required: true, autocomplete: "off", spellcheck: "false" })),
+      field("Link from your carrier", h("textarea", { name: "link", rows: 3, required: true, autocomplete: "off", spellcheck: "false" })),
       h("button", { class: "primary" }, "Continue")));
 }
 
@@ -124,14 +124,14 @@ export function dialPanel({ typed, trouble, asksForMicrophone, read, onCall }) {
     h("form", { class: "dial", onsubmit, novalidate: true }, field("Number to call", input),
       h("button", { class: "primary" }, "Call")), hint,
     asksForMicrophone ? h("p", { class: "note" },
-      "At your first call, your browser asks for the microphone: the other side hears you through it.") : null);
+      "On your first call, your browser will ask for permission to use the microphone.") : null);
 }
 
 const CALL_TEXTS = {
-  microphone: "Allow the microphone in the question of your browser: the other side hears you through it.",
+  microphone: "Allow microphone access when your browser asks, so that the other party can hear you.",
   calling: "Connecting…",
-  ringing: "It rings there…",
-  ending: "The call is over. Both sides sign its record…",
+  ringing: "Ringing…",
+  ending: "The call has ended. Both sides are signing its record…",
 };
 
 export function incomingPanel({ call, trouble, onAccept, onHangUp }) {
@@ -139,7 +139,7 @@ export function incomingPanel({ call, trouble, onAccept, onHangUp }) {
   return h("section", null, heading("Call from ", shownNumber(call.other)), callerVerdictView(call), trouble,
     h("p", { class: "phone-buttons" },
       isDoubtful ? button("Accept anyway", onAccept) : button("Accept", onAccept, { class: "primary" }),
-      button("Refuse", onHangUp, { class: "hang-up" })));
+      button("Decline", onHangUp, { class: "hang-up" })));
 }
 
 /** Return how far a call is that is being set up or ends. */
@@ -169,7 +169,7 @@ export function talkPanel({ call, live, onMute, onDigit, onHangUp }) {
         onMute(isMuted);
       }, { "aria-pressed": String(call.isMuted) }),
       button("Hang up", onHangUp, { class: "hang-up" })),
-    h("details", null, h("summary", null, "Digits, for menus and extensions"), sent, h("div", { class: "keys" }, KEYS.map(digit))));
+    h("details", null, h("summary", null, "Keypad for menus and extensions"), sent, h("div", { class: "keys" }, KEYS.map(digit))));
 }
 
 /** Return a time as a clock: 0:07, 12:30, 1:02:03. */
@@ -185,7 +185,7 @@ export function liveFacts(call, nowMs) {
   return [
     h("p", { class: "clock" }, clock(nowMs - call.answerMs)),
     isGone ? h("p", { class: "banner warn", role: "alert" },
-      "Nothing has come from the other side for some seconds. It may be gone: wait a moment, or hang up.")
+      "No audio has been received for several seconds. The other party may have disconnected. Wait a moment or hang up.")
       : h("p", null, "Sound: ", quality ? h("span", { class: quality.isGood ? null : "warn", "data-quality": true }, quality.text) : "measuring…"),
   ];
 }
@@ -200,21 +200,21 @@ export function lastCallPanel({ last, onClose }) {
     signed ? recordFacts(last) : null,
     detail || signed ? h("details", null, h("summary", null, "Technical details"), factList(
       ["Response", detail || null], ["Call id", call.id ? h("code", { class: "id" }, call.id) : null],
-      ["Signatures", signed ? signed.problem || "of both ends" : null])) : null);
+      ["Signatures", signed ? signed.problem || "both ends" : null])) : null);
 }
 
 function recordFacts({ call, signed, state, problem }) {
   const [kind, signers, meaning] = signed.signatures.length === 2
     ? ["good", "Signed by both sides", "Neither side can deny this call later."]
-    : ["", "Signed by you only", "The other side's telephone did not sign the record. It is your statement alone."];
+    : ["", "Signed by you only", "The other party's phone did not sign the record, so it shows only your side of the call."];
   const reached = Object.keys(STATES).indexOf(state);
   return [
     h("p", { "data-signers": signed.signatures.length }, h("span", { class: `tag ${kind}` }, signers), " ", meaning),
     h("ol", { class: "names", "aria-label": "Your record" }, Object.entries(STATES).map(([name, shown], place) =>
       h("li", null, h("span", { class: `tag ${place <= reached ? "good" : ""}`, "data-state": name, "aria-current": name === state && "step" }, shown)))),
     problem ? h("p", { class: "warn", role: "alert" }, problem)
-      : h("p", { class: "note" }, state === "final" ? "Nobody can change the record any more. Its receipt is in the list below."
-        : "The record is on its way: it is final in a moment."),
+      : h("p", { class: "note" }, state === "final" ? "The record can no longer be changed. Its receipt is in the list below."
+        : "The record has been submitted and will be final shortly."),
     measurements(signed.call, call.side),
   ];
 }
@@ -229,12 +229,12 @@ export function measurements(call, side) {
   const isFar = (one, another) => Math.abs(one - another) > Math.max(50, 0.05 * Math.max(one, another));
   return table("What each side measured", [["", "long"], ["You", "n"], ["Other side", "n"], [""]], [
     row("Talk time", (one) => f.duration(talkMs(one)), () => Math.abs(talkMs(own) - talkMs(other)) > 2_000),
-    row("Sound packets sent", (one) => f.count(one.packets_sent), () => isFar(own.packets_sent, other.packets_received)),
-    row("Sound packets received", (one) => f.count(one.packets_received), () => isFar(own.packets_received, other.packets_sent)),
+    row("Audio packets sent", (one) => f.count(one.packets_sent), () => isFar(own.packets_sent, other.packets_received)),
+    row("Audio packets received", (one) => f.count(one.packets_received), () => isFar(own.packets_received, other.packets_sent)),
     row("Lost", (one) => f.count(one.packets_lost)),
-    row("Delay, there and back", (one) => ms(one.rtt_us)),
-    row("Changes of the delay", (one) => ms(one.jitter_us)),
-    row("Sound format", (one) => one.codec || "–", () => own.codec !== other.codec),
+    row("Round-trip delay", (one) => ms(one.rtt_us)),
+    row("Jitter", (one) => ms(one.jitter_us)),
+    row("Codec", (one) => one.codec || "–", () => own.codec !== other.codec),
     row("Voice quality, 1 to 5", (one) => (one.mos_milli === null ? "–" : f.milli(one.mos_milli))),
   ]);
 }
@@ -242,8 +242,8 @@ export function measurements(call, side) {
 /** Return what the user can do if the browser gives no microphone. */
 export function microphoneProblem({ name }) {
   if (name === "NotAllowedError") {
-    return "The microphone is blocked for this page. Allow it in the settings beside the address of this page, and call again.";
+    return "The microphone is blocked for this page. Allow it in the site settings next to the address bar, and call again.";
   }
-  if (name === "NotFoundError") return "There is no microphone. Connect one, or a headset, and call again.";
-  return "The microphone cannot be used. Another program may have it: close that one, and call again.";
+  if (name === "NotFoundError") return "No microphone was found. Connect a microphone or headset, and call again.";
+  return "The microphone is unavailable. Close any other program that is using it, and call again.";
 }

@@ -31,17 +31,17 @@ const isNear = (one, another, toleranceMs) => Number.isSafeInteger(one) && Math.
 
 /** Return why what the other end says to have measured cannot be true, "" if it can. */
 function whyNotMeasured(measured, seen) {
-  if (measured === null || typeof measured !== "object") return "there is no measurement";
+  if (measured === null || typeof measured !== "object") return "the measurements are missing";
   for (const name of ["answer_ms", "end_ms"]) {
-    if (!isNear(measured[name], seen[name], CLOCK_TOLERANCE_MS)) return `its ${name} is another one`;
+    if (!isNear(measured[name], seen[name], CLOCK_TOLERANCE_MS)) return `its ${name} does not match`;
   }
   const most = Math.ceil((seen.end_ms - seen.answer_ms + CLOCK_TOLERANCE_MS) / 1000) * PACKETS_PER_S_MAX + PACKETS_MORE;
   const isWithin = (value, greatest) => Number.isSafeInteger(value) && value >= 0 && value <= greatest;
   for (const name of ["packets_sent", "packets_received", "packets_lost"]) {
-    if (!isWithin(measured[name], most)) return `its ${name} is impossible`;
+    if (!isWithin(measured[name], most)) return `its ${name} is invalid`;
   }
   for (const name of ["jitter_us", "rtt_us"]) {
-    if (measured[name] !== null && !isWithin(measured[name], DELAY_US_MAX)) return `its ${name} is impossible`;
+    if (measured[name] !== null && !isWithin(measured[name], DELAY_US_MAX)) return `its ${name} is invalid`;
   }
   return "";
 }
@@ -55,13 +55,13 @@ export function whyNotSigned(offered, seen, side, isHangingUp = false) {
   if (offered === null || typeof offered !== "object") return "there is no call";
   if (!seen.caller || !seen.callee) return "a number is withheld";
   for (const name of ["caller", "callee", "sip_code"]) {
-    if (offered[name] !== seen[name]) return `its ${name} is another one`;
+    if (offered[name] !== seen[name]) return `its ${name} does not match`;
   }
-  if (!isNear(offered.setup_ms, seen.setup_ms, SETUP_TOLERANCE_MS)) return "its setup_ms is another one";
+  if (!isNear(offered.setup_ms, seen.setup_ms, SETUP_TOLERANCE_MS)) return "its setup_ms does not match";
   for (const name of ["answer_ms", "end_ms"]) {
-    if (!isNear(offered[name], seen[name], CLOCK_TOLERANCE_MS)) return `its ${name} is another one`;
+    if (!isNear(offered[name], seen[name], CLOCK_TOLERANCE_MS)) return `its ${name} does not match`;
   }
-  if (!isHangingUp && offered.released_by !== other(side)) return "its released_by is another one";
+  if (!isHangingUp && offered.released_by !== other(side)) return "its released_by does not match";
   return whyNotMeasured(offered[`${other(side)}_measured`], seen);
 }
 
@@ -92,7 +92,7 @@ export class SigningExchange {
       this.offered = this.makeCall(seen);
       setTimeout(this.end, SIGNING_TIMEOUT_MS);
       this.send({ step: "offer", call: this.offered })
-        .then((isReceived) => isReceived || this.stop("the other end takes no such requests"));
+        .then((isReceived) => isReceived || this.stop("the other end does not support signing"));
       await this.isOver;
     }
     return this.result();
@@ -129,7 +129,7 @@ export class SigningExchange {
     if (step === "offer") return this.answer(call);
     if (step === "answer") return this.complete(measured, signature);
     if (step === "signature") return this.addSignature(signature);
-    if (step === "refusal") this.stop(`the other end does not sign: ${String(reason).slice(0, 200)}`);
+    if (step === "refusal") this.stop(`the other end declined to sign: ${String(reason).slice(0, 200)}`);
     return undefined;
   }
 
@@ -138,7 +138,7 @@ export class SigningExchange {
     if (this.call || (this.offered && this.side === "caller")) return;
     const seen = await this.observe();
     const problem = whyNotSigned(offered, seen, this.side, Boolean(this.offered));
-    if (problem) throw new Error(`this end saw another call: ${problem}`);
+    if (problem) throw new Error(`this end recorded a different call: ${problem}`);
     const { id, setup_ms, answer_ms, end_ms, released_by } = offered;
     const call = this.makeCall({ ...seen, setup_ms, answer_ms, end_ms, released_by }, id, offered[`${other(this.side)}_measured`]);
     this.signatures = [await this.sign(call)];
@@ -149,7 +149,7 @@ export class SigningExchange {
   async complete(measured, signature) {
     if (this.call || !this.offered) return;
     const problem = whyNotMeasured(measured, this.offered);
-    if (problem) throw new Error(`the other end signed something impossible: ${problem}`);
+    if (problem) throw new Error(`the other end signed invalid data: ${problem}`);
     const call = { ...this.offered, [`${other(this.side)}_measured`]: measured };
     await this.checkOther(call, signature);
     this.signatures = inOrder(signature, await this.sign(call));
@@ -166,7 +166,7 @@ export class SigningExchange {
   }
 
   async checkOther(call, signature) {
-    if (signature?.side !== other(this.side)) throw new Error("the signature is of the wrong side");
+    if (signature?.side !== other(this.side)) throw new Error("the signature is from the wrong side");
     await this.check(call, signature);
   }
 

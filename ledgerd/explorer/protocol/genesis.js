@@ -20,7 +20,7 @@ export async function readGenesis(file) {
   let genesis;
   try {
     document = parseJson(file);
-    if (document === null || typeof document !== "object") refuse("not an object", "file");
+    if (document === null || typeof document !== "object") refuse("must be an object", "file");
     const { chain_id: _stated, ...fields } = document;
     genesis = fromReadable(Genesis, Object.assign(Object.create(null), fields));
   } catch (error) {
@@ -30,7 +30,7 @@ export async function readGenesis(file) {
   await checkGenesis(genesis);
   const chainId = await hashOf("genesis", Genesis.toWire(genesis));
   if ("chain_id" in document && document.chain_id !== toHex(chainId)) {
-    refuse("the chain_id written in the file is not that of its contents", "chain_id", document.chain_id);
+    refuse("the chain_id in the file does not match its contents", "chain_id", document.chain_id);
   }
   return { genesis, chainId };
 }
@@ -47,7 +47,7 @@ async function checkGenesis(genesis) {
   const seen = new Set();
   for (const member of members) await checkMember(member, seen);
   checkDelegations(members, delegations);
-  if (!members.some((member) => member.candidate)) refuse("nobody stands for a seat", "members");
+  if (!members.some((member) => member.candidate)) refuse("at least one candidate is required", "members");
   checkAscending(rules.modules.map((rule) => rule.module), "rules.modules");
   for (const rule of rules.modules) {
     checkAscending(rule.parameters.map((parameter) => parameter.name), `rules.modules.${rule.module}.parameters`);
@@ -59,7 +59,7 @@ async function checkMember(member, seen) {
   const where = `members.${member.member_id}`;
   const rolesOf = new Map();
   for (const key of member.keys) {
-    if (decompress(key.public_key) === null) refuse("not a compressed point on P-256", where, key.public_key);
+    if (decompress(key.public_key) === null) refuse("invalid public key (expected a compressed P-256 point)", where, key.public_key);
     const keyId = toHex(await keyIdOf(key.public_key));
     if (seen.has(keyId)) refuse("a key may be listed once and belong to one member only", where, keyId);
     seen.add(keyId);

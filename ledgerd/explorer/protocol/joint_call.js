@@ -82,13 +82,13 @@ export async function checkSignature(call, entry, { chainId }) {
   const { side, certificate, signature } = asStruct(CallSignature, entry);
   const number = (await hashOf("number", [chainId, joint[side]])).slice(0, 16);
   if (!sameBytes(certificate.number, number)) {
-    throw new ProofError(`the certificate is of another number than the ${side}'s`, { where: "certificate" });
+    throw new ProofError(`the certificate is not for the ${side}'s number`, { where: "certificate" });
   }
   if (certificate.until_ms < joint.end_ms) {
-    throw new ProofError("the certificate had ended before the call", { where: "certificate" });
+    throw new ProofError("the certificate expired before the call", { where: "certificate" });
   }
   if (!(await isValidSignature(certificate.public_key, signedBytes(joint, chainId), signature))) {
-    throw new ProofError(`the ${side} signed something else, or did not sign`, { where: "signature" });
+    throw new ProofError(`the ${side}'s signature is invalid`, { where: "signature" });
   }
 }
 
@@ -112,18 +112,18 @@ const RECORDED = ["setup_ms", "answer_ms", "end_ms", "sip_code", "released_by"];
 export function checkRecordOf(call, record, shown) {
   // Carriers check the numbers of such records only.
   if (record.service !== "webrtc") {
-    throw new ProofError("not a record of a telephone in a browser", { where: "record.service", expected: "webrtc" });
+    throw new ProofError("the record is not from a browser phone", { where: "record.service", expected: "webrtc" });
   }
   for (const name of RECORDED) {
     if (String(call[name]) !== String(record[name])) {
-      throw new ProofError("the ends of the call signed something else than the record says", {
+      throw new ProofError("the signed call does not match the record", {
         where: `${FIELD}.call.${name}`, expected: record[name], actual: call[name],
       });
     }
   }
   for (const [name, text] of Object.entries(shown)) {
     if (text.replace(/^\+/, "") !== call[name]) {
-      throw new ProofError("the ends of the call signed another number", {
+      throw new ProofError("the ends of the call signed a different number", {
         where: `${FIELD}.call.${name}`, expected: text, actual: call[name],
       });
     }

@@ -59,7 +59,7 @@ export function textOf(file) {
   try {
     return new TextDecoder("utf-8", { fatal: true }).decode(file);
   } catch {
-    throw new ProofError("not valid JSON", { expected: "UTF-8" });
+    throw new ProofError("invalid JSON", { expected: "UTF-8" });
   }
 }
 
@@ -74,7 +74,7 @@ export function parseJson(file) {
 }
 
 function invalid(reader) {
-  return new ProofError("not valid JSON", { actual: `at character ${reader.at}` });
+  return new ProofError("invalid JSON", { actual: `at character ${reader.at}` });
 }
 
 function match(reader, pattern) {
@@ -144,7 +144,7 @@ function readObject(reader, depth) {
     fields[name] = value;
   } while (has(reader, ","));
   need(reader, "}");
-  if (twice !== null) throw new ProofError("given twice", { where: shownName(twice) });
+  if (twice !== null) throw new ProofError("duplicate field", { where: shownName(twice) });
   return fields;
 }
 

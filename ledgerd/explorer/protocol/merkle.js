@@ -49,7 +49,7 @@ export async function rootFromPath(leaf, index, size, path) {
   let position = BigInt(index);
   let last = BigInt(size) - 1n;
   if (position < 0n || position > last) {
-    throw new ProofError("there is no such leaf", { where: "index", expected: `0 to ${last}`, actual: index });
+    throw new ProofError("leaf index out of range", { where: "index", expected: `0 to ${last}`, actual: index });
   }
   let node = leaf;
   for (const sibling of path) {
@@ -75,7 +75,7 @@ export async function rootFromPath(leaf, index, size, path) {
 export async function verifyInclusion(leaf, index, size, path, root) {
   const actual = await rootFromPath(leaf, index, size, path);
   if (!sameBytes(actual, root)) {
-    throw new ProofError("the proof leads to another root", { where: "root", expected: root, actual });
+    throw new ProofError("the proof does not match the root", { where: "root", expected: root, actual });
   }
 }
 
@@ -88,7 +88,7 @@ export function statePath(...key) {
  * siblings: from the root downwards. */
 export async function verifyPresence(root, path, value, siblings) {
   if (siblings.length > 256) {
-    throw new ProofError("the way is too long", { where: "siblings", expected: "<= 256", actual: siblings.length });
+    throw new ProofError("the path is too long", { where: "siblings", expected: "<= 256", actual: siblings.length });
   }
   let node = await sha256(LEAF, path, value);
   for (let depth = siblings.length - 1; depth >= 0; depth--) {
@@ -96,6 +96,6 @@ export async function verifyPresence(root, path, value, siblings) {
     node = isRight ? await nodeHash(siblings[depth], node) : await nodeHash(node, siblings[depth]);
   }
   if (!sameBytes(node, root)) {
-    throw new ProofError("the proof leads to another root", { where: "root", expected: root, actual: node });
+    throw new ProofError("the proof does not match the root", { where: "root", expected: root, actual: node });
   }
 }

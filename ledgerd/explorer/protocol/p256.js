@@ -74,7 +74,7 @@ export async function importPair(pkcs8, publicKey) {
     privateKey: await crypto.subtle.importKey("pkcs8", pkcs8, ALGORITHM, false, ["sign"]),
     publicKey: await crypto.subtle.importKey("raw", decompress(publicKey), ALGORITHM, true, ["verify"]),
   };
-  if (!(await isValidSignature(publicKey, pkcs8, await sign(pair, pkcs8)))) throw new Error("The keys are no pair.");
+  if (!(await isValidSignature(publicKey, pkcs8, await sign(pair, pkcs8)))) throw new Error("The private key does not match the public key.");
   return pair;
 }
 

@@ -53,17 +53,17 @@ export async function verifyReceipt(receipt, genesis, trustedChainId = "", onSte
 }
 
 function factsOf({ where, what, expected, actual }) {
-  return [["Fails at", where], ["Because", what], ["Expected", expected], ["Found", actual]].filter(([, text]) => text);
+  return [["Fails at", where], ["Reason", what], ["Expected", expected], ["Found", actual]].filter(([, text]) => text);
 }
 
 async function verifyAll(receipt, genesis, trustedChainId, step) {
-  const title = trustedChainId ? "The genesis is the one you trust" : "The genesis is whole, and this is its hash";
+  const title = trustedChainId ? "The genesis is the one you trust" : "The genesis file is valid and has this hash";
   const chain = await step("genesis", title, (note) => checkGenesis(genesis, trustedChainId, note));
   const { file, revealed, otherKeys } = await step("file", "The file is a receipt", (note) => {
     note("Size", `${sizeOf(receipt)} bytes`);
     return readReceipt(receipt);
   });
-  await step("chain_id", "The receipt is of this chain", (note) => {
+  await step("chain_id", "The receipt belongs to this chain", (note) => {
     checkEqual("chain_id", chain.chainId, file.chain_id);
     note("Chain id", toHex(file.chain_id));
   });
@@ -76,22 +76,22 @@ async function verifyAll(receipt, genesis, trustedChainId, step) {
     return checkBlock(context, note);
   });
   const { final, header } = context;
-  await step("key", "The key is one of the member's, for records", (note) => checkKey(context, note));
-  await step("signature", "The member's signature holds", (note) => checkSignature(context, note));
+  await step("key", "The member's key is allowed to sign records", (note) => checkKey(context, note));
+  await step("signature", "The member's signature is valid", (note) => checkSignature(context, note));
   const blockId = await hashOf("header", Header.toWire(header));
-  await step("history", "The block is in the history of the final one", (note) =>
+  await step("history", "The block is in the history of the final block", (note) =>
     checkHistory(context, blockId, note));
-  const trusted = await step("voting_sets", "The voting set follows from that of genesis", (note) =>
+  const trusted = await step("voting_sets", "The voting set derives from the genesis", (note) =>
     followSets(context, note));
-  await step("final", "A quorum of that set made the block final", async (note) => {
+  await step("final", "A quorum of that set finalised the block", async (note) => {
     await checkVoting(final, trusted, chain.chainId, "final", note);
   });
   if (revealed !== undefined) {
-    await step("revealed", "The private fields shown are those committed to", (note) =>
+    await step("revealed", "The disclosed fields match the record's commitment", (note) =>
       checkRevealed(revealed, file.record.party_commitment, note));
   }
   const raw = revealed?.find(({ name }) => name === "raw")?.value ?? "";
-  const joint = !holdsJointCall(raw) ? null : await step("joint_call", "The ends of the call signed what the record says",
+  const joint = !holdsJointCall(raw) ? null : await step("joint_call", "The signed call matches the record",
     (note) => checkJointCall(raw, context, revealed, note));
   return { ...verdictOf(file, trusted, final, blockId, revealed), joint_call: joint };
 }
@@ -118,7 +118,7 @@ export function signatureText(signatures, side) {
   const signed = signatures.find((one) => one.side === side);
   if (!signed) return "did not sign";
   return `${signed.number} signed; ${signed.carrier ? `a key of ${signed.carrier} certified the number`
-    : "who certified the number was not checked: the genesis file does not have that key"}`;
+    : "the number certificate was not checked, because its key is not in the genesis file"}`;
 }
 
 function verdictOf(file, trusted, final, blockId, revealed) {
@@ -138,13 +138,13 @@ function verdictOf(file, trusted, final, blockId, revealed) {
 }
 
 function checkEqual(where, expected, actual) {
-  if (!same(expected, actual)) throw new ProofError("does not follow from the rest", { where, expected, actual });
+  if (!same(expected, actual)) throw new ProofError("inconsistent with the rest of the receipt", { where, expected, actual });
 }
 
 async function checkGenesis(genesis, trustedChainId, note) {
   const chain = await readGenesis(genesis);
   note("Name", chain.genesis.name);
-  note("Hash, computed here", toHex(chain.chainId));
+  note("Computed hash", toHex(chain.chainId));
   if (trustedChainId && trustedChainId !== toHex(chain.chainId)) {
     throw new ProofError("this genesis is not the one you trust", {
       where: "genesis", expected: trustedChainId, actual: chain.chainId,
@@ -156,8 +156,8 @@ async function checkGenesis(genesis, trustedChainId, note) {
 async function checkPath(where, leaf, index, size, path, root, note) {
   const hashes = unpackPath(path, where);
   note("Leaf", toHex(leaf));
-  note("Place", `${index} of ${size}, ${hashes.length} hashes up`);
-  note("Root it leads to", toHex(root));
+  note("Position", `${index} of ${size}, ${hashes.length} hashes in the path`);
+  note("Computed root", toHex(root));
   try {
     await verifyInclusion(leaf, index, size, hashes, root);
   } catch (error) {
@@ -175,7 +175,7 @@ async function checkTransaction({ file, chainId }, note) {
     version: 1, chain_id: chainId, kind: "records", ...part, key_id: await keyIdOf(file.key.public_key),
   };
   const txId = await hashOf("tx", Envelope.toWire(envelope));
-  note("Id, computed here", toHex(txId));
+  note("Computed id", toHex(txId));
   checkEqual("tx_id", txId, file.tx_id);
 }
 
@@ -191,15 +191,15 @@ async function checkBlock({ file, header, genesis, chainId }, note) {
   await checkPath("tx_path", leaf, file.tx_index, header.tx_count, file.tx_path, header.tx_root, note);
   const bitmapBytes = (file.envelope.item_count + 7) >> 3;
   if (bitmap.length !== 0 && bitmap.length !== bitmapBytes) {
-    throw new ProofError("the bitmap does not fit the transaction", { where: "void_bitmap", expected: bitmapBytes });
+    throw new ProofError("the bitmap does not match the transaction", { where: "void_bitmap", expected: bitmapBytes });
   }
   checkEqual("void", isVoid(bitmap, file.index) ? 1 : 0, file.void);
-  note("Counts", file.void ? "no: its call and leg were recorded before" : "yes");
+  note("Counted", file.void ? "no: its call and leg were already recorded" : "yes");
   checkEqual("header.chain_id", chainId, header.chain_id);
   checkEqual("height", header.height, file.height);
   const blockMs = BigInt(genesis.genesis_time_ms) + BigInt(header.slot) * BigInt(genesis.parameters.slot_ms);
   if (blockMs !== BigInt(file.block_ms)) {
-    throw new ProofError("does not follow from the rest", {
+    throw new ProofError("inconsistent with the rest of the receipt", {
       where: "block_ms", expected: blockMs, actual: file.block_ms,
     });
   }
@@ -209,7 +209,7 @@ async function checkBlock({ file, header, genesis, chainId }, note) {
 async function checkKey({ file, final, otherKeys }, note) {
   const { public_key, roles, standing, path } = file.key;
   if (!(roles & ROLE.submit)) {
-    throw new ProofError("the key may not submit", { where: "key.roles", expected: "a submit key", actual: roles });
+    throw new ProofError("the key is not allowed to submit records", { where: "key.roles", expected: "a submit key", actual: roles });
   }
   const entry = { member_id: file.envelope.member_id, public_key, roles, standing };
   await checkEntry(entry, path, final, "key.path", note);
@@ -238,14 +238,14 @@ async function checkSignature({ file, chainId }, note) {
   };
   const message = taggedBytes("tx", encodeAs(Envelope, envelope));
   note("Signature", toHex(file.signature));
-  note("By", toHex(file.key.public_key));
+  note("Signed by", toHex(file.key.public_key));
   if (!(await isValidSignature(file.key.public_key, message, file.signature))) {
     throw new ProofError("the submitter's signature does not verify", { where: "signature", actual: file.signature });
   }
 }
 
 async function checkHistory({ file, final }, blockId, note) {
-  note("Id, computed here", toHex(blockId));
+  note("Computed id", toHex(blockId));
   if (file.header === null) {
     checkEqual("history_path", "", file.history_path);
     note("The final block itself", `height ${file.height}`);
@@ -257,14 +257,14 @@ async function checkHistory({ file, final }, blockId, note) {
 
 async function followSets({ file, genesis, chainId }, note) {
   let trusted = await foundingSet(genesis);
-  note("Set 0, of genesis", names(trusted));
+  note("Set 0, from the genesis", names(trusted));
   for (const [number, value] of file.set_changes.entries()) {
     const where = `set_changes[${number}]`;
     const change = unpack(value, FinalProof, where);
     const pending = await checkVoting(change, trusted, chainId, where, () => {});
     if (pending === null) {
-      throw new ProofError("no change of the voting set", {
-        where: `${where}.pending`, expected: "the set to come",
+      throw new ProofError("the voting set does not change here", {
+        where: `${where}.pending`, expected: "the next voting set",
       });
     }
     trusted = pending;
@@ -316,13 +316,13 @@ async function checkPart(part, { setId, producers }, message, where, note) {
   const size = producers.length;
   const signers = bits(part.signers);
   if (part.signers.length !== (size + 7) >> 3 || (signers.length && signers.at(-1) >= size)) {
-    throw new ProofError("the bitmap does not fit the set", {
+    throw new ProofError("the bitmap does not match the set", {
       where: `${where}.parts.signers`, expected: `${size} producers`,
     });
   }
   const quorum = Math.floor((2 * size) / 3) + 1;
   if (signers.length !== quorum || part.signatures.length !== signers.length) {
-    throw new ProofError("not a quorum", {
+    throw new ProofError("too few signatures for a quorum", {
       where: `${where}.parts.signers`, expected: quorum, actual: signers.length,
     });
   }
@@ -333,7 +333,7 @@ async function checkPart(part, { setId, producers }, message, where, note) {
       });
     }
   }
-  note(`Signed, of set ${setId}`, signers.map((signer) => producers[signer].member_id).join(", "));
+  note(`Signers in set ${setId}`, signers.map((signer) => producers[signer].member_id).join(", "));
   note("Quorum", `${quorum} of ${size}`);
 }
 
@@ -355,9 +355,9 @@ async function checkRevealed(document, commitment, note) {
       if (!(error instanceof ProofError)) throw error;
     }
     if (root === null || !same(root, commitment)) {
-      throw new ProofError("name, value, salt and path do not lead to the record's party_commitment", { where });
+      throw new ProofError("name, value, salt and path do not match the record's party_commitment", { where });
     }
-    if (index <= before) throw new ProofError("not in their order, once each", { where: `${where}.name` });
+    if (index <= before) throw new ProofError("must be in order and unique", { where: `${where}.name` });
     before = index;
     note(field.name, shownText(new TextDecoder("utf-8", { ignoreBOM: true }).decode(field.value)));
   }

@@ -106,7 +106,7 @@ export function readReceipt(receipt) {
   }
   const expected = revealed === undefined ? 0 : 1;
   if (file.personal_data !== expected) {
-    fail("1 where there are revealed fields, else 0", "personal_data", expected, file.personal_data);
+    fail("1 if fields are revealed, otherwise 0", "personal_data", expected, file.personal_data);
   }
   return { file, revealed, otherKeys };
 }
@@ -119,7 +119,7 @@ export function unpackBytes(value, where) {
   } catch {
     // Said below, as for another spelling.
   }
-  if (found === null || btoa(found) !== value) fail("not bytes", where, "base64 with its padding");
+  if (found === null || btoa(found) !== value) fail("invalid bytes", where, "padded base64");
   return Uint8Array.from(found, (character) => character.charCodeAt(0));
 }
 
@@ -127,7 +127,7 @@ export function unpackBytes(value, where) {
 export function unpackPath(value, where, hashesMax = PATH_HASHES_MAX) {
   const data = unpackBytes(value, where);
   if (data.length % 32 || data.length > 32 * hashesMax) {
-    fail("not a path", where, `at most ${hashesMax} hashes of 32 bytes`, `${data.length} bytes`);
+    fail("invalid path", where, `at most ${hashesMax} hashes of 32 bytes`, `${data.length} bytes`);
   }
   return Array.from({ length: data.length / 32 }, (_, i) => data.subarray(32 * i, 32 * i + 32));
 }
@@ -148,7 +148,7 @@ export function unpack(value, kind, where) {
  * an invalid one.
  */
 export function* readRevealed(document) {
-  if (!Array.isArray(document) || !document.length) fail("wrong type", "revealed", "an array of one field or more");
+  if (!Array.isArray(document) || !document.length) fail("wrong type", "revealed", "a non-empty array of fields");
   for (const [i, one] of document.entries()) yield readOne(one, `revealed[${i}]`);
 }
 
@@ -171,13 +171,13 @@ function readOne(document, where) {
     const name = error.where === "value" ? valueName : error.where;
     throw new ProofError(error.what, { ...error, where: `${where}.${name}` });
   }
-  if (valueName === "value_hex" && isUtf8(field.value)) fail("these bytes are text", `${where}.value_hex`);
+  if (valueName === "value_hex" && isUtf8(field.value)) fail("must be written as text", `${where}.value_hex`);
   if (typeof document.path !== "string") fail("wrong type", `${where}.path`, "base64");
   return { field, path: unpackPath(document.path, `${where}.path`, REVEALED_HASHES_MAX), where };
 }
 
 function utf8Hex(value, where) {
-  if (typeof value !== "string" || !value.isWellFormed()) fail("not text", where, "Unicode without lone surrogates");
+  if (typeof value !== "string" || !value.isWellFormed()) fail("invalid text", where, "Unicode without lone surrogates");
   return toHex(new TextEncoder().encode(value));
 }
 

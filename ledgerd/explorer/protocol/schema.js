@@ -39,7 +39,7 @@ export function bytes(least, greatest = least) {
     ...atOnce,
     build(value, where) {
       const found = fromHex(value);
-      if (found === null) throw wrong("not bytes", where, "lower-case hex", described(value));
+      if (found === null) throw wrong("invalid bytes", where, "lower-case hex", described(value));
       return found;
     },
     check(value, where) {
@@ -57,7 +57,7 @@ export function text(pattern) {
     ...atOnce,
     check(value, where) {
       if (typeof value !== "string") throw wrong("wrong type", where, "a string", described(value));
-      if (!pattern.test(value)) throw wrong("not of the form that this field has", where, pattern.source, value);
+      if (!pattern.test(value)) throw wrong("invalid format", where, pattern.source, value);
     },
   };
 }
@@ -67,7 +67,7 @@ export function exactly(expected) {
   return {
     ...atOnce,
     check(value, where) {
-      if (value !== expected) throw wrong("not the one value that is known", where, expected, described(value));
+      if (value !== expected) throw wrong("unsupported value", where, expected, described(value));
     },
   };
 }
@@ -78,12 +78,12 @@ export function enumeration(names) {
     names,
     build(value, where) {
       if (typeof value !== "string" || !Object.hasOwn(names, value)) {
-        throw wrong("not a known name", where, Object.keys(names), described(value));
+        throw wrong("unknown name", where, Object.keys(names), described(value));
       }
       return value;
     },
     check(value, where) {
-      if (!Object.hasOwn(names, value)) throw wrong("not a known value", where, Object.values(names), described(value));
+      if (!Object.hasOwn(names, value)) throw wrong("unknown value", where, Object.values(names), described(value));
     },
     toWire: (value) => names[value],
     fromWire: (value) => Object.keys(names).find((name) => names[name] === value) ?? value,

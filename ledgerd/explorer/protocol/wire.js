@@ -136,17 +136,17 @@ export function decode(bytes) {
   const reader = { bytes, at: 0 };
   const value = take(reader, 0);
   if (reader.at !== bytes.length || !sameBytes(encode(value), bytes)) {
-    throw new ProofError("this is not the canonical encoding of its value");
+    throw new ProofError("non-canonical encoding");
   }
   return value;
 }
 
 function take(reader, depth) {
-  if (depth > DEPTH_MAX) throw new ProofError("nested too deep");
+  if (depth > DEPTH_MAX) throw new ProofError("nested too deeply");
   const [type] = takeBytes(reader, 1);
   if (type < 0x80) return type;
   if (type >= 0xe0) return type - 0x100;
-  if (type < 0x90) throw new ProofError("a map has no place here");
+  if (type < 0x90) throw new ProofError("unexpected map");
   if (type < 0xa0) return takeArray(reader, type & 0x0f, depth);
   if (type < 0xc0) return takeText(reader, type & 0x1f);
   if (type === 0xc0) return null;
@@ -158,11 +158,11 @@ function take(reader, depth) {
   }
   if (type >= 0xd9 && type <= 0xdb) return takeText(reader, takeNumber(reader, 1 << (type - 0xd9)));
   if (type >= 0xdc && type <= 0xdd) return takeArray(reader, takeNumber(reader, 2 << (type - 0xdc)), depth);
-  throw new ProofError("a type that has no place here", { actual: type });
+  throw new ProofError("unexpected type", { actual: type });
 }
 
 function takeBytes(reader, size) {
-  if (reader.at + size > reader.bytes.length) throw new ProofError("the bytes end too early");
+  if (reader.at + size > reader.bytes.length) throw new ProofError("unexpected end of data");
   reader.at += size;
   return reader.bytes.subarray(reader.at - size, reader.at);
 }
@@ -173,7 +173,7 @@ function takeNumber(reader, size) {
 
 function takeArray(reader, length, depth) {
   // Each element takes at least one byte: an impossible length is refused before memory is reserved for it.
-  if (length > reader.bytes.length - reader.at) throw new ProofError("the bytes end too early");
+  if (length > reader.bytes.length - reader.at) throw new ProofError("unexpected end of data");
   return Array.from({ length }, () => take(reader, depth + 1));
 }
 

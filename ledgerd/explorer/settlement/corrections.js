@@ -22,7 +22,7 @@ export const showCorrections = settlementPage("Corrections", async (page, { quer
   const notes = accounts.flatMap((account) => account.notes);
   const corrections = accounts.flatMap((account) => account.corrections).toSorted((a, b) => b.height - a.height);
   setContent(page, pageHeading("Corrections and notes"), problemBanners(problems),
-    section("Corrections", null, listing("Corrections", [["Change"], ["Partner"], ["Made by"], ["Calls of"], ["Records", "n"], ["Reason", "long"]],
+    section("Corrections", null, listing("Corrections", [["Change"], ["Partner"], ["Made by"], ["Call dates"], ["Records", "n"], ["Reason", "long"]],
       corrections.map((row) => [link(`settlement/correction/${row.id}`, KINDS[row.kind]), row.partner, signer(row.made_by, row.actor), periodName(periodOf(row)), f.count(row.records.length), row.reason]),
       "No records have been corrected.")),
     section("Credit and debit notes", null, listing("Credit and debit notes", [["Amount"], ["Period"], ["Proposed by"], ["Reason", "long"], ["State"]],
@@ -40,7 +40,7 @@ function correctionsForm(accounts, query) {
   return signingForm("Correct your records", send,
     h("div", { class: "fields-grid" }, partnerAndPeriodFields(accounts, query), kindField()),
     h("div", { class: "answer-fields" }, field("File of calls (CSV or Excel)", h("input", { type: "file", name: "file", required: true }))),
-    h("p", { class: "note" }, "One row for each call, with a column record or call_id. To correct durations, add a column seconds. You can also correct a single call on its page."),
+    h("p", { class: "note" }, "One row per call, with a record or call_id column. To correct durations, add a seconds column. You can also correct a single call on its page."),
     h("div", { class: "answer-fields" }, commentField("Reason for the correction", { required: true })),
     h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Send the corrections")));
 }

@@ -37,15 +37,15 @@ export const showDisputeForm = settlementPage("Disputes", async (main, { query, 
     }
     submitForm(form, "/disputes", { ...given, records: records.length === ticks.length && list.querySelector("[data-more]") ? [] : records }, (dispute) => { location.hash = `#/settlement/dispute/${dispute.id}`; });
   } },
-  h("p", null, "You claim that these calls are billed by your records. Only the partner sees the list of calls, and the arbiter if one is asked."),
+  h("p", null, "You claim that these calls should be billed according to your records. Only the partner and any arbiter can see the list of calls."),
   h("div", { class: "fields-grid" },
     field("Partner", select("partner", partners.map((name) => [name, name]), query.partner)),
     field("Period", periodField(accounts, query.period)),
     field("Reason", select("reason", Object.entries(reasons), query.reason ?? "duration"))),
-  h("details", { open: Boolean(query.destination || query.direction) }, h("summary", null, "Limit the calls, or claim another amount"),
+  h("details", { open: Boolean(query.destination || query.direction) }, h("summary", null, "Filter the calls or claim a different amount"),
     h("div", { class: "fields-grid" },
       field("Destination", textInput("destination", { value: query.destination ?? "" })), field("Direction", select("direction", DIRECTIONS, query.direction)),
-      field("Which calls", select("outcome", OUTCOMES, "")), field("Amount you claim", textInput("amount", { inputmode: "decimal", placeholder: "difference in money" })))),
+      field("Which calls", select("outcome", OUTCOMES, "")), field("Amount you claim", textInput("amount", { inputmode: "decimal", placeholder: "the difference in charges" })))),
   list,
   h("div", { class: "answer-fields" }, commentField()),
   h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Open the dispute")),
@@ -78,10 +78,10 @@ function periodField(accounts, chosen) {
 
 /** Return the calls of a claim with a tick for each, and their sum. `only`: the record of the only call that is ticked. */
 function claimedCallsView({ calls, total, unpriced, amount }, only, currency) {
-  if (!total) return h("p", { class: "empty-note" }, unpriced ? `The prices of ${f.plural(unpriced, "call")} are not known yet.` : "No calls for this reason. You can claim an amount of your own.");
+  if (!total) return h("p", { class: "empty-note" }, unpriced ? `The prices of ${f.plural(unpriced, "call")} are not known yet.` : "No calls match this reason. You can enter an amount instead.");
   const sum = h("p", { class: "lead", role: "status" });
   const ticks = calls.map((call) => h("input", { type: "checkbox", name: "records", value: call.record_ours ?? call.record_theirs, onchange: () => add(),
-    checked: !only || [call.record_ours, call.record_theirs].includes(only), "aria-label": `Claim the call of ${f.utcSecond(Date.parse(call.start))}` }));
+    checked: !only || [call.record_ours, call.record_theirs].includes(only), "aria-label": `Claim the call at ${f.utcSecond(Date.parse(call.start))}` }));
   const add = () => {
     const chosen = calls.filter((_, place) => ticks[place].checked);
     const isAll = chosen.length === calls.length;
@@ -92,10 +92,10 @@ function claimedCallsView({ calls, total, unpriced, amount }, only, currency) {
     const isAny = ticks.some((tick) => tick.checked);
     for (const tick of ticks) tick.checked = !isAny;
     add();
-  } }, "All or none");
+  } }, "Select all");
   add();
   const side = (seconds, price) => (seconds === null ? emptyCell() : `${f.count(seconds)}\u00a0s, ${money(price, "")}`);
-  return [sum, all, table("Calls in this claim", [["Claim"], ["Start, UTC"], ["Direction"], ["Destination"], ["Yours", "n"], ["Theirs", "n"], ["You gain", "n"]],
+  return [sum, all, table("Calls in this claim", [["Claim"], ["Start, UTC"], ["Direction"], ["Destination"], ["Yours", "n"], ["Theirs", "n"], ["In your favour", "n"]],
     calls.map((call, place) => [ticks[place], f.utcSecond(Date.parse(call.start)), call.direction, call.destination || emptyCell(),
       side(call.seconds_ours, call.price_ours), side(call.seconds_theirs, call.price_theirs), signedMoney(call.gain)]), { hidden: true })];
 }

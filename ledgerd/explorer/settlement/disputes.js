@@ -63,7 +63,7 @@ export const showDispute = settlementPage("Disputes", async (page, { id, session
   };
   const { dispute: first, reasons } = await request();
   if (!first) {
-    setContent(page, pageHeading("Dispute"), h("p", { class: "panel empty-note" }, "There is no such dispute."));
+    setContent(page, pageHeading("Dispute"), h("p", { class: "panel empty-note" }, "Dispute not found."));
     return "Dispute";
   }
   const [summary, answers] = [h("div"), h("div")];

@@ -142,7 +142,7 @@ function doubtsPanel({ partner, period, differences, gaps, state, lines, our_lin
     `${f.plural(calls, "call")} recorded differently, worth ${money(amount, currency)}`, isZero(threshold) ? ". " : ` (the agreed threshold is ${amountText(threshold, currency)}). `,
     h("a", { href: viewUrl("settlement", { period, partner, order: "largest" }) }, "Show them"),
     state === "agreed" ? null : [" · ", h("a", { href: viewUrl("settlement/open", { partner, period }) }, "Open a dispute")],
-    [...closed].map((other) => [` · Calls of ${periodName(other)}: `, h("a", { href: viewUrl("settlement", { period: other, partner, order: "largest" }) }, "show"),
+    [...closed].map((other) => [` · Calls in ${periodName(other)}: `, h("a", { href: viewUrl("settlement", { period: other, partner, order: "largest" }) }, "show"),
       ", ", h("a", { href: viewUrl("settlement/open", { partner, period: other }) }, "dispute")])));
   return section("Differences and gaps", null, items.length ? h("ul", { class: "gaps" }, items) : null, gaps.length ? gapList(gaps, partner) : null,
     items.length + gaps.length ? null : h("p", { class: "empty-note" }, state === "agreed" ? "No calls were left out of this statement." : "None: both carriers' records agree, and every call has a price."));
@@ -183,6 +183,6 @@ function filesPanel({ partner, period, state }) {
     h("p", { class: "downloads" }, button("PDF", "pdf", () => `/statements/${partner}/${period}/pdf${queryString({ draft, ours: stored(""), theirs: stored(partner) })}`), " · ",
       button("Excel workbook", "xlsx", () => `/workbook${queryString({ period, partner, draft })}`), " · ",
       button("Every call (CSV)", "csv", () => `/statements/${partner}/${period}/calls${queryString({ draft })}`)),
-    h("p", { class: "note" }, "All three have these lines. The amount column of the CSV file adds up to the total."),
+    h("p", { class: "note" }, "All three contain these lines. The amount column of the CSV file adds up to the total."),
     h("details", { class: "own" }, h("summary", null, "Names, addresses and accounts on the PDF"), h("div", { class: "fields-grid" }, nameField("Yours", ""), nameField(partner, partner))));
 }

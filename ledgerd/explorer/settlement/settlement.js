@@ -51,7 +51,7 @@ export const showSettlement = settlementPage("Calls", async (main, { query }, si
         setContent(trouble);
         draw();
       } catch (error) {
-        if (!signal.aborted) setContent(trouble, h("p", { class: "banner warn" }, `${errorText(error)} This page shows the state at ${f.utcTime(found.time_ms)} UTC.`));
+        if (!signal.aborted) setContent(trouble, h("p", { class: "banner warn" }, `${errorText(error)} Showing data as of ${f.utcTime(found.time_ms)} UTC.`));
       }
     });
   }
@@ -68,7 +68,7 @@ function periodChoice({ owed }, { period, partner }, files) {
   } });
   return h("div", { class: "tools" },
     choiceLinks("Period, UTC", all.map(([value, text]) => [text, viewUrl("settlement", { period: value, partner }), value === period])),
-    h("label", { class: "day" }, h("span", null, "Another day"), field),
+    h("label", { class: "day" }, h("span", null, "Other day"), field),
     partner ? [h("a", { href: `#/${statementPath(partner, period)}` }, "Statement"), h("a", { href: viewUrl("settlement", { period }) }, "All partners")] : null, files);
 }
 
@@ -86,14 +86,14 @@ function detailPanels(found, query) {
 }
 
 const LEFT_OUT = {
-  streaming: (count) => `${count} of streaming sessions, which name no partner`,
-  "no-partner": (count) => `${count} of calls with carriers that you have no agreement with`,
+  streaming: (count) => `${count} for streaming sessions, which have no partner`,
+  "no-partner": (count) => `${count} for calls with carriers you have no agreement with`,
 };
 
 /** Return a note on how many of our own records of the period are about no partner. */
 function leftOutNote({ left_out: counts = {} }) {
   const notes = Object.entries(counts).map(([why, count]) => LEFT_OUT[why](f.count(count)));
-  return notes.length ? h("p", { class: "note left-out" }, `Left out of your records: ${notes.join(", and ")}.`) : null;
+  return notes.length ? h("p", { class: "note left-out" }, `Not included: ${notes.join(", and ")}.`) : null;
 }
 
 /** Return rows grouped by currency, as a list of [currency, rows]. */
@@ -107,7 +107,7 @@ function tiles({ outcomes, balances }, period) {
   const sums = byCurrency(balances).map(([currency, rows]) => [currency, sumAmounts(rows.map((row) => row.difference))]);
   return h("section", { class: "tiles three", "aria-label": periodName(period) },
     tile("Calls that differ", f.count(differing), calls ? `of ${f.count(calls)} with partners` : "no calls with partners"),
-    tile("Difference in money", sums.length ? sums.map(([currency, amount]) => h("span", { class: "sum" }, money(amount.replace("-", ""), currency))) : "–",
+    tile("Difference in charges", sums.length ? sums.map(([currency, amount]) => h("span", { class: "sum" }, money(amount.replace("-", ""), currency))) : "–",
       sums.length === 1 ? advantageText(sums[0][1]) : "between your records and the partners'"),
     tile("Waiting", f.count(outcomes.waiting ?? 0), "for the partner's record"));
 }
@@ -123,14 +123,14 @@ function reasonsView({ balances }, query) {
     const name = (reason) => reasonText(reason).replace(/^./, (first) => first.toUpperCase());
     return h("section", { class: "panel owed reasons", "aria-label": "Why the balances differ" },
       h("div", { class: "panel-head" }, h("h2", null, "Why the balances differ"), muted(periodName(query.period))),
-      table("Difference in money, by reason", [["Reason", "long"], ["Calls", "n"], [`Difference, ${currency}`, "n"]], [
+      table("Difference in charges, by reason", [["Reason", "long"], ["Calls", "n"], [`Difference, ${currency}`, "n"]], [
         ...reasons.map(([reason, ones]) => [
           listed(reason) ? h("a", { href: viewUrl("settlement", { ...query, reason }) }, name(reason)) : name(reason),
           f.count(count(ones, "calls")), signedMoney(sumAmounts(ones.map((one) => one.amount)))]),
         [h("strong", null, "Total"), "", h("strong", null, signedMoney(sumAmounts(rows.map((row) => row.difference))))],
       ], { hidden: true }),
-      h("p", { class: "note" }, "Plus: by your records you are owed more, or pay less, than by the partner's.",
-        unpriced ? ` Without a price, and counted as zero: ${f.plural(unpriced, "call")}.` : ""));
+      h("p", { class: "note" }, "A positive difference is in your favour if your records are right.",
+        unpriced ? ` Unpriced and counted as zero: ${f.plural(unpriced, "call")}.` : ""));
   });
 }
 
@@ -148,7 +148,7 @@ function amountsDue({ owed: rows }, partner) {
         h("a", { href: viewUrl("settlement", { period: row.month, partner: row.partner }) }, monthName(row.month)),
         row.partner === partner ? row.partner : h("a", { href: viewUrl("settlement", { partner: row.partner, period: row.month }) }, row.partner),
         row.currency ? whoPaysText(row.partner, row.ours) : muted("no prices"),
-        !row.currency ? "–" : row.ours.owed_to_us === row.theirs.owed_to_us ? muted("the same") : whoPaysText(row.partner, row.theirs),
+        !row.currency ? "–" : row.ours.owed_to_us === row.theirs.owed_to_us ? muted("same") : whoPaysText(row.partner, row.theirs),
         money(row.ours.we_charge, ""), money(row.ours.they_charge, ""), f.count(row.calls), f.count(row.differing),
       ]), { hidden: true }),
     h("p", { class: "note" }, "Answered calls that began in the month, UTC, before disputes and adjustments. The amounts to pay are under ", h("a", { href: viewUrl("settlement/statements", { partner }) }, "Statements"), "."));
@@ -182,5 +182,5 @@ function largestDifferences(heading, column, rows, { period, partner }, none) {
     !rows.length ? h("p", { class: "empty-note" }, none) : table(`${heading} whose calls differ most`,
       [[column, "long"], ["Differ", "n"], ["Difference", "n"], ["", "wide"]],
       rows.map((row) => [[h("a", { href: calls(row) }, row.name), partner ? null : muted(` ${row.partner}`)], `${f.count(row.differing)} of ${f.count(row.calls)}`, money(row.apart, row.currency), shareBar(part(row))]), { hidden: true }),
-    rows.length ? h("p", { class: "note" }, "Overcharges and undercharges are added without their signs.") : null);
+    rows.length ? h("p", { class: "note" }, "Overcharges and undercharges are added as absolute values.") : null);
 }

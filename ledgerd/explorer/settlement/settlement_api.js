@@ -65,9 +65,9 @@ export function sumAmounts(amounts) {
 export const gainOf = ({ worth, direction }) => (worth === null || direction !== "incoming" ? worth : worth.startsWith("-") ? worth.slice(1) : `-${worth}`);
 
 const REASONS = {
-  talk: "talk time differs", "time-out": "talk time differs: a time-out ended one record", answered: "answered in one record only", "called number": "called number differs", price: "price differs",
+  talk: "duration differs", "time-out": "duration differs: one record was ended by a timeout", answered: "answered in one record only", "called number": "called number differs", price: "price differs",
   origin: "caller's origin differs", "only-ours": "only in your records", "only-theirs": "only in the partner's records", duplicate: "duplicate",
-  waiting: "waiting for the partner's record", tolerated: "talk time differs by no more than your terms allow", matched: "match",
+  waiting: "waiting for the partner's record", tolerated: "duration differs within the agreed tolerance", matched: "match",
 };
 
 /** Return a kind of difference in words. */

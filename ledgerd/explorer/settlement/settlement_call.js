@@ -33,7 +33,7 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
       ["Records", places.map((place, side) => place && [side && places[0] ? " · " : null, link(`record/${place}`, side ? `${call.partner}'s` : "yours")])],
       ["Receipts", [places.map((place, side) => place && [side && places[0] ? " · " : null,
         h("a", { href: `v1/records/${place}/receipt`, download: `receipt-${side ? call.partner : "ours"}.json` }, side ? `${call.partner}'s` : "yours")]),
-      muted(" Each proves its record to anybody.")]],
+      muted(" Anyone can verify a record with its receipt.")]],
       ["Dispute", disputeLink(call)],
       ["That day", h("a", { href: viewUrl("settlement", { period: call.start.slice(0, 10), partner: call.partner }) }, `Calls with ${call.partner} on ${f.dayName(call.start.slice(0, 10))}`)],
     )), places[0] && session.maySign ? callCorrectionForm(call) : null);
@@ -51,7 +51,7 @@ const correctionNotes = (call, records) => records.map((found, side) => {
 async function partiesView(place, session, signal) {
   const note = (text) => h("p", { class: "empty-note" }, text);
   if (!place) return note("Only the partner has a record of this call, so its numbers are unknown.");
-  if (!session.roles.includes("private")) return note("Hidden. To see them, your token also needs the role private.");
+  if (!session.roles.includes("private")) return note("Hidden. To see them, your token also needs the private role.");
   const text = (value) => (value === null ? muted("erased") : value ? h("code", { class: "id" }, value) : muted("not recorded"));
   return requestSettlement(`/calls/${place}/parties`, { signal }).then(
     ({ caller, callee, call_id: callId }) => factList(["Calling number", text(caller)], ["Called number", text(callee)], ["Call-ID", text(callId)]),
@@ -62,13 +62,13 @@ async function partiesView(place, session, signal) {
 function disputeLink(call) {
   const day = call.start.slice(0, 10);
   if (call.outcome === "matched" || call.outcome === "waiting" || call.dispute) return null;
-  if (!isOver(day)) return muted("possible once the day is over, in UTC");
+  if (!isOver(day)) return muted("available after the day ends (UTC)");
   return h("a", { href: viewUrl("settlement/open", { partner: call.partner, period: day, reason: REASONS[call.why ?? call.outcome], record: call.record_ours ?? call.record_theirs }) }, "Open a dispute");
 }
 
 /** Return the row for the called number. Records only contain a code of it, which is the same for the same number. */
 const calledNumber = ({ why, destination, prefix }) => (why !== "called number" ? []
-  : [{ name: "Called number", texts: [destination || prefix || "by your CDR", "another number"], differs: true }]);
+  : [{ name: "Called number", texts: [destination || prefix || "by your CDR", "a different number"], differs: true }]);
 
 function billedAmountsPanel(call, places) {
   const side = (name, at) => h("div", null, h("h2", null, name),
@@ -87,5 +87,5 @@ function onlyRecordView({ record, member_id: member }, call) {
     : call.outcome === "waiting" ? "The partner's record is not final yet." : `${member === call.partner ? "You have" : `${call.partner} has`} no record of this call.`;
   return panel(`What ${member} recorded`, h("p", null, text), factList(
     ["Set up", `${f.utcSecond(record.setup_ms)} UTC`], ["Answered", record.answer_ms ? `${f.utcSecond(record.answer_ms)} UTC` : "never"],
-    ["Ended", `${f.utcSecond(record.end_ms)} UTC`], ["Talk", f.exactSeconds(f.talkMs(record))], ["SIP response", f.sip(record.sip_code)]));
+    ["Ended", `${f.utcSecond(record.end_ms)} UTC`], ["Duration", f.exactSeconds(f.talkMs(record))], ["SIP response", f.sip(record.sip_code)]));
 }

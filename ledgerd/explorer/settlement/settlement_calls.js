@@ -10,7 +10,7 @@ const ORDERS = [["", "Latest"], ["largest", "Largest"]];
 const DOWNLOAD_PAGE_CALLS = 2_000;
 
 /** Columns of the table: title, class, and the name of the order by them. */
-const COLUMNS = [["Start, UTC", "", "start"], ["Partner", "", "partner"], ["What differs", "", "reason"], ["Direction", "", "direction"],
+const COLUMNS = [["Start, UTC", "", "start"], ["Partner", "", "partner"], ["Reason", "", "reason"], ["Direction", "", "direction"],
   ["Destination", "", "destination"], ["Yours", "n", "ours"], ["Theirs", "n", "theirs"], ["Difference", "n", "difference"]];
 
 /** Return the link to a call's page, by either of its records. */
@@ -27,7 +27,7 @@ export function differencesPanel(found, query) {
       filters.length ? h("a", { href: viewUrl("settlement", { period, partner, order }) }, "All calls") : null,
       found.differences.length ? h("a", { href: viewUrl("settlement/open", { partner, period }) }, "Open a dispute") : null,
       muted(periodName(period), f.utcDay(Date.now()).startsWith(period) ? `, as of ${f.utcTime(found.time_ms)} UTC` : "")),
-    found.differences.length ? choiceLinks("Shown first", ORDERS.map(([name, text]) => [text, viewUrl("settlement", { ...query, order: name }), name === order])) : null,
+    found.differences.length ? choiceLinks("Sort order", ORDERS.map(([name, text]) => [text, viewUrl("settlement", { ...query, order: name }), name === order])) : null,
     differencesTable(found, query));
 }
 

@@ -12,9 +12,9 @@ export function qualityPanel(quality, { partner }) {
   const shown = GROUPS.map(([by, title]) => [title, quality.filter((one) => one.by === by)]).filter(([, rows]) => rows.length);
   return shown.length ? h("section", { class: "panel owed", "aria-label": "Voice quality" }, h("h2", null, "Voice quality"),
     shown.map(([title, rows]) => table(`Voice quality by ${title.toLowerCase()}`,
-      [[title, "long"], ["Rated", "n"], ["Mean MOS", "n"], ["Below 3.6", "n"], ["Day by day", "wide"]],
+      [[title, "long"], ["Rated", "n"], ["Mean MOS", "n"], ["Below 3.6", "n"], ["Daily trend", "wide"]],
       rows.map((one) => [nameOf(one, partner, scales.size > 1), f.count(one.calls), f.milli(one.mos_milli), f.percent(one.poor, one.calls), trend(one)]), { hidden: true })),
-    h("p", { class: "note" }, "By your own records. Only MOS of the same method, kind and band can be compared.")) : null;
+    h("p", { class: "note" }, "Based on your own records. MOS values are comparable only within the same method, kind and band.")) : null;
 }
 
 function nameOf({ by, partner, name, scale }, chosen, hasScales) {

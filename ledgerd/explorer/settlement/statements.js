@@ -25,7 +25,7 @@ function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, g
     adjustments.length ? [h("h3", null, "On the next statement"),
       listing(`Open adjustments with ${partner}`, [["Adjustment", "long"], ["Charged by"], ["Calls", "n"], ["Minutes", "n"], ["Amount", "n"]],
         adjustments.map((line) => [line.text, line.charged_by, f.count(line.calls), minutes(line.seconds), amountText(line.amount, line.currency)]))] : null,
-    gaps.length ? [h("h3", null, "Not in any amount"), gapList(gaps, partner)] : null);
+    gaps.length ? [h("h3", null, "Not billed"), gapList(gaps, partner)] : null);
 }
 
 /** Return the calls that an amount does not include. */

@@ -104,7 +104,7 @@ function dueItems(account, own) {
   const [oldest, ...later] = inState(account, "due");
   return oldest ? [{
     kind: "Statement", title: `${periodName(oldest.period)} with ${account.partner} has no statement yet`,
-    detail: `By your records, before adjustments, ${paymentsText(oldest.payments, own)}.${later.length ? ` Also without one: ${f.plural(later.length, "later period")}.` : ""}`,
+    detail: `By your records, before adjustments, ${paymentsText(oldest.payments, own)}.${later.length ? ` ${f.plural(later.length, "later period")} also ${later.length === 1 ? "needs" : "need"} a statement.` : ""}`,
     href: `#/${statementPath(account.partner, oldest.period)}`, action: "Prepare",
   }] : [];
 }
@@ -116,7 +116,7 @@ const noteItems = ({ partner, notes }, own) => notes.filter((note) => note.turn.
 
 const unpricedItems = ({ partner, gaps }) => gaps.filter((gap) => gap.kind === "unpriced").map((gap) => ({
   kind: "Unpriced", title: `${f.plural(gap.calls, "call")} with ${partner} ${gap.calls === 1 ? "has" : "have"} no price`,
-  detail: `${minutes(gap.seconds)} minutes are not in any amount.`, isUrgent: true, href: viewUrl("settlement/unpriced", { partner }), action: "Show",
+  detail: `${minutes(gap.seconds)} minutes are not billed.`, isUrgent: true, href: viewUrl("settlement/unpriced", { partner }), action: "Show",
 }));
 
 const lateItems = ({ partner, adjustments }) => adjustments.filter((line) => line.causes.includes("late")).map((line) => ({
@@ -126,7 +126,7 @@ const lateItems = ({ partner, adjustments }) => adjustments.filter((line) => lin
 }));
 
 const noticeItems = (notices, own) => notices.filter((notice) => (notice.sender !== own || notice.problem) && Math.max(notice.sent_ms, notice.last_change_ms) > Date.now() - RECENT_MS).map((notice) => ({
-  kind: "Rates", title: notice.sender === own ? `Your rate notice to ${notice.partner} is void` : `${notice.partner} ${notice.problem ? "sent a void rate notice" : "changes its rates"}`,
+  kind: "Rates", title: notice.sender === own ? `Your rate notice to ${notice.partner} is void` : `${notice.partner} ${notice.problem ? "sent a void rate notice" : "is changing its rates"}`,
   detail: notice.problem ? `${capitalised(notice.problem)}.` : `${f.plural(notice.increases, "increase")} and ${f.plural(notice.decreases, "decrease")}, from ${utcMinute(notice.effective_ms)}.`,
   href: `#/settlement/rates/${notice.id}`, action: "Show",
 }));
