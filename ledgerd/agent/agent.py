@@ -42,6 +42,7 @@ from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.energy_profile import EnergyProfile
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.cdr.sensitive_calls import SensitiveCallDetector
 from ledgerd.runtime.clock import LedgerClock, now_ms, steady_ms
 from ledgerd.vault.vault import Vault
 
@@ -234,6 +235,10 @@ class Agent(SpoolService):
         profile = replace(self.profile, linking=linking, sensitive=replace(self.profile.sensitive, linking=linking))
         self._settings = replace(self._settings, profile=profile)
         await self._rules_monitor.apply_again()
+
+    def detect_sensitive_calls(self, detector: SensitiveCallDetector) -> None:
+        """Use ``detector`` for the CDRs that arrive from now on."""
+        self.intake.sensitive = self._letter_handler.sensitive = detector
 
     async def _build_transactions(self) -> None:
         """Build transactions from the documents in the spool, in the builder's own thread."""

@@ -103,6 +103,8 @@ ROUTES: Final = (
     web.get("/v1/settlement/agreements/{partner}/{offer_id}/rates/{member_id}", settlement.get_offer_deck),
     web.post("/v1/settlement/mailbox", settlement.post_mailbox),
     web.post("/v1/settlement/signatures", settlement.post_signature),
+    web.get("/v1/settlement/trunks", settlement.get_trunks),
+    web.put("/v1/settlement/trunks/{partner}", settlement.put_trunks),
     web.get("/v1/settlement/rates", settlement.get_rate_notices),
     web.post("/v1/settlement/rates", settlement.post_rate_notice),
     web.get("/v1/settlement/rates/{notice_id}", settlement.get_rate_notice),

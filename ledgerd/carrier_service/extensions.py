@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from aiohttp import web
 
+from ledgerd.api.explorer import page
 from ledgerd.carrier.directory import Carrier
 from ledgerd.carrier.invitations.server import routes as invitation_routes
-from ledgerd.carrier_service.service import SERVICE
-from ledgerd.http.errors import NotFound
 
 
 def peer_routes(carrier: Carrier) -> list[web.RouteDef]:
@@ -17,11 +16,8 @@ def peer_routes(carrier: Carrier) -> list[web.RouteDef]:
 
 def api_routes() -> list[web.RouteDef]:
     """Return further routes of the API port. ``/`` and ``/explorer/...`` need no token."""
-    return [web.get("/", _redirect_to_first_chain)]
-
-
-async def _redirect_to_first_chain(request: web.Request) -> web.StreamResponse:
-    chains = request.app[SERVICE].chains
-    if not chains:
-        raise NotFound("there is no chain yet", where="path")
-    raise web.HTTPFound(f"chains/{min(chains)}/")
+    return [
+        web.get("/", page.get_service_page),
+        web.get("/explorer/{file}", page.get_file),
+        web.get("/explorer/{directory}/{file}", page.get_file),
+    ]

@@ -116,8 +116,8 @@ def _parse_partner(name: str, table: Mapping[str, Any], where: str) -> Partner:
             try:
                 networks.append(ip_network(text))
             except ValueError:
-                expected = "as 203.0.113.7 or 203.0.113.0/24"
-                raise ConfigError("not an address", where=f"{where}.{way}", expected=expected, actual=text) from None
+                expected = "e.g. 203.0.113.7 or 203.0.113.0/24"
+                raise ConfigError("invalid address", where=f"{where}.{way}", expected=expected, actual=text) from None
     if not networks and not found:
         raise ConfigError(
             "nothing by which its calls are recognised", where=where, expected="address, or a CDR's field"

@@ -24,6 +24,7 @@ from ledgerd.agent.agent import Agent, AgentSettings
 from ledgerd.agent.building.call_assembly import KEEP_MS, JoinTimeouts
 from ledgerd.agent.building.record_builder import genesis_rules
 from ledgerd.agent.intake.watches import Watches
+from ledgerd.agent.routing.assignments import TrunkAssignments
 from ledgerd.backup.files_to_copy import SCRUB_PROGRESS_FILE, BackupParts
 from ledgerd.backup.live_backup import serve_backups
 from ledgerd.cdr.builder import CarrierProfile
@@ -123,7 +124,13 @@ async def running_agent(config: AgentConfig) -> AsyncIterator[tuple[Agent, Addre
     try:
         watch = cdr_source_settings(config)
         async with serving_agent(
-            settings, tokens, config.listen, watch=watch, kafka_config=config.kafka_config
+            settings,
+            tokens,
+            config.listen,
+            watch=watch,
+            kafka_config=config.kafka_config,
+            partners=config.partners,
+            links=config.links,
         ) as serving:
             with serve_backups(BackupParts("agent", settings.spool, None, serving[0].vault, settings.spool)):
                 scrubbing = run_in_background(_make_vault_scrubber(serving[0], settings.spool).run())
@@ -168,25 +175,33 @@ async def serving_agent(
     vault: Vault | None = None,
     watch: Mapping[str, Mapping[str, Any]] | None = None,
     kafka_config: Path | None = None,
+    partners: Mapping[str, Mapping[str, Any]] | None = None,
+    links: Path | None = None,
 ) -> AsyncIterator[tuple[Agent, Address]]:
     """Run an agent with its CDR sources and HTTP server while the context is open; yield it and its address.
 
     vault: an open vault that the caller closes; by default the agent opens its own. watch: configuration of the CDR
-    sources, by name. kafka_config: file with the access data for Kafka clusters.
+    sources, by name. kafka_config: file with the access data for Kafka clusters. partners, links: the options
+    of these names; without ``partners``, users cannot assign trunks.
     Raises ConfigError or StoreError.
     """
     watched = ConfiguredSources(watch or {}, Adapters(settings.sources), kafka_config)
     agent = Agent(settings, vault)
     watches = Watches(watched.open(agent, f"ledger-agent.{settings.genesis.name}.{settings.member_id}"))
-    app = AgentHttpApiWithQueries(agent, tokens.value, watches.watches, settings.profile)
+    trunks = None if partners is None else TrunkAssignments(agent, settings.member_id, partners, links)
+    app = AgentHttpApiWithQueries(agent, tokens.value, watches.watches, trunks)
     server = HttpServer(app)
-    following = run_in_background(watch_file(tokens, "tokens of proxies", app.set_tokens))
+    tasks = [run_in_background(watch_file(tokens, "tokens of proxies", app.set_tokens))]
     try:
+        if trunks is not None:
+            await trunks.start()
+            tasks.append(run_in_background(trunks.watch_links()))
         agent.start()
         watches.start()
         yield agent, await start_server(server, listen, option)
     finally:
-        following.cancel()
+        for task in tasks:
+            task.cancel()
         # First accept no more CDRs, then finish those that were received.
         await server.close(STOP_S)
         await watches.stop()

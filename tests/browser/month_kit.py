@@ -162,6 +162,14 @@ class Analyst:
         if confirm:
             await self.page.get_by_role("dialog").get_by_role("button", name=button).click()
 
+    async def assign(self, trunk: str, owner: str) -> None:
+        """Assign a suggested trunk."""
+        row = self.region("Seen in recent calls").get_by_role("row", name=trunk)
+        await row.get_by_role("combobox").select_option(label=owner)
+        await row.get_by_role("button", name="Assign").click()
+        await self.page.get_by_role("dialog").get_by_role("button", name="Assign").click()
+        await expect(self.region("Assigned").get_by_role("row", name=trunk)).to_contain_text(owner)
+
     def region(self, name: str) -> Locator:
         return self.page.get_by_role("region", name=name, exact=True).first
 

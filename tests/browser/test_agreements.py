@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 
 import msgspec
@@ -13,8 +14,8 @@ from ledgerd.setup.cluster import add_agent, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import stop_all
 from tests.browser.kit import BROWSER
-from tests.browser.month_kit import MONTH, RATES, Analyst, Network, start_all, write_deck
-from tests.integration.cluster_kit import WarmNode, wall_ms
+from tests.browser.month_kit import ADDRESSES, CALLS, MONTH, RATES, Analyst, Network, post_calls, start_all, write_deck
+from tests.integration.cluster_kit import WarmAgent, WarmNode, get, wait_until, wall_ms
 from tests.integration.openapi_check import check_answer
 from tests.integration.settlement.test_agreements import Carrier
 from tests.integration.settlement.test_settle_run import Settling
@@ -35,16 +36,28 @@ def network(tmp_path):
         file.write_bytes(msgspec.json.encode([*read_tokens(file), token]))
         carriers[name] = Carrier(WarmNode(place, ("--settle-folder", str(place.home / "settle"))), agent)
     nodes, services = [carrier.node for carrier in carriers.values()], list(map(Settling, carriers.values()))
+    agent = agent_without_partners(carriers["alpha"])
     (carriers["beta"].home / "govern.pem").rename(tmp_path / "govern.pem")
     try:
         start_all(nodes)
-        start_all(services)
-        yield Network(carriers, tokens)
+        start_all([*services, agent])
+        yield Network(carriers, tokens), agent
     finally:
-        stop_all([*services, *nodes])
+        stop_all([*services, agent, *nodes])
+
+
+def agent_without_partners(carrier):
+    """Return an agent that knows where the keys of agreements will be, and lets the service assign trunks."""
+    text, token = new_token("trunks", ["private", "settle"])
+    tokens, config = carrier.agent.home / "ingest-tokens.json", carrier.agent.config
+    tokens.write_bytes(msgspec.json.encode([*read_tokens(tokens), token]))
+    (carrier.home / "agent-token").write_text(text)
+    config.write_text(f'links = "{carrier.folder / "links"}"\n{config.read_text()}')
+    return WarmAgent(carrier.agent)
 
 
 async def test_an_offer_is_declined_and_the_next_one_accepted(browser, network, tmp_path):
+    network, agent = network
     analysts, faults, responses = [], [], []
     for name, carrier in network.carriers.items():
         page = await browser.new_page(viewport={"width": 1280, "height": 800})
@@ -78,6 +91,10 @@ async def test_an_offer_is_declined_and_the_next_one_accepted(browser, network, 
         await alpha.sees("Agreement 1 with beta", "billing-alpha for alpha accepted")
         await beta.go("To do")
         await expect(beta.region("Accounts")).to_contain_text("week, UTC")
+
+        await assign_trunks(alpha, network.carriers["alpha"], agent)
+        await beta.go("Trunks")
+        await beta.sees("An agent is not responding")
 
         await beta.go("Agreements")
         await beta.page.get_by_role("link", name="Agreement 1").click()
@@ -143,6 +160,39 @@ async def propose(analyst, label, deck, key=None):
     await analyst.sees("awaiting answer", "can accept this offer until")
 
 
+async def assign_trunks(alpha, carrier, agent):
+    """Only the calls after the assignment are billed, also after a restart of the agent."""
+
+    async def record(*calls):
+        count = len(get(carrier.node, "/v1/records")["records"]) + len(calls)
+        post_calls(carrier, calls)
+        await asyncio.to_thread(
+            wait_until, "records", lambda: len(get(carrier.node, "/v1/records")["records"]) == count
+        )
+
+    await record(*CALLS[:2])
+    await alpha.go("Trunks")
+    await alpha.assign(ADDRESSES["beta"], "beta")
+    for owner, value, message in (
+        ("beta", "sbc.example", "Invalid address"),
+        ("Not a partner", ADDRESSES["beta"], "already assigned to beta"),
+    ):
+        await alpha.page.get_by_label("Belongs to").select_option(label=owner)
+        await alpha.page.get_by_label("IP address, network").fill(value)
+        await alpha.press("Add")
+        await alpha.page.get_by_role("dialog").get_by_role("button", name="Assign").click()
+        await expect(alpha.page.get_by_role("dialog")).to_contain_text(message)
+        await alpha.press("Close")
+    await record(CALLS[2])
+    await asyncio.to_thread(lambda: (stop_all([agent]), start_all([agent])))
+    await record(CALLS[3])
+    await alpha.go("To do")
+    await alpha.sees(f"you pay beta {sum(call.charge('beta') for call in CALLS[2:4])}\xa0EUR")
+    await alpha.go("Trunks")
+    await alpha.press("Remove", confirm=True)
+    await alpha.sees("No trunks are assigned yet")
+
+
 async def check_requests(responses, key):
     """The key was never sent, and the last answer of each route is as the API's document says."""
     secret = key.read_text().split("PRIVATE KEY-----")[1].split()[1]
@@ -150,7 +200,8 @@ async def check_requests(responses, key):
     latest = {
         (response.request.method, response.url.partition("/v1/")[2].partition("?")[0]): response
         for response in responses
-        if response.status == 200 and re.search("/agreements(?!.*/rates/)|/signatures", response.url)
+        if response.status == 200
+        and re.search("/agreements(?!.*/rates/)|/signatures|v1/settlement/trunks", response.url)
     }
     for (method, path), response in latest.items():
         check_answer(method, f"/v1/{path}", 200, "application/json", await response.json())

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Mapping
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
@@ -43,6 +43,25 @@ class SeenTrunk(msgspec.Struct, frozen=True):
     last_ms: int
     partner: str = ""
     """Empty if the trunk is not assigned."""
+
+
+class PartnerTrunks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """All trunks of one partner."""
+
+    trunks: Annotated[list[Trunk], msgspec.Meta(max_length=TRUNKS_MAX)]
+
+
+class Assignment(PartnerTrunks, frozen=True):
+    """Replaces the trunks of a partner. The carrier's own name marks trunks that belong to no partner."""
+
+    partner: str
+
+
+class TrunkList(msgspec.Struct, frozen=True):
+    """The trunks of each partner, and those of recent calls, the busiest first."""
+
+    assigned: dict[str, list[Trunk]]
+    seen: list[SeenTrunk]
 
 
 class SeenTrunks:

@@ -72,10 +72,13 @@ def call_document(raw: str) -> str:
 
 def trunks_of_call(call: SourceCall) -> list[Trunk]:
     """Return the addresses and fields of a call that an operator might assign to a partner."""
-    if call.is_sensitive:
-        return []
-    trunks = [Trunk(ADDRESS_FIELD, call.source_address, INCOMING)] if call.source_address else []
-    document = parse_json_or_xml_cdr(call_document(call.raw)) or {}
+    return [] if call.is_sensitive else trunks_of_cdr(call.source_address, call.raw)
+
+
+def trunks_of_cdr(source_address: str, raw: str) -> list[Trunk]:
+    """Return the trunks of a call from the address that it came from, and its CDR."""
+    trunks = [Trunk(ADDRESS_FIELD, source_address, INCOMING)] if source_address else []
+    document = parse_json_or_xml_cdr(call_document(raw)) or {}
     if isinstance(target := document.get("dst_ip"), str) and 0 < len(target) <= TRUNK_CHARACTERS_MAX:
         trunks.append(Trunk(ADDRESS_FIELD, target, OUTGOING))
     for prefix, fields in (("", document), ("variables.", document.get("variables"))):

@@ -16,6 +16,7 @@ import msgspec
 from aiohttp import web
 
 from ledger.errors import ConfigError, FieldError
+from ledgerd.agent.routing.seen_trunks import Assignment, PartnerTrunks
 from ledgerd.api.context import CONTEXT
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import ChangeNotAllowed, NotConfigured, NotFound
@@ -201,6 +202,18 @@ async def post_signature(request: web.Request) -> web.Response:
     """Take a signature from a client that holds the governance key; return the next message to sign."""
     request_page, signature = _authorized_query(request, DISPUTING_ROLE), await _read_body(request, SignatureRequest)
     return await _service_response(request_page, WebPageRequest("signature", signature=signature))
+
+
+async def get_trunks(request: web.Request) -> web.Response:
+    """Return the trunks that are assigned at this member's agents, and those of recent calls."""
+    return await _service_response(_authorized_query(request), WebPageRequest("trunks"))
+
+
+async def put_trunks(request: web.Request) -> web.Response:
+    """Replace the trunks of a partner at this member's agents."""
+    request_page, partner = _authorized_signing(request), _path_partner(request)
+    assignment = Assignment((await _read_body(request, PartnerTrunks)).trunks, partner)
+    return await _service_response(request_page, WebPageRequest("assign", assignment=assignment))
 
 
 async def post_corrections(request: web.Request) -> web.Response:

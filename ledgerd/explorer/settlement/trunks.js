@@ -105,22 +105,24 @@ function seenTable(seen, text, ownerCell) {
   const matches = seen.filter((trunk) => `${trunk.field} ${trunk.value} ${trunk.partner}`.toLowerCase().includes(text.trim().toLowerCase()));
   const sum = (ends) => ends.reduce((calls, end) => calls + end.calls, 0);
   const rows = [...Map.groupBy(matches, keyOf).values()].sort((a, b) => Number(!!a[0].partner) - Number(!!b[0].partner) || sum(b) - sum(a));
+  const hasTimes = seen.some((trunk) => trunk.last_ms);
   const usage = (ends) => ends.map((end) => DIRECTIONS[end.direction]).filter(Boolean).sort().join(" and ").replace(" and calls", " and");
   return [
-    listing("Trunks of recent calls", [["Trunk", "long"], ["Used for"], ["Calls", "n"], ["Last seen, UTC"], ["Partner", "long"]], rows.slice(0, LISTED_TRUNKS).map((ends) => [
-      trunkCell(ends[0]), usage(ends) ? `${usage(ends)} it` : "either direction", f.count(sum(ends)), f.utcHour(Math.max(...ends.map((end) => end.last_ms))), ownerCell(ends[0]),
+    listing("Trunks of recent calls", [["Trunk", "long"], ["Used for"], ["Calls", "n"], ...(hasTimes ? [["Last seen, UTC"]] : []), ["Partner", "long"]], rows.slice(0, LISTED_TRUNKS).map((ends) => [
+      trunkCell(ends[0]), usage(ends) ? `${usage(ends)} it` : "either direction", f.count(sum(ends)), ...(hasTimes ? [f.utcHour(Math.max(...ends.map((end) => end.last_ms)))] : []), ownerCell(ends[0]),
     ]), seen.length ? "No trunks match this filter." : "No trunks have been seen yet. They appear here once your platform sends calls."),
     rows.length > LISTED_TRUNKS ? h("p", { class: "note" }, `Showing ${LISTED_TRUNKS} of ${f.count(rows.length)}. Use the filter to find the others.`) : null,
   ];
 }
 
 function trunkForm(owners, assign) {
-  const submit = async ({ partner, name, value }, form) => {
-    if (await assign(partner, { field: name.trim() || ADDRESS, value: value.trim(), direction: "" })) form.reset();
+  const submit = async ({ partner, name, value, direction }, form) => {
+    if (await assign(partner, { field: name.trim() || ADDRESS, value: value.trim(), direction })) form.reset();
   };
   return signingForm("Assign another address or trunk", submit,
     h("div", { class: "fields-grid wide" }, field("Belongs to", Object.assign(select("partner", owners), { required: true })),
       field("IP address, network or trunk name", textInput("value", { required: true, maxlength: 500, placeholder: "e.g. 203.0.113.0/24 or beta-*" })),
-      field("CDR field (for a trunk name only)", textInput("name", { maxlength: 200, placeholder: "e.g. dstchannel" }))),
+      field("CDR field (for a trunk name only)", textInput("name", { maxlength: 200, placeholder: "e.g. dstchannel" })),
+      field("That field names the trunk on which calls", select("direction", [["", "arrive or leave"], ["incoming", "arrive"], ["outgoing", "leave"]]))),
     h("p", { class: "filter-end" }, h("button", null, "Add"), muted("In a trunk name, * matches any text.")));
 }

@@ -34,7 +34,7 @@ class AgentQueries:
 
     def __init__(self, agents: Sequence[Client], *, recognise: bool = False) -> None:
         """recognise: also ask whether the agents now recognise each call as one with the partner."""
-        self._agents, self._recognise = agents, recognise
+        self.agents, self._recognise = agents, recognise
 
     def look_up_numbers(self, terms: PartnerTerms, records: Sequence[RecordToMatch]) -> list[HashedCalledNumber]:
         """Return the called numbers of some records, in their order; UNKNOWN_NUMBER if no agent has the call.
@@ -45,7 +45,7 @@ class AgentQueries:
         found: list[HashedCalledNumber] = [UNKNOWN_NUMBER] * len(records)
         apart_ms = min(terms.clock_tolerance_ms, CLOCK_OFFSET_MS_MAX)
         left = list(range(len(records)))
-        for agent in self._agents:
+        for agent in self.agents:
             unknown = []
             for at in range(0, len(left), CALLS_MAX):
                 places = left[at : at + CALLS_MAX]
@@ -65,7 +65,7 @@ class AgentQueries:
     def look_up_parties(self, record_key: str) -> CallParties | None:
         """Return the numbers and Call-ID of one of our records; None if no agent has it. Raises LedgerError."""
         body = msgspec.json.encode(PartiesQuery(record_key))
-        for agent in self._agents:
+        for agent in self.agents:
             try:
                 parties = agent.post("/v1/records/parties", body, content_type="application/json")
             except ApiFault as error:

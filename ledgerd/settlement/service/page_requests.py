@@ -14,6 +14,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
+from ledgerd.agent.routing.seen_trunks import Assignment
 from ledgerd.http.errors import ServiceDown
 from ledgerd.runtime.control_socket import socket_address
 from ledgerd.runtime.logs import get_log
@@ -175,7 +176,7 @@ class WebPageRequest(msgspec.Struct, frozen=True, omit_defaults=True):
         "overview", "differences", "call", "disputes", "balances", "claim", "open", "answer", "state", "task", "file",
         "session", "accounts", "review", "statements", "unpriced", "parties", "dispute-calls", "correction-calls",
         "rates", "rate-notice", "transit", "correct", "note", "note-step", "send-rates",
-        "agreements", "offer", "propose", "offer-step", "mailbox", "signature",
+        "agreements", "offer", "propose", "offer-step", "mailbox", "signature", "trunks", "assign",
     ]  # fmt: skip
     partner: str = ""
     """Empty: all partners."""
@@ -197,6 +198,7 @@ class WebPageRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     offer_step: OfferStepRequest | None = None
     mailbox: MailboxRequest | None = None
     signature: SignatureRequest | None = None
+    assignment: Assignment | None = None
     subject: str = ""
     """Id of a note, correction, offer or rate notice, or the first digits of a statement's digest."""
     actor: str = ""

@@ -19,6 +19,7 @@ import msgspec
 
 from ledger.errors import ConfigError, LedgerError
 from ledger.state_entries import DisputeStage, DisputeState
+from ledgerd.agent.routing.seen_trunks import TrunkList
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.accounts.views import StatementReview
 from ledgerd.settlement.documents.balance_pdf import normalize_name_and_address
@@ -56,6 +57,7 @@ from ledgerd.settlement.live.overview import (
 from ledgerd.settlement.live.transit_margin import read_recent_months, read_transit_routes
 from ledgerd.settlement.periods import Days, format_period, parse_period_days
 from ledgerd.settlement.service.agent_queries import AgentQueries
+from ledgerd.settlement.service.agent_trunks import assign_trunks, list_trunks
 from ledgerd.settlement.service.page_agreements import AgreementPages
 from ledgerd.settlement.service.page_errors import NoSuchObject, hint_for_page, make_error_details
 from ledgerd.settlement.service.page_requests import NO_DAYS, RequestErrorDetails, WebPageRequest, WebPageResponse
@@ -177,6 +179,8 @@ class PageService:
             "rates": lambda _: self._list_rate_notices(),
             "rate-notice": self._read_rate_notice,
             "transit": self._read_transit,
+            "trunks": lambda _: list_trunks(self._agents.agents),
+            "assign": self._assign_trunks,
             **self._agreements.readers,
         }
         self._caches = {view: ResponseCache() for view in CACHED_VIEWS}
@@ -233,6 +237,15 @@ class PageService:
         review = review_statement(self._settlement, self._tables, request.partner, request.days, ours=request.is_draft)
         obstacles = [msgspec.structs.replace(each, hint=hint_for_page(each.hint)) for each in review.obstacles]
         return msgspec.structs.replace(review, obstacles=obstacles)
+
+    def _assign_trunks(self, request: WebPageRequest) -> TrunkList:
+        assignment = request.assignment
+        assert assignment is not None
+        if assignment.trunks and assignment.partner != self._settlement.member_id:
+            self._settlement.check_member(assignment.partner)
+        trunks = assign_trunks(self._agents.agents, assignment)
+        get_log("ledger-settle").info("trunks assigned from explorer", partner=assignment.partner, actor=request.actor)
+        return trunks
 
     def _find_call(self, place: str) -> dict[str, Any]:
         call = find_call(self._tables, place)

@@ -38,7 +38,7 @@ Route = tuple[str, str]
 
 
 def routes_in(text: str) -> list[Route]:
-    return re.findall(r"`(GET|POST) (/\S*)`", text)
+    return re.findall(r"`(GET|POST|PUT) (/\S*)`", text)
 
 
 def roles_in(needs: str) -> list[str]:
@@ -49,7 +49,7 @@ def roles_in(needs: str) -> list[str]:
 
 def table() -> dict[Route, str]:
     """Return what each route needs, as docs/operate/security.md says."""
-    rows = re.findall(r"^\| ([^|]+) \| (`(?:GET|POST) /.+) \|$", SECURITY_MD, flags=re.MULTILINE)
+    rows = re.findall(r"^\| ([^|]+) \| (`(?:GET|POST|PUT) /.+) \|$", SECURITY_MD, flags=re.MULTILINE)
     found = [(route, needs) for needs, routes in rows for route in routes_in(routes)]
     assert len(found) == len(dict(found)), "a route has two rows"
     return dict(found)
@@ -79,7 +79,7 @@ async def apps(tmp_path: Path) -> AsyncIterator[tuple[web.Application, web.Appli
 async def ask(client: TestClient[Any, Any], route: Route, token: str) -> ClientResponse:
     """Return the answer to a request whose body and parameters say nothing; streams are not read."""
     method, path = route
-    body = {"data": b"{}", "headers": {"Content-Type": "application/json"}} if method == "POST" else {"headers": {}}
+    body = {"data": b"{}", "headers": {"Content-Type": "application/json"}} if method != "GET" else {"headers": {}}
     if token:
         body["headers"]["Authorization"] = f"Bearer {token}"  # type: ignore[index]
     return await client.request(method, path.format(**VALUES), **body)

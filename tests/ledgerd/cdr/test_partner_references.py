@@ -285,7 +285,7 @@ def test_a_field_within_the_document_and_one_that_is_a_number() -> None:
     ("name", "table", "message"),
     [
         ("Bora", {"address": "192.0.2.1"}, "not the name of a member"),
-        ("bora", {"address": "sbc.example"}, "partners.bora.address: not an address"),
+        ("bora", {"address": "sbc.example"}, "partners.bora.address: invalid address"),
         ("bora", {}, "nothing by which its calls"),
         ("bora", {"gateway": 5}, "partners.bora.gateway: must be a string"),
         ("bora", {"incoming": {"address": "192.0.2.1"}}, "an address has no direction"),
