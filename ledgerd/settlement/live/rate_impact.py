@@ -12,19 +12,17 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ledger.errors import ConfigError
+from ledger.partner_references import UNKNOWN_ORIGIN
 from ledger.time_units import DAY_MS
 from ledgerd.settlement.documents.rate_notices import SentNotice, rates_at
-from ledgerd.settlement.documents.terms import PriceConditions, PriceRow, conditions_from_terms
-from ledgerd.settlement.live.bulk_insert import create_table
+from ledgerd.settlement.documents.terms import PriceConditions, PriceRow
 from ledgerd.settlement.live.call_database import DatabaseReader
-from ledgerd.settlement.live.live_matching import CALLED_NUMBER_SQL, INCOMING, OUTGOING, load_prices
+from ledgerd.settlement.live.call_prices import CallPricer, PriceError
+from ledgerd.settlement.live.live_matching import INCOMING, OUTGOING
 from ledgerd.settlement.live.partner_terms import PartnerTerms
 from ledgerd.settlement.money import format_total
 from ledgerd.settlement.periods import Days, format_period, period_of
 from ledgerd.settlement.prices.increments import CallRounding
-from ledgerd.settlement.prices.price_conditions import condition_name_sql
-from ledgerd.settlement.prices.price_list import PriceList
-from ledgerd.settlement.prices.rating import price_calls
 
 QUARTER_HOUR_MS: Final = 900_000
 """Calls are grouped by this interval if rates depend on the hour: every time zone is a multiple of it from UTC."""
@@ -111,10 +109,11 @@ def _prefixes_of(digits: str) -> list[str]:
 
 
 def _read_calls(tables: DatabaseReader, partner: str, direction: str, days: Days, *, by_time: bool) -> list[_CallGroup]:
-    start = f"epoch_ms(start) // {QUARTER_HOUR_MS} * {QUARTER_HOUR_MS}" if by_time else "CAST(0 AS BIGINT)"
+    time_ms = "start_ms" if tables.is_current_format else "epoch_ms(start)"
+    start = f"{time_ms} // {QUARTER_HOUR_MS} * {QUARTER_HOUR_MS}" if by_time else "CAST(0 AS BIGINT)"
     rows = tables.fetch_rows(
-        f"""SELECT coalesce(prefix, ''), seconds_ours, {start} AS start_ms, count(*) FROM book.call
-            WHERE partner = ? AND direction = ? AND start >= epoch_ms(?) AND start < epoch_ms(?)
+        f"""SELECT coalesce(prefix, ''), seconds_ours, {start} AS slot_ms, count(*) FROM book.call_row
+            WHERE partner = ? AND direction = ? AND {time_ms} >= ? AND {time_ms} < ?
                 AND outcome <> 'duplicate' AND (seconds_ours > 0 OR price_ours > 0) GROUP BY ALL""",
         [partner, direction, days[0] * DAY_MS, (days[1] + 1) * DAY_MS],
     )
@@ -125,27 +124,8 @@ def _price_groups(
     groups: Sequence[_CallGroup], deck: Sequence[PriceRow], conditions: PriceConditions | None, rounding: CallRounding
 ) -> list[int | None]:
     """Return the price of one call of each group; None if the deck has none."""
-    import duckdb
-
-    dialled = {prefix for digits in {group.prefix for group in groups} for prefix in _prefixes_of(digits)}
-    rows = [row for row in deck if row.prefix in dialled]
-    if not rows:
-        return [None] * len(groups)
-    calls = [
-        {"row": place, "number": int(group.prefix) if group.prefix else None, "caller_number": -1}
-        | {"answer_ms": group.start_ms, "talk_ms": 1000 * group.seconds}
-        for place, group in enumerate(groups)
-    ]
-    named = None if conditions is None else conditions_from_terms(conditions, rows)
-    lengths = tuple(sorted({len(row.prefix) for row in rows}, reverse=True))
-    price_list = PriceList(
-        "", lengths, (), conditions=named.names if named else (), has_more_terms=named is not None, rounding=rounding
-    )
-    with duckdb.connect(config={"threads": 1}) as db:
-        try:
-            load_prices(db, "price_list", rows)
-            create_table(db, "rated", dict.fromkeys(calls[0], "BIGINT"), calls)
-            price_calls(db, "rated", price_list, condition_name_sql(db, named, CALLED_NUMBER_SQL) if named else "")
-        except (duckdb.DataError, duckdb.NotSupportedError) as error:
-            raise ConfigError("calls cannot be priced at these rates", actual=str(error).partition("\n")[0]) from None
-        return [price for (price,) in db.execute("SELECT price FROM rated_price ORDER BY row").fetchall()]
+    pricer = CallPricer(deck, conditions, rounding)
+    try:
+        return [pricer.price(group.prefix, UNKNOWN_ORIGIN, group.start_ms, 1000 * group.seconds)[0] for group in groups]
+    except PriceError as error:
+        raise ConfigError("calls cannot be priced at these rates", actual=str(error)) from None
