@@ -201,7 +201,7 @@ async def check_requests(responses, key):
         (response.request.method, response.url.partition("/v1/")[2].partition("?")[0]): response
         for response in responses
         if response.status == 200
-        and re.search("/agreements(?!.*/rates/)|/signatures|v1/settlement/trunks", response.url)
+        and re.search("/v1/settlement/(agreements(?!.*/rates/)|signatures|trunks)", response.url)
     }
     for (method, path), response in latest.items():
         check_answer(method, f"/v1/{path}", 200, "application/json", await response.json())

@@ -67,7 +67,7 @@ async def test_one_page_covers_all_partners(page, faults, services):
     await analyst.assign(CUSTOMER, "Not a partner")
 
     await page.get_by_role("link", name="Partners").click()
-    beta = page.get_by_role("row", name="beta")
+    beta = analyst.region("Accounts").get_by_role("row", name="beta")
     await expect(beta).to_contain_text("You pay beta 1.80\xa0EUR", timeout=CHAIN_MS)
     await expect(beta).to_contain_text("connected")
     await page.set_viewport_size({"width": 360, "height": 740})
