@@ -539,6 +539,9 @@ async def _serve_api(
         log_key=log_key,
         witnesses=witnesses,
         records=config.data / "records",
+        records_secret=node.member_secret or b"",
+        records_retention_ms=config.records_retention,
+        records_archive=open_storage(config.records_archive) if config.records_archive else None,
         settlement=page_requester(config.settle_folder) if config.settle_folder is not None else None,
         phone=read_phone_proxy(config.phone_url, config.phone_address, config.phone_secret),
     )

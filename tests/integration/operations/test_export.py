@@ -100,7 +100,7 @@ async def test_calls_that_the_node_has_not_seen_are_told_of(monkeypatch, tmp_pat
         await node.tick(3)
         result = await served.export("calls.parquet")
     assert "calls.parquet: 10 records" in result.stderr
-    assert f"The node joined by a snapshot of block {joined}: ask another for what was before" in result.stderr
+    assert f"The node has no records up to block {joined} (snapshot or retention)" in result.stderr
 
 
 async def test_csv_and_json_lines_say_the_same(served, tmp_path):
@@ -167,7 +167,7 @@ async def test_what_cannot_be_done_is_told_before_anything_is_fetched(served, tm
 
 
 async def test_a_refused_filter_does_not_stand_in_the_way_of_the_next(served, tmp_path):
-    assert "no such carrier" in await served.refusal("calls.parquet", "--carrier", "nobody")
+    assert "unknown carrier" in await served.refusal("calls.parquet", "--carrier", "nobody")
     assert list(tmp_path.iterdir()) == []
     # As a run that was killed before its first part leaves it.
     (tmp_path / "calls.parquet.part").mkdir()
