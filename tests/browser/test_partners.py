@@ -69,7 +69,7 @@ async def test_one_page_covers_all_partners(page, faults, services):
     await page.get_by_role("link", name="Partners").click()
     beta = analyst.region("Accounts").get_by_role("row", name="beta")
     await expect(beta).to_contain_text("You pay beta 1.80\xa0EUR", timeout=CHAIN_MS)
-    await expect(beta).to_contain_text("connected")
+    await analyst.sees("connected")
     await page.set_viewport_size({"width": 360, "height": 740})
     assert await page.evaluate(HIDDEN_CELLS) == []
     await page.set_viewport_size({"width": 1280, "height": 800})

@@ -70,11 +70,7 @@ function totalsView(total, filters, order) {
         total.answered ? [" · ", h("strong", null, f.count(total.billed_s)), " s billed"] : null,
         scales.length ? [" · MOS ", scales.map((scale, place) => [place ? ", " : "", scale])] : null]),
     order === "worst" && !filters.mos_method && scales.length > 1 ? h("p", { class: "note" },
-<<<<<<< HEAD
-      "MOS values from different methods are not comparable. Show one method: ", total.mos.map((mos, place) => [place ? " · " : "",
-=======
       "MOS values of different methods are not comparable. Show only: ", total.mos.map((mos, place) => [place ? " · " : "",
->>>>>>> main
         h("a", { href: viewUrl("calls", { ...filters, mos_method: mos.method, order }) }, f.methodName(mos.method))])) : null,
   ];
 }

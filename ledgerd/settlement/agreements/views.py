@@ -6,6 +6,7 @@ Source: docs/settle/partners.md, "Agree with a partner".
 from __future__ import annotations
 
 import csv
+import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -42,6 +43,8 @@ _COLUMNS: Final = (
     "prefix", "destination", "rate", "fee", "minimum", "increment", "valid from", "valid to", "currency",
 )  # fmt: skip
 _CONDITION_COLUMNS: Final = ("price a minute in the minimum", "minimum charge", "calls")
+_ADVICE_ON_OPTIONS: Final = re.compile(r"[,:;] [^,:;]* --[a-z][^;]*")
+"""A clause of a note that names a command-line option."""
 
 
 class OfferStepView(msgspec.Struct, frozen=True):
@@ -187,7 +190,8 @@ def describe_draft(settlement: SettlementClient, draft: DraftOffer) -> OfferDeta
         for name, deck in zip(pair_of(own, draft.partner), draft.decks, strict=True)
         if deck.rows
     ]
-    return OfferDetails(summary, _describe_terms(draft.terms, draft.billing, draft.disputes), decks, draft.notes, "")
+    notes = [_ADVICE_ON_OPTIONS.sub("", note) for note in draft.notes]
+    return OfferDetails(summary, _describe_terms(draft.terms, draft.billing, draft.disputes), decks, notes, "")
 
 
 def export_deck(settlement: SettlementClient, partner: str, offer_id: str, charged_by: str) -> bytes | None:
@@ -289,4 +293,4 @@ def _describe_deck(
         condition = describe_condition(condition) if condition else ""
         rates.append(DeckRate(row.prefix, row.destination, condition, price, row.from_ms, row.until_ms))
     described = "" if conditions is None else describe_conditions(conditions_from_terms(conditions, rows))
-    return DeckView(name, currency, count, described, rates)
+    return DeckView(name, currency, count, _ADVICE_ON_OPTIONS.sub("", described), rates)

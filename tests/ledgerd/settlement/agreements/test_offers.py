@@ -80,6 +80,15 @@ def test_the_partner_sees_what_the_preview_showed(carriers, deck):
     assert export_deck(carriers.beta.client, "alpha", offer_id, "beta") is None
 
 
+def test_a_preview_names_no_option(carriers, deck):
+    deck.write_text("prefix,peak rate,off-peak rate,weekend rate\n44,0.03,0.02,0.01\n")
+    offer = draft(deck)
+    preview = describe_draft(carriers.alpha.client, offer)
+    assert "--holiday" in offer.notes[-1]
+    assert preview.notes[-1].endswith("holidays: none given")
+    assert preview.decks[0].conditions.endswith("holidays: none given")
+
+
 def test_an_offer_cannot_be_swapped_for_one_with_the_same_id(carriers, deck):
     reviewed = draft(deck)
     offer_id = send_offer(carriers.alpha.client, reviewed).terms.hex()
