@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
@@ -17,15 +18,11 @@ from aiohttp import web
 
 from ledger.errors import LedgerError
 from ledgerd.agent.routing.router import Router
-from ledgerd.agent.routing.table import RoutingTable
-from ledgerd.agent.routing.trunks import table_of, trunks_in
 from ledgerd.carrier.directory import Carrier, Chain, ChainKeys, ChainSettings
-from ledgerd.carrier.trunks_file import read_trunks
 from ledgerd.carrier_service.chain_runner import ChainRunner
-from ledgerd.carrier_service.chain_settings import read_platform
+from ledgerd.carrier_service.chain_settings import read_platform, read_routing
 from ledgerd.carrier_service.destinations import ChainFacts, destinations_of
 from ledgerd.carrier_service.platform import RunningIntake, running_intake
-from ledgerd.cdr.partner_references import parse_partners
 from ledgerd.config.options import Address, AgentConfig
 from ledgerd.http.access import Tokens
 from ledgerd.runtime.clock import now_ms
@@ -74,7 +71,7 @@ class CarrierService:
         self.tokens_in_force: Sequence[Token] = [*read_tokens(carrier.tokens), self._own_entry]
         self.tokens = Tokens(self.tokens_in_force, now_ms)
         self.platform = read_platform(carrier)
-        self.trunks = self._read_trunks(self.platform)
+        self.trunks = read_routing(self.carrier, self.platform)
         self._started: dict[str, _Started] = {}
         self._intake_stack = AsyncExitStack()
         self._log = get_log("service")
@@ -113,13 +110,17 @@ class CarrierService:
 
     async def run(self, stop: asyncio.Event) -> None:
         """Follow the directory until ``stop`` is set. Raises what has ended the router."""
+        seen = None
         while not stop.is_set():
+            is_changed = self.routes_changed.is_set()
             self.routes_changed.clear()
             if self.router.failure is not None:
                 raise self.router.failure
             await self._apply_files()
-            self._start_and_stop_chains()
-            self._update_routes()
+            before, seen = seen, _state_of_chains(self.carrier.chains_path)
+            if is_changed or seen != before:
+                self._start_and_stop_chains()
+                self._update_routes()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(POLL_S):
                     await self.routes_changed.wait()
@@ -133,18 +134,10 @@ class CarrierService:
 
     def reload_trunks(self) -> None:
         """Read the trunks again. Raises ConfigError."""
-        trunks = self._read_trunks(self.platform)
+        trunks = read_routing(self.carrier, self.platform)
         if trunks != self.trunks:
             self.trunks = trunks
             self._update_routes()
-
-    def _read_trunks(self, platform: AgentConfig) -> RoutingTable:
-        parse_partners(platform.partners)
-        trunks = read_trunks(self.carrier)
-        for partner, table in platform.partners.items():
-            trunks[partner] = [*trunks.get(partner, []), *trunks_in(table)]
-        tables = {partner: table_of(own) for partner, own in trunks.items()}
-        return RoutingTable(self.carrier.name, tables, keeps_other_calls=bool(self.carrier.settings.other_calls))
 
     def _read_files(self) -> dict[Path, bytes]:
         carrier = self.carrier
@@ -180,7 +173,7 @@ class CarrierService:
     async def _reload_platform(self) -> None:
         """Restart the intake with the new ``agent.toml``. The chains follow, unless only its sources have changed."""
         fresh = read_platform(self.carrier)
-        trunks = self._read_trunks(fresh)
+        trunks = read_routing(self.carrier, fresh)
         await self._intake_stack.aclose()
         try:
             await self._open_intake(fresh)
@@ -192,6 +185,7 @@ class CarrierService:
     async def _open_intake(self, platform: AgentConfig) -> None:
         intake = running_intake(self.carrier, platform, self.trunks, self.tokens_in_force)
         self.intake = await self._intake_stack.enter_async_context(intake)
+        self.routes_changed.set()
 
     def _start_and_stop_chains(self) -> None:
         chains = self.carrier.chains()
@@ -242,9 +236,20 @@ def _for_chains(platform: AgentConfig) -> AgentConfig:
     return replace(platform, watch={}, partners={})
 
 
-def _contents_of(file: Path) -> bytes:
+def _state_of_chains(folder: Path) -> dict[str, tuple[bytes, bool]]:
+    """Return a value that changes when a chain is added, removed, closed or configured. Paths would be too slow."""
     try:
-        return file.read_bytes()
+        with os.scandir(folder) as entries:
+            paths = [entry.path for entry in entries]
+    except OSError:
+        return {}
+    return {path: (_contents_of(f"{path}/chain.toml"), os.access(f"{path}/data/closed", os.F_OK)) for path in paths}
+
+
+def _contents_of(file: Path | str) -> bytes:
+    try:
+        with open(file, "rb", buffering=0) as stream:  # noqa: PTH123 - also takes a string
+            return stream.read()
     except OSError:
         return b""
 

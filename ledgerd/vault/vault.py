@@ -18,7 +18,7 @@ import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
-from itertools import count, repeat
+from itertools import chain, compress, count, repeat
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -56,8 +56,10 @@ NUMBER_MAX: Final = (1 << 63) - 1
 _INSERT: Final = """
 INSERT INTO record
     (record_key, content, period, caller, callee, caller_body, callee_body, rest_body, tx_id, tx_index)
-VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)
-"""
+VALUES """
+_INSERT_VALUES: Final = "(?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
+INSERT_ROWS: Final = 50
+"""Number of rows in one INSERT. Each statement updates ``sqlite_sequence`` and releases the interpreter lock."""
 _BY_NUMBER_AND_KEY: Final = "number = ? AND record_key = ?"
 """Selects a record by number and key. ``RecordKeyIndex.find`` may return pairs without a record."""
 
@@ -171,7 +173,7 @@ class Vault:
             with self._files.transaction() as db:
                 # Replaced, not changed: it gets a new number, so that no earlier erasure affects it.
                 db.executemany(f"DELETE FROM record WHERE {_BY_NUMBER_AND_KEY}", replaced)  # noqa: S608 - names only
-                db.executemany(_INSERT, rows)
+                _insert_rows(db, rows)
                 update = f"UPDATE record SET tx_id = ?, tx_index = ? WHERE {_BY_NUMBER_AND_KEY}"  # noqa: S608 - names only
                 db.executemany(update, [(*at[key], number, key) for number, key in placed])
                 if rows:
@@ -257,6 +259,10 @@ class Vault:
             except UnreadableBody:
                 raise self._files.damage_error(f"the private part of record {record_key.hex()}") from None
             reasons = self.erasure.erasures_by_number(numbers)
+            if len(groups) < len(numbers) and (
+                running := self.erasure.month_erasure_in_progress(record.period, record.number)
+            ):
+                reasons[None] = running
         fields: dict[str, PrivateField] = {field.name: field for group in groups.values() for field in group}
         erased = {
             name: reasons.get(number)
@@ -316,20 +322,29 @@ class Vault:
         """Close the files. May be called twice."""
         self._files.close()
 
-    def _encrypt(self, entries: Sequence[EncodedEntry], positions: Sequence[RowPosition]) -> list[Row]:
+    def _encrypt(self, entries: list[EncodedEntry], positions: list[RowPosition]) -> list[Row]:
         """Return the encrypted rows of ``entries``, which are at ``positions``. Their keys are already durable."""
         periods = [month_of(entry.setup_ms) for entry in entries]
+        if len(set(periods)) == 1:
+            return self._encrypt_month(periods[0], entries, positions)
         made: dict[str, Iterator[Row]] = {}
         for period in dict.fromkeys(periods):
-            # Nearly always, all entries are of the same month.
-            own = [one for one, its_period in zip(entries, periods, strict=True) if its_period == period]
-            own_positions = [
-                place for place, its_period in zip(positions, periods, strict=True) if its_period == period
-            ]
-            subjects = {entry.caller_subject for entry in own if entry.rest}
-            subjects.update([entry.callee_subject for entry in own if entry.rest])
-            # A crash after this leaves keys that open nothing yet.
-            keys = self._files.key_file(period).ensure_keys(subjects) if subjects else {}
-            nonces = secrets.token_bytes(NONCES_BYTES * len(own))
-            made[period] = iter(seal_rows(own, keys, period, own_positions, nonces))
+            is_own = [its_period == period for its_period in periods]
+            own, own_positions = list(compress(entries, is_own)), list(compress(positions, is_own))
+            made[period] = iter(self._encrypt_month(period, own, own_positions))
         return [next(made[period]) for period in periods]
+
+    def _encrypt_month(self, period: str, entries: list[EncodedEntry], positions: list[RowPosition]) -> list[Row]:
+        subjects = {entry.caller_subject for entry in entries if entry.rest}
+        subjects.update([entry.callee_subject for entry in entries if entry.rest])
+        # A crash after this leaves keys that open nothing yet.
+        keys = self._files.key_file(period).ensure_keys(subjects) if subjects else {}
+        return seal_rows(entries, keys, period, positions, secrets.token_bytes(NONCES_BYTES * len(entries)))
+
+
+def _insert_rows(db: sqlite3.Connection, rows: list[Row]) -> None:
+    grouped = len(rows) - len(rows) % INSERT_ROWS
+    groups = (list(chain.from_iterable(rows[at : at + INSERT_ROWS])) for at in range(0, grouped, INSERT_ROWS))
+    if grouped:
+        db.executemany(_INSERT + ", ".join([_INSERT_VALUES] * INSERT_ROWS), groups)
+    db.executemany(_INSERT + _INSERT_VALUES, rows[grouped:])

@@ -269,7 +269,7 @@ async def test_a_node_that_is_away_is_told_in_words_of_the_page(page: Page, node
     await page.route("**/v1/**", lambda route: route.abort("connectionrefused"))
     await show(page, node, "blocks")
     alert = page.get_by_role("alert")
-    await expect(alert).to_have_text("The node does not answer.This page tries again automatically.")
+    await expect(alert).to_have_text("The node is not responding.Retrying automatically.")
     faults.clear()
 
 
