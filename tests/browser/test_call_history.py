@@ -204,11 +204,11 @@ async def test_the_history_on_another_device(page: Page, browser: Browser, node:
         await expect(status).to_contain_text("calls.jsonl: 2 calls added, 1 already present.")
         await expect(status.get_by_role("listitem")).to_have_text(
             [
-                re.compile(r"^Line 5: The call is a true record, but the numbers or names"),
+                re.compile(r"^Line 5: The record is genuine, but the numbers or names"),
                 re.compile(r"^Line 6: This call is on a chain that this browser does not know"),
-                re.compile(r"^Line 7: This is no call: a field is missing or damaged"),
-                re.compile(r"^Line 8: This is no call"),
-                re.compile(r"^Line 9: This is no call"),
+                re.compile(r"^Line 7: Invalid call: a field is missing or damaged"),
+                re.compile(r"^Line 8: Invalid call"),
+                re.compile(r"^Line 9: Invalid call"),
             ]
         )
         await choose(other, "again.jsonl", text)
@@ -234,12 +234,12 @@ async def test_files_of_other_kinds(page: Page, node: DevNode, receipts: list[st
     for name, (content, reason) in refused.items():
         await choose(page, name, content)
         await expect(status).to_contain_text(f"{name}: {reason}")
-    with pytest.raises(Error, match="Line 1 is too long for a call: this is no call history"):
+    with pytest.raises(Error, match="Line 1 is too long. This file is not a call history"):
         await page.evaluate(IMPORT_FILM)
     await choose(page, "genesis.json", genesis)
     await answer(page, chain_of(node), "Trust this chain")
     await choose(page, "older.json", receipts[0].replace('"version":3', '"version":2'))
-    await expect(status).to_contain_text("older.json: This is no whole receipt")
+    await expect(status).to_contain_text("older.json: This is not a valid receipt")
     await choose(page, "receipt.json", receipts[0])
     await expect(status).to_have_text("receipt.json: 1 call added.")
     await choose(page, "not-mine.json", receipts[3])

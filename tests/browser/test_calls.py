@@ -253,7 +253,7 @@ async def test_two_records_of_one_call_with_what_differs(
     differing = await page.locator("tr.differs th").all_inner_texts()
     assert [name.partition(" differs")[0] for name in differing] == ["Duration", "Ended, UTC"]
     await expect(page.locator("main")).to_contain_text(
-        "The clock of =beta shows 3\N{NO-BREAK SPACE}s more than that of dev."
+        "=beta's clock is 3\N{NO-BREAK SPACE}s ahead of dev's."
     )
     await page.get_by_role("link", name="Per minute").click()
     minutes = [-(-seconds // 60) * 60 for seconds in billed]

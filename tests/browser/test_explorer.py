@@ -103,7 +103,7 @@ async def test_an_hour_is_one_of_calls_and_not_of_their_arrival(page: Page, node
     recent = node.client.get(f"/v1/records/figures?from={(minute - 59) * 60_000}")["total"]["records"]
     records = page.locator("dl.stats dd").first
     await expect(records).to_contain_text("calls set up in the last hour")
-    await expect(records).to_have_text(re.compile(f"^{recent:,}of"))
+    await expect(records).to_have_text(re.compile(f"^{recent:,}calls"))
     await page.get_by_role("button", name="Last day").click()
     await expect(records).to_contain_text("calls set up in the last day")
     assert int((await records.inner_text()).split()[0].replace(",", "")) >= 120 > recent

@@ -66,7 +66,7 @@ def _be_of_today(ours: Carrier, tx_id: str) -> None:
 
 async def enter(page: Page, token: str) -> None:
     """Give the view a token, as it asks for one."""
-    await page.get_by_label("Token with the role settle-read or settle").fill(token)
+    await page.get_by_label("Token").fill(token)
     await page.keyboard.press("Enter")
 
 
@@ -149,11 +149,11 @@ async def test_all_sums_are_made_of_what_is_shown(
             every = list(csv.DictReader(file))
         rows = [row for row in every if row["why"] == "talk"]
         assert {row["destination"] for row in rows} == {"'-2+3"}
-        (talk,) = (row for row in reasons if row[0] == "Talk time differs")
+        (talk,) = (row for row in reasons if row[0] == "Duration differs")
         assert abs(sum(Decimal(row["difference"]) for row in rows) - amount_of(talk[-1])) < Decimal("0.02")
         assert any(row["difference"].startswith("-") for row in every)
         # By a click: only these calls, sorted by a column.
-        await page.get_by_role("link", name="Talk time differs", exact=True).click()
+        await page.get_by_role("link", name="Duration differs", exact=True).click()
         await expect(page.get_by_role("heading", name="Calls that differ: duration differs")).to_be_visible()
         await page.get_by_role("columnheader", name="Yours").get_by_role("link").click()
         await expect(page.get_by_role("columnheader", name="Yours")).to_have_attribute("aria-sort", "ascending")
