@@ -200,8 +200,7 @@ async def check_requests(responses, key):
     latest = {
         (response.request.method, response.url.partition("/v1/")[2].partition("?")[0]): response
         for response in responses
-        if response.status == 200
-        and re.search("/v1/settlement/(agreements(?!.*/rates/)|signatures)", response.url)
+        if response.status == 200 and re.search("/v1/settlement/(agreements(?!.*/rates/)|signatures)", response.url)
     }
     for (method, path), response in latest.items():
         check_answer(method, f"/v1/{path}", 200, "application/json", await response.json())
