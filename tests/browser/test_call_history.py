@@ -234,7 +234,7 @@ async def test_files_of_other_kinds(page: Page, node: DevNode, receipts: list[st
     for name, (content, reason) in refused.items():
         await choose(page, name, content)
         await expect(status).to_contain_text(f"{name}: {reason}")
-    with pytest.raises(Error, match="Line 1 is too long. This file is not a call history"):
+    with pytest.raises(Error, match="Line 1 is too long"):
         await page.evaluate(IMPORT_FILM)
     await choose(page, "genesis.json", genesis)
     await answer(page, chain_of(node), "Trust this chain")

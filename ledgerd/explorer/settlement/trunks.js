@@ -99,7 +99,10 @@ function explanation(held) {
   return h("p", { class: "lead soft" }, `A call is settled with the partner whose trunk or address it used. ${earlier}`);
 }
 
-/** Return the trunks of recent calls that contain `text`, the unassigned ones first. */
+/**
+ * Return the trunks of recent calls that contain `text`, the unassigned ones first.
+ * @param {(Trunk & {partner: string, calls: number, last_ms: number})[]} seen
+ */
 function seenTable(seen, text, ownerCell) {
   const matches = seen.filter((trunk) => `${trunk.field} ${trunk.value} ${trunk.partner}`.toLowerCase().includes(text.trim().toLowerCase()));
   const sum = (ends) => ends.reduce((calls, end) => calls + end.calls, 0);
