@@ -16,11 +16,11 @@ from ledger.errors import FieldError, LedgerError
 from ledgerd.agent.agent import Agent
 from ledgerd.agent.http_api import AgentHttpApi, internal_error_reply
 from ledgerd.agent.intake.watches import Watch
-from ledgerd.agent.routing.assignments import TrunkAssignments
 from ledgerd.agent.routing.seen_trunks import Assignment
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.http.messages import Head, KnownToken, Reply, TokenCheck, check_query
+from ledgerd.programs.agent_trunks import TrunkAssignments
 from ledgerd.runtime.keyfile import Token
 from ledgerd.vault.call_destinations import find_destinations, find_parties, parse_query
 from ledgerd.vault.vault import Vault

@@ -24,7 +24,6 @@ from ledgerd.agent.agent import Agent, AgentSettings
 from ledgerd.agent.building.call_assembly import KEEP_MS, JoinTimeouts
 from ledgerd.agent.building.record_builder import genesis_rules
 from ledgerd.agent.intake.watches import Watches
-from ledgerd.agent.routing.assignments import TrunkAssignments
 from ledgerd.backup.files_to_copy import SCRUB_PROGRESS_FILE, BackupParts
 from ledgerd.backup.live_backup import serve_backups
 from ledgerd.cdr.builder import CarrierProfile
@@ -43,6 +42,7 @@ from ledgerd.http.messages import ROLE
 from ledgerd.node.scrubber import Scrubber
 from ledgerd.programs.agent_call_queries import AgentHttpApiWithQueries
 from ledgerd.programs.agent_sources import ConfiguredSources, cdr_source_settings
+from ledgerd.programs.agent_trunks import TrunkAssignments
 from ledgerd.remote.certificate_errors import explain_no_answer
 from ledgerd.runtime.c_modules import log_missing_modules
 from ledgerd.runtime.disk_usage import size_of, warn_world_readable
