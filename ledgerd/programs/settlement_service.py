@@ -38,7 +38,7 @@ from ledgerd.settlement.live.account_calls import read_events
 from ledgerd.settlement.live.call_database import FILE_NAME, CallDatabase, ReadPosition
 from ledgerd.settlement.live.live_matching import LiveMatcher
 from ledgerd.settlement.live.partner_records import BlockRecords, ChainEvent, RecordsToMatchReader, RecordToMatch
-from ledgerd.settlement.live.rereading import finish_rereading, reread_height, start_rereading
+from ledgerd.settlement.live.rereading import finish_rereading, reread_height, start_rereading, with_added_agents
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.alerts import AlertSender, Webhook, send_difference_alerts
 from ledgerd.settlement.service.automatic_balances import AutomaticBalances, BalancePeriod
@@ -106,6 +106,7 @@ class SettlementFollower:
         self._log = get_log("ledger-settle")
         self.tables = _open_tables(settings, self._signer.chain_id, self._signer.member_id)
         self._matching = LiveMatcher(self.tables, AgentQueries(settings.agents).look_up_numbers)
+        self._agents = len(settings.agents)
         self._restored = RestoredCalls(settings.folder, self.tables, AgentQueries(settings.agents).look_up_numbers)
         self._genesis: Genesis | None = None
         self._links: list[ReferenceSecret] = []
@@ -141,7 +142,7 @@ class SettlementFollower:
                 fault = fault or error
             else:
                 return
-        raise fault or ConfigError("no node to ask", where="--node")
+        raise fault or ConfigError("no node is configured", where="--node")
 
     def _catch_up_with(self, client: Client) -> None:
         final_height = client.get("/v1/head")["final"]["height"]
@@ -203,13 +204,19 @@ class SettlementFollower:
         for problem in agreed.problems:
             self._log.warning("agreement incomplete", why=problem)
         if not links and not self.is_incomplete:
-            self._log.warning("no agreement found", hint="The service takes one up as soon as it is accepted")
+            self._log.warning(
+                "no agreement found", hint="The service starts settling as soon as an agreement is accepted"
+            )
         self._matching.set_terms(agreed.terms)
         first_days = {link.member_id: link.day for link in sorted(links, key=lambda link: -link.day)}
-        terms = self._restored.with_changes(agreed.terms)
-        start_rereading(
-            self.tables, terms, first_days, partial(height_since, client), partial(self._check_block, client)
-        )
+        node = partial(height_since, client), partial(self._check_block, client)
+        start_rereading(self.tables, self._restored.with_changes(agreed.terms), first_days, *node)
+        try:
+            terms = with_added_agents(self.tables, agreed.terms, self._agents, now_ms() // DAY_MS)
+            start_rereading(self.tables, terms, first_days, *node)
+        except LedgerError as error:
+            # The node may have archived these blocks. The calls then stay without a price.
+            self._log.warning("settlement: reading calls failed", error=error.sentence())
         self._agreed, self._links = agreed, links
         self._closer.note_messages()
         self._is_stale, self.is_incomplete = False, bool(agreed.problems) or not links
@@ -245,7 +252,9 @@ class SettlementFollower:
         if last is not None:
             add(records, last.height, last.time_ms, events)
         if again_until is not None and (reread_height(self.tables) or 0) <= again_until:
-            raise StoreDamaged("the node does not have all blocks that were read", client.url, expected=again_until)
+            raise StoreDamaged(
+                "the node lacks blocks that the service has already read", client.url, expected=again_until
+            )
 
     def _open_blocks(self, client: Client, first_height: int) -> Generator[BlockRecords]:
         """Yield the records with partners of each final block."""
@@ -255,7 +264,7 @@ class SettlementFollower:
             reader = RecordsToMatchReader(self._signer.member_id, self._links, self._genesis, self._agreed.reassigned)
             for height, block in enumerate(source.blocks(), first_height):
                 if block.height != height:
-                    raise StoreDamaged("not the block that was asked for", where=client.url, expected=height)
+                    raise StoreDamaged("the node returned the wrong block", where=client.url, expected=height)
                 yield reader.read(block)
 
     def _add_records(
