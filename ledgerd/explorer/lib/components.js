@@ -62,7 +62,7 @@ const SILENT_BLOCKS = 3;
 export function voteStatus({ votes, last_vote_height: last }, finalHeight) {
   if (!votes) return "not yet";
   if (last === null) return muted("none seen yet");
-  return finalHeight - last > SILENT_BLOCKS ? h("span", { class: "warn" }, `silent since block ${f.count(last + 1)}`) : "yes";
+  return finalHeight - last > SILENT_BLOCKS ? h("span", { class: "warn" }, `no votes since block ${f.count(last + 1)}`) : "yes";
 }
 
 /** Blocks by which the table of records may lag behind the final block. */
@@ -73,10 +73,10 @@ export function syncNotices({ from_height: first, to_height: height, final_heigh
   return [
     first > 1 ? h("p", { class: "banner" }, `This node has no calls up to block ${f.count(first - 1)}: it joined later, or no longer keeps them.`) : null,
     final - height < BEHIND_BLOCKS ? null : h("p", { class: "banner warn" },
-      `This node is still reading its chain: these are the calls up to block ${f.count(height)} of ${f.count(final)}.`),
+      `This node is still indexing the chain. Showing calls up to block ${f.count(height)} of ${f.count(final)}.`),
     !unverified ? null : h("p", { class: "banner warn" },
       `This node's copy of the calls up to block ${f.count(unverified)} may have been changed, and is being verified.`
-      + " Before you bill from them, load this page again."),
+      + " Reload this page before you use them for billing."),
   ];
 }
 

@@ -35,7 +35,7 @@ class AgentQueries:
 
     def __init__(self, agents: Sequence[Client], *, recognise: bool = False) -> None:
         """recognise: also ask whether the agents now recognise each call as one with the partner."""
-        self._agents, self._recognise = agents, recognise
+        self.agents, self._recognise = agents, recognise
 
     def look_up_numbers(self, terms: PartnerTerms, records: Sequence[RecordToMatch]) -> list[HashedCalledNumber]:
         """Return the called numbers of some records, in their order; UNKNOWN_NUMBER if no agent has the call.
@@ -45,7 +45,7 @@ class AgentQueries:
         """
         found: list[HashedCalledNumber] = [UNKNOWN_NUMBER] * len(records)
         apart_ms, failure = min(terms.clock_tolerance_ms, CLOCK_OFFSET_MS_MAX), None
-        for agent in list(self._agents):
+        for agent in list(self.agents):
             left = [index for index, number in enumerate(found) if number is UNKNOWN_NUMBER]
             try:
                 for at in range(0, len(left), CALLS_MAX):
@@ -61,7 +61,7 @@ class AgentQueries:
             except LedgerError as error:
                 # The other agents of a Kafka consumer group have taken over: ask them first from now on.
                 failure = failure or error
-                self._agents = [*(other for other in self._agents if other is not agent), agent]
+                self.agents = [*(other for other in self.agents if other is not agent), agent]
         if failure is not None and any(number is UNKNOWN_NUMBER for number in found):
             raise failure
         return found
@@ -69,7 +69,7 @@ class AgentQueries:
     def look_up_parties(self, record_key: str) -> CallParties | None:
         """Return the numbers and Call-ID of one of our records; None if no agent has it. Raises LedgerError."""
         body = msgspec.json.encode(PartiesQuery(record_key))
-        for agent in self._agents:
+        for agent in self.agents:
             try:
                 parties = agent.post("/v1/records/parties", body, content_type="application/json")
             except ApiFault as error:
