@@ -66,7 +66,7 @@ def _be_of_today(ours: Carrier, tx_id: str) -> None:
 
 async def enter(page: Page, token: str) -> None:
     """Give the view a token, as it asks for one."""
-    await page.get_by_label("Token with the role settle-read or settle").fill(token)
+    await page.get_by_label("Token").fill(token)
     await page.keyboard.press("Enter")
 
 
@@ -81,7 +81,7 @@ async def test_an_analyst_goes_from_the_day_to_a_call_by_keyboard(
         await enter(page, settled.node.token)
         table = page.get_by_role("table", name="Calls that differ")
         await expect(table).to_contain_text(MARKUP)
-        await expect(page.get_by_text("1,200 of streaming sessions, which name no partner")).to_be_visible()
+        await expect(page.get_by_text("1,200 for streaming sessions, which have no partner")).to_be_visible()
         await expect(page.get_by_role("region", name="Trunks with the largest differences")).to_contain_text("bravo-1")
         await expect(page.get_by_role("region", name="Charges by month", exact=True)).to_contain_text("you pay")
         quality = page.get_by_role("table", name="Voice quality by your trunk").get_by_role("row").last
@@ -100,7 +100,7 @@ async def test_an_analyst_goes_from_the_day_to_a_call_by_keyboard(
         await expect(page.get_by_role("heading", name="Calls that differ: bravo-1")).to_be_visible()
         await expect(page.get_by_role("link", name="Largest")).to_have_attribute("aria-current", "true")
         await (
-            table.get_by_role("row").filter(has_text="talk time differs").first.get_by_role("link").first.press("Enter")
+            table.get_by_role("row").filter(has_text="duration differs").first.get_by_role("link").first.press("Enter")
         )
         await expect(page.get_by_role("heading", level=1)).to_have_text("A call with bravo")
         await expect(page.get_by_role("region", name="Billed amounts")).to_contain_text("EUR")
@@ -135,7 +135,7 @@ async def test_all_sums_are_made_of_what_is_shown(
         await enter(page, settled.node.token)
         *reasons, total = await read_cells(page, "Why the balances differ")
         assert sum(amount_of(row[-1]) for row in reasons) == amount_of(total[-1]) != 0
-        headline = await page.locator(".tile", has_text="Difference in money").locator(".sum").inner_text()
+        headline = await page.locator(".tile", has_text="Difference in charges").locator(".sum").inner_text()
         assert amount_of(headline.replace("\xa0", "")) == abs(amount_of(total[-1]))
         *lines, we_charge, they_charge, owed = await read_cells(page, "Charges by destination")
         by_way = [sum(amount_of(row[-1]) for row in lines if row[0] == way) for way in ("incoming", "outgoing")]
@@ -149,12 +149,12 @@ async def test_all_sums_are_made_of_what_is_shown(
             every = list(csv.DictReader(file))
         rows = [row for row in every if row["why"] == "talk"]
         assert {row["destination"] for row in rows} == {"'-2+3"}
-        (talk,) = (row for row in reasons if row[0] == "Talk time differs")
+        (talk,) = (row for row in reasons if row[0] == "Duration differs")
         assert abs(sum(Decimal(row["difference"]) for row in rows) - amount_of(talk[-1])) < Decimal("0.02")
         assert any(row["difference"].startswith("-") for row in every)
         # By a click: only these calls, sorted by a column.
-        await page.get_by_role("link", name="Talk time differs", exact=True).click()
-        await expect(page.get_by_role("heading", name="Calls that differ: talk time differs")).to_be_visible()
+        await page.get_by_role("link", name="Duration differs", exact=True).click()
+        await expect(page.get_by_role("heading", name="Calls that differ: duration differs")).to_be_visible()
         await page.get_by_role("columnheader", name="Yours").get_by_role("link").click()
         await expect(page.get_by_role("columnheader", name="Yours")).to_have_attribute("aria-sort", "ascending")
         cells = await read_cells(page, "Calls that differ")
@@ -278,7 +278,7 @@ async def test_a_comparison_of_two_files_prints_legibly(page: Page, tmp_path: Pa
 
 async def test_a_node_without_settlement_says_so(page: Page, node: DevNode, faults: list[str]) -> None:
     await show(page, node, "settlement")
-    await expect(page.get_by_role("alert")).to_contain_text("this node shows no settlement")
+    await expect(page.get_by_role("alert")).to_contain_text("settlement is not enabled on this node")
     faults.clear()
 
 
