@@ -67,10 +67,13 @@ def table_of(trunks: Iterable[Trunk]) -> dict[str, Any]:
 
 def trunks_of_call(call: SourceCall) -> list[Trunk]:
     """Return the addresses and fields of a call that an operator might assign to a partner."""
-    if call.is_sensitive:
-        return []
-    trunks = [Trunk(ADDRESS_FIELD, call.source_address, INCOMING)] if call.source_address else []
-    for text in call_documents(call.raw.encode("utf-8", "replace")):
+    return [] if call.is_sensitive else trunks_of_cdr(call.source_address, call.raw)
+
+
+def trunks_of_cdr(source_address: str, raw: str) -> list[Trunk]:
+    """Return the trunks of a call from the address that it came from, and its CDR."""
+    trunks = [Trunk(ADDRESS_FIELD, source_address, INCOMING)] if source_address else []
+    for text in call_documents(raw.encode("utf-8", "replace")):
         trunks += _trunks_of_document(parse_json_or_xml_cdr(text.decode()) or {})
     return list(dict.fromkeys(trunks))
 
