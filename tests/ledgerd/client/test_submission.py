@@ -127,8 +127,8 @@ def test_a_record_that_stays_too_early_is_refused() -> None:
     [
         (float("nan"), ".*not JSON compliant"),
         ({1}, ".*set"),
-        (datetime(2026, 1, 1), "a datetime must have a time zone"),
-    ],  # noqa: DTZ001
+        (datetime(2026, 1, 1), "a datetime must have a time zone"),  # noqa: DTZ001
+    ],
 )
 def test_what_is_no_json_is_named_by_its_number(value: object, message: str) -> None:
     with pytest.raises(WrongArgument, match=f"^record 1: {message}"):

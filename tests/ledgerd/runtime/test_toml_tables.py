@@ -25,7 +25,7 @@ def test_letters_of_windows_are_named_by_their_line():
     assert caught.value.where == "pbx.toml: line 2"
 
 
-@pytest.mark.parametrize(("line", "hint"), [("b = \u201cc\u201d", "quotes"), ("b =\u00a01", "blank"), ("b = x", "")])
+@pytest.mark.parametrize(("line", "hint"), [("b = \u201cc\u201d", "quotes"), ("b =\u00a01", "space"), ("b = x", "")])
 def test_what_only_looks_like_toml(line, hint):
     """As it is copied from a letter or a page."""
     with pytest.raises(ConfigError, match="line 2") as caught:

@@ -282,7 +282,7 @@ def test_extension_lines_are_passed_over() -> None:
 def test_what_is_no_verifier_key(text: str) -> None:
     with pytest.raises(ConfigError, match="invalid witness verifier key"):
         parse_note_key(EXAMPLE_KEY, kinds=[COSIGNATURE])
-    with pytest.raises(ConfigError, match="witnesses: invalid .*verifier key"):
+    with pytest.raises(ConfigError, match="witnesses: invalid log or witness verifier key"):
         parse_note_key(text, where="witnesses")
 
 
