@@ -509,7 +509,7 @@ def _document_result(fault: LedgerError | None) -> dict[str, Any]:
 
 def problem_of(error: LedgerError) -> dict[str, Any]:
     """Return the RFC 9457 problem document of an error, with the standard title of its HTTP status."""
-    return {**errors.problem_of(error), "title": HTTPStatus(status_of(error)).phrase}
+    return {**msgspec.to_builtins(errors.problem_of(error)), "title": HTTPStatus(status_of(error)).phrase}
 
 
 def problem_reply(error: LedgerError, **more: Any) -> Reply:

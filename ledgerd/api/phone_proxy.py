@@ -10,12 +10,13 @@ import re
 from base64 import b64encode
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 from urllib.parse import urlsplit
 
 from ledger.errors import ConfigError
 from ledgerd.http.access import LOOPBACK_HOSTS
 from ledgerd.runtime.keyfile import read_small_file
+from ledgerd.schemas.numbers import PhoneCredentials
 
 _HOST: Final = r"(?:[A-Za-z0-9.-]{1,150}|\[[0-9A-Fa-f:.]{2,45}\])(?::[0-9]{1,5})?"
 _URL: Final = re.compile(rf"wss?://{_HOST}(?:/[A-Za-z0-9._/-]{{0,100}})?")
@@ -44,14 +45,14 @@ class PhoneProxy:
         parts = urlsplit(self.url)
         return f"{parts.scheme}://{parts.netloc}"
 
-    def credentials(self, digits: str, until_ms: int, link_id: str = "") -> dict[str, Any]:
+    def credentials(self, digits: str, until_ms: int, link_id: str = "") -> PhoneCredentials:
         """Return the user name and password with which a phone number registers at the proxy until ``until_ms``.
 
         link_id: the customer's link, so that the proxy can refuse the password once that link is revoked.
         """
         username = f"{until_ms // 1000}:+{digits}" + (f":{link_id}" if link_id else "")
         password = b64encode(hmac.digest(self.secret, username.encode(), "sha1")).decode()
-        return {"username": username, "password": password, "until_ms": until_ms}
+        return PhoneCredentials(username=username, password=password, until_ms=until_ms)
 
 
 def read_phone_proxy(url: str, address: str, secret: Path | None) -> PhoneProxy | None:

@@ -1,6 +1,6 @@
 """The public API for customers: only endpoints that anybody may use.
 
-It accepts no tokens, so a leaked token is useless from outside. Routes that are not in ``PUBLIC`` do not exist.
+It accepts no tokens, so a leaked token is useless from outside. It has only the routes marked ``is_public``.
 
 Source: docs/operate/security.md, "The address for customers".
 """
@@ -8,52 +8,21 @@ Source: docs/operate/security.md, "The address for customers".
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Final
 
 from aiohttp import web
 
-from ledgerd.api.app import ROUTES, load_archived_blocks
+from ledgerd.api.app import load_archived_blocks
 from ledgerd.api.calls import user_endpoints
 from ledgerd.api.chain import streamed_responses, transparency_log
 from ledgerd.api.context import CONTEXT
 from ledgerd.api.explorer import page as explorer_page
+from ledgerd.api.openapi import ROUTES
 from ledgerd.api.query_parameters import reject_unknown_parameters
 from ledgerd.http.access import BODY_MEMORY, BodyMemory, Tokens
 from ledgerd.http.client_limits import ClientLimits
 from ledgerd.http.json_responses import problem_middleware
 from ledgerd.http.request_log import log_requests, request_count_middleware
-
-PUBLIC: Final = frozenset(
-    {
-        # For calls to the customer's own number. Requests are signed by the customer and need no token.
-        ("POST", "/v1/registrations/own"),
-        ("GET", "/v1/registrations/own/challenge"),
-        ("POST", "/v1/registrations/own/calls"),
-        ("POST", "/v1/registrations/own/answer"),
-        ("POST", "/v1/registrations/own/record"),
-        # To wait until the customer's record is final, and to get its receipt. Both need the transaction's id.
-        ("GET", "/v1/promises"),
-        ("GET", "/v1/records/{tx_id}/{index}/receipt"),
-        # To find the carriers that signed other people's number certificates.
-        ("GET", "/v1/keys"),
-        # To identify the chain, and to check proofs of final blocks. These responses contain no calls.
-        ("GET", "/v1/genesis"),
-        ("GET", "/v1/head"),
-        ("GET", "/v1/light/final"),
-        ("GET", "/v1/light/set-changes"),
-        ("GET", "/v1/light/headers"),
-        ("GET", "/v1/light/history"),
-        ("GET", "/v1/light/consistency"),
-        ("GET", "/checkpoint"),
-        ("GET", "/tile/{level}/{tile:.+}"),
-        # The files of the page for customers, and the names of codecs, which the page shows in receipts.
-        ("GET", "/explorer/{file}"),
-        ("GET", "/explorer/{directory}/{file}"),
-        ("GET", "/v1/explore/codecs"),
-        # Responses with status 404 refer to this document.
-        ("GET", "/openapi.json"),
-    }
-)
+from ledgerd.http.routes import add_routes
 
 
 def make_public_app(api: web.Application, clients: ClientLimits) -> web.Application:
@@ -70,7 +39,7 @@ def make_public_app(api: web.Application, clients: ClientLimits) -> web.Applicat
             request_count_middleware(node.counters),
             problem_middleware,
             clients.middleware,
-            reject_unknown_parameters,
+            reject_unknown_parameters(ROUTES),
             load_archived_blocks(node),
         ]
     )
@@ -81,5 +50,5 @@ def make_public_app(api: web.Application, clients: ClientLimits) -> web.Applicat
     app.on_shutdown.append(streamed_responses.end_streams)
     user_endpoints.set_up(app)
     app.router.add_get("/", explorer_page.get_customers_page)
-    app.router.add_routes([route for route in ROUTES if (route.method, route.path) in PUBLIC])
+    add_routes(app, [route for route in ROUTES if route.is_public])
     return app

@@ -8,6 +8,7 @@ from enum import Enum
 from typing import Any
 
 import msgspec
+from msgspec.structs import astuple
 
 from consensus.rows import ASK_ELSEWHERE, below_snapshot_error, read_block, read_dropped_blocks, read_joined_snapshot
 from consensus.tree import BlockNode
@@ -23,6 +24,7 @@ from ledger.transaction import Kind, Transaction
 from ledgerd.api.backend import Backend
 from ledgerd.http.errors import NotFound
 from ledgerd.node.monitoring.node_status import NodeStatus
+from ledgerd.schemas import chain as schemas
 
 
 def to_json_value(value: Any) -> Any:
@@ -40,14 +42,14 @@ def to_json_value(value: Any) -> Any:
     return value
 
 
-def block_position_view(node: Backend, point: BlockNode) -> dict[str, Any]:
+def block_position_view(node: Backend, point: BlockNode) -> schemas.Point:
     """Return height, slot, time and id of a block."""
-    return {
-        "height": point.height,
-        "slot": point.slot,
-        "time_ms": block_time_ms(node.genesis, max(point.slot, 0)),
-        "block_id": point.block_id.hex(),
-    }
+    return schemas.Point(
+        height=point.height,
+        slot=point.slot,
+        time_ms=block_time_ms(node.genesis, max(point.slot, 0)),
+        block_id=point.block_id.hex(),
+    )
 
 
 def head_time_ms(node: Backend) -> int:
@@ -78,14 +80,14 @@ def health_of(status: NodeStatus) -> tuple[str, str]:
     return sync.state if reason else "ok", reason
 
 
-def head_view(node: Backend) -> dict[str, Any]:
+def head_view(node: Backend) -> schemas.Head:
     """Return height, time and id of the newest block and of the last final block."""
     engine = node.engine
-    return {
-        "chain_id": node.chain_id.hex(),
-        "head": block_position_view(node, engine.head),
-        "final": block_position_view(node, engine.final),
-    }
+    return schemas.Head(
+        chain_id=node.chain_id.hex(),
+        head=block_position_view(node, engine.head),
+        final=block_position_view(node, engine.final),
+    )
 
 
 def block_of(node: Backend, block_id: bytes) -> Block | None:
@@ -124,21 +126,23 @@ def missing_data_hint(node: Backend) -> str:
     return f"This node joined by a snapshot of block {joined.height}. {ASK_ELSEWHERE}" if joined is not None else ""
 
 
-def block_view(node: Backend, block: Block) -> dict[str, Any]:
+def block_view(node: Backend, block: Block) -> schemas.Block:
     """Return the JSON of a block, and whether it is final and on the best chain."""
     header = block.sealed.header
     block_id = block_id_of(header)
     is_on_chain = node.engine.block_id_at(header.height) == block_id
-    return {
-        "block_id": block_id.hex(),
-        "time_ms": block_time_ms(node.genesis, header.slot),
-        "is_on_best_chain": is_on_chain,
-        "is_final": is_on_chain and header.height <= node.engine.final.height,
-        "header": to_readable(header),
-        "signature": block.sealed.signature.hex(),
-        "certificate": to_readable(block.sealed.certificate),
-        "transactions": [{"tx_id": item.tx_id.hex(), "void": bitmap_indexes(item.void_bitmap)} for item in block.body],
-    }
+    return schemas.Block(
+        block_id=block_id.hex(),
+        time_ms=block_time_ms(node.genesis, header.slot),
+        is_on_best_chain=is_on_chain,
+        is_final=is_on_chain and header.height <= node.engine.final.height,
+        header=to_readable(header),
+        signature=block.sealed.signature.hex(),
+        certificate=to_readable(block.sealed.certificate),
+        transactions=[
+            schemas.BlockItem(tx_id=item.tx_id.hex(), void=bitmap_indexes(item.void_bitmap)) for item in block.body
+        ],
+    )
 
 
 def find_transaction(node: Backend, tx_id: bytes) -> tuple[bytes, Transaction]:
@@ -152,19 +156,19 @@ def find_transaction(node: Backend, tx_id: bytes) -> tuple[bytes, Transaction]:
         raise StoreDamaged(str(error), where=f"transaction {tx_id.hex()}") from None
 
 
-def transaction_status_view(node: Backend, tx_id: bytes, index: int | None = None) -> dict[str, Any]:
+def transaction_status_view(node: Backend, tx_id: bytes, index: int | None = None) -> schemas.Promise:
     """Return the status of a transaction, or of one of its records.
 
     A record's status is ``void`` if it is a duplicate.
     """
     promise = node.transaction_status(tx_id)
     if promise is None:
-        return {"state": "unknown", "height": None, "block_id": None}
+        return schemas.Promise(state="unknown", height=None, block_id=None)
     block_id = node.engine.block_id_at(promise.height) if promise.height is not None else None
     state = promise.state
     if index is not None and is_void(_void_bitmap(node, tx_id, block_id), index):
         state = "void"
-    return {"state": state, "height": promise.height, "block_id": block_id.hex() if block_id else None}
+    return schemas.Promise(state=state, height=promise.height, block_id=(block_id.hex() if block_id else None))
 
 
 def archived_block_ids(node: Backend, tx_ids: Iterable[bytes]) -> set[bytes]:
@@ -191,7 +195,7 @@ def _void_bitmaps(block: Block | None) -> dict[bytes, bytes]:
 
 def transaction_statuses_view(
     node: Backend, tx_ids: Sequence[bytes], now_ms: int, bitmaps: dict[bytes, dict[bytes, bytes]]
-) -> dict[str, Any]:
+) -> schemas.Promises:
     """Return the status of several transactions, in order, with the newest block and the last final block.
 
     bitmaps: which records in archived blocks are duplicates, from ``read_void_bitmaps``.
@@ -208,8 +212,8 @@ def transaction_statuses_view(
                 bitmaps[block_id] = _void_bitmaps(block_of(node, block_id))
             void = bitmap_indexes(bitmaps[block_id].get(tx_id, b""))
         state = promise.state if promise else "unknown"
-        promises.append({"tx_id": tx_id.hex(), "state": state, "height": height, "void": void})
-    return {**head_view(node), "now_ms": now_ms, "promises": promises}
+        promises.append(schemas.TransactionState(tx_id=tx_id.hex(), state=state, height=height, void=void))
+    return schemas.Promises(*astuple(head_view(node)), now_ms=now_ms, promises=promises)
 
 
 def _void_bitmap(node: Backend, tx_id: bytes, block_id: bytes | None) -> bytes:
@@ -217,24 +221,24 @@ def _void_bitmap(node: Backend, tx_id: bytes, block_id: bytes | None) -> bytes:
     return _void_bitmaps(block_of(node, block_id)).get(tx_id, b"") if block_id is not None else b""
 
 
-def transaction_view(node: Backend, tx_id: bytes, transaction: Transaction) -> dict[str, Any]:
+def transaction_view(node: Backend, tx_id: bytes, transaction: Transaction) -> schemas.Transaction:
     """Return the JSON of a transaction, with its records and which are duplicates, or with its governance payload."""
     promise = transaction_status_view(node, tx_id)
-    block_id = bytes.fromhex(promise["block_id"]) if promise["block_id"] else None
-    view = {
-        "tx_id": tx_id.hex(),
-        "promise": promise,
-        "void": bitmap_indexes(_void_bitmap(node, tx_id, block_id)),
-        "envelope": to_readable(transaction.envelope),
-        "signature": transaction.signature.hex(),
-        "records": [],
-        "payload": None,
-    }
+    block_id = bytes.fromhex(promise.block_id) if promise.block_id else None
+    view = schemas.Transaction(
+        tx_id=tx_id.hex(),
+        promise=promise,
+        void=bitmap_indexes(_void_bitmap(node, tx_id, block_id)),
+        envelope=to_readable(transaction.envelope),
+        signature=transaction.signature.hex(),
+        records=[],
+        payload=None,
+    )
     kind = transaction.envelope.kind
     if kind is Kind.RECORDS:
-        view["records"] = [to_readable(record) for record in read_records(transaction.items)]
+        view.records = [to_readable(record) for record in read_records(transaction.items)]
     else:
-        view["payload"] = to_readable(decode(transaction.items[0], payload_type(kind)))
+        view.payload = to_readable(decode(transaction.items[0], payload_type(kind)))
     return view
 
 

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from ledger.errors import (
     AllowanceExceeded,
@@ -26,6 +26,7 @@ from ledger.errors import (
     StoreVersion,
     UnusableTransaction,
 )
+from ledgerd.schemas.submissions import Problem
 
 URN: Final = "urn:ledgerd:problem:"
 
@@ -248,19 +249,19 @@ def status_of(error: LedgerError) -> int:
     return next((_STATUS[kind] for kind in type(error).__mro__ if kind in _STATUS), 500)
 
 
-def problem_of(error: LedgerError) -> dict[str, Any]:
+def problem_of(error: LedgerError) -> Problem:
     """Return the problem document (RFC 9457) that describes an error to the client."""
     # ``ledgerd.node`` has another class for this error, with the same code.
     kinds = Overloaded.__mro__ if error.code == Overloaded.code else type(error).__mro__
     title = next((TITLES[kind] for kind in kinds if kind in TITLES), "A fault of this program")
-    document: dict[str, Any] = {
-        "type": URN + error.code,
-        "title": title,
-        "status": status_of(error),
-        "detail": error.sentence(),
-    }
-    if isinstance(error, RuleViolation):
-        document["rule"] = error.rule
-    facts = {"field": error.where, "expected": error.expected, "actual": error.actual, "hint": error.hint}
-    document.update({name: value for name, value in facts.items() if value})
-    return document
+    return Problem(
+        type=URN + error.code,
+        title=title,
+        status=status_of(error),
+        detail=error.sentence(),
+        rule=error.rule if isinstance(error, RuleViolation) else "",
+        field=error.where,
+        expected=error.expected,
+        actual=error.actual,
+        hint=error.hint,
+    )

@@ -28,8 +28,8 @@ RETRY_AFTER_S: Final = 5
 
 def problem_response(error: LedgerError, **more: Any) -> web.Response:
     """Return the response for an error; ``more``: further members of the problem document."""
-    document = {**problem_of(error), **more}
-    status = document["status"]
+    document = msgspec.structs.replace(problem_of(error), **more)
+    status = document.status
     headers = {}
     if status in {429, 503, 507}:
         headers["Retry-After"] = str(RETRY_AFTER_S)

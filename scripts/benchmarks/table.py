@@ -191,9 +191,9 @@ def _measure_figures(table: RecordTable) -> list[Figure]:
     for by in [*times] * ROUNDS:
         began_s = time.process_time()
         with table.query() as session:
-            total = compute_figures(session, filters, by.split())["total"]
+            total = compute_figures(session, filters, by.split()).total
         times[by].append((time.process_time() - began_s) * 1e3)
-        if total["records"] != records:
-            raise RuntimeError(f"the figures have {total['records']:,} of {records:,} records")
+        if total.records != records:
+            raise RuntimeError(f"the figures have {total.records:,} of {records:,} records")
     note = f"{records:,} records; by hour {statistics.median(times['hour']):.0f} ms"
     return [Figure("month_figures_ms", "figures of a month", statistics.median(times[""]), "ms", 1_000, True, note)]

@@ -16,17 +16,17 @@ import re
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from email.utils import formatdate
-from typing import Annotated, Any, Final, Literal, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
 from aiohttp import web
-from msgspec import Meta
 
 from ledger.errors import EncodingError, LedgerError
 from ledgerd.api.context import CONTEXT
-from ledgerd.api.query_parameters import number_in, parameters_of_routes
+from ledgerd.api.query_parameters import number_in
+from ledgerd.calls import numbering
+from ledgerd.calls.alarms import Alarm
 from ledgerd.calls.announcements import ID_BYTES, IncomingCall
-from ledgerd.calls.numbering import CallWarning
 from ledgerd.calls.numbers import is_number_withheld, restore_plus
 from ledgerd.calls.registrations import UserLocation
 from ledgerd.calls.service.call_results import VERDICT_NAMES, VerdictResult
@@ -36,17 +36,31 @@ from ledgerd.calls.service.proxy_monitor import ProxyMonitor
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import Internal, MethodNotAllowed, NotFound, problem_of
 from ledgerd.http.form_fields import FORM_TYPE, parse_form
-from ledgerd.http.json_responses import PROBLEM_TYPE, json_response, raw_response
+from ledgerd.http.json_responses import PROBLEM_TYPE, raw_response
 from ledgerd.http.messages import Head, Reply, TokenCheck
 from ledgerd.http.request_log import log_request
 from ledgerd.runtime.keyfile import Token
 from ledgerd.runtime.logs import format_traceback, get_log, is_debugging, log_refusal
+from ledgerd.schemas import numbers
+from ledgerd.schemas.calls import (
+    SIP_CODE_MAX,
+    AnnounceRequest,
+    AnnounceResponse,
+    CallWarning,
+    EventRequest,
+    EventResponse,
+    KeepAliveResponse,
+    Response,
+    VerdictRequest,
+    VerdictResponse,
+)
+
+T = TypeVar("T")
 
 ROLE: Final = "calls"
 """The role that a proxy's token needs."""
 ROOT: Final = "/v1/calls"
 BODY_BYTES_MAX: Final = 16 * 1024
-SIP_CODE_MAX: Final = 699
 ALARMS_MAX: Final = 100
 LATENESS_SAMPLES: Final = 8
 """Number of samples over which the lateness of this process is averaged."""
@@ -56,93 +70,24 @@ ID_DIGITS: Final = 2 * ID_BYTES
 _PROXY: Final = re.compile(r"[A-Za-z0-9._-]{1,64}", re.ASCII)
 
 
-class AnnounceRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """A proxy's request to announce a call, which means to report it to the called carrier before it arrives."""
-
-    caller: str
-    callee: str
-    call_id: str = ""
-    route: str = ""
-    id: str = ""
-    """For a forwarded call: the announcement id with which another carrier sent it; otherwise empty."""
-    privacy: str = ""
-    """The value of the INVITE's header ``Privacy``."""
-    identity: str = ""
-    """The headers ``Identity`` of the INVITE, separated by commas."""
-    locate: bool = False
-    """The response shall also have the SIP address at which the called user is registered."""
-    to: str = ""
-    """The URI in the INVITE's header ``To``, if its number is not the callee's."""
+_FIELDS: Final[dict[type, frozenset[str]]] = {
+    kind: frozenset(kind.__struct_fields__) for kind in (AnnounceRequest, VerdictRequest, EventRequest)
+}
+QUERY_FIELDS: Final[dict[type, frozenset[str]]] = {
+    "announce": _FIELDS[AnnounceRequest] - {"locate"},
+    "verdict": _FIELDS[VerdictRequest],
+    "answered": frozenset[str](),
+    "ended": _FIELDS[EventRequest] - {"event"},
+}
+"""The query parameters of GET requests, by the last part of the path."""
 
 
-class VerdictRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """A proxy's request to verify the caller of a call that has arrived."""
+class CallAlarms(msgspec.Struct):
+    """The latest alarms about calls, newest first."""
 
-    caller: str
-    callee: str
-    call_id: str = ""
-    id: str = ""
-    """The announcement id in the INVITE, by which the caller's carrier identifies the call; may be empty."""
-    privacy: str = ""
-    """The header ``Privacy`` of the INVITE."""
-    asserted: str = ""
-    """The number in ``P-Asserted-Identity``, if the phone shows another one."""
-    identity: str = ""
-    """The values of the INVITE's headers ``Identity``, separated by commas."""
-
-
-class EventRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """A proxy's report that a call was answered or has ended."""
-
-    event: Literal["answered", "ended"]
-    sip_code: Annotated[int, Meta(ge=0, le=SIP_CODE_MAX)] = 0
-
-
-_FIELDS: Final = {kind: frozenset(kind.__struct_fields__) for kind in (AnnounceRequest, VerdictRequest, EventRequest)}
-
-
-class Response(msgspec.Struct, gc=False):
-    """The JSON of a successful response."""
-
-
-class AnnounceResponse(Response, gc=False):
-    """The response to an AnnounceRequest: to which carrier the call was announced, or why to none, with warnings."""
-
-    id: str | None
-    call: str | None
-    told: str | None
-    why: str
-    warnings: list[dict[str, Any]]
-    refused: bool
-    identity: str | msgspec.UnsetType = msgspec.UNSET
-    user: dict[str, Any] | msgspec.UnsetType | None = msgspec.UNSET
-    own: bool | msgspec.UnsetType = msgspec.UNSET
-    date: str | msgspec.UnsetType = msgspec.UNSET
-
-
-class VerdictResponse(Response, gc=False):
-    """The response to a VerdictRequest: whether the caller is genuine, with warnings about the call."""
-
-    verdict: str
-    id: str | None
-    member_id: str | None = msgspec.field(name="from")
-    warnings: list[dict[str, Any]]
-    refused: bool
-    why: str
-    again_ms: int
-
-
-class EventResponse(Response, gc=False):
-    """Confirms that the answer or end of a call was reported."""
-
-    id: str
-
-
-class KeepAliveResponse(Response, gc=False):
-    """Confirms the keep-alive request of a SIP proxy."""
-
-    name: str
-    revoked: str | msgspec.UnsetType = msgspec.UNSET
+    alarms: list[Alarm]
+    counts: dict[str, int]
+    """Number of alarms since the node started, by kind."""
 
 
 class ApiReply(NamedTuple):
@@ -176,12 +121,6 @@ class CallEndpoints:
         self._verification = verification
         self._find_user = find_user
         self._token_check = TokenCheck(tokens, ROLE)
-        self._parameters = {
-            path.rpartition("/")[2]: frozenset(parameters.names)
-            for (method, path), parameters in parameters_of_routes().items()
-            if method == "GET" and path.startswith(f"{ROOT}/")
-        }
-        """Query parameters by the last part of a path."""
         self._tasks: set[asyncio.Task[None]] = set()
 
     @classmethod
@@ -238,8 +177,8 @@ class CallEndpoints:
         """Return the response for an error, and log the error."""
         log_refusal("calls", "request refused", error)
         document = problem_of(error)
-        headers = [(b"WWW-Authenticate", b'Bearer realm="ledgerd"')] if document["status"] == 401 else []
-        return Reply(document["status"], msgspec.json.encode(document), PROBLEM_TYPE.encode(), headers)
+        headers = [(b"WWW-Authenticate", b'Bearer realm="ledgerd"')] if document.status == 401 else []
+        return Reply(document.status, msgspec.json.encode(document), PROBLEM_TYPE.encode(), headers)
 
     async def _finish(self, response: Coroutine[Any, Any, Response], answer: Callable[[Reply], None]) -> None:
         try:
@@ -290,7 +229,7 @@ class CallEndpoints:
         digits = self._verification.numbers.digits(call.callee)
         user = await self._find_user(digits, LOCATE_S) if digits and self._find_user else None
         response = self._announce_now(call if user is None else msgspec.structs.replace(call, route=user.address))
-        response.user = None if user is None else user._asdict()
+        response.user = None if user is None else numbers.UserLocation(*user)
         response.own = bool(digits) and self._verification.serves(digits or "")
         return response
 
@@ -360,7 +299,7 @@ class CallEndpoints:
 
     def _query(self, head: Head, endpoint: str) -> dict[str, str]:
         """Return the query parameters of a request. Raises FieldError for unknown and repeated ones."""
-        return parse_form(head.query, self._parameters[endpoint]) if head.query else {}
+        return parse_form(head.query, QUERY_FIELDS[endpoint]) if head.query else {}
 
 
 def _verdict_response(result: VerdictResult) -> VerdictResponse:
@@ -376,15 +315,14 @@ def _verdict_response(result: VerdictResult) -> VerdictResponse:
     )
 
 
-def _warning_view(call_warning: CallWarning) -> dict[str, Any]:
-    return {
-        "about": call_warning.about,
-        **call_warning.warning._asdict(),
-        "reason": call_warning.warning.reason.name.lower(),
-    }
+def _warning_view(call_warning: numbering.CallWarning) -> CallWarning:
+    warning = call_warning.warning
+    return CallWarning(
+        call_warning.about, warning.member_id, warning.prefix, warning.reason.name.lower(), warning.until_ms
+    )
 
 
-def _decode_body(body: bytes, kind: Any) -> Any:
+def _decode_body(body: bytes, kind: type[T]) -> T:
     """Decode a JSON or form body as a ``kind``. Raises EncodingError or FieldError.
 
     A body that begins with a brace is JSON, even if the client calls it a form, as curl does by default.
@@ -399,7 +337,7 @@ def _decode_body(body: bytes, kind: Any) -> Any:
         raise EncodingError(f"not what this address takes: {error}", where="body") from None
 
 
-def _decode_json(body: bytes, kind: Any) -> Any:
+def _decode_json(body: bytes, kind: type[T]) -> T:
     """Decode a JSON body as a ``kind``. Raises EncodingError."""
     try:
         return msgspec.json.decode(body, type=kind)
@@ -461,7 +399,7 @@ def _route_of(path: str) -> str:
 # -- at the node's API -----------------------------------------------------------------------------------------------
 
 
-async def read_json_body(request: web.Request, kind: Any) -> Any:
+async def read_json_body(request: web.Request, kind: type[T]) -> T:
     """Return the JSON body of a request as a ``kind``. Raises EncodingError."""
     return _decode_json(await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX), kind)
 
@@ -479,11 +417,11 @@ async def forward(request: web.Request) -> web.Response:
     return raw_response(reply.body, status=reply.status, content_type=reply.content_type)
 
 
-async def get_alarms(request: web.Request) -> web.Response:
+async def get_alarms(request: web.Request) -> CallAlarms:
     """Return the latest alarms about calls, the newest first. They contain phone numbers."""
     context = request.app[CONTEXT]
     context.tokens.require(request, "private")
     count = min(number_in(request, "count", ALARMS_MAX, least=1), ALARMS_MAX)
     alarms = context.node.calls.actions.alarms
     newest = [alarm for _, alarm in zip(range(count), alarms.newest, strict=False)]
-    return json_response({"alarms": newest, "counts": alarms.counts})
+    return CallAlarms(alarms=newest, counts=alarms.counts)

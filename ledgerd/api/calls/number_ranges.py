@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from heapq import nsmallest
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 from aiohttp import web
@@ -17,18 +17,17 @@ from ledger.errors import EncodingError
 from ledger.number_entries import NumberRangeEntry, Prefix
 from ledger.readable_json import to_readable
 from ledger.state.numbering import open_votes
-from ledgerd.api.backend import Backend
 from ledgerd.api.context import CONTEXT
 from ledgerd.api.query_parameters import number_in
 from ledgerd.api.views import block_position_view, head_time_ms
 from ledgerd.calls.numbering import Numbering
 from ledgerd.calls.prefixes import parse_digits
-from ledgerd.http.json_responses import json_response
+from ledgerd.schemas import numbers as schemas
 
 COUNT_MAX: Final = 1_000
 
 
-async def get_numbers(request: web.Request) -> web.Response:
+async def get_numbers(request: web.Request) -> schemas.NumberRanges:
     """Return number ranges with the members that serve them, in ascending order.
 
     Query parameters: ``after``: only ranges after this prefix; ``under``: only ranges that begin with this prefix;
@@ -41,7 +40,9 @@ async def get_numbers(request: web.Request) -> web.Response:
     ranges = node.engine.head.chain.state.entries_of("range")
     # In a thread: there may be a hundred thousand ranges.
     matching = await asyncio.to_thread(find_ranges, ranges, after, under, query.get("member_id"), count + 1)
-    return _response(node, {"ranges": matching[:count], "is_more": len(matching) > count})
+    return schemas.NumberRanges(
+        at=block_position_view(node, node.engine.head), ranges=matching[:count], is_more=len(matching) > count
+    )
 
 
 def _parse_prefix(text: str) -> str:
@@ -54,7 +55,7 @@ def _parse_prefix(text: str) -> str:
 
 def find_ranges(
     ranges: Mapping[str, NumberRangeEntry], after: str | None, under: str, member_id: str | None, count: int
-) -> list[dict[str, Any]]:
+) -> list[schemas.NumberRange]:
     """Return the first ``count`` matching number ranges, in ascending order."""
     prefixes = (
         prefix
@@ -64,31 +65,29 @@ def find_ranges(
     return [range_view(prefix, ranges[prefix]) for prefix in nsmallest(count, prefixes)]
 
 
-def range_view(prefix: str, entry: NumberRangeEntry) -> dict[str, Any]:
+def range_view(prefix: str, entry: NumberRangeEntry) -> schemas.NumberRange:
     """Return the JSON of a number range."""
-    return {"prefix": prefix, **to_readable(entry)}
+    return schemas.NumberRange(prefix=prefix, **to_readable(entry))
 
 
-async def get_number(request: web.Request) -> web.Response:
+async def get_number(request: web.Request) -> schemas.OneNumber:
     """Return who serves a phone number or its first digits, with points of interconnection and warnings."""
     node = request.app[CONTEXT].node
     state, digits = node.engine.head.chain.state, parse_digits(request.match_info["number"])
     numbering = Numbering(state)
     holder = numbering.holder_of(digits)
-    return _response(
-        node,
-        {
-            "range": range_view(holder.prefix, state.entries_of("range")[holder.prefix]) if holder else None,
-            "points": [to_readable(point) for point in numbering.points_of(holder.member_id)] if holder else [],
-            "warnings": [
-                {**warning._asdict(), "reason": warning.reason.name.lower()}
-                for warning in numbering.warnings_for(digits, head_time_ms(node))
-            ],
-        },
+    return schemas.OneNumber(
+        at=block_position_view(node, node.engine.head),
+        range=(range_view(holder.prefix, state.entries_of("range")[holder.prefix]) if holder else None),
+        points=([to_readable(point) for point in numbering.points_of(holder.member_id)] if holder else []),
+        warnings=[
+            schemas.NumberWarning(warning.member_id, warning.prefix, warning.reason.name.lower(), warning.until_ms)
+            for warning in numbering.warnings_for(digits, head_time_ms(node))
+        ],
     )
 
 
-async def get_range_requests(request: web.Request) -> web.Response:
+async def get_range_requests(request: web.Request) -> schemas.NumberWishes:
     """Return the open requests to assign a number range to another member, with the members' votes for each.
 
     A vote has the member's weight, and the response says what weight is needed.
@@ -101,39 +100,38 @@ async def get_range_requests(request: web.Request) -> web.Response:
             by_range.setdefault((wish.prefix, wish.member_id), []).append((name, wish.until_ms))
     total = sum(member.weight for member in state.members.values())
     views = [
-        {
-            "prefix": prefix,
-            "member_id": member_id,
-            "wanted_by": [name for name, _ in by],
-            "weight": sum(state.members[name].weight for name, _ in by),
-            "weight_needed": -(-2 * total // 3),
-            "until_ms": min(until_ms for _, until_ms in by),
-        }
+        schemas.RangeRequest(
+            prefix=prefix,
+            member_id=member_id,
+            wanted_by=[name for name, _ in by],
+            weight=sum(state.members[name].weight for name, _ in by),
+            weight_needed=-(-2 * total // 3),
+            until_ms=min(until_ms for _, until_ms in by),
+        )
         for (prefix, member_id), by in sorted(by_range.items(), key=lambda item: (item[0][0], item[0][1] or ""))
     ]
-    return _response(node, {"wishes": views})
+    return schemas.NumberWishes(at=block_position_view(node, node.engine.head), wishes=views)
 
 
-async def get_points_of_all_members(request: web.Request) -> web.Response:
+async def get_points_of_all_members(request: web.Request) -> schemas.Interconnections:
     """Return the points of interconnection of all members."""
     node = request.app[CONTEXT].node
     points = node.engine.head.chain.state.entries_of("points")
-    return _response(node, {"points": {name: to_readable(points[name])["points"] for name in sorted(points)}})
+    return schemas.Interconnections(
+        at=block_position_view(node, node.engine.head),
+        points={name: to_readable(points[name])["points"] for name in sorted(points)},
+    )
 
 
-async def get_warnings(request: web.Request) -> web.Response:
+async def get_warnings(request: web.Request) -> schemas.NumberWarnings:
     """Return the valid warnings about phone numbers, in ascending order of the numbers."""
     node = request.app[CONTEXT].node
     now_ms = head_time_ms(node)
     warnings = [
-        {"member_id": name, **to_readable(warning)}
+        schemas.NumberWarning(member_id=name, **to_readable(warning))
         for name, entry in node.engine.head.chain.state.entries_of("warning").items()
         for warning in entry.warnings
         if warning.until_ms > now_ms
     ]
-    warnings.sort(key=lambda warning: (warning["prefix"], warning["member_id"], warning["reason"]))
-    return _response(node, {"warnings": warnings})
-
-
-def _response(node: Backend, document: dict[str, Any]) -> web.Response:
-    return json_response({"at": block_position_view(node, node.engine.head), **document})
+    warnings.sort(key=lambda warning: (warning.prefix, warning.member_id, warning.reason))
+    return schemas.NumberWarnings(at=block_position_view(node, node.engine.head), warnings=warnings)

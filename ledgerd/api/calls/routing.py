@@ -7,11 +7,10 @@ from __future__ import annotations
 
 import asyncio
 import time
-from typing import Annotated, Any, Final
+from typing import Any, Final
 
 import msgspec
 from aiohttp import web
-from msgspec import Meta
 
 from ledger.errors import ConfigError, EncodingError, FieldError, LedgerError
 from ledger.readable_json import from_readable, to_readable
@@ -34,37 +33,18 @@ from ledgerd.cdr.carbon_routing import (
     parse_pop,
     rank_pops,
 )
-from ledgerd.http.json_responses import json_response
 from ledgerd.node.record_packer import Overloaded
 from ledgerd.runtime.logs import get_log
+from ledgerd.schemas import numbers as schemas
 
 QUALITY_AGE_S_MAX: Final = 60.0
 """Age at which the cached quality of points of interconnection is refreshed."""
 QUALITY_WAIT_S: Final = 0.04
 """How long a response waits for the refresh. It is short, because a call may be waiting for the response."""
-MINUTES_MAX: Final = 60
 _QUALITY: Final = """SELECT member_id, grid_zone, mos_method, mos_kind, mos_band, sum(mos_milli), count(*),
     coalesce(sum(co2_ug), 0), sum(CASE WHEN co2_ug > 0 THEN end_ms - answer_ms ELSE 0 END) FROM record
     WHERE leg = 'terminating' AND mos_milli IS NOT NULL AND grid_zone IS NOT NULL AND setup_ms > ?
     GROUP BY ALL"""
-
-
-class RegistrationRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """A proxy's request to register a user of this carrier."""
-
-    number: str
-    address: str
-    minutes: Annotated[int, Meta(ge=1, le=MINUTES_MAX)] = MINUTES_MAX
-
-
-class SignedRegistrationRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """A registration that the user has signed, so that it needs no token of the carrier."""
-
-    registration: dict[str, Any]
-    number: str = ""
-    """The phone number, if the user also wants an account at the carrier's SIP proxy.
-
-    The registration has only a hash of the number."""
 
 
 class RouteQualityCache:
@@ -135,7 +115,7 @@ def add_route_quality_cache(app: web.Application) -> None:
     app[QUALITY] = RouteQualityCache(app[TABLE])
 
 
-async def get_route(request: web.Request) -> web.Response:
+async def get_route(request: web.Request) -> schemas.Route:
     """Return the carrier of a number, the SIP address of its user, and the carrier's points of interconnection.
 
     The points are sorted by voice quality and CO2 emissions, the best one first.
@@ -153,7 +133,7 @@ async def get_route(request: web.Request) -> web.Response:
     holder = numbering.holder_of(digits)
     basis = node.engine.head.chain.state.parameters.carbon_basis
     if holder is None:
-        return json_response({"member_id": None, "prefix": None, "user": None, "carbon_basis": basis, "points": []})
+        return schemas.Route(member_id=None, prefix=None, user=None, carbon_basis=basis, points=[])
     user, quality = await asyncio.gather(
         calls.request(UserRegistrations.find, digits), request.app[QUALITY].recent_quality(holder.member_id)
     )
@@ -162,52 +142,53 @@ async def get_route(request: web.Request) -> web.Response:
         point.grid_zone: ug for point in points if (ug := network_co2_per_call_ug(point.grid_zone, basis)) is not None
     }
     ranked = rank_points(points, co2_ug, quality, carbon_percent=percent)
-    return json_response(
-        {
-            "member_id": holder.member_id,
-            "prefix": holder.prefix,
-            "user": user._asdict() if user is not None else None,
-            "carbon_basis": basis,
-            "points": [_point_view(each) for each in ranked],
-        }
+    return schemas.Route(
+        member_id=holder.member_id,
+        prefix=holder.prefix,
+        user=(schemas.UserLocation(*user) if user is not None else None),
+        carbon_basis=basis,
+        points=[_point_view(point) for point in ranked],
     )
 
 
-def _point_view(ranked: RankedPoint) -> dict[str, Any]:
+def _point_view(ranked: RankedPoint) -> schemas.Way:
     quality = ranked.quality
-    return {
+    return schemas.Way(
         **to_readable(ranked.point),
-        "co2_ug": ranked.co2_ug,
-        "mos_milli": quality.mos_milli if quality is not None else None,
-        "mos_records": quality.records if quality is not None else 0,
-        "cost": ranked.cost,
-    }
+        co2_ug=ranked.co2_ug,
+        mos_milli=(quality.mos_milli if quality is not None else None),
+        mos_records=(quality.records if quality is not None else 0),
+        cost=ranked.cost,
+    )
 
 
-async def post_registration(request: web.Request) -> web.Response:
+async def post_registration(request: web.Request) -> schemas.RegisteredUntil:
     """Register a user of this carrier, so that other carriers can find the user's SIP address."""
     context = request.app[CONTEXT]
     context.tokens.require(request, "registrations")
-    message = await read_json_body(request, RegistrationRequest)
+    message = await read_json_body(request, schemas.RegistrationRequest)
     digits = context.node.calls.numbers.digits(message.number)
     if not digits:
         raise FieldError("no international number", where="number", actual=message.number)
-    return _registration_response(
-        await context.node.calls.request(UserRegistrations.register, digits, message.address, message.minutes * 60_000)
+    until_ms = await context.node.calls.request(
+        UserRegistrations.register, digits, message.address, message.minutes * 60_000
     )
+    return schemas.RegisteredUntil(_require_registered(until_ms))
 
 
-async def post_own_registration(request: web.Request) -> web.Response:
+async def post_own_registration(request: web.Request) -> schemas.OwnRegistration:
     """Register a user by a number certificate and the user's own signature, without a token."""
-    message = await read_json_body(request, SignedRegistrationRequest)
+    message = await read_json_body(request, schemas.SignedRegistrationRequest)
     registration = from_readable(message.registration, Registration)
     context = request.app[CONTEXT]
     until_ms = await context.node.calls.request(UserRegistrations.register_signed, registration)
     credentials = await _phone_credentials(context, message.number, registration) if message.number else None
-    return _registration_response(until_ms, **({"phone": credentials} if credentials else {}))
+    return schemas.OwnRegistration(_require_registered(until_ms), credentials or msgspec.UNSET)
 
 
-async def _phone_credentials(context: Context, number: str, registration: Registration) -> dict[str, Any] | None:
+async def _phone_credentials(
+    context: Context, number: str, registration: Registration
+) -> schemas.PhoneCredentials | None:
     """Return a user name and password for this carrier's SIP proxy, None for customers of other carriers."""
     phone, calls = context.parts.phone, context.node.calls
     digits = calls.numbers.digits(number)
@@ -223,13 +204,13 @@ async def _phone_credentials(context: Context, number: str, registration: Regist
     return phone.credentials(digits, registration.until_ms, link_id(key) if is_revocable else "")
 
 
-def _registration_response(until_ms: int | None, **fields: Any) -> web.Response:
+def _require_registered(until_ms: int | None) -> int:
     if until_ms is None:
         raise Overloaded("the chain does not know this node yet", hint="Try again in a minute")
-    return json_response({"until_ms": until_ms, **fields})
+    return until_ms
 
 
-async def get_pop_ranking(request: web.Request) -> web.Response:
+async def get_pop_ranking(request: web.Request) -> schemas.RankedPops:
     """Rank the points of presence in the query, ``pop=NAME=ZONE,PUE``, by CO2 emissions, the lowest first."""
     query = request.query
     try:
@@ -245,7 +226,7 @@ async def get_pop_ranking(request: web.Request) -> web.Response:
         raise FieldError(
             error.what, where=error.where, expected=error.expected, actual=error.actual, hint=error.hint
         ) from None
-    return json_response({"carbon_basis": basis, "pops": [pop._asdict() for pop in ranked]})
+    return schemas.RankedPops(carbon_basis=basis, pops=[schemas.RankedPop(**pop._asdict()) for pop in ranked])
 
 
 def _parse_number(text: str, name: str) -> int:

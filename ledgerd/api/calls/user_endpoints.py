@@ -8,11 +8,9 @@ Source: docs/develop/api.md, "Calls to one's own number".
 from __future__ import annotations
 
 import secrets
-from typing import Annotated, Any, Final
+from typing import Any, Final
 
-import msgspec
 from aiohttp import web
-from msgspec import Meta
 
 from ledger.cdr import CallRecord, Leg, Service
 from ledger.crypto import is_valid_signature
@@ -41,43 +39,12 @@ from ledgerd.calls.user_signing_hashes import (
 from ledgerd.client.errors import InvalidReceipt
 from ledgerd.client.receipt_file import check_revealed
 from ledgerd.http.errors import Forbidden, NotFound
-from ledgerd.http.json_responses import json_response
 from ledgerd.runtime.clock import now_ms, steady_ms
+from ledgerd.schemas import numbers as schemas
 
 CLOCK_TOLERANCE_MS: Final = 60_000
 """How much a user's clock may differ from the node's."""
 CHALLENGES: web.AppKey[Challenges] = web.AppKey("challenges", Challenges)
-
-Id = Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z")]
-Signature = Annotated[str, Meta(pattern=r"^[0-9a-f]{128}\Z")]
-
-
-class SubscriptionRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """A user's request to be notified of calls."""
-
-    number: str
-    challenge: Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
-    signature: Signature
-    screens: bool = False
-    """The user's program accepts or refuses each call at once, so the carrier waits a moment for its decision."""
-
-
-class UserDecisionRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """A user's decision to accept or refuse a call."""
-
-    id: Id
-    refused: bool
-    signature: Signature
-
-
-class OwnRecordRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """A user's request that the carrier puts the user's own record of a call on the chain."""
-
-    id: Id
-    record: dict[str, Any]
-    signature: Signature
-    revealed: list[dict[str, Any]] | None = None
-    """The private fields ``caller`` and ``callee``, each with its proof, in the form that receipts have."""
 
 
 def set_up(app: web.Application) -> None:
@@ -85,23 +52,23 @@ def set_up(app: web.Application) -> None:
     app[CHALLENGES] = Challenges(secrets.token_bytes(32))
 
 
-async def get_challenge(request: web.Request) -> web.Response:
+async def get_challenge(request: web.Request) -> schemas.Challenge:
     """Return random bytes for the user to sign (a challenge), the node's member, and the node's time.
 
     The user needs the time because the clock of the user's device may be wrong.
     """
     challenge = request.app[CHALLENGES].make(secrets.token_bytes(RANDOM_BYTES), now_ms=steady_ms())
     context = request.app[CONTEXT]
-    document = {"challenge": challenge.hex(), "now_ms": now_ms(), "member_id": context.node.member_id}
+    document = schemas.Challenge(challenge=challenge.hex(), now_ms=now_ms(), member_id=context.node.member_id)
     phone = context.parts.phone
     if phone is not None:
-        document["phone"] = {"url": phone.url, "address": phone.address}
-    return json_response(document)
+        document.phone = schemas.PhoneProxyAddress(url=phone.url, address=phone.address)
+    return document
 
 
 async def post_subscription(request: web.Request) -> web.StreamResponse:
     """Stream notifications of calls to a phone number, for the user who has registered it at this carrier."""
-    message = await read_json_body(request, SubscriptionRequest)
+    message = await read_json_body(request, schemas.SubscriptionRequest)
     node, challenges = request.app[CONTEXT].node, request.app[CHALLENGES]
     digits = node.calls.numbers.digits(message.number)
     if not digits:
@@ -118,19 +85,19 @@ async def post_subscription(request: web.Request) -> web.StreamResponse:
     return await stream_events(request, await node.calls.subscribe(digits, key, message.screens))
 
 
-async def post_decision(request: web.Request) -> web.Response:
+async def post_decision(request: web.Request) -> schemas.UserDecisionResult:
     """Receive a user's decision to accept or refuse a call. The SIP proxy gets it with the verdict on the call."""
-    message = await read_json_body(request, UserDecisionRequest)
+    message = await read_json_body(request, schemas.UserDecisionRequest)
     node, announcement_id = request.app[CONTEXT].node, bytes.fromhex(message.id)
     digest = decision_digest(node.chain_id, announcement_id, is_refused=message.refused)
     await _check_user_signature(request, announcement_id, digest, message.signature, is_caller=False)
     in_time = await node.calls.request(UserSubscriptions.record_decision, announcement_id, message.refused)
-    return json_response({"in_time": in_time})
+    return schemas.UserDecisionResult(in_time=in_time)
 
 
 async def post_own_record(request: web.Request) -> web.Response:
     """Receive a user's own record of a call, compare it with the call, and have it signed and put on the chain."""
-    message = await read_json_body(request, OwnRecordRequest)
+    message = await read_json_body(request, schemas.OwnRecordRequest)
     context, announcement_id = request.app[CONTEXT], bytes.fromhex(message.id)
     node = context.node
     record = from_readable(message.record, CallRecord)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import re
-from typing import Any, Final
+from typing import Annotated, Final
 
+import msgspec
 from aiohttp import web
 
 from ledger.cdr import read_record, record_key_of
@@ -15,25 +16,33 @@ from ledger.readable_json import to_readable
 from ledger.rules.record_flags import DISTANCE_KM_MAX, flags_of
 from ledgerd.api import views
 from ledgerd.api.context import CONTEXT, Context
-from ledgerd.api.ingest.record_parsing import private_part_to_json
-from ledgerd.api.openapi import openapi_document
+from ledgerd.api.ingest.record_parsing import private_part_view
 from ledgerd.http.errors import NotFound
 from ledgerd.http.json_responses import json_response
+from ledgerd.node.monitoring.node_status import NodeStatus, PeerInfo
+from ledgerd.schemas import chain as schemas
+from ledgerd.schemas.types import JsonObject, Readable
 
 TX_ID: Final = re.compile("[0-9a-f]{64}")
 STATUSES_MAX: Final = 64
 """Maximum number of transactions in one request for statuses. Their ids make a URL of 4 KiB."""
 
 
-async def get_head(request: web.Request) -> web.Response:
+class Peers(msgspec.Struct):
+    """The connected peers."""
+
+    peers: list[Annotated[JsonObject, Readable(PeerInfo)]]
+
+
+async def get_head(request: web.Request) -> schemas.Head:
     """Return height, time and id of the newest block and of the last final block."""
-    return json_response(views.head_view(request.app[CONTEXT].node))
+    return views.head_view(request.app[CONTEXT].node)
 
 
-async def get_block(request: web.Request) -> web.Response:
+async def get_block(request: web.Request) -> schemas.Block:
     """Return a block by height or id."""
     node = request.app[CONTEXT].node
-    return json_response(views.block_view(node, views.find_block(node, request.match_info["block"])))
+    return views.block_view(node, views.find_block(node, request.match_info["block"]))
 
 
 async def get_transaction(request: web.Request) -> web.Response:
@@ -46,7 +55,7 @@ async def get_transaction(request: web.Request) -> web.Response:
     return json_response(views.transaction_view(node, tx_id, transaction))
 
 
-async def get_transaction_statuses(request: web.Request) -> web.Response:
+async def get_transaction_statuses(request: web.Request) -> schemas.Promises:
     """Return the status of up to 64 transactions, with the node's time, its newest block and its last final block."""
     context = request.app[CONTEXT]
     ids = [part for part in request.query.get("tx_ids", "").split(",") if part]
@@ -60,23 +69,21 @@ async def get_transaction_statuses(request: web.Request) -> web.Response:
     archived = views.archived_block_ids(node, tx_ids)
     # In a thread: each block may be in another file.
     bitmaps = await asyncio.to_thread(views.read_void_bitmaps, node.store, archived) if archived else {}
-    return json_response(views.transaction_statuses_view(node, tx_ids, context.parts.now_ms(), bitmaps))
+    return views.transaction_statuses_view(node, tx_ids, context.parts.now_ms(), bitmaps)
 
 
-async def get_record(request: web.Request) -> web.Response:
+async def get_record(request: web.Request) -> schemas.Record:
     """Return a record with its status and flags; tokens with the role private also get its private part."""
     context = request.app[CONTEXT]
     roles = context.tokens.roles_of(request)
     tx_id, index = record_position(request)
     is_private = roles is not None and "private" in roles
-    return json_response(
-        await record_document(context, tx_id, index, distance_km=distance_km(request), is_private=is_private)
-    )
+    return await record_document(context, tx_id, index, distance_km=distance_km(request), is_private=is_private)
 
 
 async def record_document(
     context: Context, tx_id: bytes, index: int, *, distance_km: int | None = None, is_private: bool = False
-) -> dict[str, Any]:
+) -> schemas.Record:
     """Return the JSON of a record. Raises NotFound.
 
     distance_km: distance between caller and callee, if known, with which the record's plausibility is checked.
@@ -87,30 +94,31 @@ async def record_document(
     record = read_record(views.encoded_record(transaction, index))
     member_id = transaction.envelope.member_id
     record_key = record_key_of(member_id, record)
-    document = {
-        "tx_id": tx_id.hex(),
-        "index": index,
-        "member_id": member_id,
-        "record_key": record_key.hex(),
-        "promise": views.transaction_status_view(node, tx_id, index),
-        "record": to_readable(record),
-        "flags": [flag._asdict() for flag in flags_of(record, distance_km=distance_km)],
-        "written_flags": node.rules.written_flags(record),
-    }
+    document = schemas.Record(
+        tx_id=tx_id.hex(),
+        index=index,
+        member_id=member_id,
+        record_key=record_key.hex(),
+        promise=views.transaction_status_view(node, tx_id, index),
+        record=to_readable(record),
+        flags=[schemas.Flag(*flag) for flag in flags_of(record, distance_km=distance_km)],
+        written_flags=node.rules.written_flags(record),
+    )
     if is_private and member_id == node.member_id and context.writer is not None:
         private = await context.writer.private_view(record_key)
-        document["private"] = None if private is None else private_part_to_json(private)
+        document.private = None if private is None else private_part_view(private)
     return document
 
 
-async def get_peers(request: web.Request) -> web.Response:
+async def get_peers(request: web.Request) -> Peers:
     """Return the connected peers."""
-    return json_response({"peers": views.to_json_value(list(request.app[CONTEXT].node.peers()))})
+    return Peers(peers=views.to_json_value(list(request.app[CONTEXT].node.peers())))
 
 
-async def get_status(request: web.Request) -> web.Response:
+async def get_status(request: web.Request) -> Annotated[JsonObject, Readable(NodeStatus)]:
     """Return the status of the node."""
-    return json_response(views.to_json_value(request.app[CONTEXT].node.status()))
+    status: JsonObject = views.to_json_value(request.app[CONTEXT].node.status())
+    return status
 
 
 async def get_genesis(request: web.Request) -> web.Response:
@@ -123,9 +131,7 @@ async def get_health(request: web.Request) -> web.Response:
     """Return 200 if the node is healthy and synchronised with its peers, else 503 with the reason."""
     status = request.app[CONTEXT].node.status()
     state, reason = views.health_of(status)
-    document = {"status": state, "head_height": status.head.height, "final_height": status.final.height}
-    if reason:
-        document["reason"] = reason
+    document = schemas.Health(state, status.head.height, status.final.height, reason or msgspec.UNSET)
     return json_response(document, status=503 if reason else 200)
 
 
@@ -133,11 +139,6 @@ async def get_metrics(request: web.Request) -> web.Response:
     """Return the metrics in the format of Prometheus."""
     body, content_type = request.app[CONTEXT].metrics.render()
     return web.Response(body=body, headers={"Content-Type": content_type})
-
-
-async def get_openapi(_request: web.Request) -> web.Response:
-    """Return the OpenAPI document of this API."""
-    return web.Response(body=openapi_document(), content_type="application/json")
 
 
 def record_position(request: web.Request) -> tuple[bytes, int]:

@@ -26,9 +26,9 @@ from ledgerd.audit.transparency_log.signed_notes import NOTE_BYTES_MAX, LogKey
 from ledgerd.audit.transparency_log.tiles import Tile, parse_tile, tile_bytes
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import NotConfigured, NotFound
-from ledgerd.http.json_responses import json_response
 from ledgerd.node.record_packer import Overloaded
 from ledgerd.runtime.logs import get_log, run_in_background
+from ledgerd.schemas.chain import Cosigned
 
 STEP_SUBTREES: Final = 4
 """Number of subtrees of the Merkle tree that are computed in one step, which takes 10 to 20 ms."""
@@ -171,7 +171,7 @@ async def get_tile(request: web.Request) -> web.Response:
     return web.Response(body=data, headers=headers)
 
 
-async def post_cosignatures(request: web.Request) -> web.Response:
+async def post_cosignatures(request: web.Request) -> Cosigned:
     """Receive a checkpoint that this node has signed, with cosignatures of witnesses that it knows."""
     request.app[CONTEXT].tokens.require(request, "transactions")
     notes = request.app[NOTES]
@@ -180,7 +180,7 @@ async def post_cosignatures(request: web.Request) -> web.Response:
         raise NotConfigured("this node knows no witnesses", where="witnesses", hint="Start it with --witnesses")
     body = await read_body(request, content_type="text/plain", bytes_max=NOTE_BYTES_MAX)
     height, count = await notes.cosign(body, await _final_block(request.app[CONTEXT].reader), key)
-    return json_response({"height": height, "cosignatures": count})
+    return Cosigned(height=height, cosignatures=count)
 
 
 def _log_key(notes: SignedCheckpoints) -> LogKey:

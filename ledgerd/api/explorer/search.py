@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 from consensus.rows import read_block, read_final_id
 from ledger.cdr import read_records
@@ -24,6 +24,7 @@ from ledger.storage.store import KeySpace, Store, record_keys_key
 from ledger.transaction import Kind
 from ledgerd.api.backend import Backend
 from ledgerd.api.views import find_transaction
+from ledgerd.schemas import explorer as schemas
 from ledgerd.settlement.periods import format_day
 
 RESULTS_MAX: Final = 20
@@ -35,7 +36,7 @@ HEX: Final = frozenset("0123456789abcdef")
 _HIGHEST_MINUTE: Final = (1 << 32) - 1
 
 
-def search(node: Backend, text: str) -> list[dict[str, Any]]:
+def search(node: Backend, text: str) -> list[schemas.Match]:
     """Return blocks, transactions, records, members, keys and statements to which ``text`` may refer, best first.
 
     There are at most RESULTS_MAX. Raises StoreError.
@@ -43,11 +44,11 @@ def search(node: Backend, text: str) -> list[dict[str, Any]]:
     May run in a thread, because it reads only immutable objects of the engine.
     """
     word = text.strip().lower().removeprefix("0x")
-    finders: tuple[Callable[[Backend, str], Iterator[dict[str, Any]]], ...] = (
+    finders: tuple[Callable[[Backend, str], Iterator[schemas.Match]], ...] = (
         _find_by_height, _find_by_position, _find_members, _find_blocks,
         _find_transactions, _find_keys, _find_statements, _find_by_record_key,
     )  # fmt: skip
-    results: list[dict[str, Any]] = []
+    results: list[schemas.Match] = []
     for finder in finders:
         for result in finder(node, word):
             if result not in results:
@@ -57,16 +58,16 @@ def search(node: Backend, text: str) -> list[dict[str, Any]]:
     return results
 
 
-def _find_by_height(node: Backend, word: str) -> Iterator[dict[str, Any]]:
+def _find_by_height(node: Backend, word: str) -> Iterator[schemas.Match]:
     digits = word.removeprefix("#").replace(",", "").replace("_", "")
     if not (digits.isascii() and digits.isdigit() and len(digits) < 19):
         return
     block_id = node.engine.block_id_at(int(digits)) if int(digits) else None
     if block_id is not None:
-        yield {"kind": "block", "id": block_id.hex(), "height": int(digits)}
+        yield schemas.BlockMatch(id=block_id.hex(), height=int(digits))
 
 
-def _find_by_position(node: Backend, word: str) -> Iterator[dict[str, Any]]:
+def _find_by_position(node: Backend, word: str) -> Iterator[schemas.Match]:
     """Find a record by transaction id and index: ``TX/INDEX``."""
     tx, slash, index = word.partition("/")
     if not (slash and index.isascii() and index.isdigit() and len(index) <= 4) or len(tx) != 64 or set(tx) - HEX:
@@ -77,33 +78,30 @@ def _find_by_position(node: Backend, word: str) -> Iterator[dict[str, Any]]:
             yield _record_result(tx, int(index), transaction.envelope.member_id)
 
 
-def _find_members(node: Backend, word: str) -> Iterator[dict[str, Any]]:
+def _find_members(node: Backend, word: str) -> Iterator[schemas.Match]:
     """Find members by name: first the exact name, then names that begin with the text, then others that contain it."""
     names = [name for name in node.engine.head.chain.state.members if word in name]
     for name in sorted(names, key=lambda name: (name != word, not name.startswith(word), name)):
-        yield {"kind": "member", "id": name, "member_id": name}
+        yield schemas.MemberMatch(id=name, member_id=name)
 
 
-def _find_blocks(node: Backend, word: str) -> Iterator[dict[str, Any]]:
+def _find_blocks(node: Backend, word: str) -> Iterator[schemas.Match]:
     for block_id in _find_ids(node.store, KeySpace.HEADER, word, 64):
         block = read_block(node.store, block_id)
         if block is not None:
-            yield {"kind": "block", "id": block_id.hex(), "height": block.sealed.header.height}
+            yield schemas.BlockMatch(id=block_id.hex(), height=block.sealed.header.height)
 
 
-def _find_transactions(node: Backend, word: str) -> Iterator[dict[str, Any]]:
+def _find_transactions(node: Backend, word: str) -> Iterator[schemas.Match]:
     for tx_id in _find_ids(node.store, KeySpace.TRANSACTION, word, 64):
         with suppress(LedgerError):
             envelope = find_transaction(node, tx_id)[1].envelope
-            yield {
-                "kind": "transaction",
-                "id": tx_id.hex(),
-                "member_id": envelope.member_id,
-                "holds": to_readable(envelope.kind),
-            }
+            yield schemas.TransactionMatch(
+                id=tx_id.hex(), member_id=envelope.member_id, holds=to_readable(envelope.kind)
+            )
 
 
-def _find_keys(node: Backend, word: str) -> Iterator[dict[str, Any]]:
+def _find_keys(node: Backend, word: str) -> Iterator[schemas.Match]:
     """Find keys by their id, its first digits, or the public key."""
     if not PREFIX_DIGITS_MIN <= len(word) <= 66 or set(word) - HEX:
         return
@@ -111,10 +109,10 @@ def _find_keys(node: Backend, word: str) -> Iterator[dict[str, Any]]:
     prefix = key_id_of(bytes.fromhex(word)).hex() if len(word) == 66 else word
     for key_id in sorted(keys):
         if key_id.hex().startswith(prefix):
-            yield {"kind": "key", "id": key_id.hex(), "member_id": keys[key_id].member_id}
+            yield schemas.KeyMatch(id=key_id.hex(), member_id=keys[key_id].member_id)
 
 
-def _find_statements(node: Backend, word: str) -> Iterator[dict[str, Any]]:
+def _find_statements(node: Backend, word: str) -> Iterator[schemas.Match]:
     """Find statements by their digest, as long as the chain's state has them. Their amounts are not on the chain."""
     if not PREFIX_DIGITS_MIN <= len(word) <= 64 or set(word) - HEX:
         return
@@ -122,11 +120,12 @@ def _find_statements(node: Backend, word: str) -> Iterator[dict[str, Any]]:
         for period in entry.periods:
             for digest in (*period.digests, period.agreed):
                 if digest is not None and digest.hex().startswith(word):
-                    facts = {"members": list(members), "last_day": format_day(period.last_day)}
-                    yield {"kind": "statement", "id": digest.hex(), **facts, "is_agreed": digest == period.agreed}
+                    yield schemas.StatementMatch(
+                        digest.hex(), list(members), format_day(period.last_day), digest == period.agreed
+                    )
 
 
-def _find_by_record_key(node: Backend, word: str) -> Iterator[dict[str, Any]]:
+def _find_by_record_key(node: Backend, word: str) -> Iterator[schemas.Match]:
     """Find a record by its record key, among the records of the last minutes."""
     if len(word) != 2 * KEY_BYTES or set(word) - HEX:
         return
@@ -149,7 +148,7 @@ def _contains_key(row: bytes, key: bytes) -> bool:
     return offset >= 0
 
 
-def _records_at(node: Backend, height: int, key: bytes) -> Iterator[dict[str, Any]]:
+def _records_at(node: Backend, height: int, key: bytes) -> Iterator[schemas.Match]:
     """Yield all records with this record key in the block at ``height``: the first one, and any duplicates."""
     block_id = read_final_id(node.store, height)
     block = None if block_id is None else read_block(node.store, block_id)
@@ -164,8 +163,8 @@ def _records_at(node: Backend, height: int, key: bytes) -> Iterator[dict[str, An
                 yield _record_result(item.tx_id.hex(), index, member_id)
 
 
-def _record_result(tx: str, index: int, member_id: str) -> dict[str, Any]:
-    return {"kind": "record", "id": f"{tx}/{index}", "tx_id": tx, "index": index, "member_id": member_id}
+def _record_result(tx: str, index: int, member_id: str) -> schemas.Match:
+    return schemas.RecordMatch(id=f"{tx}/{index}", tx_id=tx, index=index, member_id=member_id)
 
 
 def _find_ids(store: Store, space: KeySpace, word: str, digits: int) -> Iterator[bytes]:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import Final
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from ledger.block import Block
 from ledger.codec import decode
@@ -17,14 +18,14 @@ from ledger.transaction import Kind, Transaction
 from ledgerd.api.backend import Backend
 from ledgerd.api.context import CONTEXT
 from ledgerd.api.views import block_of
-from ledgerd.http.json_responses import json_response
 from ledgerd.node.evidence import member_to_eject
+from ledgerd.schemas import governance as schemas
 
 EVIDENCE_BYTES_MAX: Final = 16_384
 """Maximum size of a transaction with evidence, which has two block headers of up to 5 kB. Larger ones are skipped."""
 
 
-async def get_double_signing_evidence(request: web.Request) -> web.Response:
+async def get_double_signing_evidence(request: web.Request) -> schemas.EvidenceList:
     """Return ejected and accused members with the evidence; ``?member=`` selects one."""
     member_id = request.query.get("member")
     node = request.app[CONTEXT].node
@@ -32,13 +33,13 @@ async def get_double_signing_evidence(request: web.Request) -> web.Response:
     seen: set[str] = set()
     selected = []
     for case in found:
-        if case["member_id"] not in seen and member_id in (None, case["member_id"]):
-            seen.add(case["member_id"])
+        if case.member_id not in seen and member_id in (None, case.member_id):
+            seen.add(case.member_id)
             selected.append(case)
-    return json_response({"chain_id": node.chain_id.hex(), "evidence": selected})
+    return schemas.EvidenceList(chain_id=node.chain_id.hex(), evidence=selected)
 
 
-def _ejected_cases(node: Backend) -> Iterator[dict[str, Any]]:
+def _ejected_cases(node: Backend) -> Iterator[schemas.EvidenceCase]:
     """Yield each member that was ejected for double signing, with the evidence from the block that ejected it."""
     engine = node.engine
     for member_id, entry in sorted(engine.head.chain.state.struck.items()):
@@ -50,13 +51,14 @@ def _ejected_cases(node: Backend) -> Iterator[dict[str, Any]]:
             key = engine.head.chain.state.keys.get(key_id_of(evidence.public_key))
             if key is not None and key.member_id == member_id:
                 state = "final" if entry.height <= engine.final.height else "included"
-                yield _case_view(member_id, evidence, state) | {
-                    "is_out": bool(entry.is_out),
-                    "tx_id": tx_id.hex(),
-                    "accuser": transaction.envelope.member_id,
-                    "block_height": entry.height,
-                    "block_id": block_id.hex(),
-                }
+                yield replace(
+                    _case_view(member_id, evidence, state),
+                    is_out=bool(entry.is_out),
+                    tx_id=tx_id.hex(),
+                    accuser=transaction.envelope.member_id,
+                    block_height=entry.height,
+                    block_id=block_id.hex(),
+                )
 
 
 def _evidence_in(node: Backend, block: Block) -> Iterator[tuple[bytes, Transaction, Evidence]]:
@@ -71,7 +73,7 @@ def _evidence_in(node: Backend, block: Block) -> Iterator[tuple[bytes, Transacti
                 yield item.tx_id, transaction, decode(transaction.items[0], Evidence)
 
 
-def _pending_cases(node: Backend) -> Iterator[dict[str, Any]]:
+def _pending_cases(node: Backend) -> Iterator[schemas.EvidenceCase]:
     """Yield the evidence in transactions that are not in a block yet."""
     engine = node.engine
     for tx in engine.pool:
@@ -79,10 +81,10 @@ def _pending_cases(node: Backend) -> Iterator[dict[str, Any]]:
             member_id = member_to_eject(engine.head.chain.state, tx.payload)
             if member_id is not None:
                 accuser = tx.envelope.member_id
-                yield _case_view(member_id, tx.payload, "pending") | {"tx_id": tx.tx_id.hex(), "accuser": accuser}
+                yield replace(_case_view(member_id, tx.payload, "pending"), tx_id=tx.tx_id.hex(), accuser=accuser)
 
 
-def _unsubmitted_cases(node: Backend) -> Iterator[dict[str, Any]]:
+def _unsubmitted_cases(node: Backend) -> Iterator[schemas.EvidenceCase]:
     """Yield the evidence that this node has found but not submitted yet."""
     engine = node.engine
     for evidence in engine.faults.kept.values():
@@ -91,17 +93,17 @@ def _unsubmitted_cases(node: Backend) -> Iterator[dict[str, Any]]:
             yield _case_view(member_id, evidence, "kept")
 
 
-def _case_view(member_id: str, evidence: Evidence, state: str) -> dict[str, Any]:
-    return {
-        "member_id": member_id,
-        "key_id": key_id_of(evidence.public_key).hex(),
-        "fault": evidence.fault,
-        "height": evidence.height,
-        "state": state,
-        "is_out": False,
-        "tx_id": None,
-        "accuser": None,
-        "block_height": None,
-        "block_id": None,
-        "evidence": to_readable(evidence),
-    }
+def _case_view(member_id: str, evidence: Evidence, state: str) -> schemas.EvidenceCase:
+    return schemas.EvidenceCase(
+        member_id=member_id,
+        key_id=key_id_of(evidence.public_key).hex(),
+        fault=evidence.fault,
+        height=evidence.height,
+        state=state,
+        is_out=False,
+        tx_id=None,
+        accuser=None,
+        block_height=None,
+        block_id=None,
+        evidence=to_readable(evidence),
+    )

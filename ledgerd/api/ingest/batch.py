@@ -10,7 +10,7 @@ import io
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 from aiohttp import web
@@ -25,6 +25,7 @@ from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
 from ledgerd.http.errors import Overloaded, SomeRecordsRefused, TooLarge, problem_of, status_of
 from ledgerd.http.json_responses import json_response, problem_response
 from ledgerd.runtime.logs import log_refusal
+from ledgerd.schemas import submissions as schemas
 from ledgerd.tables.encodings import decode_file
 
 WHOLE_BODY_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -58,7 +59,7 @@ class _DocumentResults:
 
     outcomes: list[Outcome] = field(default_factory=list)
     """Results of the first documents, at most RESULTS_MAX + 1."""
-    refused: list[dict[str, Any]] = field(default_factory=list)
+    refused: list[schemas.Refusal] = field(default_factory=list)
     """The first refused documents, each with its position and error."""
     kept_count: int = 0
     refused_count: int = 0
@@ -72,8 +73,8 @@ class _DocumentResults:
             self.first_error = self.first_error or outcome
             self.refused_count += 1
             if len(self.refused) < RESULTS_MAX:
-                position = {"entry": self.count, **({"line": line} if line else {})}
-                self.refused.append({**position, **problem_of(outcome)})
+                problem = msgspec.to_builtins(problem_of(outcome))
+                self.refused.append(schemas.Refusal(entry=self.count, line=line, **problem))
         else:
             self.kept_count += 1
             self.is_any_new |= outcome.is_new
@@ -202,31 +203,42 @@ def _batch_response(batch: _DocumentResults, *, is_array: bool) -> web.Response:
     if not is_array:
         if error is not None:
             return problem_response(error)
-        result = _outcome_view(batch.outcomes[0])
-        return json_response(result, status=status, headers={"Location": result["url"]} if status == 201 else None)
+        (outcome,) = batch.outcomes
+        assert isinstance(outcome, StoredRecordResult)
+        result = _stored_view(outcome)
+        return json_response(result, status=status, headers={"Location": result.url} if status == 201 else None)
     is_long = batch.count > RESULTS_MAX
-    results = {} if is_long else {"results": [_outcome_view(outcome) for outcome in batch.outcomes]}
-    counts = {"kept": batch.kept_count, "refused_count": batch.refused_count, "refused": batch.refused}
+    counts = schemas.RecordCounts(batch.kept_count, batch.refused_count, batch.refused)
+    if error is None and is_long:
+        return json_response(counts, status=status)
     if error is None:
-        return json_response(counts if is_long else results, status=status)
+        stored = [_stored_view(outcome) for outcome in batch.outcomes if isinstance(outcome, StoredRecordResult)]
+        return json_response(schemas.RecordResults(stored), status=status)
     if batch.count > 1:
         others = "the others are on disk" if batch.kept_count else "nothing was kept"
         error = SomeRecordsRefused(
             f"{batch.refused_count} of {batch.count} were refused, {others}",
             hint="Mend those in refused; all may be handed in again, none counts twice",
         )
-    return problem_response(error, **counts, **results)
+    results = [
+        _stored_view(outcome) if isinstance(outcome, StoredRecordResult) else refused_view(outcome)
+        for outcome in batch.outcomes
+    ]
+    return problem_response(error, **msgspec.structs.asdict(counts), results=msgspec.UNSET if is_long else results)
 
 
-def _outcome_view(outcome: Outcome) -> dict[str, Any]:
-    if isinstance(outcome, StoredRecordResult):
-        return {
-            "status": 201 if outcome.is_new else 200,
-            "outcome": "stored" if outcome.is_new else "already stored",
-            "record_key": outcome.record_key.hex(),
-            "tx_id": outcome.tx_id.hex(),
-            "index": outcome.index,
-            "url": f"/v1/records/{outcome.tx_id.hex()}/{outcome.index}",
-            "warnings": list(outcome.warnings),
-        }
-    return {"status": status_of(outcome), "outcome": "refused", "problem": problem_of(outcome)}
+def _stored_view(outcome: StoredRecordResult) -> schemas.RecordResult:
+    return schemas.RecordResult(
+        status=201 if outcome.is_new else 200,
+        outcome="stored" if outcome.is_new else "already stored",
+        record_key=outcome.record_key.hex(),
+        tx_id=outcome.tx_id.hex(),
+        index=outcome.index,
+        url=f"/v1/records/{outcome.tx_id.hex()}/{outcome.index}",
+        warnings=list(outcome.warnings),
+    )
+
+
+def refused_view(error: LedgerError) -> schemas.Refused:
+    """Return the result for an item of a batch that was rejected."""
+    return schemas.Refused(status_of(error), "refused", problem_of(error))

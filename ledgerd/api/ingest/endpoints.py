@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 from aiohttp import web
@@ -12,14 +12,15 @@ from ledger.emergency_priority import URGENT_BYTES_MAX
 from ledger.errors import AllowanceExceeded, EncodingError, LedgerError
 from ledger.transaction import TRANSACTION_BYTES_MAX
 from ledgerd.api.context import CONTEXT, Context
-from ledgerd.api.ingest.batch import split_kamailio_cdrs, split_records, store_documents
+from ledgerd.api.ingest.batch import refused_view, split_kamailio_cdrs, split_records, store_documents
 from ledgerd.api.ingest.record_parsing import parse_json_record, parse_kamailio_record
 from ledgerd.api.record_intake import IncomingRecord, RecordIntake, VaultWriter
 from ledgerd.cdr.platforms.base import BODY_BYTES_MAX as CDR_BODY_BYTES_MAX
 from ledgerd.http.access import count_body_memory, read_body
-from ledgerd.http.errors import NotConfigured, Overloaded, SomeRecordsRefused, problem_of, status_of
+from ledgerd.http.errors import NotConfigured, Overloaded, SomeRecordsRefused, status_of
 from ledgerd.http.json_responses import json_response, problem_response
 from ledgerd.node.record_packer import SubmissionResult
+from ledgerd.schemas.submissions import Refused, TransactionResult, TransactionResults
 
 RECORDS_BODY_BYTES_MAX: Final = 64 * 1024 * 1024
 """Maximum size of a request with records: enough for 100,000 records, or for 10,000 with their private fields."""
@@ -134,10 +135,13 @@ def require_intake(context: Context) -> tuple[RecordIntake, VaultWriter]:
     return context.ingest, context.writer
 
 
-def _batch_response(documents: list[dict[str, Any]], errors: list[LedgerError], *, is_any_new: bool) -> web.Response:
+def _batch_response(
+    documents: list[TransactionResult | Refused], errors: list[LedgerError], *, is_any_new: bool
+) -> web.Response:
     """Return the response to an array of transactions. Its status is a success only if all of them are on disk."""
     if not errors:
-        return json_response({"results": documents}, status=201 if is_any_new else 200)
+        stored = [document for document in documents if isinstance(document, TransactionResult)]
+        return json_response(TransactionResults(stored), status=201 if is_any_new else 200)
     lasting = [error for error in errors if status_of(error) < 500 and not isinstance(error, AllowanceExceeded)]
     error = lasting[0] if lasting else errors[0]
     # If all errors are temporary, the response is that for a single transaction: wait, and send the same again.
@@ -150,13 +154,13 @@ def _batch_response(documents: list[dict[str, Any]], errors: list[LedgerError], 
     return problem_response(error, results=documents)
 
 
-def _submitted_view(result: SubmissionResult) -> dict[str, Any]:
+def _submitted_view(result: SubmissionResult) -> TransactionResult | Refused:
     if result.error is not None:
-        return {"status": status_of(result.error), "outcome": "refused", "problem": problem_of(result.error)}
+        return refused_view(result.error)
     is_new = result.status == "stored"
-    return {
-        "status": 201 if is_new else 200,
-        "outcome": "stored" if is_new else "already stored",
-        "tx_id": result.tx_id.hex(),
-        "url": f"/v1/transactions/{result.tx_id.hex()}",
-    }
+    return TransactionResult(
+        status=(201 if is_new else 200),
+        outcome=("stored" if is_new else "already stored"),
+        tx_id=result.tx_id.hex(),
+        url=f"/v1/transactions/{result.tx_id.hex()}",
+    )

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any, Protocol
+from typing import Final, Protocol
 
 from ledger.cdr import CallRecord, check_quality_method, record_key_of, record_type_of_json
 from ledger.codec import encode
@@ -27,7 +27,11 @@ from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.record_checks import EndsInFuture, TooLate, check_valid
 from ledgerd.cdr.sensitive_calls import parse_stored
 from ledgerd.http.errors import CallEndsInFuture
+from ledgerd.schemas.chain import PrivateShown, ShreddedField
+from ledgerd.schemas.submissions import PrivateField, RecordIn
 from ledgerd.vault.private_parts import PrivateView
+
+_PRIVATE_FIELD_KEYS: Final = frozenset(PrivateField.__struct_fields__)
 
 
 class ContentHash(Protocol):
@@ -65,7 +69,7 @@ def _parts_of_json(document: object, version: int) -> tuple[CallRecord, PrivateP
     if not isinstance(document, dict):
         raise FieldError("wrong type", where="body", expected="an object", actual=type(document).__name__)
     for name in document:
-        if name not in {"record", "private"}:
+        if name not in RecordIn.__struct_fields__:
             hint = "" if "record" in document else "CDRs have a path of their own, as /v1/ingest/kamailio"
             raise FieldError("unknown field", where=str(name), expected="record, private", hint=hint)
     if "record" not in document:
@@ -127,7 +131,7 @@ def parse_private_part(document: object) -> PrivatePart:
     for name in PRIVATE_FIELDS:
         where = f"private.{name}"
         field = document.get(name)
-        if not isinstance(field, dict) or set(field) != {"salt", "value"}:
+        if not isinstance(field, dict) or set(field) != _PRIVATE_FIELD_KEYS:
             raise FieldError("missing, or not a private field", where=where, expected='{"salt": HEX, "value": TEXT}')
         salt, value = field["salt"], field["value"]
         if not isinstance(value, str) or (not value.isascii() and not can_encode_utf8(value)):
@@ -141,22 +145,21 @@ def parse_private_part(document: object) -> PrivatePart:
         raise FieldError(error.what, where=where, expected=error.expected, actual=error.actual) from None
 
 
-def private_part_to_json(view: PrivateView) -> dict[str, Any]:
+def private_part_view(view: PrivateView) -> PrivateShown:
     """Return the JSON of a private part; for erased fields, it says when and why they were erased."""
-    document: dict[str, Any] = {}
+    document: dict[str, PrivateField | ShreddedField] = {}
     for index, name in enumerate(PRIVATE_FIELDS):
         field = view.fields.get(name)
         if field is not None:
-            document[name] = {"salt": field.salt.hex(), "value": field.value.decode("utf-8", "backslashreplace")}
+            document[name] = PrivateField(salt=field.salt.hex(), value=field.value.decode("utf-8", "backslashreplace"))
             continue
         erasure = view.erased[name]
-        document[name] = {
-            "shredded_ms": erasure.time_ms or None if erasure else None,
-            "reason": erasure.reason if erasure else "its key is gone; when and why is not known here",
-            # The hash of the erased field, with which the other fields can still be proven.
-            "leaf": view.leaves[index].hex() if view.leaves else None,
-        }
-    return document
+        document[name] = ShreddedField(
+            shredded_ms=(erasure.time_ms or None if erasure else None),
+            reason=(erasure.reason if erasure else "its key is gone; when and why is not known here"),
+            leaf=(view.leaves[index].hex() if view.leaves else None),
+        )
+    return PrivateShown(**document)
 
 
 def _parse_salt(value: object, where: str) -> bytes:

@@ -25,8 +25,8 @@ from ledgerd.api.records.filters import Filters
 from ledgerd.api.records.record_endpoints import QUERIES, TABLE, filters_of, sync_heights
 from ledgerd.api.records.table.connections import Session
 from ledgerd.api.records.table.sums import AGGREGATES, BIN_MILLI, BINS, MOS_MILLI_MIN, sums_sql
-from ledgerd.http.json_responses import json_response
 from ledgerd.runtime.spelling import suggest_name
+from ledgerd.schemas import records as schemas
 
 GROUPS_MAX: Final = 1_000
 """Maximum number of groups in a response: the latest ones if grouped by time, otherwise the largest."""
@@ -103,24 +103,34 @@ class Figures:
         self.mos[scale] = figures
 
     def view(self) -> dict[str, Any]:
-        """Return the figures as JSON."""
+        """Return the fields of ``RecordSums``."""
         scales = []
         for (method, kind, band), figures in sorted(self.mos.items()):
             means = {name: divide_half_up(figures[name], figures["count"]) for name in _MEANS}
-            scales.append({"method": method, "kind": kind, "band": band, **figures, **means})
+            values: dict[str, Any] = figures | means
+            scales.append(schemas.ScaleFigures(method, kind, band, **values))
         return {**self.sums, "mos": scales}
+
+
+class ComputedFigures(NamedTuple):
+    """The figures of a search, and the blocks that they cover."""
+
+    from_height: int
+    to_height: int
+    total: schemas.Figures
+    groups: dict[str, schemas.Groups]
 
 
 class FiguresCache:
     """Caches the responses of ``get_figures`` that were requested last. Equal requests share one computation."""
 
     def __init__(self) -> None:
-        self._responses: OrderedDict[Hashable, asyncio.Future[dict[str, Any]]] = OrderedDict()
+        self._responses: OrderedDict[Hashable, asyncio.Future[ComputedFigures]] = OrderedDict()
 
-    async def get_or_compute(self, key: Hashable, compute: Callable[[], Awaitable[dict[str, Any]]]) -> dict[str, Any]:
+    async def get_or_compute(self, key: Hashable, compute: Callable[[], Awaitable[ComputedFigures]]) -> ComputedFigures:
         """Return the cached response for ``key``, or compute it. Failures are not cached."""
 
-        def forget_failure(done: asyncio.Future[dict[str, Any]]) -> None:
+        def forget_failure(done: asyncio.Future[ComputedFigures]) -> None:
             if done.cancelled() or done.exception() is not None:
                 self._responses.pop(key, None)
 
@@ -140,7 +150,7 @@ class FiguresCache:
 FIGURES_CACHE: web.AppKey[FiguresCache] = web.AppKey("figures", FiguresCache)
 
 
-async def get_figures(request: web.Request) -> web.Response:
+async def get_figures(request: web.Request) -> schemas.FiguresAnswer:
     """Return the figures of the records that match the filters; ``?by=`` names groupings."""
     filters, by = filters_of(request), _parse_groupings(request.query.get("by"))
     table, queries, cache = request.app[TABLE], request.app[QUERIES], request.app[FIGURES_CACHE]
@@ -154,7 +164,7 @@ async def get_figures(request: web.Request) -> web.Response:
         # They may come from an edited file, and must not outlast its repair.
         cache.clear()
     basis = request.app[CONTEXT].node.engine.head.chain.state.parameters.carbon_basis
-    return json_response({**heights, "carbon_basis": basis, **figures})
+    return schemas.FiguresAnswer(**heights, carbon_basis=basis, **figures._asdict())
 
 
 def _parse_groupings(text: str | None) -> tuple[str, ...]:
@@ -165,7 +175,7 @@ def _parse_groupings(text: str | None) -> tuple[str, ...]:
     return names
 
 
-def compute_figures(session: Session, filters: Filters, by: Sequence[str]) -> dict[str, Any]:
+def compute_figures(session: Session, filters: Filters, by: Sequence[str]) -> ComputedFigures:
     """Return the figures of all matching records, and of each group. Raises StoreError."""
     total, times, bins = Figures(), list[int](), dict[tuple[Any, ...], list[int]]()
     keys = "mos_bin", AGGREGATES["first_ms"], AGGREGATES["last_ms"]
@@ -174,18 +184,18 @@ def compute_figures(session: Session, filters: Filters, by: Sequence[str]) -> di
         times += first_ms, last_ms
         if mos_bin is not None:
             bins.setdefault(tuple(row[len(_SUMS) :][:3]), [0] * BINS)[mos_bin] += int(row[0])
-    view = total.view() | {"from_ms": min(times, default=None), "until_ms": max(times, default=None)}
-    for scale in view["mos"]:
-        scale["bins"] = bins[scale["method"], scale["kind"], scale["band"]]
-    groups = {name: _group_figures(session, filters, GROUPINGS[name], view["until_ms"]) for name in by}
+    view = schemas.Figures(**total.view(), from_ms=min(times, default=None), until_ms=max(times, default=None))
+    for scale in view.mos:
+        scale.bins = bins[scale.method, scale.kind, scale.band]
+    groups = {name: _group_figures(session, filters, GROUPINGS[name], view.until_ms) for name in by}
     progress = session.snapshot.progress
-    return {"from_height": progress.from_height, "to_height": progress.height, "total": view, "groups": groups}
+    return ComputedFigures(from_height=progress.from_height, to_height=progress.height, total=view, groups=groups)
 
 
-def _group_figures(session: Session, filters: Filters, by: Grouping, last_ms: int | None) -> dict[str, Any]:
+def _group_figures(session: Session, filters: Filters, by: Grouping, last_ms: int | None) -> schemas.Groups:
     """Return the figures of each group, sorted by time or size."""
     if last_ms is None:
-        return {"rows": [], "from_ms": 0}
+        return schemas.Groups([], 0)
     first_ms = max(0, (last_ms // by.width_ms - GROUPS_MAX + 1) * by.width_ms) if by.width_ms else 0
     groups: dict[tuple[Any, ...], tuple[dict[str, Any], Figures]] = {}
     size = len(by.columns)
@@ -194,7 +204,7 @@ def _group_figures(session: Session, filters: Filters, by: Grouping, last_ms: in
         groups.setdefault(tuple(key.values()), (key, Figures()))[1].add(row[size:])
     rows = [{**key, **figures.view()} for key, figures in groups.values()]
     rows.sort(key=lambda row: row["start_ms"] if by.width_ms else (-row["records"], str(next(iter(row.values())))))
-    return {"rows": rows[:GROUPS_MAX], "from_ms": first_ms}
+    return schemas.Groups([schemas.GroupFigures(**row) for row in rows[:GROUPS_MAX]], first_ms)
 
 
 def _read_sums(session: Session, filters: Filters, keys: Sequence[str], width_ms: int) -> Iterator[tuple[Any, ...]]:

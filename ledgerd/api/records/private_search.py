@@ -32,13 +32,12 @@ from ledgerd.api.records.table.record_table import RecordTable
 from ledgerd.cdr.numbers import normalize_party
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import NotConfigured
-from ledgerd.http.json_responses import json_response
 from ledgerd.runtime.spelling import check_names
+from ledgerd.schemas.records import FindRequest, OwnRecords
 from ledgerd.vault.key_files import month_of
 from ledgerd.vault.stored_spellings import calls_of_spellings, stored_spellings
 from ledgerd.vault.vault import NumberedRecord, Vault
 
-BODY_FIELDS: Final = ("number", "call_id", "from", "until")
 BODY_BYTES_MAX: Final = 16 * 1024
 FOUND_MAX: Final = 50
 """Maximum number of records in a response; the newest are chosen."""
@@ -61,7 +60,7 @@ class RecordSearch:
     until_ms: int
 
 
-async def post_find(request: web.Request) -> web.Response:
+async def post_find(request: web.Request) -> OwnRecords:
     """Return the latest records for a phone number or Call-ID, with their status and private parts."""
     context = request.app[CONTEXT]
     context.tokens.require(request, "private")
@@ -78,7 +77,7 @@ async def post_find(request: web.Request) -> web.Response:
     records = [await record_document(context, *position, is_private=True) for position in positions[:FOUND_MAX]]
     looked_back_to_ms = search.looked_back_to_ms
     has_more = len(positions) > FOUND_MAX or looked_back_to_ms is not None
-    return json_response({"records": records, "has_more": has_more, "looked_back_to_ms": looked_back_to_ms})
+    return OwnRecords(records=records, has_more=has_more, looked_back_to_ms=looked_back_to_ms)
 
 
 def parse_search(document: object, region: str) -> RecordSearch:
@@ -88,20 +87,21 @@ def parse_search(document: object, region: str) -> RecordSearch:
     """
     if not isinstance(document, dict):
         raise EncodingError("the body must be a JSON object", expected='e.g. {"number": "+44 20 7183 8750"}')
-    check_names(list(document), BODY_FIELDS)
+    check_names(list(document), FindRequest.__struct_encode_fields__)
     for name, value in document.items():
         if not isinstance(value, str) or not value.strip():
             raise FieldError("must be a non-empty string", where=name)
-    number, call_id = document.get("number", ""), document.get("call_id", "").strip()
+    terms = FindRequest(**{"since" if name == "from" else name: value for name, value in document.items()})
+    number, call_id = terms.number, terms.call_id.strip()
     if not (number or call_id):
         raise FieldError("a number or a call_id is required", where="number")
-    from_ms = read_time_ms("from", document["from"]) if "from" in document else 0
-    until_ms = read_time_ms("until", document["until"]) if "until" in document else FOREVER_MS
+    from_ms = read_time_ms("from", terms.since) if terms.since else 0
+    until_ms = read_time_ms("until", terms.until) if terms.until else FOREVER_MS
     if from_ms >= until_ms:
         raise FieldError(
             "must be greater than from",
             where="until",
-            expected=f"more than {document.get('from', '1970-01-01')}",
+            expected=f"more than {terms.since or '1970-01-01'}",
         )
     return RecordSearch(
         normalize_party(number.strip(), region), call_id.encode("utf-8", "surrogatepass"), from_ms, until_ms

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from typing import Any, Final
+from typing import Final
 
 from aiohttp import hdrs, web
 
@@ -16,14 +16,14 @@ from ledgerd.api.context import CONTEXT
 from ledgerd.api.records.filters import Filters, read_filters
 from ledgerd.api.records.parquet_export import make_parquet_part
 from ledgerd.api.records.query_runner import QueryRunner
-from ledgerd.api.records.search_pages import ORDERS, RECORDS_DEFAULT, RECORDS_MAX, read_page
+from ledgerd.api.records.search_pages import ORDERS, RECORDS_DEFAULT, RECORDS_MAX, Page, read_page
 from ledgerd.api.records.table.connections import Session
 from ledgerd.api.records.table.record_table import RecordTable
 from ledgerd.api.records.table.updates import keep_table_updated
 from ledgerd.api.records.table.upkeep import Retention, Upkeep
-from ledgerd.http.json_responses import json_response
 from ledgerd.runtime.logs import run_in_background
 from ledgerd.runtime.spelling import suggest_name
+from ledgerd.schemas.records import RecordPage
 
 HEIGHT_DIGITS_MAX: Final = 12
 PARQUET: Final = "application/vnd.apache.parquet"
@@ -52,7 +52,7 @@ async def _run_table(app: web.Application) -> AsyncIterator[None]:
     app[QUERIES].close()
 
 
-async def get_records(request: web.Request) -> web.Response:
+async def get_records(request: web.Request) -> RecordPage:
     """Return a page of the final records that match the filters."""
     filters = filters_of(request)
     order = request.query.get("order", "newest")
@@ -63,13 +63,15 @@ async def get_records(request: web.Request) -> web.Response:
     if "page" in request.query and not token:
         raise FieldError("must not be empty", where="page", hint="Omit it for the first page")
 
-    def read(session: Session) -> dict[str, Any]:
+    def read(session: Session) -> tuple[int, Page]:
         page = read_page(session, filters, order=ORDERS[order], limit=limit, page=token)
-        heights = {"from_height": session.snapshot.progress.from_height, "to_height": page.to_height}
-        return {"records": page.records, "next_page": page.next_page or None, **heights}
+        return session.snapshot.progress.from_height, page
 
     await request.app[QUERIES].catch_up()
-    return json_response(await request.app[QUERIES].run(read) | sync_heights(request))
+    from_height, page = await request.app[QUERIES].run(read)
+    return RecordPage(
+        page.records, page.next_page or None, from_height=from_height, to_height=page.to_height, **sync_heights(request)
+    )
 
 
 def sync_heights(request: web.Request) -> dict[str, int]:

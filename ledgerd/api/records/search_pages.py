@@ -22,6 +22,7 @@ from ledgerd.api.records.columns import BLOCK_BITS, LISTED_COLUMNS, MOS_MILLI
 from ledgerd.api.records.filters import Condition, Filters
 from ledgerd.api.records.table.connections import Session
 from ledgerd.api.records.table.snapshot import RecordFile
+from ledgerd.schemas.records import FoundRecord
 
 RECORDS_MAX: Final = 1_000
 """Maximum number of records in a page."""
@@ -29,8 +30,9 @@ RECORDS_DEFAULT: Final = 100
 TOKEN_CHARACTERS_MAX: Final = 200
 FILES_AT_ONCE: Final = 64
 
-_LISTED_SQL: Final = ", ".join(LISTED_COLUMNS.values())
-_NAMES: Final = ["height" if name == "position" else name for name in LISTED_COLUMNS]
+_LISTED_SQL: Final = ", ".join(
+    LISTED_COLUMNS["position" if name == "height" else name] for name in FoundRecord.__struct_fields__
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +81,7 @@ class PageToken(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fie
 class Page:
     """One page of records. ``next_page`` is the token of the next page, empty after the last one."""
 
-    records: list[dict[str, Any]]
+    records: list[FoundRecord]
     next_page: str
     to_height: int
 
@@ -107,7 +109,7 @@ def read_page(session: Session, filters: Filters, *, order: Order, limit: int, p
     keys = first_keys(session, files, filters.where(*conditions), order=order, count=limit + 1)
     token = _write_token(PageToken(query, to_height, *keys[limit - 1])) if len(keys) > limit else ""
     rows = read_rows(session, keys[:limit], _LISTED_SQL, order=order)
-    return Page([dict(zip(_NAMES, row, strict=True)) for row in rows], token, to_height)
+    return Page([FoundRecord(*row) for row in rows], token, to_height)
 
 
 def first_keys(

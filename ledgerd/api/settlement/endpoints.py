@@ -41,6 +41,7 @@ from ledgerd.settlement.service.page_requests import (
     WebPageRequest,
     WebPageResponse,
 )
+from ledgerd.settlement.service.page_responses import ServiceMember, Session, Task
 
 T = TypeVar("T")
 READING_ROLE: Final = "settle-read"
@@ -62,11 +63,12 @@ _ID: Final = re.compile(r"[0-9a-f]{64}", re.ASCII)
 _PLACE: Final = re.compile(r"[0-9a-f]{64}/[0-9]{1,4}", re.ASCII)
 
 
-async def get_session(request: web.Request) -> web.Response:
+async def get_session(request: web.Request) -> Session:
     """Return the name and roles of the request's token, and the member that it acts for."""
     reply = await _ask_service(_authorized_query(request), WebPageRequest("session"))
     bearer = request.app[CONTEXT].tokens.require(request, READING_ROLE)
-    return json_response({"name": bearer.name, "roles": sorted(bearer.roles), **msgspec.json.decode(reply.document)})
+    member = msgspec.json.decode(reply.document, type=ServiceMember)
+    return Session(bearer.name, sorted(bearer.roles), member.member_id)
 
 
 async def get_accounts(request: web.Request) -> web.Response:
@@ -463,7 +465,7 @@ async def _service_response(
     """Send a request to the settlement service; return its response as JSON, or as a file of ``file_type``."""
     reply = await _ask_service(request_page, page_request)
     if reply.task_id:
-        return json_response({"task_id": reply.task_id}, status=HTTPStatus.ACCEPTED)
+        return json_response(Task(reply.task_id), status=HTTPStatus.ACCEPTED)
     if file_type:
         return web.Response(body=reply.file, content_type=file_type)
     return raw_response(bytes(reply.document))

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final, TypeVar
 
 from aiohttp import web
 
@@ -25,89 +25,92 @@ from ledger.storage.store import Store
 from ledgerd.api.backend import Backend
 from ledgerd.api.context import CONTEXT
 from ledgerd.api.query_parameters import number_in
-from ledgerd.http.json_responses import json_response
+from ledgerd.schemas import governance as schemas
 
 COUNT_MAX: Final = 100
 
 
-RowReader = Callable[[bytes], dict[str, Any]]
-"""Converts a database row to a JSON object with the fields ``sender`` and ``addressee``, among others."""
+Row = TypeVar("Row", bound=schemas.Exchange)
+RowReader = Callable[[str, int, bytes], Row]
+"""Decodes a database row, given the id of its transaction and the height of its block."""
 
 
-async def get_encrypted_messages(request: web.Request) -> web.Response:
+async def get_encrypted_messages(request: web.Request) -> schemas.LetterList:
     """Return encrypted messages from height ``?from=`` on; ``?member_id=``: only messages from or to one member."""
-    return await _rows_response(request, "letters", LETTER_PREFIX, _read_message_row)
+    height, letters, is_more = await _read_page(request, LETTER_PREFIX, _read_message_row)
+    await asyncio.to_thread(_add_block_times, request.app[CONTEXT].node, letters)
+    return schemas.LetterList(height, letters, is_more)
 
 
-async def get_disputes(request: web.Request) -> web.Response:
+async def get_disputes(request: web.Request) -> schemas.DisputeSteps:
     """Return steps of disputes (opened, answered or withdrawn) from height ``?from=`` on.
 
     ``?member_id=``: only steps from or to one member.
     """
-    return await _rows_response(request, "steps", STEP_PREFIX, _read_step_row)
+    return schemas.DisputeSteps(*await _read_page(request, STEP_PREFIX, _read_step_row))
 
 
-async def _rows_response(request: web.Request, name: str, prefix: bytes, read_row: RowReader) -> web.Response:
+async def _read_page(request: web.Request, prefix: bytes, read_row: RowReader[Row]) -> tuple[int, list[Row], bool]:
     node, height = request.app[CONTEXT].node, request.app[CONTEXT].node.engine.final.height
     count = min(number_in(request, "count", COUNT_MAX, least=1), COUNT_MAX)
     first = min(number_in(request, "from", 0), height + 1)
     member_id = request.query.get("member_id")
     rows, is_more = await asyncio.to_thread(find_rows, node.store, prefix, read_row, member_id, first, count)
-    if prefix == LETTER_PREFIX:
-        await asyncio.to_thread(_add_block_times, node, rows)
-    return json_response({"final_height": height, name: rows, "is_more": is_more})
+    return height, rows, is_more
 
 
-def _add_block_times(node: Backend, rows: list[dict[str, Any]]) -> None:
+def _add_block_times(node: Backend, rows: list[schemas.Letter]) -> None:
     """Add ``time_ms`` to each row: the time of its block, None if this node lacks the block's header."""
     for row in rows:
-        block_id = read_final_id(node.store, row["height"])
+        block_id = read_final_id(node.store, row.height)
         header = None if block_id is None else read_header(node.store, block_id)
-        row["time_ms"] = None if header is None else block_time_ms(node.genesis, header.header.slot)
+        row.time_ms = None if header is None else block_time_ms(node.genesis, header.header.slot)
 
 
 def find_rows(
-    store: Store, prefix: bytes, read_row: RowReader, member_id: str | None, first: int, count: int
-) -> tuple[list[dict[str, Any]], bool]:
+    store: Store, prefix: bytes, read_row: RowReader[Row], member_id: str | None, first: int, count: int
+) -> tuple[list[Row], bool]:
     """Return encrypted messages or steps of disputes from height ``first`` on, and whether more follow.
 
     The result has ``count`` rows, or a few more: it includes all rows of its last block, so that a client can continue
     at the next height.
     """
-    rows: list[dict[str, Any]] = []
+    rows: list[Row] = []
     at = len(prefix)
     for key, value in store.scan(prefix + first.to_bytes(8), prefix + b"\xff" * 8):
+        height = int.from_bytes(key[at : at + 8])
         try:
-            row = read_row(value)
+            row = read_row(key[at + 8 :].hex(), height, value)
         except (EncodingError, ValueError) as error:
             raise StoreDamaged(f"a row of letters or disputes cannot be read: {error}") from None
-        if member_id not in (None, row["sender"], row["addressee"]):
+        if member_id not in (None, row.sender, row.addressee):
             continue
-        height = int.from_bytes(key[at : at + 8])
-        if len(rows) >= count and rows[-1]["height"] != height:
+        if len(rows) >= count and rows[-1].height != height:
             return rows, True
-        rows.append({"tx_id": key[at + 8 :].hex(), "height": height, **row})
+        rows.append(row)
     return rows, False
 
 
-def _read_message_row(row: bytes) -> dict[str, Any]:
+def _read_message_row(tx_id: str, height: int, row: bytes) -> schemas.Letter:
     sender, addressee = decode(row, list[str])
-    return {"sender": sender, "addressee": addressee}
+    return schemas.Letter(tx_id=tx_id, height=height, sender=sender, addressee=addressee)
 
 
-def _read_step_row(row: bytes) -> dict[str, Any]:
+def _read_step_row(tx_id: str, height: int, row: bytes) -> schemas.DisputeStep:
     step = decode(row, StepRow)
-    return {
-        "sender": step.member_id,
-        "addressee": step.other,
-        "time_ms": step.time_ms,
-        "step": step.step.name.lower(),
-        "dispute_id": step.dispute_id.hex(),
-        "document": None if step.document is None else step.document.hex(),
-    }
+    return schemas.DisputeStep(
+        tx_id=tx_id,
+        height=height,
+        sender=step.member_id,
+        addressee=step.other,
+        time_ms=step.time_ms,
+        step=step.step.name.lower(),
+        dispute_id=step.dispute_id.hex(),
+        document=(None if step.document is None else step.document.hex()),
+    )
 
 
-async def get_erasures(request: web.Request) -> web.Response:
+async def get_erasures(request: web.Request) -> schemas.ErasureList:
     """Return members' reports of erased private fields, the latest first; ``?before=``: only reports below a height."""
     node, height = request.app[CONTEXT].node, request.app[CONTEXT].node.engine.final.height
     before = min(number_in(request, "before", height + 1), height + 1)
@@ -117,25 +120,27 @@ async def get_erasures(request: web.Request) -> web.Response:
     erasures, is_more = await asyncio.to_thread(find_erasures, node.store, member_id, before, count)
     joined = read_joined_snapshot(node.store)
     first = 1 if joined is None else joined.height + 1
-    return json_response({"from_height": first, "final_height": height, "erasures": erasures, "is_more": is_more})
+    return schemas.ErasureList(from_height=first, final_height=height, erasures=erasures, is_more=is_more)
 
 
-def find_erasures(store: Store, member_id: str | None, before: int, count: int) -> tuple[list[dict[str, Any]], bool]:
+def find_erasures(
+    store: Store, member_id: str | None, before: int, count: int
+) -> tuple[list[schemas.ErasureReport], bool]:
     """Return reports of erasures below height ``before``, the latest first, and whether there are more.
 
     The result has ``count`` reports, or a few more: it includes all reports of its last block, so that a client can
     continue below the height of that block.
     """
-    erasures: list[dict[str, Any]] = []
+    erasures: list[schemas.ErasureReport] = []
     for key, value in store.scan(ERASURE_PREFIX, ERASURE_PREFIX + before.to_bytes(8), reverse=True):
         row = _read_erasure_row(value)
         if member_id not in (None, row.member_id):
             continue
         at = len(ERASURE_PREFIX)
         height, tx_id = int.from_bytes(key[at : at + 8]), key[at + 8 :]
-        if len(erasures) >= count and erasures[-1]["height"] != height:
+        if len(erasures) >= count and erasures[-1].height != height:
             return erasures, True
-        erasures.append({"tx_id": tx_id.hex(), "height": height, **to_readable(row)})
+        erasures.append(schemas.ErasureReport(tx_id=tx_id.hex(), height=height, **to_readable(row)))
     return erasures, False
 
 

@@ -42,7 +42,6 @@ from ledgerd.settlement.live.call_quality import read_call_quality
 from ledgerd.settlement.live.difference_totals import read_balances_by_partner
 from ledgerd.settlement.live.disputed_calls import CallFilter
 from ledgerd.settlement.live.overview import (
-    DifferingCalls,
     count_outcomes,
     find_call,
     find_calls,
@@ -56,6 +55,7 @@ from ledgerd.settlement.live.overview import (
 )
 from ledgerd.settlement.live.transit_margin import MONTHS_MAX, read_transit_routes
 from ledgerd.settlement.periods import Days, format_period, parse_period_days
+from ledgerd.settlement.service import page_responses as responses
 from ledgerd.settlement.service.agent_queries import AgentQueries
 from ledgerd.settlement.service.page_agreements import AgreementPages
 from ledgerd.settlement.service.page_errors import NoSuchObject, hint_for_page, make_error_details
@@ -114,7 +114,7 @@ class DisputeCache:
         self._states: dict[str, list[DisputeState]] = {}
         self._read_s = float("-inf")
         self._found: list[Dispute] = []
-        self.calls: dict[str, dict[str, str]] = {}
+        self.calls: dict[str, responses.DisputeReference] = {}
         """Id and stage of the dispute about a call, by record, when the disputes were last read."""
 
     def read_all(self) -> list[Dispute]:
@@ -122,13 +122,13 @@ class DisputeCache:
         states = {name: self._settlement.disputes_with(name) for name in sorted(self._settlement.partners())}
         # A dispute may also end by its deadline, without a change on the chain.
         if states != self._states or time.monotonic() > self._read_s + READ_AGAIN_S:
-            found, calls = list[Dispute](), dict[str, dict[str, str]]()
+            found, calls = list[Dispute](), dict[str, responses.DisputeReference]()
             for name in (name for name, known in states.items() if known):
                 mail = self._settlement.correspondence(name)
                 for case in read_disputes(self._settlement, name, mail):
                     found.append(summarize_dispute(self._settlement.member_id, case))
                     if case.state.stage is not DisputeStage.WITHDRAWN:
-                        about = {"id": found[-1].id, "stage": found[-1].stage}
+                        about = responses.DisputeReference(found[-1].id, found[-1].stage)
                         calls |= dict.fromkeys(disputed_records([case], mail)[0], about)
             self._found = sorted(found, key=lambda one: -one.course[0].time_ms if one.course else 0)
             self.calls = calls
@@ -161,14 +161,14 @@ class PageService:
             **self._agreements.signers,
         }
         self._readers: dict[str, Callable[[WebPageRequest], object]] = {
-            "session": lambda _: {"member_id": settlement.member_id},
+            "session": lambda _: responses.ServiceMember(settlement.member_id),
             "accounts": lambda request: self._read_accounts(request.partner),
             "review": self._review,
-            "statements": lambda request: {"statements": find_digests(settlement, request.subject)},
+            "statements": lambda request: responses.FoundStatements(find_digests(settlement, request.subject)),
             "balances": lambda request: read_stated_balances(settlement, request.partner),
             "overview": self._read_overview,
             "differences": lambda request: self._read_differences(request.days, request),
-            "unpriced": lambda request: {"groups": read_unpriced_calls(tables, request.partner)},
+            "unpriced": lambda request: responses.UnpricedGroups(read_unpriced_calls(tables, request.partner)),
             "call": lambda request: self._with_dispute(self._find_call(request.place)),
             "parties": self._read_parties,
             "disputes": lambda _: self._list_disputes(),
@@ -220,15 +220,15 @@ class PageService:
         names = [partner] if partner else sorted(self._settlement.partners())
         return [name for name in names if self._settlement.agreement_with(name) is not None]
 
-    def _read_accounts(self, partner: str) -> dict[str, Any]:
+    def _read_accounts(self, partner: str) -> responses.Accounts:
         accounts, problems = [], []
         for name in self._partners(partner):
             try:
                 accounts.append(read_account(self._settlement, self._tables, name))
             except LedgerError as error:
                 # One unreadable account must not hide the others.
-                problems.append({"partner": name, "text": make_error_details(error).what})
-        return {"accounts": accounts, "problems": problems}
+                problems.append(responses.AccountProblem(partner=name, text=make_error_details(error).what))
+        return responses.Accounts(accounts=accounts, problems=problems)
 
     def _review(self, request: WebPageRequest) -> StatementReview:
         review = review_statement(self._settlement, self._tables, request.partner, request.days, ours=request.is_draft)
@@ -249,22 +249,23 @@ class PageService:
             raise NoSuchObject("none of your agents has the numbers of this call")
         return parties
 
-    def _read_dispute_calls(self, request: WebPageRequest) -> dict[str, Any]:
+    def _read_dispute_calls(self, request: WebPageRequest) -> responses.DisputeCalls:
         calls = compare_claimed_calls(self._settlement, self._tables, request.dispute_id)
         listed = sorted(calls, key=lambda call: not call.doubt)[:PREVIEW_CALLS]
-        return {"calls": listed, "total": len(calls), "doubtful": sum(bool(call.doubt) for call in calls)}
+        return responses.DisputeCalls(calls=listed, total=len(calls), doubtful=sum(bool(call.doubt) for call in calls))
 
-    def _read_correction_calls(self, request: WebPageRequest) -> dict[str, Any]:
+    def _read_correction_calls(self, request: WebPageRequest) -> responses.CorrectedCalls:
         corrections = read_account(self._settlement, self._tables, request.partner).corrections
         correction = next((each for each in corrections if each.id == request.subject), None)
         if correction is None:
             raise NoSuchObject("there is no such correction")
-        return {"calls": find_calls(self._tables, request.partner, correction.records)}
+        calls = find_calls(self._tables, request.partner, correction.records)
+        return responses.CorrectedCalls([responses.PairedCall(**call) for call in calls])
 
-    def _list_rate_notices(self) -> dict[str, Any]:
+    def _list_rate_notices(self) -> responses.RateNotices:
         agreements = read_agreements(self._settlement)
         notices = [summarize_notice(notice) for notice in list_notices(agreements)]
-        return {"notices": notices, "notice_days": notice_periods(agreements)}
+        return responses.RateNotices(notices=notices, notice_days=notice_periods(agreements))
 
     def _read_rate_notice(self, request: WebPageRequest) -> NoticeDetails:
         for notice in list_notices(read_agreements(self._settlement)):
@@ -272,34 +273,41 @@ class PageService:
                 return describe_notice(self._tables, notice, limit=RATE_CHANGES_MAX)
         raise NoSuchObject("there is no such rate notice")
 
-    def _read_transit(self, request: WebPageRequest) -> dict[str, Any]:
+    def _read_transit(self, request: WebPageRequest) -> responses.Transit:
         days = self._days_or_latest_month(request.days)
         routes = read_transit_routes(self._tables, days)
-        return {"period": format_period(days), "months": read_recent_months(self._tables, MONTHS_MAX), "routes": routes}
+        return responses.Transit(
+            period=format_period(days), months=read_recent_months(self._tables, MONTHS_MAX), routes=routes
+        )
 
     def _days_or_latest_month(self, days: Days) -> Days:
         if days != NO_DAYS:
             return days
         return parse_period_days(read_latest_month(self._tables) or f"{datetime.now(UTC):%Y-%m}")
 
-    def _list_disputes(self) -> dict[str, Any]:
+    def _list_disputes(self) -> responses.Disputes:
         known, found = self._dispute_cache.calls, self._dispute_cache.read_all()
         if known is not self._dispute_cache.calls:
             # Overviews show which calls are in a dispute, which has changed.
             self._caches["overview"].clear()
-        return {"disputes": found, "reasons": _REASONS}
+        return responses.Disputes(disputes=found, reasons=_REASONS)
 
-    def _read_differences(self, days: Days, request: WebPageRequest) -> DifferingCalls:
+    def _read_differences(self, days: Days, request: WebPageRequest) -> responses.Differences:
         found = read_differences(self._tables, days, request.partner, request.calls)
-        return msgspec.structs.replace(found, differences=list(map(self._with_dispute, found.differences)))
+        return responses.Differences(
+            differences=[self._with_dispute(call) for call in found.differences],
+            differences_before=found.differences_before,
+            differences_total=found.differences_total,
+            left_out=found.left_out,
+        )
 
-    def _with_dispute(self, call: dict[str, Any]) -> dict[str, Any]:
+    def _with_dispute(self, call: dict[str, Any]) -> responses.SettledCall:
         """Return a call with the field ``dispute``: id and stage of the dispute about the call.
 
         The field is None if there is no such dispute, or if the disputes have not been read yet.
         """
         known = self._dispute_cache.calls
-        return {**call, "dispute": known.get(call["record_ours"]) or known.get(call["record_theirs"])}
+        return responses.SettledCall(**call, dispute=known.get(call["record_ours"]) or known.get(call["record_theirs"]))
 
     def _preview_claim(self, request: WebPageRequest) -> ClaimPreview:
         claim = request.claim
@@ -340,44 +348,44 @@ class PageService:
             write_calls_csv(file, review, calls)
         return path
 
-    def _read_overview(self, request: WebPageRequest) -> dict[str, Any]:
+    def _read_overview(self, request: WebPageRequest) -> responses.Overview:
         position, days, partner = (
             self._tables.read_position(),
             self._days_or_latest_month(request.days),
             request.partner,
         )
         trunks, destinations = read_top_differences(self._tables, days, partner)
-        return {
-            "member_id": self._settlement.member_id,
-            "period": format_period(days),
-            "height": position.height,
-            "time_ms": position.time_ms,
-            "owed": read_month_balances(self._tables, days[1] - BALANCE_DAYS, partner),
-            "outcomes": count_outcomes(self._tables, days, partner),
-            "apart": read_partner_differences(self._tables, days, partner),
-            "trunks": trunks,
-            "destinations": destinations,
-            "balances": read_balances_by_partner(self._tables, days, partner),
-            "quality": read_call_quality(self._tables, days, partner),
-            "lines": _statement_lines(self._tables, partner, days) if partner else [],
+        return responses.Overview(
+            member_id=self._settlement.member_id,
+            period=format_period(days),
+            height=position.height,
+            time_ms=position.time_ms,
+            owed=read_month_balances(self._tables, days[1] - BALANCE_DAYS, partner),
+            outcomes=count_outcomes(self._tables, days, partner),
+            apart=read_partner_differences(self._tables, days, partner),
+            trunks=trunks,
+            destinations=destinations,
+            balances=read_balances_by_partner(self._tables, days, partner),
+            quality=read_call_quality(self._tables, days, partner),
+            lines=(_statement_lines(self._tables, partner, days) if partner else []),
             **msgspec.structs.asdict(self._read_differences(days, request)),
-        }
+        )
 
 
-def _statement_lines(tables: DatabaseReader, partner: str, days: Days) -> list[dict[str, Any]]:
+def _statement_lines(tables: DatabaseReader, partner: str, days: Days) -> list[responses.DestinationTotals]:
     """Return the totals of a period by destination, with rounded amounts that add up to those of a statement."""
     lines = read_destination_lines(tables, partner, *days)
 
-    def sums(side: CarrierTotals, amount: str) -> dict[str, Any]:
-        return {"calls": side.calls, "seconds": side.seconds, "amount": amount, "unpriced": side.unpriced}
+    def sums(side: CarrierTotals, amount: str) -> responses.SideSums:
+        return responses.SideSums(calls=side.calls, seconds=side.seconds, amount=amount, unpriced=side.unpriced)
 
     return [
-        {
-            "direction": line.direction,
-            "destination": line.destination,
-            "currency": line.currency,
-            "ours": sums(line.ours, ours),
-            "theirs": sums(line.theirs, theirs),
-        }
+        responses.DestinationTotals(
+            direction=line.direction,
+            destination=line.destination,
+            currency=line.currency,
+            ours=sums(line.ours, ours),
+            theirs=sums(line.theirs, theirs),
+        )
         for line, ours, theirs in zip(lines, line_amounts(lines, "ours"), line_amounts(lines, "theirs"), strict=True)
     ]

@@ -8,6 +8,7 @@ from random import Random
 from typing import NamedTuple
 
 from harness.synthetic_records import Traffic, generate_records
+from msgspec import to_builtins
 from msgspec.structs import replace
 
 from ledger.cdr import CallRecord, talk_ms
@@ -54,14 +55,14 @@ def search(table, query, order="newest", limit=1000):
     while True:
         with table.query() as session:
             page = read_page(session, read_filters(query, KEYS), order=ORDERS[order], limit=limit, page=token)
-        records, token = records + page.records, page.next_page
+        records, token = records + to_builtins(page.records), page.next_page
         if not token:
             return records
 
 
 def figures(table, query, by=()):
     with table.query() as session:
-        return compute_figures(session, read_filters(query, KEYS), by)
+        return to_builtins(compute_figures(session, read_filters(query, KEYS), by)._asdict())
 
 
 class Row(NamedTuple):

@@ -1,0 +1,455 @@
+"""Routes for settlement with partners, and for what members have sent to each other or reported on the chain."""
+
+from __future__ import annotations
+
+from typing import Any, Final, Literal
+
+from ledgerd.api.parameters import INDEX, MEMBER_FILTER, TX_ID, Number, count_parameter
+from ledgerd.api.settlement import endpoints, messages_and_disputes
+from ledgerd.http.routes import Content, Handler, Parameter, Route, between, file_response, text
+from ledgerd.schemas.types import Id, JsonObject, MemberName, choices, matching
+from ledgerd.settlement.accounts.views import CorrectionView, NoteView, StatementReview
+from ledgerd.settlement.agreements.views import OfferDetails
+from ledgerd.settlement.ledger.claim_check import ClaimPreview
+from ledgerd.settlement.ledger.disputes import Dispute
+from ledgerd.settlement.ledger.rates import NoticeDetails
+from ledgerd.settlement.live.overview import ORDERS, PAGE_CALLS
+from ledgerd.settlement.service import page_requests, page_responses
+from ledgerd.settlement.service.page_agreements import Agreements
+from ledgerd.settlement.service.stated_balances import StatedBalance
+from ledgerd.vault.call_destinations import CallParties
+
+_PERIODS: Final = (
+    "A month (`2027-01`), day (`2027-01-04`), ISO week (`2027-W02`), half month (`2027-01-H1`) or range of days "
+    "(`2027-01-05..2027-01-31`)."
+)
+_PERIOD: Final = Parameter("period", str, _PERIODS, is_required=True, example="2027-01")
+_PARTNER: Final = Parameter("partner", str, "The other member.", is_required=True, example="beta")
+_PARTNER_FILTER: Final = Parameter("partner", str, "Only results for this partner.")
+_DIRECTION: Final = Parameter("direction", Literal["incoming", "outgoing"], "Only calls in this direction.")
+_DESTINATION: Final = Parameter("destination", str, "Only calls to this destination.")
+_DRAFT: Final = Parameter("draft", bool, "Return the statement that you would send, even if one exists.", default=False)
+_STATEMENT: Final = (_PARTNER, _PERIOD, _DRAFT)
+_ADDRESSES: Final = (
+    Parameter("ours", str, "Your name, address and bank account, one line each. Defaults to your member name."),
+    Parameter("theirs", str, "The partner's name, address and bank account."),
+)
+_DISPUTE_ID: Final = Parameter("dispute_id", Id, "Id of the dispute.")
+_OFFER: Final = (_PARTNER, Parameter("offer_id", Id, "Id of the offer."))
+_WAIT_S: Final = int(page_requests.SIGNING_WAIT_S)
+_WAIT: Final = Parameter(
+    "wait", between(0, _WAIT_S), "Seconds to wait for the change to become final.", default=_WAIT_S
+)
+_PENDING: Final = Content(page_responses.Task, "The change is not final yet; poll `/v1/settlement/tasks/{task_id}`.")
+_DIFFERENCES: Final = (
+    _PARTNER_FILTER,
+    Parameter("trunk", str, "Only calls on this trunk."),
+    _DESTINATION,
+    Parameter("reason", str, "Only calls with this `why`, or with this `outcome` if `why` is null."),
+    _DIRECTION,
+    Parameter(
+        "order",
+        text(choices(*ORDERS, *(f"-{order}" for order in ORDERS))),
+        "Sort order of the calls. A leading hyphen reverses it.",
+        default=endpoints.LATEST,
+    ),
+    Parameter("after", text(matching("^[0-9a-f]{64}/[0-9]{1,4}$")), "A record of the previous page's last call."),
+    Parameter("limit", between(1, endpoints.DIFFERENCES_MAX), "Maximum number of calls.", default=PAGE_CALLS),
+)
+_MESSAGE_FILTERS: Final = (
+    MEMBER_FILTER,
+    Parameter("from", Number, "The first height."),
+    count_parameter(messages_and_disputes.COUNT_MAX),
+)
+_WHOLE_BLOCKS: Final = "A page always ends with a complete block, so it may have more than `count` results."
+_EXAMPLE: Final = {"partner": "beta", "period": "2027-01"}
+_EXAMPLE_DECK: Final = {"name": "rates.csv", "data": "cHJlZml4LHJhdGUKNDQsMC4wMTAwCg=="}
+
+
+def _get(
+    path: str, handler: Handler, operation_id: str, summary: str, response: Any, *parameters: Parameter, **options: Any
+) -> Route:
+    """Return a route that reads from the settlement service. response: the type of its JSON, or all its responses."""
+    responses = response if isinstance(response, dict) else {200: Content(response)}
+    options = {"roles": [endpoints.READING_ROLE], "errors": [404, 409, 503], "responses": responses, **options}
+    return Route("GET", f"/v1/settlement{path}", handler, operation_id, summary, parameters=parameters, **options)
+
+
+def _post(
+    path: str, handler: Handler, operation_id: str, summary: str, response: Any, *parameters: Parameter, body: Content
+) -> Route:
+    """Return a route that signs a change, and responds when the change is final."""
+    return Route(
+        "POST",
+        f"/v1/settlement{path}",
+        handler,
+        operation_id,
+        summary,
+        parameters=[*parameters, _WAIT],
+        body=body,
+        responses={200: Content(response), 202: _PENDING},
+        roles=[endpoints.DISPUTING_ROLE],
+        errors=[404, 409, 503],
+    )
+
+
+_TaskResult = Dispute | StatedBalance | NoticeDetails | NoteView | list[CorrectionView] | OfferDetails | Agreements
+
+ROUTES: Final = (
+    Route(
+        "GET",
+        "/v1/erasures",
+        messages_and_disputes.get_erasures,
+        "getErasures",
+        "List reports of erased private fields",
+        _WHOLE_BLOCKS,
+        parameters=[
+            MEMBER_FILTER,
+            Parameter("before", Number, "Only reports below this height."),
+            count_parameter(messages_and_disputes.COUNT_MAX),
+        ],
+        errors=[503],
+    ),
+    Route(
+        "GET",
+        "/v1/letters",
+        messages_and_disputes.get_encrypted_messages,
+        "getLetters",
+        "List encrypted messages between members",
+        _WHOLE_BLOCKS,
+        parameters=_MESSAGE_FILTERS,
+        errors=[503],
+    ),
+    Route(
+        "GET",
+        "/v1/disputes",
+        messages_and_disputes.get_disputes,
+        "getDisputes",
+        "List steps in disputes between members",
+        _WHOLE_BLOCKS,
+        parameters=_MESSAGE_FILTERS,
+        errors=[503],
+    ),
+    _get(
+        "",
+        endpoints.get_overview,
+        "getSettlement",
+        "Get the balances and differences of a period",
+        page_responses.Overview,
+        Parameter("period", str, f"{_PERIODS} `latest` is the latest month with calls. Defaults to today (UTC)."),
+        *_DIFFERENCES,
+    ),
+    _get(
+        "/differences",
+        endpoints.get_differences,
+        "getSettlementDifferences",
+        "List the calls that differ",
+        page_responses.Differences,
+        Parameter("period", str, f"{_PERIODS} Defaults to today (UTC)."),
+        *_DIFFERENCES,
+    ),
+    _get(
+        "/session",
+        endpoints.get_session,
+        "getSettlementSession",
+        "Get the token's name and roles",
+        page_responses.Session,
+    ),
+    _get(
+        "/accounts",
+        endpoints.get_accounts,
+        "getAccounts",
+        "Get the running account with each partner",
+        page_responses.Accounts,
+        _PARTNER_FILTER,
+    ),
+    _get(
+        "/statements",
+        endpoints.get_statements,
+        "findStatements",
+        "Find statements by digest",
+        page_responses.FoundStatements,
+        Parameter("digest", str, "The first 4 to 64 hex digits.", is_required=True, example="9f86d081"),
+    ),
+    _get(
+        "/statements/{partner}/{period}",
+        endpoints.get_statement,
+        "getStatement",
+        "Review a statement",
+        StatementReview,
+        *_STATEMENT,
+    ),
+    _get(
+        "/statements/{partner}/{period}/pdf",
+        endpoints.get_statement_pdf,
+        "getStatementPdf",
+        "Download a statement as PDF",
+        file_response(endpoints.PDF, "The statement."),
+        *_STATEMENT,
+        *_ADDRESSES,
+    ),
+    _get(
+        "/statements/{partner}/{period}/calls",
+        endpoints.get_statement_calls,
+        "getStatementCalls",
+        "Download the calls of a statement as CSV",
+        file_response("text/csv", "One row per call."),
+        *_STATEMENT,
+        allows_head=False,
+    ),
+    _get(
+        "/unpriced",
+        endpoints.get_unpriced,
+        "getUnpricedCalls",
+        "List unpriced calls by month and prefix",
+        page_responses.UnpricedGroups,
+        _PARTNER_FILTER,
+    ),
+    _get(
+        "/transit",
+        endpoints.get_transit,
+        "getTransit",
+        "Get the margin on transit calls",
+        page_responses.Transit,
+        Parameter("period", str, f"{_PERIODS} Defaults to the latest month with calls."),
+    ),
+    _get("/agreements", endpoints.get_agreements, "getAgreements", "List agreements and offers", Agreements),
+    _post(
+        "/agreements",
+        endpoints.post_offer,
+        "proposeAgreement",
+        "Propose an agreement, or preview the offer",
+        OfferDetails,
+        body=Content(page_requests.OfferRequest, example={"partner": "beta", "prices": _EXAMPLE_DECK}),
+    ),
+    _get(
+        "/agreements/{partner}/{offer_id}",
+        endpoints.get_offer,
+        "getOffer",
+        "Get the terms and rate decks of an offer",
+        OfferDetails,
+        *_OFFER,
+    ),
+    _post(
+        "/agreements/{partner}/{offer_id}",
+        endpoints.post_offer_step,
+        "answerOffer",
+        "Accept or decline an offer, or end an agreement",
+        OfferDetails,
+        *_OFFER,
+        body=Content(page_requests.OfferStepRequest, example={"step": "accept"}),
+    ),
+    _get(
+        "/agreements/{partner}/{offer_id}/rates/{member_id}",
+        endpoints.get_offer_deck,
+        "getOfferRates",
+        "Download a rate deck of an offer as CSV",
+        file_response("text/csv", "The rate deck."),
+        *_OFFER,
+        Parameter("member_id", MemberName, "The member that charges these rates."),
+    ),
+    _post(
+        "/mailbox",
+        endpoints.post_mailbox,
+        "openMailbox",
+        "Enable offers from partners",
+        Agreements,
+        body=Content(page_requests.MailboxRequest, example={}),
+    ),
+    Route(
+        "POST",
+        "/v1/settlement/signatures",
+        endpoints.post_signature,
+        "exchangeSignature",
+        "Sign with a governance key that the client holds",
+        "Poll while a request with `browser_key` is in progress. Sign each `message` with ECDSA and SHA-256 (`r "
+        "|| s`, low s), and send the signature with the next poll.",
+        body=Content(page_requests.SignatureRequest, example={"session": "9f86d081884c7d659a2feaa0c55ad015"}),
+        responses={200: Content(page_responses.MessageToSign)},
+        roles=[endpoints.DISPUTING_ROLE],
+        errors=[409, 503],
+    ),
+    _get(
+        "/rates",
+        endpoints.get_rate_notices,
+        "getRateNotices",
+        "List rate notices, sent and received",
+        page_responses.RateNotices,
+    ),
+    _post(
+        "/rates",
+        endpoints.post_rate_notice,
+        "sendRateNotice",
+        "Send or preview a rate notice",
+        NoticeDetails,
+        body=Content(page_requests.RateNoticeRequest, example={"partner": "beta", "file": _EXAMPLE_DECK}),
+    ),
+    _get(
+        "/rates/{notice_id}",
+        endpoints.get_rate_notice,
+        "getRateNotice",
+        "Get the changes in a rate notice",
+        NoticeDetails,
+        Parameter("notice_id", Id, "Id of the notice."),
+    ),
+    _post(
+        "/corrections",
+        endpoints.post_corrections,
+        "sendCorrections",
+        "Withdraw or correct your own records",
+        list[CorrectionView],
+        body=Content(
+            page_requests.CorrectionRequest,
+            example={**_EXAMPLE, "kind": "withdraw", "reason": "Test call", "changes": [{"record": f"{'9f' * 32}/0"}]},
+        ),
+    ),
+    _get(
+        "/corrections/{partner}/{correction_id}/calls",
+        endpoints.get_correction_calls,
+        "getCorrectedCalls",
+        "List the calls of a correction",
+        page_responses.CorrectedCalls,
+        _PARTNER,
+        Parameter("correction_id", Id, "Id of the correction."),
+    ),
+    _post(
+        "/notes",
+        endpoints.post_note,
+        "proposeNote",
+        "Propose a credit or debit note",
+        NoteView,
+        body=Content(
+            page_requests.NoteRequest, example={**_EXAMPLE, "kind": "credit", "amount": "12.50", "words": "Outage"}
+        ),
+    ),
+    _post(
+        "/notes/{partner}/{note_id}",
+        endpoints.post_note_step,
+        "answerNote",
+        "Accept, reject or withdraw a note",
+        NoteView,
+        _PARTNER,
+        Parameter("note_id", Id, "Id of the note."),
+        body=Content(page_requests.NoteStepRequest, example={"step": "accept", "amount": "12.50"}),
+    ),
+    _get(
+        "/calls/{tx_id}/{index}",
+        endpoints.get_call,
+        "getSettledCall",
+        "Compare both records of a call, given either of them",
+        page_responses.SettledCall,
+        TX_ID,
+        INDEX,
+    ),
+    _get(
+        "/calls/{tx_id}/{index}/parties",
+        endpoints.get_call_parties,
+        "getCallParties",
+        "Get the numbers and Call-ID of a call",
+        CallParties,
+        TX_ID,
+        INDEX,
+        roles=[endpoints.READING_ROLE, endpoints.PRIVATE_ROLE],
+    ),
+    _get(
+        "/claim",
+        endpoints.get_dispute_preview,
+        "getClaim",
+        "Preview the calls that a dispute would cover",
+        ClaimPreview,
+        _PARTNER,
+        _PERIOD,
+        Parameter(
+            "reason", str, "One of the `reasons` in `/v1/settlement/disputes`.", is_required=True, example="duration"
+        ),
+        Parameter("outcome", str, "Only calls with this outcome."),
+        _DESTINATION,
+        _DIRECTION,
+    ),
+    _get(
+        "/disputes",
+        endpoints.get_disputes,
+        "getSettlementDisputes",
+        "List disputes with partners",
+        page_responses.Disputes,
+    ),
+    _post(
+        "/disputes",
+        endpoints.post_dispute,
+        "openDispute",
+        "Open a dispute",
+        Dispute,
+        body=Content(page_requests.ClaimRequest, example={**_EXAMPLE, "reason": "duration"}),
+    ),
+    _post(
+        "/disputes/{dispute_id}",
+        endpoints.post_dispute_step,
+        "answerDispute",
+        "Respond to a dispute, or withdraw it",
+        Dispute,
+        _DISPUTE_ID,
+        body=Content(page_requests.DisputeStepRequest, example={"step": "counter", "amount": "12.50"}),
+    ),
+    _get(
+        "/disputes/{dispute_id}/calls",
+        endpoints.get_dispute_calls,
+        "getDisputeCalls",
+        "List the calls of a dispute",
+        page_responses.DisputeCalls,
+        _DISPUTE_ID,
+    ),
+    _get(
+        "/disputes/{dispute_id}/evidence",
+        endpoints.get_dispute_evidence,
+        "getDisputeEvidence",
+        "Download the evidence of a dispute",
+        {200: Content(JsonObject, "The file for the arbiter. It contains the link keys of the disputed days.")},
+        _DISPUTE_ID,
+        roles=[endpoints.DISPUTING_ROLE],
+    ),
+    _get(
+        "/balances",
+        endpoints.get_balances,
+        "getBalances",
+        "List the statements sent and agreed",
+        list[StatedBalance],
+        _PARTNER_FILTER,
+    ),
+    _post(
+        "/balances",
+        endpoints.post_balance_step,
+        "stateBalance",
+        "Send a statement, or agree to the partner's",
+        StatedBalance,
+        body=Content(page_requests.BalanceRequest, example={**_EXAMPLE, "step": "send"}),
+    ),
+    _get(
+        "/balances/{partner}/{period}/pdf",
+        endpoints.get_balance_pdf,
+        "getBalancePage",
+        "Download an agreed balance as PDF",
+        file_response(endpoints.PDF, "The balance."),
+        _PARTNER,
+        _PERIOD,
+        *_ADDRESSES,
+    ),
+    _get(
+        "/workbook",
+        endpoints.get_workbook,
+        "getWorkbook",
+        "Download a period's statement and differences for Excel",
+        file_response(endpoints.WORKBOOK, "The workbook."),
+        _PERIOD,
+        _PARTNER_FILTER,
+        _DRAFT,
+    ),
+    _get(
+        "/tasks/{task_id}",
+        endpoints.get_task,
+        "getSettlementTask",
+        "Wait for a change to become final",
+        {200: Content(_TaskResult, "The result of the original request."), 202: _PENDING},
+        Parameter("task_id", str, "From the 202 response.", example="9f86d081884c7d659a2feaa0c55ad015"),
+        _WAIT,
+    ),
+)

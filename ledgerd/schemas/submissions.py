@@ -1,0 +1,162 @@
+"""Submitted records, the results of submissions, and problem documents."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from ledger.cdr import CallRecord
+from ledgerd.schemas.types import (
+    Count,
+    Id,
+    JsonObject,
+    Readable,
+    ShortId,
+    choices,
+)
+
+_SECONDS = {
+    "type": "string",
+    "pattern": r"^(9[5-9][0-9]{7}|[1-3][0-9]{9}|40[0-9]{8})(\.[0-9]{1,9})?$",
+    "description": "Seconds since 1970.",
+}
+_NON_EMPTY = {"type": "string", "minLength": 1}
+Cdr = Annotated[
+    dict[str, str],
+    Meta(
+        title="Cdr",
+        description=(
+            "A CDR as written by Kamailio's acc_json module. All values are strings; docs/connect/kamailio.md lists "
+            "the optional fields."
+        ),
+        extra_json_schema={
+            "properties": {"call_id": _NON_EMPTY, "from_tag": _NON_EMPTY, "start_time": _SECONDS, "end_time": _SECONDS},
+            "required": ["call_id", "from_tag", "start_time", "end_time"],
+        },
+    ),
+]
+ErrorStatus = Annotated[int, Meta(ge=400, le=599)]
+Outcome = Annotated[str, choices("stored", "already stored")]
+
+
+class PrivateField(Struct):
+    """A private field, with the salt of its Merkle leaf."""
+
+    salt: Id
+    value: str
+
+
+class PrivatePart(Struct):
+    """All private fields of a record. A field without a value is an empty string, and still has a salt."""
+
+    caller: PrivateField
+    callee: PrivateField
+    call_id: PrivateField
+    from_tag: PrivateField
+    to_tag: PrivateField
+    addresses: PrivateField
+    raw: PrivateField
+
+
+class RecordIn(Struct):
+    """A record for this node's member to sign."""
+
+    record: Annotated[JsonObject, Readable(CallRecord)]
+    private: PrivatePart | None = None
+    """The fields that `party_commitment` commits to. They are stored only in this node's vault."""
+
+
+class ProblemDetails(Struct, kw_only=True, omit_defaults=True):
+    """The description of an error."""
+
+    type: str
+    """`urn:ledgerd:problem:` followed by the error code."""
+    title: str
+    status: ErrorStatus
+    detail: str
+    """The complete error message."""
+    rule: str = ""
+    """The rule that the record violates."""
+    field: str = ""
+    """Path of the offending field."""
+    expected: str = ""
+    actual: str = ""
+    hint: str = ""
+    """How to fix the problem."""
+
+
+class Refusal(ProblemDetails):
+    """An item that was rejected, with the reason."""
+
+    entry: Annotated[int, Meta(ge=1)]
+    """Position of the item in the request, starting at 1."""
+    line: Count = 0
+    """Line of the body on which the item starts."""
+
+
+class Problem(ProblemDetails, kw_only=True):
+    """An error response (RFC 9457)."""
+
+    fault_id: str = ""
+    """For an internal error: the id under which the details are logged."""
+    kept: Count | UnsetType = UNSET
+    """For a batch: the number of items stored."""
+    refused_count: Count | UnsetType = UNSET
+    """For a batch: the number of items rejected."""
+    refused: list[Refusal] | UnsetType = UNSET
+    """The first 1,000 rejected items."""
+    results: list[RecordResult | TransactionResult | Refused] | UnsetType = UNSET
+    """For a batch of up to 1,000 items: the result of each."""
+
+
+class Refused(Struct):
+    """The result for an item that was rejected."""
+
+    status: ErrorStatus
+    outcome: Literal["refused"]
+    problem: Problem
+
+
+class RecordResult(Struct):
+    """A record that is stored on disk."""
+
+    status: Literal[200, 201]
+    outcome: Outcome
+    record_key: ShortId
+    tx_id: Id
+    index: Count
+    """Position of the record in the transaction."""
+    url: str
+    warnings: list[str]
+    """Parts of the CDR that were ignored, with the reasons."""
+
+
+class RecordResults(Struct):
+    """The results of a batch in which every record was stored."""
+
+    results: list[RecordResult]
+
+
+class RecordCounts(Struct):
+    """The result of a batch of more than 1,000 records, all of which were stored."""
+
+    kept: Count
+    """Number of records stored."""
+    refused_count: Count
+    refused: list[Refusal]
+
+
+class TransactionResult(Struct):
+    """A transaction that is stored on disk."""
+
+    status: Literal[200, 201]
+    outcome: Outcome
+    tx_id: Id
+    url: str
+
+
+class TransactionResults(Struct):
+    """The results of a batch in which every transaction was stored."""
+
+    results: list[TransactionResult]
