@@ -6,11 +6,12 @@ Unusual CDRs, transit calls, and CDRs that ``ledgerd.cdr.kamailio_records`` does
 
 from __future__ import annotations
 
-import re
 import secrets
-import struct
 from collections.abc import Sequence
+from itertools import repeat
 from typing import Final
+
+import msgspec
 
 from ledger.batch_crypto import hmac_each
 from ledger.cdr import CALL_COMMITMENT_BYTES, CallRecord, Leg, read_records, record_keys_of_calls
@@ -20,23 +21,20 @@ from ledger.partner_references import ORIGIN_SINCE
 from ledger.rules.record_flags import flags_of
 from ledgerd.agent.building.build_results import BuiltRecord, content_hash_input, national_number_warning
 from ledgerd.cdr.builder import CarrierProfile
-from ledgerd.cdr.kamailio_records import DraftRecord, DraftRecords, make_drafter
+from ledgerd.cdr.kamailio_records import DraftRecord, make_drafter
 from ledgerd.cdr.partner_references import LINKS_SINCE_VERSION, PartnerReferences
-from ledgerd.cdr.platforms.base import Adapter
+from ledgerd.cdr.platforms.base import Adapter, decode_or_none
 from ledgerd.cdr.platforms.kamailio import adapter as kamailio
 from ledgerd.cdr.platforms.kamailio.adapter import KamailioAdapter
+from ledgerd.cdr.platforms.kamailio.cdr_fields import Field
+from ledgerd.cdr.platforms.kamailio.extra_fields import add_extra_fields
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
-from ledgerd.cdr.redundant_figures import TOLERANCE_MS
-from ledgerd.vault.compression import compress
+from ledgerd.vault.compression import compress_each
 from ledgerd.vault.keyed_hashes import KeyedHashes
 from ledgerd.vault.record_rows import EncodedEntry
 
 _COMMITMENT: Final = b"\xc4\x10"
 """The MessagePack header that precedes the 16 bytes of a call's commitment in an encoded record."""
-_DURATION: Final = re.compile(rb'"duration":"([^".]{1,10})')
-_ANSWER_AT: Final = 9
-_ANSWER_AND_END: Final = struct.Struct(">xQxQ")
-"""The times in the tail of a draft follow the setup time, each after a type byte. An unanswered call has a 0."""
 
 
 class KamailioRecordBuilder:
@@ -46,9 +44,9 @@ class KamailioRecordBuilder:
         self, adapter: Adapter | None, profile: CarrierProfile, member_id: str, names: KeyedHashes, version: int
     ) -> None:
         """version: the chain's version of the protocol."""
-        self._make: DraftRecords | None = None
-        if isinstance(adapter, KamailioAdapter):
-            self._make = make_drafter(profile, adapter.method)
+        self._method = adapter.method if isinstance(adapter, KamailioAdapter) else None
+        self._make = None if self._method is None else make_drafter(profile, self._method)
+        self._extra_fields: tuple[Field, ...] = ()
         self._profile = profile
         self._record_key = profile.record_key
         self._linking = profile.linking if version >= LINKS_SINCE_VERSION else None
@@ -68,8 +66,7 @@ class KamailioRecordBuilder:
         The records are not yet checked against the chain's rules. A document that ``RecordBuilder`` has to build has no
         encoded record, and its result is None.
         """
-        drafts = self._make(list(documents)) if self._make is not None else []
-        drafts = [None if draft is None or _may_contradict_duration(draft) else draft for draft in drafts]
+        drafts = self._draft_in_c(list(documents))
         if self._linking is not None and len(self._linking.partners) > 1:
             drafts = [
                 None if draft is None or _has_two_partners(self._linking, draft[0]) else draft for draft in drafts
@@ -78,20 +75,19 @@ class KamailioRecordBuilder:
         if not found:
             return [], [None] * len(documents)
         names, heads = self._names, self._heads
-        private = [own for own, *_ in found]
+        # Transposed, so that each step below is one call for all records.
+        private, identities, setups_ms, legs, may_have_flags, tails = map(list, zip(*found, strict=True))
+        callers, callees, call_ids, _, _, _, raws = map(list, zip(*private, strict=True))
         # Generated at once, because asking the system for random bytes for each record takes as long as its encryption.
         parts = encode_private_parts(private, secrets.token_bytes(SALTS_BYTES * len(found)))
-        known_as = hmac_each(self._record_key, b"", [name for _, name, *_ in found], CALL_COMMITMENT_BYTES)
-        datas = [
-            b"".join((heads[leg], part[3], _COMMITMENT, name, tail))
-            for part, name, (_, _, _, leg, _, tail) in zip(parts, known_as, found, strict=True)
-        ]
-        callers, callees, calls = ([own[place] for own in private] for place in range(3))
-        keys = record_keys_of_calls(
-            self._member_id, [(name, draft[3]) for name, draft in zip(known_as, found, strict=True)]
+        caller_fields, callee_fields, other_fields, commitments = zip(*parts, strict=True)
+        known_as = hmac_each(self._record_key, b"", identities, CALL_COMMITMENT_BYTES)
+        datas = list(
+            map(b"".join, zip(map(heads.__getitem__, legs), commitments, repeat(_COMMITMENT), known_as, tails))
         )
+        keys = record_keys_of_calls(self._member_id, list(zip(known_as, legs, strict=True)))
         if self._linking is not None:
-            known = [_call_for_partner_references(own, setup_ms) for own, _, setup_ms, *_ in found]
+            known = list(map(_call_for_partner_references, private, setups_ms))
             # The records were just encoded in canonical form, so this need not be checked.
             records = [decode_noncanonical(data, CallRecord) for data in datas]
             linked = self._linking.add_references(records, keys, known, callees, callers if self._has_origins else ())
@@ -102,32 +98,36 @@ class KamailioRecordBuilder:
         entries = map(
             EncodedEntry,
             keys,
-            [setup_ms for _, _, setup_ms, *_ in found],
-            names.content_hashes([own[6] for own in private], self._known_by),
+            setups_ms,
+            names.content_hashes(raws, self._known_by),
             names.party_hashes(callers),
             names.party_hashes(callees),
-            [part[0] for part in parts],
-            [part[1] for part in parts],
-            [compress(part[2]) for part in parts],
-            names.short_call_id_hashes(calls),
+            caller_fields,
+            callee_fields,
+            compress_each(other_fields),
+            names.short_call_id_hashes(call_ids),
         )
-        made = (
-            BuiltRecord(
-                data, entry, national_number_warning(draft[0], self._profile), _flag_names(data) if draft[4] else []
-            )
-            for data, entry, draft in zip(datas, entries, found, strict=True)
-        )
+        warnings = map(national_number_warning, private, repeat(self._profile))
+        flags = [
+            _flag_names(data) if is_possible else [] for data, is_possible in zip(datas, may_have_flags, strict=True)
+        ]
+        made = map(BuiltRecord, datas, entries, warnings, flags)
         return datas, [None if draft is None else next(made) for draft in drafts]
 
-
-def _may_contradict_duration(draft: DraftRecord) -> bool:
-    """Return whether a CDR's ``duration`` may need a warning, which only ``RecordBuilder`` gives."""
-    private, tail = draft[0], draft[5]
-    stated = _DURATION.search(private[6])
-    if stated is None or not tail[_ANSWER_AT]:
-        return False
-    answer_ms, end_ms = _ANSWER_AND_END.unpack_from(tail, _ANSWER_AT)
-    return not stated[1].isdigit() or abs(1000 * int(stated[1]) - (end_ms - answer_ms)) > TOLERANCE_MS
+    def _draft_in_c(self, documents: list[bytes]) -> list[DraftRecord | None]:
+        """Return the drafts of documents. If the first unusual one has new extra fields, try again with these."""
+        if self._make is None or self._method is None:
+            return []
+        drafts = self._make(documents)
+        if all(drafts):
+            return drafts
+        names = decode_or_none(documents[drafts.index(None)], dict[str, msgspec.Raw]) or ()
+        extra_fields = add_extra_fields(self._extra_fields, names)
+        if extra_fields == self._extra_fields:
+            return drafts
+        self._extra_fields = extra_fields
+        self._make = make_drafter(self._profile, self._method, extra_fields) or self._make
+        return self._make(documents)
 
 
 def _has_two_partners(linking: PartnerReferences, private: list[bytes]) -> bool:

@@ -25,8 +25,7 @@ def test_invalid_node_options(tmp_path, node, problem):
 
 def test_a_chain_overrides_the_carrier_and_gets_the_region_of_the_platform(tmp_path):
     chain = chain_with(tmp_path, node={"rebuild": "no", "archive": "s"}, settlement={"tolerance": "1.50", "wait": 9})
-    with chain.edit_settings() as document:
-        document["node"] = {"rebuild": "keep"}
+    chain.settings_file.write_text('[node]\nrebuild = "keep"\n')
     chain.carrier.agent_config.write_text('region = "GB"\n')
     config = node_config(chain)
     assert (config.rebuild, config.archive, config.region) == ("keep", "s", "GB")
@@ -53,7 +52,14 @@ def test_trunks_are_written_as_given_and_keep_comments(tmp_path):
     assert carrier.trunks.read_text().startswith("# from the NOC\n")
 
 
-@pytest.mark.parametrize("text", ["", "sbc.example", "10.0.0.1/8", "=x", "trunk=", "incoming:10.0.0.1"])
+def test_a_field_gets_the_direction_that_its_name_shows():
+    found = [
+        parse_trunk(f"{name}=x").direction for name in ("channel", "egress_trunk", "trunk", "dst", "outgoing:channel")
+    ]
+    assert found == ["incoming", "outgoing", "", "", "outgoing"]
+
+
+@pytest.mark.parametrize("text", ["", "sbc.example", "10.0.0.1/8", "=x", "trunk=", "address=sbc", "incoming:10.0.0.1"])
 def test_invalid_trunks(text):
     with pytest.raises(ConfigError, match="invalid trunk"):
         parse_trunk(text)
