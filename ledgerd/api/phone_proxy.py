@@ -61,16 +61,16 @@ def read_phone_proxy(url: str, address: str, secret: Path | None) -> PhoneProxy 
         return None
     if not (url and address and secret):
         expected = "phone_url, phone_address and phone_secret, or none of them"
-        raise ConfigError("an option for telephones in browsers is missing", where="phone_url", expected=expected)
+        raise ConfigError("an option for browser phones is missing", where="phone_url", expected=expected)
     parts = urlsplit(url) if _URL.fullmatch(url) else None
     if parts is None or (parts.scheme == "ws" and parts.hostname not in LOOPBACK_HOSTS):
-        expected = "wss://HOST:PORT; ws:// only on this machine, because browsers refuse it elsewhere"
-        raise ConfigError("not the address of a WebSocket", where="phone_url", expected=expected, actual=url)
+        expected = "wss://HOST:PORT; browsers allow ws:// only on loopback"
+        raise ConfigError("invalid WebSocket URL", where="phone_url", expected=expected, actual=url)
     if not re.fullmatch(_HOST, address):
-        expected = "HOST:PORT of your SIP proxy, as sip.carrier.example:5060"
-        raise ConfigError("not a SIP address", where="phone_address", expected=expected, actual=address)
-    text = read_small_file(secret, "phone secret", f"Make one with: ledgerctl keygen --secret {secret}").strip()
+        expected = "HOST:PORT of your SIP proxy, e.g. sip.carrier.example:5060"
+        raise ConfigError("invalid SIP address", where="phone_address", expected=expected, actual=address)
+    text = read_small_file(secret, "phone secret", f"Create one with: ledgerctl keygen --secret {secret}").strip()
     if not _SECRET.fullmatch(text):
-        expected = "16 to 200 printable characters without spaces, quotes and backslashes"
-        raise ConfigError("not a secret for the SIP proxy", where=str(secret), expected=expected)
+        expected = "16 to 200 printable characters without spaces, quotes or backslashes"
+        raise ConfigError("invalid SIP proxy secret", where=str(secret), expected=expected)
     return PhoneProxy(url, address, text)

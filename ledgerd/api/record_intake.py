@@ -167,7 +167,9 @@ class RecordIntake:
         """
         is_full = self._waiting + len(incoming) > RECORDS_WAITING_MAX or self._node.engine.pool.is_full
         if is_full and not are_all_emergency([record.record for record in incoming]):
-            raise Overloaded("the node cannot take more records now", hint="Keep them and hand them in again later")
+            raise Overloaded(
+                "the node cannot accept more records at the moment", hint="Keep the records and retry later"
+            )
         outcomes: list[Outcome | None] = [None] * len(incoming)
         self._waiting += len(incoming)
         try:
@@ -306,7 +308,7 @@ class RecordIntake:
             raise TransactionRefused(
                 f"the node's own transaction was refused: {error.sentence()}",
                 where="submit_key",
-                hint="Keep the records and hand them in again; see whether the submit key is still the member's",
+                hint="Keep the records, check that the submit key still belongs to the member, and retry",
             ) from error
 
     def _is_in_block_or_pending(self, tx_id: bytes) -> bool:
@@ -332,8 +334,8 @@ def _outcome_of_repeat(incoming: IncomingRecord, content: bytes, tx_id: bytes, i
     if content in {incoming.content, b""}:
         return StoredRecordResult(incoming.record_key, tx_id, index, is_new=False)
     return ContentConflict(
-        "a record of this call and leg was handed in before with other content",
+        "a record of this call and leg was already submitted with different content",
         where="record_key",
         actual=incoming.record_key,
-        hint=f"It is at /v1/records/{tx_id.hex()}/{index}",
+        hint=f"The existing record is at /v1/records/{tx_id.hex()}/{index}",
     )

@@ -63,18 +63,18 @@ def head_time_ms(node: Backend) -> int:
 def health_of(status: NodeStatus) -> tuple[str, str]:
     """Return ``ok`` and an empty text, or the name of the node's problem and a sentence about it."""
     if status.is_store_damaged:
-        return "damaged", "bytes on its disk are not those that were written: its log names the file"
+        return "damaged", "stored data is corrupt; the node's log names the file"
     if status.is_disk_full:
-        return "disk-full", "the disk has no room: nothing can be stored"
+        return "disk-full", "the disk is full; nothing can be stored"
     sync = status.sync
     reasons = {
         "in-step": "",
         "syncing": f"{sync.behind_blocks} blocks behind, at {status.head.height} of {sync.target_height}",
-        "joining": "the node's key is no member's yet, as far as the chain is known here: it waits to be admitted"
+        "joining": "the node's key does not belong to a member yet; it is waiting to be admitted"
         if status.member_id is None
-        else "the node's key has ended: ledgerctl key list shows the member's keys",
-        "alone": "too few producers are connected to make anything final",
-        "stalled": f"records wait, and nothing has become final for {status.final_age_ms} ms",
+        else "the node's key is no longer valid; ledgerctl key list shows the member's keys",
+        "alone": "too few producers are connected to finalise blocks",
+        "stalled": f"records are waiting, and no block has become final for {status.final_age_ms} ms",
     }
     reason = reasons.get(sync.state, f"the node is {sync.state}")
     return sync.state if reason else "ok", reason
@@ -101,19 +101,21 @@ def find_block(node: Backend, name: str) -> Block:
     if name.isascii() and name.isdigit() and len(name) < 20:
         height = int(name)
         if height == 0:
-            hint = "Height 0 is the genesis: it has no header, see /v1/genesis"
-            raise NotFound("no block", where="height", actual=0, hint=hint)
+            hint = "Height 0 is the genesis, which has no header; see /v1/genesis"
+            raise NotFound("block not found", where="height", actual=0, hint=hint)
         joined = read_joined_snapshot(node.store)
         if joined is not None and height < joined.height:
             raise below_snapshot_error(joined, height)
         block_id = engine.block_id_at(height)
         if block_id is None:
-            raise NotFound("no block yet", where="height", expected=f"1 to {engine.head.height}", actual=name)
+            raise NotFound(
+                "no block at this height yet", where="height", expected=f"1 to {engine.head.height}", actual=name
+            )
     else:
         block_id = parse_hex(name, 32, "block")
     block = block_of(node, block_id)
     if block is None:
-        raise NotFound("no such block here", where="block_id", actual=block_id, hint=missing_data_hint(node))
+        raise NotFound("block not found on this node", where="block_id", actual=block_id, hint=missing_data_hint(node))
     return block
 
 
@@ -123,7 +125,7 @@ def missing_data_hint(node: Backend) -> str:
     The hint is empty if this node did not join by a snapshot: then it does not lack old blocks.
     """
     joined = read_joined_snapshot(node.store)
-    return f"This node joined by a snapshot of block {joined.height}. {ASK_ELSEWHERE}" if joined is not None else ""
+    return f"This node joined from a snapshot of block {joined.height}. {ASK_ELSEWHERE}" if joined is not None else ""
 
 
 def block_view(node: Backend, block: Block) -> schemas.Block:
@@ -149,7 +151,7 @@ def find_transaction(node: Backend, tx_id: bytes) -> tuple[bytes, Transaction]:
     """Return a transaction, encoded and decoded. Raises NotFound, or StoreDamaged for invalid bytes."""
     raw = node.store.body(tx_id)
     if raw is None:
-        raise NotFound("no such transaction here", where="tx_id", actual=tx_id, hint=missing_data_hint(node))
+        raise NotFound("transaction not found on this node", where="tx_id", actual=tx_id, hint=missing_data_hint(node))
     try:
         return raw, decode(raw, Transaction)
     except EncodingError as error:
@@ -247,7 +249,7 @@ def encoded_record(transaction: Transaction, index: int) -> bytes:
     count = len(transaction.items)
     if transaction.envelope.kind is not Kind.RECORDS:
         kind = transaction.envelope.kind.name.lower()
-        raise NotFound("this transaction holds no records", where="tx_id", expected="records", actual=kind)
+        raise NotFound("this transaction contains no records", where="tx_id", expected="records", actual=kind)
     if index >= count:
         raise NotFound("no such record in the transaction", where="index", expected=f"0 to {count - 1}", actual=index)
     return transaction.items[index]
@@ -260,5 +262,5 @@ def parse_hex(text: str, length: int, where: str) -> bytes:
     except ValueError:
         data = b""
     if len(data) != length or data.hex() != text:
-        raise NotFound("not such an address", where=where, expected=f"{length} bytes in lower-case hex", actual=text)
+        raise NotFound("invalid path", where=where, expected=f"{length} bytes in lower-case hex", actual=text)
     return data

@@ -1,6 +1,6 @@
 """The types of a node's answers.
 
-Source: docs/develop/api.md; ledgerd/api/openapi.json has all of them.
+Source: docs/develop/api.md; a node's /openapi.json describes all of them.
 """
 
 from __future__ import annotations

@@ -74,25 +74,25 @@ class Tokens:
             return None
         scheme, _, text = header.partition(" ")
         if scheme.lower() != "bearer" or not text or len(text) > TOKEN_CHARACTERS_MAX:
-            raise Unauthorized("not a bearer token", where="Authorization", expected="Bearer TOKEN")
+            raise Unauthorized("invalid Authorization header", where="Authorization", expected="Bearer TOKEN")
         digest = sha256(text.strip().encode("utf-8", "surrogateescape")).hexdigest().encode()
         found: Bearer | None = None
         for known, bearer in self._tokens:
             if hmac.compare_digest(known, digest):
                 found = bearer
         if found is None:
-            raise Unauthorized("the token is not known here", where="Authorization")
+            raise Unauthorized("invalid token", where="Authorization")
         if 0 < found.ends_ms <= self._now_ms():
-            raise Unauthorized("the token has ended", where="Authorization", hint="Ask who gave it to you for another")
+            raise Unauthorized("the token has expired", where="Authorization", hint="Request a new one")
         return found
 
     def require(self, request: web.Request, role: str) -> Bearer:
         """Return the request's token. Raises Unauthorized without a valid one, Forbidden if it lacks ``role``."""
         bearer = self._bearer_of(request)
         if bearer is None:
-            raise Unauthorized("this needs a token", where="Authorization", expected=f"Bearer TOKEN with role {role}")
+            raise Unauthorized("a token is required", where="Authorization", expected=f"Bearer TOKEN with role {role}")
         if role not in bearer.roles:
-            raise Forbidden("the token lacks the role", where="Authorization", expected=f"role {role}")
+            raise Forbidden("the token does not have the required role", where="Authorization", expected=f"role {role}")
         return bearer
 
 
@@ -108,10 +108,10 @@ def host_check_middleware(hosts: Collection[str]) -> Middleware:
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         if host_name(request.headers.get(hdrs.HOST, "")) not in known:
             raise UnknownHost(
-                "this node does not answer to that name",
+                "this host name is not allowed",
                 where="Host",
                 actual=request.headers.get(hdrs.HOST, ""),
-                hint="Name it in the option allowed_hosts",
+                hint="Add it to the allowed_hosts option",
             )
         return await handler(request)
 
@@ -123,7 +123,7 @@ def _parse_allowed_host(host: str) -> str:
     name = host_name(host) or host_name(f"[{host}]")
     if not name:
         raise ConfigError(
-            "not a host", where="--allowed-hosts", expected="a name, as ledger.alpha.example", actual=host
+            "invalid host name", where="--allowed-hosts", expected="a name, e.g. ledger.alpha.example", actual=host
         )
     return name
 
@@ -157,13 +157,17 @@ async def read_body(request: web.Request, *, content_type: str, bytes_max: int) 
     """
     if request.content_type != content_type:
         raise UnsupportedMediaType(
-            "another type is needed", where="Content-Type", expected=content_type, actual=request.content_type
+            "unsupported content type", where="Content-Type", expected=content_type, actual=request.content_type
         )
     if (request.charset or "utf-8").lower() not in {"utf-8", "utf8"}:
-        raise UnsupportedMediaType("JSON is UTF-8", where="Content-Type", expected="utf-8", actual=request.charset)
+        raise UnsupportedMediaType(
+            "JSON must be encoded as UTF-8", where="Content-Type", expected="utf-8", actual=request.charset
+        )
     encoding = request.headers.get(hdrs.CONTENT_ENCODING, "identity")
     if encoding.lower() != "identity":
-        raise UnsupportedMediaType("bodies come as they are", where="Content-Encoding", actual=encoding)
+        raise UnsupportedMediaType(
+            "encoded request bodies are not supported", where="Content-Encoding", actual=encoding
+        )
     too_large = TooLarge("the body is too large", where="body", expected=f"at most {bytes_max} bytes")
     if (request.content_length or 0) > bytes_max:
         raise too_large
@@ -176,7 +180,7 @@ async def read_body(request: web.Request, *, content_type: str, bytes_max: int) 
                 raise too_large
             if bodies.size > BODIES_BYTES_MAX:
                 raise Overloaded(
-                    "too much data is coming in at once", where="body", hint="Keep it and send it again later"
+                    "too much request data is in progress", where="body", hint="Keep the data and retry later"
                 )
         return bytes(parts)
     finally:

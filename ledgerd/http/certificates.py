@@ -46,21 +46,21 @@ def read_certificate(file: Path, key_file: Path) -> ServerCertificate:
     try:
         first = x509.load_pem_x509_certificates(read_small_file(file, "certificate"))[0]
     except ValueError:
-        raise ConfigError("not a certificate", where=str(file), expected="-----BEGIN CERTIFICATE-----") from None
+        raise ConfigError("invalid certificate", where=str(file), expected="-----BEGIN CERTIFICATE-----") from None
     data = read_small_file(key_file, "certificate's key")
     try:
         key = serialization.load_pem_private_key(data, None)
     except TypeError:
-        hint = "Take the password off with: openssl pkey -in KEY -out NEW"
-        raise ConfigError("the key has a password", where=str(key_file), hint=hint) from None
+        hint = "Remove the password with: openssl pkey -in KEY -out NEW"
+        raise ConfigError("the key is password-protected", where=str(key_file), hint=hint) from None
     except (ValueError, UnsupportedAlgorithm):
-        raise ConfigError("not a private key", where=str(key_file), expected="-----BEGIN PRIVATE KEY-----") from None
+        raise ConfigError("invalid private key", where=str(key_file), expected="-----BEGIN PRIVATE KEY-----") from None
     if _public_bytes(key.public_key()) != _public_bytes(first.public_key()):
         raise ConfigError(
-            "the key is not that of the certificate",
+            "the key does not match the certificate",
             where=str(key_file),
             expected=f"the key of {file}: {describe_certificate(first)}",
-            hint="Were both renewed? The file of a chain must begin with the server's own certificate",
+            hint="Check that both were renewed, and that a chain file starts with the server's own certificate",
         )
     return ServerCertificate(file, key_file, first)
 

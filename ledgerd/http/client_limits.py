@@ -85,12 +85,16 @@ class ClientLimits:
     async def middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Refuse requests of clients that are over their limit."""
         if request.remote is None:
-            raise ConnectionError("the client left")
+            raise ConnectionError("the client disconnected")
         client = self.client_of(request.remote, request.headers.getall(FORWARDED_FOR, []))
         if self._requests[client] >= CONNECTIONS_MAX:
-            raise TooManyRequests("too many requests at a time", expected=f"at most {CONNECTIONS_MAX} of one address")
+            raise TooManyRequests(
+                "too many concurrent requests", expected=f"at most {CONNECTIONS_MAX} per client address"
+            )
         if not self._rate_limit_of(client).take(now_ms=self._now_ms()):
-            raise TooManyRequests("too many requests", expected=f"at most {REQUESTS_PER_S} a second of one address")
+            raise TooManyRequests(
+                "too many requests", expected=f"at most {REQUESTS_PER_S} per second per client address"
+            )
         self._requests[client] += 1
         try:
             return await handler(request)

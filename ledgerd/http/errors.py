@@ -198,28 +198,28 @@ _STATUS: Final[dict[type[LedgerError], int]] = {
 """HTTP status of each class of errors; subclasses without an entry have that of their base class."""
 
 TITLES: Final[dict[type[LedgerError], str]] = {
-    EncodingError: "Not what this should be",
-    NonCanonicalEncoding: "Not the canonical encoding",
-    FieldError: "A field is wrong",
+    EncodingError: "Invalid encoding",
+    NonCanonicalEncoding: "Non-canonical encoding",
+    FieldError: "Invalid field",
     InvalidTransaction: "The transaction is invalid",
-    BadSignature: "The signature is not good",
-    RuleViolation: "The record contradicts itself",
-    UnusableTransaction: "The record or transaction does not fit the chain now",
-    AllowanceExceeded: "The daily allowance is used up",
-    StoreError: "The disk does not do what was asked",
+    BadSignature: "Invalid signature",
+    RuleViolation: "Inconsistent record",
+    UnusableTransaction: "Not valid in the chain's current state",
+    AllowanceExceeded: "Daily allowance exceeded",
+    StoreError: "Storage error",
     StoreFull: "The disk is full",
     StoreDamaged: "The store is damaged",
     StoreLocked: "The store is in use",
-    StoreVersion: "The store is of another version",
-    ArchiveUnavailable: "Older than what this node can reach",
-    ConfigError: "The node is not set up for this",
-    ProgramTooOld: "The node needs a newer program",
+    StoreVersion: "Incompatible store version",
+    ArchiveUnavailable: "Archived data unavailable",
+    ConfigError: "Not configured",
+    ProgramTooOld: "The node must be upgraded",
     ApiError: "The request cannot be served",
-    Unauthorized: "A token is needed",
-    Forbidden: "The token lacks the role",
+    Unauthorized: "Authentication required",
+    Forbidden: "Permission denied",
     NotFound: "Not found",
     MethodNotAllowed: "Method not allowed",
-    ContentConflict: "Submitted before with other content",
+    ContentConflict: "Already submitted with different content",
     TooLarge: "The body is too large",
     UnsupportedMediaType: "Unsupported media type",
     UnknownHost: "Unknown host",
@@ -231,11 +231,11 @@ TITLES: Final[dict[type[LedgerError], str]] = {
     Overloaded: "Overloaded",
     CallEndsInFuture: "The call ends in the future",
     TransactionRefused: "The node's own transaction was refused",
-    NotConfigured: "The node is not set up for this",
-    ServiceDown: "A program beside the node does not answer",
-    ChangeNotAllowed: "This cannot be done now",
+    NotConfigured: "Not configured",
+    ServiceDown: "A required service is not responding",
+    ChangeNotAllowed: "Not allowed in the current state",
     Joining: "The node has no chain yet",
-    Internal: "A fault of this program",
+    Internal: "Internal error",
 }
 """Title for people of each class of errors; a test compares them with docs/develop/api.md."""
 
@@ -253,7 +253,7 @@ def problem_of(error: LedgerError) -> Problem:
     """Return the problem document (RFC 9457) that describes an error to the client."""
     # ``ledgerd.node`` has another class for this error, with the same code.
     kinds = Overloaded.__mro__ if error.code == Overloaded.code else type(error).__mro__
-    title = next((TITLES[kind] for kind in kinds if kind in TITLES), "A fault of this program")
+    title = next((TITLES[kind] for kind in kinds if kind in TITLES), "Internal error")
     return Problem(
         type=URN + error.code,
         title=title,

@@ -52,9 +52,9 @@ _HTTP_FAULTS: Final = (httptools.HttpParserError, httptools.HttpParserUpgrade)
 def listen_error(error: OSError, where: str) -> ConfigError:
     """Return the error for an address on which a program cannot listen; ``where``: its option and the address."""
     if error.errno == errno.EADDRINUSE:
-        hint = "Is this program running already? Choose another port, or 0 for a free one"
+        hint = "Check whether this program is already running, or choose another port (0 picks a free one)"
         return ConfigError("the port is in use", where=where, hint=hint)
-    hint = "Give an address of this machine, or 0.0.0.0 for all of them"
+    hint = "Use one of this machine's addresses, or 0.0.0.0 for all of them"
     return ConfigError(f"cannot listen: {error.strerror}", where=where, hint=hint)
 
 
@@ -292,7 +292,7 @@ class _Connection(asyncio.Protocol):
             self._parser.feed_data(data)
         except _HTTP_FAULTS as error:
             if not self._ending_since_s:
-                fault = ApiError("no request that can be read", where="request", expected="HTTP/1.1", actual=error)
+                fault = ApiError("malformed HTTP request", where="request", expected="HTTP/1.1", actual=error)
                 self._refuse_and_close(fault)
             return
         finally:
@@ -349,7 +349,9 @@ class _Connection(asyncio.Protocol):
             length = int(headers.get(b"content-length", b"0"))
             self._check_length(length, length)
             if headers.get(b"transfer-encoding", b"chunked").lower() != b"chunked":
-                raise ApiError("bodies come as they are", where="Transfer-Encoding", expected="chunked")
+                raise ApiError(
+                    "encoded request bodies are not supported", where="Transfer-Encoding", expected="chunked"
+                )
             application.check_head(request.head)
         except LedgerError as error:
             request.error = error
@@ -371,11 +373,11 @@ class _Connection(asyncio.Protocol):
         if length > self._server.application.body_bytes_max:
             raise self._too_large_error()
         if added + self._server.body_bytes > BODIES_BYTES_MAX:
-            raise Busy("too much comes in at a time", where="body", hint="Send it again in some seconds")
+            raise Busy("too much request data is in progress", where="body", hint="Retry in a few seconds")
 
     def _too_large_error(self) -> TooLarge:
         expected = f"at most {self._server.application.body_bytes_max} bytes"
-        return TooLarge("the body is too large", where="body", expected=expected, hint="Send it in parts")
+        return TooLarge("the body is too large", where="body", expected=expected, hint="Split it into smaller requests")
 
     def on_body(self, part: bytes) -> None:
         """Add a part of the body, or drop it if the request is refused."""
@@ -508,7 +510,7 @@ class _Connection(asyncio.Protocol):
                     self._transport.close()
             elif now_s - self._since_s > REQUEST_S + coming.size / BODY_BYTES_PER_S_MIN:
                 expected = f"within {REQUEST_S:.0f} s, or {BODY_BYTES_PER_S_MIN // 1024} KiB/s"
-                self._refuse_and_close(TooSlow("the request does not get to its end", expected=expected))
+                self._refuse_and_close(TooSlow("timed out reading the request", expected=expected))
 
     def close_when_answered(self) -> None:
         """Close the connection, unless a request is in progress: then it is closed after the response."""

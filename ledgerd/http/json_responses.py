@@ -71,7 +71,7 @@ async def problem_middleware(
         return _http_error_response(error)
     except ConnectionError:
         # The client has disconnected. Nobody reads this response, but aiohttp would log an exception as our error.
-        return problem_response(ApiError("the client left in the middle"))
+        return problem_response(ApiError("the client disconnected during the request"))
     except Exception as error:  # noqa: BLE001 - the last line of defence; logged with an id
         return _internal_error_response(request, error)
 
@@ -81,13 +81,13 @@ def _http_error_response(error: web.HTTPException) -> web.StreamResponse:
     if isinstance(error, web.HTTPMethodNotAllowed):
         allowed = ", ".join(sorted(error.allowed_methods))
         response = problem_response(
-            MethodNotAllowed("this address takes another method", where="method", expected=allowed, actual=error.method)
+            MethodNotAllowed("method not allowed", where="method", expected=allowed, actual=error.method)
         )
         response.headers["Allow"] = allowed
         return response
     if error.status == 404:
-        hint = "The addresses are listed in /openapi.json"
-        return problem_response(NotFound("there is nothing under this address", where="path", hint=hint))
+        hint = "See /openapi.json for the available routes"
+        return problem_response(NotFound("no such route", where="path", hint=hint))
     if error.status == 413:
         return problem_response(TooLarge("the body is too large"))
     if error.status < 400:
@@ -109,7 +109,7 @@ def _internal_error_response(request: web.Request, error: Exception) -> web.Resp
         traceback=format_traceback(error),
     )
     return problem_response(
-        Internal("this program failed", hint=f"The log of the node has the details under fault_id {fault_id}"),
+        Internal("internal error", hint=f"See the node's log for fault_id {fault_id}"),
         fault_id=fault_id,
     )
 
@@ -145,14 +145,14 @@ class HttpConnection(web.RequestHandler):
     ) -> web.StreamResponse:
         """Return the response to an unreadable request or an error outside the routes, and close the connection."""
         if request.writer.output_size > 0:
-            raise ConnectionError("a part of the answer is on its way")
+            raise ConnectionError("the response has already started")
         if status >= 500:
             self.log_exception("request failed outside its route", exc_info=exc)
-            response = problem_response(Internal("this program failed"))
+            response = problem_response(Internal("internal error"))
         elif isinstance(exc, LineTooLong):
-            expected = f"an address of at most {LINE_BYTES_MAX} bytes, and headers that fit"
-            response = problem_response(ApiError("the head of the request is too long", expected=expected))
+            expected = f"a URL of at most {LINE_BYTES_MAX} bytes, and shorter headers"
+            response = problem_response(ApiError("the request line or a header is too long", expected=expected))
         else:
-            response = problem_response(ApiError("no request that can be read", expected="HTTP/1.1"))
+            response = problem_response(ApiError("malformed HTTP request", expected="HTTP/1.1"))
         response.force_close()
         return response

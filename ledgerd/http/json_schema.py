@@ -127,7 +127,7 @@ class SchemaBuilder:
         }
 
 
-def _fields_of(kind: type, hints: dict[str, Any]) -> Iterator[msgspec.structs.FieldInfo]:
+def _fields_of(kind: Any, hints: dict[str, Any]) -> Iterator[msgspec.structs.FieldInfo]:
     if issubclass(kind, msgspec.Struct):
         yield from msgspec.structs.fields(kind)
     else:
@@ -138,7 +138,7 @@ def _versions_of(kind: type) -> list[type]:
     """Return all versions of a protocol type, the first one first. Later ones are subclasses in the same module."""
     if not issubclass(kind, Wire):
         return [kind]
-    versions = [[base for base in kind.__mro__ if base.__module__ == kind.__module__][-1]]
+    versions: list[Any] = [[base for base in kind.__mro__ if base.__module__ == kind.__module__][-1]]
     for version in versions:
         versions.extend(later for later in version.__subclasses__() if later.__module__ == kind.__module__)
     return versions

@@ -104,9 +104,11 @@ class TokenCheck:
         if ends_ms is None:
             may_submit, ends_ms = _find_token(_token_digest(authorization, self._role), known)
         if 0 < ends_ms <= time.time_ns() // 1_000_000:
-            raise Unauthorized("the token has ended", where="Authorization", hint="Ask who gave it to you for another")
+            raise Unauthorized("the token has expired", where="Authorization", hint="Request a new one")
         if not may_submit:
-            raise Forbidden("the token lacks the role", where="Authorization", expected=f"role {self._role}")
+            raise Forbidden(
+                "the token does not have the required role", where="Authorization", expected=f"role {self._role}"
+            )
         if len(let_in) < CACHED_TOKENS_MAX:
             let_in[authorization] = ends_ms
 
@@ -117,7 +119,7 @@ def _token_digest(authorization: bytes, role: str) -> bytes:
     if scheme.lower() == b"basic" and len(text) <= 2 * TOKEN_BYTES_MAX:
         scheme, text = b"bearer", password_of(text)
     if scheme.lower() != b"bearer" or not text or len(text) > TOKEN_BYTES_MAX:
-        raise Unauthorized("this needs a token", where="Authorization", expected=f"Bearer TOKEN with role {role}")
+        raise Unauthorized("a token is required", where="Authorization", expected=f"Bearer TOKEN with role {role}")
     return sha256(text.strip()).hexdigest().encode()
 
 
@@ -126,7 +128,7 @@ def _find_token(digest: bytes, known: Sequence[tuple[bytes, bool, int]]) -> tupl
     # All tokens are compared, each in constant time, so the duration reveals nothing about them.
     found = [(may, ends_ms) for token, may, ends_ms in known if hmac.compare_digest(token, digest)]
     if not found:
-        raise Unauthorized("the token is not known here", where="Authorization")
+        raise Unauthorized("invalid token", where="Authorization")
     return max(found, key=lambda one: (one[0], not one[1], one[1]))
 
 
@@ -141,7 +143,7 @@ def password_of(credentials: bytes) -> bytes:
 def head_too_large() -> HeadTooLarge:
     """Return the error for a request whose URL and headers are too long."""
     expected = f"at most {HEAD_BYTES_MAX} bytes and {HEADERS_MAX} headers"
-    return HeadTooLarge("the request's head is too large", where="request", expected=expected)
+    return HeadTooLarge("the request headers are too large", where="request", expected=expected)
 
 
 @lru_cache(256)

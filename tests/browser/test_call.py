@@ -42,7 +42,7 @@ async def test_a_record_of_ones_own_call(page: Page, node: DevNode, faults: list
     token = page.get_by_label("Token of your carrier")
     await token.fill("lt_of-another-node")
     await page.get_by_role("button", name="Sign and hand in").click()
-    await expect(page.get_by_role("alert")).to_contain_text("the token is not known here")
+    await expect(page.get_by_role("alert")).to_contain_text("invalid token")
     assert [fault for fault in faults if "401" not in fault] == []
     faults.clear()
 

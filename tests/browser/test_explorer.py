@@ -415,7 +415,7 @@ async def test_a_problem_is_told_as_the_node_tells_it(
 ) -> None:
     await show(page, node, "block/99999999")
     await expect(page.get_by_role("heading", level=1)).to_have_text("Not found")
-    await expect(page.get_by_role("alert")).to_contain_text("no block yet")
+    await expect(page.get_by_role("alert")).to_contain_text("no block at this height yet")
     assert len(faults) == 1
     faults.clear()
     await show(page, node, "no/such/view")

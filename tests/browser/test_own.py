@@ -43,7 +43,7 @@ async def test_a_number_that_the_search_refuses_is_found_in_the_vault(
     await page.get_by_label("Number, of caller or callee").fill("+44 20 7183 8750")
     await page.get_by_label("Token of role private").fill("lt_wrong")
     await page.keyboard.press("Enter")
-    await expect(page.get_by_role("alert")).to_contain_text("the token is not known here")
+    await expect(page.get_by_role("alert")).to_contain_text("invalid token")
     assert len(faults) == 1  # the browser's own word for a 401
     faults.clear()
     await page.get_by_label("Token of role private").fill(node.token)

@@ -278,7 +278,7 @@ async def test_a_comparison_of_two_files_prints_legibly(page: Page, tmp_path: Pa
 
 async def test_a_node_without_settlement_says_so(page: Page, node: DevNode, faults: list[str]) -> None:
     await show(page, node, "settlement")
-    await expect(page.get_by_role("alert")).to_contain_text("this node shows no settlement")
+    await expect(page.get_by_role("alert")).to_contain_text("settlement is not enabled on this node")
     faults.clear()
 
 

@@ -14,9 +14,10 @@ DOCUMENT: dict[str, Any] = msgspec.json.decode(openapi_document())
 KNOWN_WORDS = {
     "$ref", "additionalProperties", "default", "description", "enum", "format", "items", "maxItems", "maximum",
     "minItems", "minimum", "oneOf", "pattern", "properties", "required", "type",
+    "anyOf", "contentEncoding", "examples", "maxLength", "minLength",
 }  # fmt: skip
 TYPES: dict[str, Any] = {
-    "object": dict, "array": list, "string": str, "integer": int, "boolean": bool, "null": type(None),
+    "object": dict, "array": list, "string": str, "integer": int, "number": float, "boolean": bool, "null": type(None),
 }  # fmt: skip
 
 
@@ -39,6 +40,8 @@ def faults(value: Any, schema: dict[str, Any], where: str = "$") -> Iterator[str
         fitting = [found for found in tried if not found]
         if len(fitting) != 1:
             yield f"{where}: fits {len(fitting)} of {len(tried)}: {tried}"
+    if "anyOf" in schema and all(list(faults(value, option, where)) for option in schema["anyOf"]):
+        yield f"{where}: fits none of {schema['anyOf']}"
     names = schema.get("type", [])
     kinds = [TYPES[name] for name in ([names] if isinstance(names, str) else names)]
     if kinds and type(value) not in kinds:

@@ -20,6 +20,9 @@ from pathlib import Path
 
 import typer
 
+from ledgerd.api.openapi import openapi_document
+from tests.interface.http_interface import http_interface
+
 PROGRAMS = {
     "ledgerd": "ledgerd",
     "ledgerctl": "ledgerctl",
@@ -40,10 +43,17 @@ REQUIRED = "required by "
 """Prefix of the entries that may shrink, but not grow: the arguments that a command or function cannot do without."""
 
 
-def take_snapshot(root):
+def take_snapshot(root, *, follow_references=True):
     """Return the interface of the working copy at ``root``, which must be the one that is installed."""
     entries = defaultdict(set)
-    sources = (commands(), configuration(), routes(root), metrics(root), errors(root), documented_imports(root))
+    sources = (
+        commands(),
+        configuration(),
+        routes(root, follow_references=follow_references),
+        metrics(root),
+        errors(root),
+        documented_imports(root),
+    )
     for source in (*sources, *map(signatures, PUBLIC_MODULES)):
         for name, parts in source:
             entries[name].update(parts)
@@ -109,41 +119,8 @@ def configuration():
 # -- HTTP, metrics and errors ------------------------------------------------------------------------------------------
 
 
-def routes(root):
-    document = json.loads((root / "ledgerd" / "api" / "openapi.json").read_text())
-
-    def resolve(part):
-        while "$ref" in part:
-            steps, part = part["$ref"].split("/")[1:], document
-            for step in steps:
-                part = part[step]
-        return part
-
-    def fields(schema, prefix=""):
-        """Yield the fields of a schema, down to those of named schemas, which have entries of their own."""
-        if "$ref" in schema:
-            yield f"{prefix}<{schema['$ref'].rpartition('/')[2]}>"
-        for name, field in schema.get("properties", {}).items():
-            yield prefix + name
-            yield from fields(field, f"{prefix}{name}.")
-        inner = [schema.get("items"), schema.get("additionalProperties")]
-        for part in (*inner, *schema.get("oneOf", ()), *schema.get("anyOf", ()), *schema.get("allOf", ())):
-            if isinstance(part, dict):
-                yield from fields(part, prefix)
-
-    for name, schema in document["components"]["schemas"].items():
-        yield f"schema {name}", fields(schema)
-    for path, methods in document["paths"].items():
-        for method in methods.keys() - {"parameters"}:
-            operation = methods[method]
-            parameters = map(resolve, [*methods.get("parameters", ()), *operation.get("parameters", ())])
-            parts = [f"{parameter['in']} {parameter['name']}" for parameter in parameters]
-            bodies = {"request": operation.get("requestBody", {})}
-            bodies |= {status: body for status, body in operation["responses"].items() if status.startswith("2")}
-            for status, body in bodies.items():
-                for content in resolve(body).get("content", {}).values():
-                    parts += fields(content.get("schema", {}), f"{status} ")
-            yield f"route {method.upper()} {path}", parts
+def routes(root, *, follow_references):
+    yield from http_interface(json.loads(openapi_document()), follow_references=follow_references)
     yield "routes of the agent", re.findall(r'_PATH: Final = b?"(/v1/[^"]*)"', source_text(root, "agent", "programs"))
 
 
@@ -212,7 +189,7 @@ def parameters_of(name, function):
 def add_release(file):
     """Add the interface of the working copy in the current directory to ``file``, one entry to a line."""
     released = json.loads(file.read_text()) if file.exists() else {}
-    for name, parts in take_snapshot(Path.cwd()).items():
+    for name, parts in take_snapshot(Path.cwd(), follow_references=False).items():
         known = set(released.get(name, parts))
         released[name] = sorted(known & parts if name.startswith(REQUIRED) else known | parts)
     lines = (f"{json.dumps(name)}: {json.dumps(parts)}" for name, parts in sorted(released.items()))

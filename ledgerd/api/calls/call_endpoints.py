@@ -191,7 +191,7 @@ class CallEndpoints:
         if isinstance(error, LedgerError):
             return self.reply_to(error)
         get_log("calls").error("request failed", traceback=format_traceback(error))
-        return self.reply_to(Internal("this program failed", hint="The log of the node has the details"))
+        return self.reply_to(Internal("internal error", hint="See the node's log for details"))
 
     # -- endpoints -----------------------------------------------------------------------------------------------------
 
@@ -205,7 +205,7 @@ class CallEndpoints:
                 return self._announce(_decode_body(body, AnnounceRequest))
             return self._event(path, _decode_body(body, EventRequest))
         if head.method != "GET":
-            raise MethodNotAllowed("this address takes another method", where="method", expected="GET, POST")
+            raise MethodNotAllowed("method not allowed", where="method", expected="GET, POST")
         if path == "verdict":
             query = self._query(head, "verdict")
             texts = (restore_plus(query.get(name, "")) for name in ("call_id", "id", "privacy", "asserted", "identity"))
@@ -218,7 +218,7 @@ class CallEndpoints:
         if name == "proxies":
             return self._keep_alive(event)
         if event not in {"answered", "ended"}:
-            raise NotFound("there is nothing under this address", where="path", hint="Ask the node's API")
+            raise NotFound("no such route", where="path", hint="Use the node's main API port")
         return self._event(name, EventRequest(event, _parse_sip_code(self._query(head, event))))  # type: ignore[arg-type]
 
     def _announce(self, call: AnnounceRequest) -> Answer:
@@ -280,20 +280,20 @@ class CallEndpoints:
     def _event(self, text: str, request: EventRequest) -> Response:
         announcement_id = _parse_announcement_id(text)
         if not announcement_id or len(text) != ID_DIGITS:
-            raise EncodingError("not the id of an announcement", where="id", expected="32 hex digits", actual=text)
+            raise EncodingError("invalid announcement id", where="id", expected="32 hex digits", actual=text)
         if request.event == "answered":
             is_known = self._verification.on_call_answered(announcement_id)
         else:
             is_known = self._verification.on_call_ended(announcement_id, request.sip_code)
         if not is_known:
-            hint = "Tell the node that announced the call, or gave the verdict"
-            raise NotFound("no such call is under way here", where="id", hint=hint)
+            hint = "Report to the node that announced the call or gave the verdict"
+            raise NotFound("no such call is in progress on this node", where="id", hint=hint)
         return EventResponse(text.lower())
 
     def _keep_alive(self, name: str) -> Response:
         if not _PROXY.fullmatch(name):
             expected = "1 to 64 letters, digits, . _ -"
-            raise EncodingError("not the name of a proxy", where="name", expected=expected, actual=name)
+            raise EncodingError("invalid proxy name", where="name", expected=expected, actual=name)
         self.proxies.add_keep_alive(name)
         return KeepAliveResponse(name, self._revoked_links() or msgspec.UNSET)
 
@@ -334,7 +334,7 @@ def _decode_body(body: bytes, kind: type[T]) -> T:
     try:
         return msgspec.convert(fields, kind, strict=False)
     except msgspec.ValidationError as error:
-        raise EncodingError(f"not what this address takes: {error}", where="body") from None
+        raise EncodingError(f"invalid request: {error}", where="body") from None
 
 
 def _decode_json(body: bytes, kind: type[T]) -> T:
@@ -342,15 +342,15 @@ def _decode_json(body: bytes, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(body, type=kind)
     except (msgspec.DecodeError, RecursionError) as error:
-        raise EncodingError(f"not what this address takes: {error}", where="body") from None
+        raise EncodingError(f"invalid request: {error}", where="body") from None
 
 
 def _parse_numbers(query: Mapping[str, str]) -> tuple[str, str]:
     """Return caller and callee. Raises EncodingError."""
     for name in ("caller", "callee"):
         if name not in query:
-            expected = "a number or SIP URI, escaped; empty if withheld"
-            raise EncodingError("is missing", where=name, expected=expected)
+            expected = "a URL-encoded number or SIP URI; empty if withheld"
+            raise EncodingError("is required", where=name, expected=expected)
     return restore_plus(query["caller"]), restore_plus(query["callee"])
 
 
@@ -358,7 +358,7 @@ def _parse_sip_code(query: Mapping[str, str]) -> int:
     """Return the SIP response code, 0 if it is missing. Raises EncodingError."""
     text = query.get("sip_code", "0")
     if not (text.isascii() and text.isdigit() and len(text) < 19 and int(text) <= SIP_CODE_MAX):
-        raise EncodingError("not a SIP response", where="sip_code", expected=f"0 to {SIP_CODE_MAX}", actual=text)
+        raise EncodingError("invalid SIP response code", where="sip_code", expected=f"0 to {SIP_CODE_MAX}", actual=text)
     return int(text)
 
 

@@ -50,7 +50,7 @@ def _parse_prefix(text: str) -> str:
     try:
         return msgspec.convert(text, Prefix)
     except msgspec.ValidationError:
-        raise EncodingError("not a prefix", where="after", expected="that of the last range", actual=text) from None
+        raise EncodingError("invalid prefix", where="after", expected="the last range's prefix", actual=text) from None
 
 
 def find_ranges(

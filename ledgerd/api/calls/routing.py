@@ -127,8 +127,8 @@ async def get_route(request: web.Request) -> schemas.Route:
     text = request.query.get("callee")
     digits = calls.numbers.digits(restore_plus(text)) if text else None
     if not digits:
-        expected = "a number or SIP URI, escaped; national ones need the node's option region"
-        raise EncodingError("no international number", where="callee", expected=expected, actual=text or "")
+        expected = "a URL-encoded number or SIP URI; national numbers require the node's region option"
+        raise EncodingError("not a valid international number", where="callee", expected=expected, actual=text or "")
     numbering = calls.numbering()
     holder = numbering.holder_of(digits)
     basis = node.engine.head.chain.state.parameters.carbon_basis
@@ -169,7 +169,7 @@ async def post_registration(request: web.Request) -> schemas.RegisteredUntil:
     message = await read_json_body(request, schemas.RegistrationRequest)
     digits = context.node.calls.numbers.digits(message.number)
     if not digits:
-        raise FieldError("no international number", where="number", actual=message.number)
+        raise FieldError("not a valid international number", where="number", actual=message.number)
     until_ms = await context.node.calls.request(
         UserRegistrations.register, digits, message.address, message.minutes * 60_000
     )
@@ -206,7 +206,7 @@ async def _phone_credentials(
 
 def _require_registered(until_ms: int | None) -> int:
     if until_ms is None:
-        raise Overloaded("the chain does not know this node yet", hint="Try again in a minute")
+        raise Overloaded("this node's key is not on the chain yet", hint="Retry in a minute")
     return until_ms
 
 
@@ -231,5 +231,5 @@ async def get_pop_ranking(request: web.Request) -> schemas.RankedPops:
 
 def _parse_number(text: str, name: str) -> int:
     if not text.isascii() or not text.isdecimal() or len(text) > 9:
-        raise FieldError("not a number", where=name, expected="digits", actual=text or "nothing")
+        raise FieldError("invalid number", where=name, expected="digits", actual=text or "nothing")
     return int(text)

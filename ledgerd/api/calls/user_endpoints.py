@@ -72,15 +72,15 @@ async def post_subscription(request: web.Request) -> web.StreamResponse:
     node, challenges = request.app[CONTEXT].node, request.app[CHALLENGES]
     digits = node.calls.numbers.digits(message.number)
     if not digits:
-        raise FieldError("no international number", where="number", actual=message.number)
+        raise FieldError("not a valid international number", where="number", actual=message.number)
     challenge = bytes.fromhex(message.challenge)
     challenges.check(challenge, now_ms=steady_ms())
     key = await node.calls.request(UserRegistrations.user_key, digits)
     digest = subscription_digest(node.chain_id, number_hash(node.chain_id, digits), challenge)
     if key is None or not is_valid_signature(key, digest, bytes.fromhex(message.signature)):
         # The same error for registered and unregistered numbers, so that nobody can find out who is registered.
-        hint = "Register first, at a node of this carrier; only the latest registration of a number counts"
-        raise Forbidden("not signed by the key that this number is registered with here", where="signature", hint=hint)
+        hint = "Register at one of this carrier's nodes first; only a number's latest registration applies"
+        raise Forbidden("the signature does not match the key registered for this number", where="signature", hint=hint)
     challenges.invalidate(challenge, now_ms=steady_ms())
     return await stream_events(request, await node.calls.subscribe(digits, key, message.screens))
 
@@ -105,8 +105,8 @@ async def post_own_record(request: web.Request) -> web.Response:
     await _check_user_signature(request, announcement_id, digest, message.signature, is_caller=is_caller)
     call = await node.calls.request(UserSubscriptions.wait_for_end, announcement_id, is_caller)
     if call is None or call.end is None:
-        hint = "Hang up, and try again"
-        raise FieldError("this call goes on, as far as the carrier's proxy says", where="id", hint=hint)
+        hint = "Hang up, then retry"
+        raise FieldError("the carrier's proxy has not reported the end of this call", where="id", hint=hint)
     _check_own_record(call, call.end, record)
     # Programs of earlier releases, which record calls to their users as voice, show no numbers.
     if message.revealed is not None or is_caller or record.service == Service.WEBRTC:
@@ -122,8 +122,12 @@ async def post_own_record(request: web.Request) -> web.Response:
     if not await node.calls.request(
         UserSubscriptions.reserve_record, announcement_id, is_caller, record.call_commitment
     ):
-        expected = call.commitment.hex() or "that of your first one"
-        raise FieldError("this call has another record of yours", where="record.call_commitment", expected=expected)
+        expected = call.commitment.hex() or "the commitment of your first record"
+        raise FieldError(
+            "you have already submitted a different record of this call",
+            where="record.call_commitment",
+            expected=expected,
+        )
     is_stored = False
     try:
         response = await store_documents(
@@ -139,16 +143,18 @@ def _check_own_record(call: UserCall, end: CallEnd, record: CallRecord) -> None:
     """Raise FieldError if a user's record does not match the call as the carrier's proxy saw it."""
     if record.leg == Leg.TRANSIT or record.service == Service.EMERGENCY:
         expected = "leg originating or terminating, and a service other than emergency"
-        raise FieldError("not the user's half of a call", where="record.leg", expected=expected)
+        raise FieldError("the record is not for a user's leg of a call", where="record.leg", expected=expected)
     if not call.began_ms - CLOCK_TOLERANCE_MS <= record.setup_ms <= record.end_ms <= end.end_ms + CLOCK_TOLERANCE_MS:
         expected = f"setup_ms from {call.began_ms} on, and end_ms before {end.end_ms}"
-        raise FieldError("not within the time of the call", where="record.setup_ms", expected=expected)
+        raise FieldError("the record's times are outside the call", where="record.setup_ms", expected=expected)
     if record.answer_ms and not end.answer_ms and end.sip_code >= FIRST_FAILURE:
-        raise FieldError("nobody answered this call", where="record.answer_ms", expected=0, actual=record.answer_ms)
+        raise FieldError("this call was not answered", where="record.answer_ms", expected=0, actual=record.answer_ms)
     talk_ms = end.end_ms - (end.answer_ms or call.began_ms) + LONGER_MS
     if record.answer_ms and record.end_ms - record.answer_ms > talk_ms:
         expected = f"at most {talk_ms} ms after answer_ms"
-        raise FieldError("longer than the call", where="record.end_ms", expected=expected, actual=record.end_ms)
+        raise FieldError(
+            "the recorded duration exceeds the call's", where="record.end_ms", expected=expected, actual=record.end_ms
+        )
 
 
 def _check_numbers(call: UserCall, record: CallRecord, revealed: list[dict[str, Any]] | None) -> None:
@@ -164,8 +170,10 @@ def _check_numbers(call: UserCall, record: CallRecord, revealed: list[dict[str, 
     caller, callee = (call.number, call.other) if is_caller else (call.other, call.number)
     callers = {"", f"+{caller}"} if is_caller else {f"+{caller}" if caller else ""}
     if numbers.get("caller") not in callers or numbers.get("callee") != f"+{callee}":
-        hint = "A call that arrives with another number than its carrier announced cannot be recorded"
-        raise FieldError("not the numbers of this call", where="revealed", expected="caller and callee", hint=hint)
+        hint = "A call cannot be recorded if it arrived with a different number from the one announced"
+        raise FieldError(
+            "the numbers do not match this call", where="revealed", expected="caller and callee", hint=hint
+        )
 
 
 async def _check_user_signature(
@@ -177,7 +185,7 @@ async def _check_user_signature(
     """
     call = await request.app[CONTEXT].node.calls.request(UserSubscriptions.find_call, announcement_id, is_caller)
     if call is None:
-        hint = "Answer at the node that told you of the call; it knows calls for an hour after their end"
-        raise NotFound("no user was told of such a call here", where="id", hint=hint)
+        hint = "Use the node that notified you of the call, within an hour of its end"
+        raise NotFound("this node has not notified a user of this call", where="id", hint=hint)
     if not is_valid_signature(call.public_key, digest, bytes.fromhex(signature)):
-        raise Forbidden("not signed by the user who was told of this call", where="signature")
+        raise Forbidden("the signature does not match the user who was notified of this call", where="signature")

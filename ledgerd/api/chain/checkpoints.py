@@ -123,12 +123,12 @@ class SignedCheckpoints:
         own = note.verify([key.note_key(self._origin)])
         # [REJECT] It is a note of this node
         if not own:
-            raise BadSignature("not a note that this node signed", where="note", expected=f"by {self._origin}")
+            raise BadSignature("the note is not signed by this node", where="note", expected=f"by {self._origin}")
         verified = note.verify(self.witnesses)
         # [REJECT] A witness that this node knows cosigned it
         if not verified:
             expected = ", ".join(witness.to_text() for witness in self.witnesses)
-            raise BadSignature("no witness known here cosigned it", where="note", expected=expected)
+            raise BadSignature("the note has no cosignature from a configured witness", where="note", expected=expected)
         async with self._cosigning:
             previous = self._cosigned
             if previous is not None and _tree_size(note) < _tree_size(previous):
@@ -159,7 +159,7 @@ class SignedCheckpoints:
         note = parse_note(data)
         # [REJECT] This node signed it, and the proof in it is of the same block
         if not note.verify([key.note_key(self._origin)]):
-            raise BadSignature("not a note that this node signed", where="note", expected=f"by {self._origin}")
+            raise BadSignature("the note is not signed by this node", where="note", expected=f"by {self._origin}")
         finality_proof_in(note, self._chain_id)
         own = [signature for signature in note.signatures if signature.name == self._origin]
         return Note(note.text, (*own, *(signature.signature for signature in note.verify(self.witnesses))))

@@ -60,11 +60,13 @@ async def get_transaction_statuses(request: web.Request) -> schemas.Promises:
     context = request.app[CONTEXT]
     ids = [part for part in request.query.get("tx_ids", "").split(",") if part]
     if len(ids) > STATUSES_MAX:
-        raise EncodingError("too many", where="tx_ids", expected=f"at most {STATUSES_MAX}", actual=len(ids))
+        raise EncodingError(
+            "too many transaction ids", where="tx_ids", expected=f"at most {STATUSES_MAX}", actual=len(ids)
+        )
     for text in ids:
         if not TX_ID.fullmatch(text):
-            expected = "64 lower-case hex digits each, commas between"
-            raise EncodingError("not a transaction id", where="tx_ids", expected=expected, actual=text)
+            expected = "ids of 64 lower-case hex digits, separated by commas"
+            raise EncodingError("invalid transaction id", where="tx_ids", expected=expected, actual=text)
     node, tx_ids = context.node, [*map(bytes.fromhex, ids)]
     archived = views.archived_block_ids(node, tx_ids)
     # In a thread: each block may be in another file.
@@ -146,7 +148,7 @@ def record_position(request: web.Request) -> tuple[bytes, int]:
     tx_id = views.parse_hex(request.match_info["tx_id"], 32, "tx_id")
     text = request.match_info["index"]
     if not (text.isascii() and text.isdigit() and len(text) <= 4 and str(int(text)) == text):
-        raise NotFound("not such an address", where="index", expected="0 to 999", actual=text)
+        raise NotFound("invalid path", where="index", expected="0 to 999", actual=text)
     return tx_id, int(text)
 
 
@@ -156,5 +158,5 @@ def distance_km(request: web.Request) -> int | None:
     if text is None:
         return None
     if not (text.isascii() and text.isdigit() and len(text) <= 6 and int(text) <= DISTANCE_KM_MAX):
-        raise EncodingError("not a distance", where="distance_km", expected=f"0 to {DISTANCE_KM_MAX}", actual=text)
+        raise EncodingError("invalid distance", where="distance_km", expected=f"0 to {DISTANCE_KM_MAX}", actual=text)
     return int(text)

@@ -70,4 +70,4 @@ async def _check_final(context: Context, name: str, height: int) -> None:
     view = await asyncio.to_thread(context.reader.final_block)
     final = 0 if view is None else view.header.height
     if height > final:
-        raise NotFound("not final here", where=name, expected=f"<= {final}", actual=height)
+        raise NotFound("this block is not final on this node", where=name, expected=f"<= {final}", actual=height)

@@ -65,8 +65,8 @@ def _read_key_ids(text: str) -> list[bytes]:
     """Parse the key ids in ``?keys=``, which are separated by commas. Raises FieldError."""
     ids = list(dict.fromkeys(text.split(",")))
     if len(ids) > OTHER_KEYS_MAX or not all(re.fullmatch(r"[0-9a-f]{40}", key_id) for key_id in ids):
-        expected = f"up to {OTHER_KEYS_MAX} ids of keys, of 40 hex digits, with commas between them"
-        raise FieldError("not ids of keys", where="keys", expected=expected, actual=text)
+        expected = f"up to {OTHER_KEYS_MAX} key ids of 40 hex digits, separated by commas"
+        raise FieldError("invalid key ids", where="keys", expected=expected, actual=text)
     return [bytes.fromhex(key_id) for key_id in ids]
 
 
@@ -79,8 +79,8 @@ async def _revealed_fields(
     is_own = member_id == context.node.member_id and context.writer is not None
     view = await context.writer.private_view(record_key_of(member_id, record)) if is_own and context.writer else None
     if view is None:
-        hint = "Where a vault of the agent has it: ledger-agent vault disclose RECORD_KEY --receipt FILE"
-        raise NotFound("this node has no private part of the record", where="reveal", hint=hint)
+        hint = "If an agent's vault has them, run: ledger-agent vault disclose RECORD_KEY --receipt FILE"
+        raise NotFound("this node does not have the record's private fields", where="reveal", hint=hint)
     if reveal == "all":
         names = tuple(name for name in names if name in view.fields)
     try:
@@ -88,11 +88,13 @@ async def _revealed_fields(
     except FieldError as error:
         raise NotFound(error.what, where=f"reveal.{error.where}", expected=error.expected, hint=error.hint) from None
     if not revealed:
-        raise NotFound("all of the private part was shredded", where="reveal")
+        raise NotFound("all private fields have been erased", where="reveal")
     for revealed_field in revealed:
         try:
             check_field(revealed_field.field, list(revealed_field.path), record.party_commitment)
         except InvalidProof:
-            what = "the private part kept here is of another record of this call and leg"
-            raise NotFound(what, where="reveal", hint="A record that came twice is void; ask for the first") from None
+            what = "the stored private fields belong to another record of this call and leg"
+            raise NotFound(
+                what, where="reveal", hint="This record is a duplicate; request the receipt of the first one"
+            ) from None
     return revealed

@@ -108,11 +108,11 @@ async def get_archive(request: web.Request) -> web.StreamResponse:
     context = request.app[CONTEXT]
     node, text = context.node, request.match_info["number"]
     if not text.isascii() or not text.isdigit() or len(text) > NUMBER_DIGITS_MAX:
-        raise EncodingError("not such a number", where="number", expected="0 and up", actual=text)
+        raise EncodingError("invalid archive number", where="number", expected="0 or more", actual=text)
     span = span_of_file(node.chain_id, int(text))
     if span.last_height >= node.engine.final.height:
         raise NotFound(
-            "not all of its blocks are final",
+            "some blocks of this archive are not final yet",
             where="number",
             expected=f"a final block above {span.last_height}",
             actual=node.engine.final.height,
@@ -125,7 +125,7 @@ async def _stream_file(request: web.Request, make_pieces: Callable[[], Iterator[
     """Stream a file while it is being made. Raises Overloaded."""
     running = request.app[EXPORT_SLOTS]
     if running.locked():
-        raise Overloaded("too many exports at once", expected=f"at most {EXPORTS_MAX}")
+        raise Overloaded("too many concurrent exports", expected=f"at most {EXPORTS_MAX}")
     async with running:
         pieces = make_pieces()
         # The first chunk is made before the status is sent, so that an early error is still a problem document.

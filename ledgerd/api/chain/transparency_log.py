@@ -49,11 +49,11 @@ async def check_history_ready(context: Context, size: int) -> None:
     missing = await asyncio.to_thread(context.reader.history.count_missing_roots, size)
     if missing > MISSING_MAX:
         raise Overloaded(
-            "the node still gathers the history of the chain",
+            "the node is still indexing the chain's history",
             where="history",
             expected=f"{size} blocks",
             actual=f"{size - missing * CHUNK_LEAVES}",
-            hint="Ask again in some seconds; it is gathered once, and kept",
+            hint="Retry in a few seconds",
         )
 
 
@@ -149,7 +149,7 @@ async def get_checkpoint(request: web.Request) -> web.Response:
     """Return a signed checkpoint, if possible one that witnesses cosigned; ``?newest=1``: always the latest."""
     newest = request.query.get("newest", "0")
     if newest not in {"0", "1"}:
-        raise EncodingError("not a choice", where="newest", expected="0 or 1", actual=newest)
+        raise EncodingError("invalid value", where="newest", expected="0 or 1", actual=newest)
     notes = request.app[NOTES]
     key = _log_key(notes)
     view = await _final_block(request.app[CONTEXT].reader)
@@ -163,7 +163,9 @@ async def get_tile(request: web.Request) -> web.Response:
     tile = parse_tile(f"{request.match_info['level']}/{request.match_info['tile']}")
     view = await _final_block(request.app[CONTEXT].reader)
     if not tile.is_in(view.header.height):
-        raise NotFound("the tree is not that large", where="tile", actual=f"a tree of {view.header.height} leaves")
+        raise NotFound(
+            "the tile is beyond the end of the tree", where="tile", actual=f"a tree of {view.header.height} leaves"
+        )
     if tile.level:
         await check_history_ready(request.app[CONTEXT], view.header.height)
     data = await request.app[TILES].read(tile)
@@ -177,7 +179,7 @@ async def post_cosignatures(request: web.Request) -> Cosigned:
     notes = request.app[NOTES]
     key = _log_key(notes)
     if not notes.witnesses:
-        raise NotConfigured("this node knows no witnesses", where="witnesses", hint="Start it with --witnesses")
+        raise NotConfigured("no witnesses are configured", where="witnesses", hint="Start it with --witnesses")
     body = await read_body(request, content_type="text/plain", bytes_max=NOTE_BYTES_MAX)
     height, count = await notes.cosign(body, await _final_block(request.app[CONTEXT].reader), key)
     return Cosigned(height=height, cosignatures=count)

@@ -130,7 +130,7 @@ async def get_search(request: web.Request) -> schemas.Found:
     """Return the blocks, transactions, records, members and keys that the text in ``?q=`` may refer to."""
     text = request.query.get("q", "").strip()
     if not text or len(text) > QUERY_MAX:
-        raise EncodingError("not something to search for", where="q", expected=f"1 to {QUERY_MAX} characters")
+        raise EncodingError("invalid search text", where="q", expected=f"1 to {QUERY_MAX} characters")
     async with request.app[SEARCH_LOCK]:
         results = await asyncio.to_thread(search, request.app[CONTEXT].node, text)
     return schemas.Found(q=text, results=results)

@@ -133,7 +133,7 @@ def state_proof(reader: ProofReader, key: StateKey) -> schemas.StateProof:
             "nothing is final yet",
             where="height",
             actual=0,
-            hint="Ask again once a block is final; until then the genesis file says all",
+            hint="Retry once a block is final; until then the state is that of the genesis file",
         )
     path = state_path(*key)
     value, proof = view.tree.get(path), view.tree.prove(path)

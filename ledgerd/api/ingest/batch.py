@@ -158,7 +158,7 @@ async def store_documents(
         for record, line in parsed:
             results.add(next(stored) if isinstance(record, IncomingRecord) else record, line)
     if not results.count:
-        raise EncodingError("no record in it", where="body", expected="an object, or an array of objects")
+        raise EncodingError("contains no records", where="body", expected="an object, or an array of objects")
     return _batch_response(results, is_array=is_array or results.count > 1)
 
 
@@ -218,7 +218,7 @@ def _batch_response(batch: _DocumentResults, *, is_array: bool) -> web.Response:
         others = "the others are on disk" if batch.kept_count else "nothing was kept"
         error = SomeRecordsRefused(
             f"{batch.refused_count} of {batch.count} were refused, {others}",
-            hint="Mend those in refused; all may be handed in again, none counts twice",
+            hint="Fix the records listed in refused and resubmit; duplicates are ignored",
         )
     results = [
         _stored_view(outcome) if isinstance(outcome, StoredRecordResult) else refused_view(outcome)

@@ -44,7 +44,7 @@ async def wait_while_busy(request: web.Request) -> None:
         return
     await asyncio.sleep(BUSY_PAUSE_S)
     if node.is_busy:
-        raise Overloaded("the node cannot take more records now", hint="Keep them and hand them in again later")
+        raise Overloaded("the node cannot accept more records at the moment", hint="Keep the records and retry later")
 
 
 async def post_records(request: web.Request) -> web.Response:
@@ -74,7 +74,7 @@ async def post_kamailio(request: web.Request) -> web.Response:
     ingest, writer = require_intake(context)
     profile = context.parts.profile
     if profile is None:
-        raise NotConfigured("this node has no member secret to commit to calls with", where="member_secret")
+        raise NotConfigured("this node has no member secret for computing call commitments", where="member_secret")
 
     def parse(document: object) -> IncomingRecord:
         return parse_kamailio_record(
@@ -128,9 +128,9 @@ def require_intake(context: Context) -> tuple[RecordIntake, VaultWriter]:
     """Return the objects that store records. Raises NotConfigured if the node has no vault or member."""
     if context.ingest is None or context.writer is None or context.node.member_id is None:
         raise NotConfigured(
-            "this node signs no records",
+            "this node is not configured to sign records",
             where="member_secret, submit_key",
-            hint="Give the node both, or hand in signed transactions at /v1/transactions",
+            hint="Set both options, or submit signed transactions to /v1/transactions",
         )
     return context.ingest, context.writer
 
@@ -149,7 +149,7 @@ def _batch_response(
         others = "the others are on disk" if len(errors) < len(documents) else "nothing was kept"
         error = SomeRecordsRefused(
             f"{len(errors)} of {len(documents)} were refused, {others}",
-            hint="Mend those that have a problem in results; all may be handed in again, none counts twice",
+            hint="Fix the refused transactions in results and resubmit; duplicates are ignored",
         )
     return problem_response(error, results=documents)
 

@@ -52,7 +52,7 @@ def parse_json_record(document: object, *, node: Backend, content_hash: ContentH
         raise mask_values(error) from None
     if private is not None and (commitment := party_commitment(private)) != record.party_commitment:
         raise FieldError(
-            "not the commitment of the private part that came with it",
+            "does not match the private fields in the request",
             where="record.party_commitment",
             expected=commitment,
             actual=record.party_commitment,
@@ -70,7 +70,7 @@ def _parts_of_json(document: object, version: int) -> tuple[CallRecord, PrivateP
         raise FieldError("wrong type", where="body", expected="an object", actual=type(document).__name__)
     for name in document:
         if name not in RecordIn.__struct_fields__:
-            hint = "" if "record" in document else "CDRs have a path of their own, as /v1/ingest/kamailio"
+            hint = "" if "record" in document else "Submit CDRs to /v1/ingest/kamailio instead"
             raise FieldError("unknown field", where=str(name), expected="record, private", hint=hint)
     if "record" not in document:
         raise FieldError("missing field", where="record", expected="an object with the fields of a CallRecord")
@@ -132,10 +132,10 @@ def parse_private_part(document: object) -> PrivatePart:
         where = f"private.{name}"
         field = document.get(name)
         if not isinstance(field, dict) or set(field) != _PRIVATE_FIELD_KEYS:
-            raise FieldError("missing, or not a private field", where=where, expected='{"salt": HEX, "value": TEXT}')
+            raise FieldError("missing or invalid private field", where=where, expected='{"salt": HEX, "value": TEXT}')
         salt, value = field["salt"], field["value"]
         if not isinstance(value, str) or (not value.isascii() and not can_encode_utf8(value)):
-            raise FieldError("not text", where=f"{where}.value", expected="a string")
+            raise FieldError("invalid string", where=f"{where}.value", expected="a string")
         values[name] = value
         salts.append(_parse_salt(salt, f"{where}.salt"))
     try:
@@ -168,7 +168,7 @@ def _parse_salt(value: object, where: str) -> bytes:
     except ValueError:
         salt = b""
     if len(salt) != 32 or salt.hex() != value:
-        raise FieldError("not a salt", where=where, expected="32 bytes in lower-case hex")
+        raise FieldError("invalid salt", where=where, expected="32 bytes in lower-case hex")
     return salt
 
 

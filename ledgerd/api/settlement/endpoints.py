@@ -258,11 +258,11 @@ def _read_page_request(request: web.Request, view: Literal["overview", "differen
     days = NO_DAYS if (period, view) == (LATEST, "overview") else _read_period(period)
     order, direction = query.get("order", LATEST), query.get("direction", "")
     if order.removeprefix("-") not in ORDERS:
-        raise FieldError("no such order", where="order", expected=", ".join(ORDERS), actual=order)
+        raise FieldError("invalid order", where="order", expected=", ".join(ORDERS), actual=order)
     if direction not in DIRECTIONS:
-        raise FieldError("no such direction", where="direction", expected=" or ".join(DIRECTIONS[1:]), actual=direction)
+        raise FieldError("invalid direction", where="direction", expected=" or ".join(DIRECTIONS[1:]), actual=direction)
     if after and not _PLACE.fullmatch(after):
-        raise FieldError("not the place of a record", where="after", expected="TXID/INDEX", actual=after)
+        raise FieldError("invalid record position", where="after", expected="TXID/INDEX", actual=after)
     limit = _read_number(request, "limit", 0, (1, DIFFERENCES_MAX))
     names = query.get("trunk", ""), query.get("destination", ""), query.get("reason", "")
     return WebPageRequest(view, partner, days, CallQuery(*names, direction, order, after, limit))
@@ -275,7 +275,7 @@ def _read_number(request: web.Request, name: str, default: int, span: tuple[int,
         return default
     least, most = span
     if not (text.isascii() and text.isdecimal() and len(text) < 10 and least <= int(text) <= most):
-        raise FieldError("no such number", where=name, expected=f"{least} to {most}", actual=text)
+        raise FieldError("invalid number", where=name, expected=f"{least} to {most}", actual=text)
     return int(text)
 
 
@@ -294,7 +294,7 @@ async def get_call_parties(request: web.Request) -> web.Response:
 def _read_place(request: web.Request) -> str:
     position = f"{request.match_info['tx_id']}/{request.match_info['index']}"
     if not _PLACE.fullmatch(position):
-        raise FieldError("not the place of a record", where="path", expected="TXID/INDEX", actual=position)
+        raise FieldError("invalid record position", where="path", expected="TXID/INDEX", actual=position)
     return position
 
 
@@ -436,8 +436,8 @@ def _authorized_query(request: web.Request, role: str = READING_ROLE) -> Request
     """Check the token; return the function that queries the service. Raises NotConfigured, Unauthorized, Forbidden."""
     context = request.app[CONTEXT]
     if context.parts.settlement is None:
-        hint = "Ask its operator to connect it to the settlement service"
-        raise NotConfigured("this node shows no settlement", hint=hint)
+        hint = "Ask the node's operator to connect it to the settlement service"
+        raise NotConfigured("settlement is not enabled on this node", hint=hint)
     context.tokens.require(request, role)
     return context.parts.settlement
 

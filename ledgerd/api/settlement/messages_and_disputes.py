@@ -82,7 +82,7 @@ def find_rows(
         try:
             row = read_row(key[at + 8 :].hex(), height, value)
         except (EncodingError, ValueError) as error:
-            raise StoreDamaged(f"a row of letters or disputes cannot be read: {error}") from None
+            raise StoreDamaged(f"cannot read a stored message or dispute step: {error}") from None
         if member_id not in (None, row.sender, row.addressee):
             continue
         if len(rows) >= count and rows[-1].height != height:
@@ -148,4 +148,4 @@ def _read_erasure_row(row: bytes) -> ErasureRow:
     try:
         return decode(row, ErasureRow)
     except EncodingError as error:
-        raise StoreDamaged(f"a row of erasures cannot be read: {error}") from None
+        raise StoreDamaged(f"cannot read a stored erasure report: {error}") from None

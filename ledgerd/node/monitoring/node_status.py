@@ -6,10 +6,11 @@ Source: docs/operate/troubleshooting.md, "Troubleshooting a node".
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final
+from typing import Annotated, Final
 
 from ledgerd.node.monitoring.signing_monitor import SigningPermission
 from ledgerd.runtime.disk_usage import DiskUsage
+from ledgerd.schemas.types import choices
 
 SYNC_STATES: Final = ("in-step", "syncing", "joining", "alone", "stalled")
 """Values of ``SyncState.state``, in API, commands, metrics and docs."""
@@ -34,7 +35,7 @@ class SyncState:
             wait for finality longer than STALL_SLOTS.
     """
 
-    state: str
+    state: Annotated[str, choices(*SYNC_STATES)]
     behind_blocks: int
     target_height: int
 

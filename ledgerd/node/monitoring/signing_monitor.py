@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 from consensus.engine import Engine
 from consensus.restart_guard import SigningStatus, SigningWait
 from ledger.state.transition import block_time_ms
 from ledgerd.node.monitoring.clock_skew import ClockMonitor
 from ledgerd.runtime.repeated_log_events import Reminder
+from ledgerd.schemas.types import choices
 
 CLOCK_OFF: Final = "clock-off"
 STATES: Final = (*(status.value for status in SigningStatus), CLOCK_OFF)
@@ -34,7 +35,7 @@ class SigningPermission:
     """Whether a node may vote and seal, and the reason if it may not.
 
     Attributes:
-        state: one of STATES. ``clear``: the node votes and seals blocks. ``asking``: before it votes, it waits until
+        state: ``clear``: the node votes and seals blocks. ``asking``: before it votes, it waits until
             peers report which of its signatures they have seen. ``new``, ``lost``, ``old``: its stored record of its
             own votes is new, missing or outdated, so it neither votes nor seals. ``clock-off``: it votes, but does not
             seal, because its clock is wrong.
@@ -43,7 +44,7 @@ class SigningPermission:
         until_ms: when the wait ends at the latest; null if unknown.
     """
 
-    state: str
+    state: Annotated[str, choices(*STATES)]
     reason: str = ""
     waits_for: str = ""
     until_ms: int | None = None

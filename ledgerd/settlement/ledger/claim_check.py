@@ -5,10 +5,11 @@ Source: docs/settle/disputes.md, "Open a dispute".
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 
+from ledgerd.schemas.types import choices
 from ledgerd.settlement.documents.claims import CallSide, DisputedCall
 from ledgerd.settlement.ledger.dispute_history import claimed_calls, find_dispute, member_index
 from ledgerd.settlement.ledger.disputes import select_claimable_calls
@@ -28,7 +29,7 @@ class ComparedCall(msgspec.Struct, frozen=True):
 
     start: str
     """Start of the call in our database, as ``2027-01-04T09:12:41Z``; empty if the database lacks the call."""
-    direction: str
+    direction: Annotated[str, choices("incoming", "outgoing")]
     destination: str
     seconds_ours: int | None
     seconds_theirs: int | None

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import islice
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
@@ -17,6 +17,7 @@ from ledger.errors import ConfigError
 from ledger.state import disputes
 from ledger.state.disputes import DisputeOpening, DisputeStep, Step, allowed_steps, is_over
 from ledger.state_entries import DISPUTES_PER_MEMBER_MAX, DisputeReason, DisputeStage, DisputeState
+from ledgerd.schemas.types import choices
 from ledgerd.settlement.accounts.books import Basis
 from ledgerd.settlement.accounts.entries import Side
 from ledgerd.settlement.documents.claims import (
@@ -97,7 +98,7 @@ class Dispute(msgspec.Struct, frozen=True):
     """The first day of the statement, such as ``2027-01-01``; empty if the statement is unknown."""
     last_day: str
     currency: str
-    stage: str
+    stage: Annotated[str, choices("waiting", "rejected", "referred", "accepted", "dropped", "withdrawn", "decided")]
     """``waiting``, ``rejected``, ``referred``; ended: ``accepted``, ``dropped``, ``withdrawn``, ``decided``."""
     turn: list[str]
     """Steps that this member may take now."""

@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 from itertools import groupby
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 
 from ledger.time_units import DAY_MS
+from ledgerd.schemas.types import choices
 from ledgerd.settlement.live.bulk_insert import json_rows
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.open_records import CallLeg
@@ -42,8 +43,7 @@ class DayQuality(msgspec.Struct, frozen=True):
 class CallQuality(msgspec.Struct, frozen=True):
     """The voice quality of calls with a partner, over a trunk or to a destination, on one MOS scale."""
 
-    by: str
-    """``partner``, ``trunk`` or ``destination``."""
+    by: Annotated[str, choices("partner", "trunk", "destination")]
     partner: str
     name: str
     scale: str

@@ -33,6 +33,7 @@ from ledgerd.settlement.agreements.views import (
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.service.page_errors import NoSuchObject
 from ledgerd.settlement.service.page_requests import BrowserKey, WebPageRequest
+from ledgerd.settlement.service.page_responses import MessageToSign
 from ledgerd.settlement.service.page_signing import uploaded_file
 
 _LABELS: Final = {
@@ -105,9 +106,9 @@ class AgreementPages:
             raise NoSuchObject("offer not found")
         return details
 
-    def _exchange_signature(self, request: WebPageRequest) -> dict[str, bytes | None]:
+    def _exchange_signature(self, request: WebPageRequest) -> MessageToSign:
         assert request.signature is not None
-        return {"message": self._relay.exchange(request.signature.session, request.signature.signature)}
+        return MessageToSign(message=self._relay.exchange(request.signature.session, request.signature.signature))
 
     def _propose(self, request: WebPageRequest) -> OfferDetails:
         offer = request.offer

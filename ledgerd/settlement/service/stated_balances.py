@@ -19,6 +19,14 @@ from ledgerd.settlement.periods import format_period, parse_period_days
 from ledgerd.settlement.service.page_requests import BalanceRequest
 
 
+class DisputeCredit(msgspec.Struct, frozen=True):
+    """An amount that a dispute has credited to a member."""
+
+    dispute: str
+    to: str
+    amount: str
+
+
 class StatedAmount(msgspec.Struct, frozen=True):
     """The balance of a statement: who pays how much to whom."""
 
@@ -26,8 +34,7 @@ class StatedAmount(msgspec.Struct, frozen=True):
     to: str
     amount: str
     currency: str
-    credited: list[dict[str, str]]
-    """Credits from disputes, each with ``dispute``, ``to`` and ``amount``."""
+    credited: list[DisputeCredit]
     payments: list[Payment]
     """The payment in each currency; the fields above are those of the first."""
 
@@ -99,5 +106,6 @@ def find_digests(settlement: SettlementClient, digits: str) -> list[FoundStateme
 
 def _stated_amount(sent: SentStatement) -> StatedAmount:
     balance = balance_document(sent.statement, sent.details)
-    pays, to, amount, currency, credited = (balance[name] for name in ("pays", "to", "amount", "currency", "credited"))
+    pays, to, amount, currency = (balance[name] for name in ("pays", "to", "amount", "currency"))
+    credited = [DisputeCredit(**credit) for credit in balance["credited"]]
     return StatedAmount(pays, to, amount, currency, credited, statement_payments(sent.statement, sent.details))

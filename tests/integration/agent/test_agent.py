@@ -273,7 +273,7 @@ async def test_tokens_that_change_hold_without_a_restart(tmp_path: Path, monkeyp
         async with asyncio.timeout(WAIT_S):
             while (answer := await proxy.post(cdr(2)))[0] == 202:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
-        assert (answer[0], answer[1]["detail"]) == (401, "Authorization: the token is not known here")
+        assert (answer[0], answer[1]["detail"]) == (401, "Authorization: invalid token")
 
 
 async def test_a_full_disk_is_said_before_it_is_too_late(tmp_path: Path) -> None:

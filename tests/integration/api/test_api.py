@@ -261,7 +261,7 @@ async def test_the_rest_of_a_long_request_waits_for_room(api, monkeypatch):
     async def store(ingest, incoming):
         calls.append(len(incoming))
         if len(calls) in {2, 3}:
-            raise Overloaded("the node cannot take more records now")
+            raise Overloaded("the node cannot accept more records at the moment")
         return await real_store(ingest, incoming)
 
     monkeypatch.setattr(RecordIntake, "store", store)
@@ -503,7 +503,7 @@ async def test_a_receipt_shows_the_private_fields_asked_for_and_no_other(api):
         assert (status, problem["field"]) == (400, "reveal")
     status, problem = await api.get(f"{stored['results'][0]['url']}/receipt?reveal=caller", **OWNER)
     assert (status, problem["field"]) == (404, "reveal")
-    assert problem["detail"].startswith("reveal: this node has no private part of the record")
+    assert problem["detail"].startswith("reveal: this node does not have the record's private fields")
     api.vault.erasure.erase_party("+442071838750", reason="asked to by letter", now_ms=NOW_MS)
     assert await shown("all") == {"callee": ""}
     status, problem = await api.get(f"{url}?reveal=caller", **OWNER)
@@ -756,7 +756,7 @@ async def test_a_host_is_named_as_a_refusal_shows_it(tmp_path, option, header):
 @pytest.mark.parametrize("option", ["http://ledger.example/", "ledger.example:http", "", "/"])
 def test_what_is_no_host_is_refused_at_the_start(option):
     """It would never be answered to, and nobody would know why."""
-    with pytest.raises(ConfigError, match="--allowed-hosts: not a host"):
+    with pytest.raises(ConfigError, match="--allowed-hosts: invalid host name"):
         make_app(ApiNode(), ApiParts(hosts=[option]))
 
 

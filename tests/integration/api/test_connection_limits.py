@@ -133,9 +133,9 @@ async def test_who_only_knocks_takes_no_room(connect: Connect, monkeypatch: pyte
 @pytest.mark.parametrize(
     ("request_bytes", "detail"),
     [
-        (b"HELO ledger\r\n\r\n", "no request that can be read (expected HTTP/1.1)"),
-        (b"GET / HTTP/1.1\r\nbad header: +442071838750\r\n\r\n", "no request that can be read (expected HTTP/1.1)"),
-        (b"GET /?q=" + b"x" * LINE_BYTES_MAX + b" HTTP/1.1\r\n\r\n", "the head of the request is too long"),
+        (b"HELO ledger\r\n\r\n", "malformed HTTP request (expected HTTP/1.1)"),
+        (b"GET / HTTP/1.1\r\nbad header: +442071838750\r\n\r\n", "malformed HTTP request (expected HTTP/1.1)"),
+        (b"GET /?q=" + b"x" * LINE_BYTES_MAX + b" HTTP/1.1\r\n\r\n", "the request line or a header is too long"),
     ],
     ids=["no HTTP", "header", "line"],
 )

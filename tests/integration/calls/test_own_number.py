@@ -215,7 +215,7 @@ def test_nobody_else_hears_of_calls_or_answers_them(node: DevNode, tmp_path: Pat
         stolen = json.loads(bert._subscription_request(screens=False).body or b"") | {"number": NUMBER}
         assert "not signed by the key" in told(bert, "/calls", stolen)
         call_id = call(node, FRIEND)
-        with pytest.raises(TokenRefused, match="not signed by the user who was told of this call"):
+        with pytest.raises(TokenRefused, match="the signature does not match the user who was notified of this call"):
             bert.answer(call_id, is_refused=True)
         assert verdict(node, FRIEND, call_id)["refused"] is False
         # It rings, and the proxy asks again.
@@ -251,13 +251,13 @@ def test_a_user_records_the_calls_that_it_made_as_they_were(node: DevNode, tmp_p
     node.client.get(f"/v1/calls/{one}/answered")
     for call_id, sip_code in ((one, 200), (other, 486)):
         node.client.get(f"/v1/calls/{call_id}/ended?sip_code={sip_code}")
-    assert "nobody answered this call" in told(anna, "/record", record(anna, other))
+    assert "this call was not answered" in told(anna, "/record", record(anna, other))
     long_ago = {"setup_ms": end_ms - 50_000, "answer_ms": end_ms - 50_000}
-    assert "longer than the call" in told(anna, "/record", record(anna, one, **long_ago))
+    assert "the recorded duration exceeds the call's" in told(anna, "/record", record(anna, one, **long_ago))
     assert "not signed by the user" in told(bert, "/record", record(bert, one))
     assert "no user was told of such a call" in told(bert, "/record", record(bert, one, leg="terminating"))
     # Nor does a receipt show that she called somebody else.
-    assert "not the numbers of this call" in told(anna, "/record", record(anna, one, callee=FRIEND))
+    assert "the numbers do not match this call" in told(anna, "/record", record(anna, one, callee=FRIEND))
     unseen = {name: value for name, value in record(anna, one).items() if name != "revealed"}
     assert "not an array of one field or more" in told(anna, "/record", unseen)
     assert anna._post_signed("/record", record(anna, one))["outcome"] == "stored"

@@ -120,7 +120,7 @@ def test_what_cannot_be_reloaded_leaves_all_as_it_is(node: LocalNode) -> None:
     config.write_text(text)
     other = write_certificate(node.place.home, "third", file="other")
     other.key.replace(node.place.home / "tls.key")
-    assert "the key is not that of the certificate" in hang_up(node)["error"]
+    assert "the key does not match the certificate" in hang_up(node)["error"]
     assert certificate_of(node) == shown
 
 

@@ -96,7 +96,7 @@ async def test_a_node_that_takes_records_in_itself_keeps_to_its_policy(
         await until(lambda: find_erasures(store, None, 2**63, 1)[0])
         (told,), _ = find_erasures(store, None, 2**63, 1)
         month = month_of(now_ms() - 400 * DAY_MS)
-        assert [(one["rule"], one["first_month"], one["records"]) for one in told["erased"]] == [
+        assert [(one["rule"], one["first_month"], one["records"]) for one in told.erased] == [
             (f"{DAYS} days", month, 100)
         ]
     assert abs(looked[0] - now_ms()) < DAY_MS

@@ -54,7 +54,7 @@ STRANGER = "127.0.0.3"
 def credentials(number: str, life_s: int = 60, secret: str = SECRET) -> tuple[str, str]:
     """Return the user name and password that a node makes."""
     made = PhoneProxy("", "", secret.encode()).credentials(number[1:], int(1000 * (time.time() + life_s)))
-    return made["username"], made["password"]
+    return made.username, made.password
 
 
 class _WebSocket:

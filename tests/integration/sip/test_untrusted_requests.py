@@ -407,7 +407,7 @@ async def test_revoked_link_can_neither_call_nor_be_called(tmp_path: Path) -> No
 
     def account(key: bytes) -> tuple[str, str]:
         made = PhoneProxy("", "", SECRET.encode()).credentials(ANNA[1:], int(time.time() + 600) * 1000, link_id(key))
-        return made["username"], made["password"]
+        return made.username, made.password
 
     async with browsers(tmp_path, 2) as (proxy, node, (thief, ben)):
         for revocation in (Revocation(ANNA[1:], stolen), Revocation(ANNA[1:], None, (other,))):

@@ -12,6 +12,7 @@ from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
 import msgspec
+from msgspec import to_builtins
 
 from ledger.cdr import CallRecord, Leg, call_commitment
 from ledger.codec import decode, decode_each
@@ -161,7 +162,7 @@ class World:
         try:
             tx = self._check(raw)
         except LedgerError as error:
-            return {"status": status_of(error), "problem": problem_of(error)}
+            return {"status": status_of(error), "problem": to_builtins(problem_of(error))}
         if self.allowance is not None and tx.tx_id not in self.raws:
             self.allowance -= tx.size
         self.stored[node][tx.tx_id] = tx

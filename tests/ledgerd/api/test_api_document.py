@@ -14,15 +14,16 @@ from ledger import errors
 from ledger.cdr import CallRecord
 from ledger.errors import AllowanceExceeded, InvalidTransaction, LedgerError
 from ledger.rules.record_flags import FLAGS, Flag
-from ledgerd.api.app import ROUTES
+from ledgerd.api.ingest.batch import refused_view
 from ledgerd.api.ingest.endpoints import _batch_response, split_transactions
-from ledgerd.api.openapi import openapi_document
+from ledgerd.api.openapi import ROUTES, openapi_document
 from ledgerd.http import errors as http_errors
 from ledgerd.http.access import Tokens, host_name
 from ledgerd.http.errors import ApiError, Forbidden, Unauthorized, problem_of, status_of
 from ledgerd.http.json_responses import problem_response
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import Token, new_token
+from tests.integration.openapi_check import faults
 
 ROOT = Path(__file__).parents[3]
 DOCUMENT = msgspec.json.decode(openapi_document())
@@ -36,13 +37,6 @@ def subclasses(kind: type[LedgerError]) -> set[type[LedgerError]]:
     return {each for each in found if each.__module__ in {errors.__name__, http_errors.__name__}}
 
 
-def test_the_document_has_every_route_and_no_other():
-    # The document has no way to say that a part of a path may have slashes.
-    routes = {(route.method.lower(), route.path.replace(":.+}", "}")) for route in ROUTES}
-    documented = {(method, path) for path, operations in DOCUMENT["paths"].items() for method in operations}
-    assert documented == routes
-
-
 def test_every_operation_has_a_name_of_its_own():
     names = [operation["operationId"] for path in DOCUMENT["paths"].values() for operation in path.values()]
     assert len(set(names)) == len(names)
@@ -50,9 +44,43 @@ def test_every_operation_has_a_name_of_its_own():
 
 def test_every_reference_leads_somewhere_and_every_schema_is_used():
     text = openapi_document().decode()
-    used = set(re.findall(r'"\$ref": "#/components/(\w+/\w+)"', text))
+    used = set(re.findall(r'"\$ref":"#/components/(\w+/\w+)"', text))
     defined = {f"{kind}/{name}" for kind in ("schemas", "responses") for name in DOCUMENT["components"][kind]}
     assert used == defined
+
+
+OPERATIONS = [operation for path in DOCUMENT["paths"].values() for operation in path.values()]
+
+
+def test_operations_parameters_and_schemas_are_described():
+    assert [operation["operationId"] for operation in OPERATIONS if not operation["summary"]] == []
+    parameters = [parameter for operation in OPERATIONS for parameter in operation.get("parameters", ())]
+    assert [parameter["name"] for parameter in parameters if not parameter["description"]] == []
+    assert [name for name, schema in DOCUMENT["components"]["schemas"].items() if not schema["description"]] == []
+
+
+def test_required_parameters_have_valid_examples():
+    for operation in OPERATIONS:
+        for parameter in operation.get("parameters", ()):
+            if parameter["required"] or "example" in parameter:
+                assert list(faults(parameter["example"], parameter["schema"])) == [], operation["operationId"]
+
+
+def test_json_bodies_have_examples_that_fit_the_document_and_the_structs():
+    routes = [route for route in ROUTES if route.body and "application/json" in route.body.media_types]
+    # A signed registration has no example that stays valid.
+    assert [route.operation_id for route in routes if route.body.example is None] == ["registerOneself"]
+    for route in (route for route in routes if route.body.example is not None):
+        media = DOCUMENT["paths"][route.template]["post"]["requestBody"]["content"]["application/json"]
+        assert list(faults(media["example"], media["schema"])) == [], route.operation_id
+        msgspec.json.decode(msgspec.json.encode(media["example"]), type=route.body.kind)
+
+
+def test_every_path_parameter_is_declared():
+    for path, operations in DOCUMENT["paths"].items():
+        for operation in operations.values():
+            declared = [parameter["name"] for parameter in operation.get("parameters", ()) if parameter["in"] == "path"]
+            assert declared == re.findall(r"{(\w+)}", path)
 
 
 def test_the_record_in_the_document_is_the_record():
@@ -66,11 +94,6 @@ def test_the_flags_in_the_document_are_the_flags():
     assert tuple(schema["properties"]) == Flag._fields
     assert schema["required"] == list(Flag._fields)
     assert schema["properties"]["name"]["enum"] == list(FLAGS)
-
-
-def test_every_route_is_in_the_guide():
-    missing = [path for path in DOCUMENT["paths"] if f"`{path}`" not in API_MD and f" {path}`" not in API_MD]
-    assert missing == []
 
 
 def test_every_error_is_in_the_document_and_the_guide():
@@ -90,9 +113,9 @@ def test_a_problem_has_all_facts_of_its_error():
     error = errors.RuleViolation(
         "ends first", rule="call-shape/x", where="end_ms", expected="> 5", actual=4, hint="Look"
     )
-    assert problem_of(error) == {
+    assert msgspec.to_builtins(problem_of(error)) == {
         "type": "urn:ledgerd:problem:rule-violation",
-        "title": "The record contradicts itself",
+        "title": "Inconsistent record",
         "status": 422,
         "detail": "end_ms: ends first (expected > 5, found 4). Look",
         "rule": "call-shape/x",
@@ -125,7 +148,7 @@ def test_a_token_ends_at_its_time():
     times_ms = iter((1_999, 2_000))
     tokens = Tokens([kept], lambda: next(times_ms))
     assert tokens.roles_of(request) == {"cdr"}
-    with pytest.raises(Unauthorized, match="the token has ended"):
+    with pytest.raises(Unauthorized, match="the token has expired"):
         tokens.roles_of(request)
 
 
@@ -159,7 +182,7 @@ def test_a_body_of_transactions_is_told_from_one_transaction():
 
 def test_a_refusal_for_the_daily_allowance_says_when_it_goes_on_and_that_the_same_may_be_sent_again():
     error = AllowanceExceeded("used up", until_ms=now_ms() + 90_000)
-    document = {"status": 429, "outcome": "refused", "problem": problem_of(error)}
+    document = refused_view(error)
     for response in (
         problem_response(error),
         _batch_response([document] * 2, [error] * 2, is_any_new=False),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec import to_builtins
 
 from ledger.errors import ConfigError
 from ledgerd.api.phone_proxy import read_phone_proxy
@@ -19,7 +20,7 @@ def test_accounts_are_those_that_kamailio_computes(tmp_path: Path) -> None:
     proxy = read_phone_proxy(URL, ADDRESS, secret)
     assert proxy is not None
     assert proxy.origin == "wss://sip.alpha.example:8443"
-    assert proxy.credentials("442071838750", 1766552400999) == {
+    assert to_builtins(proxy.credentials("442071838750", 1766552400999)) == {
         "username": "1766552400:+442071838750",
         "password": "oyOZMTslFfdQz21XjoI/phBZtxs=",
         "until_ms": 1766552400999,

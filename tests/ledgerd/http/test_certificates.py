@@ -49,11 +49,11 @@ def test_each_fault_names_its_file(tmp_path: Path, pair: Pair) -> None:
     missing = tmp_path / "missing"
     for certificate, key_file, where, what in (
         (missing, pair.key, missing, "the certificate cannot be read: No such file or directory"),
-        (text, pair.key, text, "not a certificate"),
+        (text, pair.key, text, "invalid certificate"),
         (pair.certificate, missing, missing, "the certificate's key cannot be read: No such file or directory"),
-        (pair.certificate, text, text, "not a private key"),
-        (pair.certificate, locked, locked, "the key has a password"),
-        (pair.certificate, other.key, other.key, "the key is not that of the certificate"),
+        (pair.certificate, text, text, "invalid private key"),
+        (pair.certificate, locked, locked, "the key is password-protected"),
+        (pair.certificate, other.key, other.key, "the key does not match the certificate"),
     ):
         with pytest.raises(ConfigError) as caught:
             read_certificate(certificate, key_file)

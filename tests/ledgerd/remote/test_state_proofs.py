@@ -7,6 +7,7 @@ from copy import deepcopy
 from typing import Any
 
 import pytest
+from msgspec import to_builtins
 
 from consensus.election import founding_state
 from ledger.errors import EncodingError, InvalidProof
@@ -42,7 +43,7 @@ def bench() -> Bench:
 def ask(bench: Bench, text: str) -> dict[str, Any]:
     """Return what a node answers."""
     reader = ProofReader(bench.stores[-1], bench.world.genesis)
-    return state_proof(reader, parse_state_key(text))
+    return to_builtins(state_proof(reader, parse_state_key(text)))
 
 
 def check(bench: Bench, answer: Any, text: str = WHO) -> ProvenEntry:

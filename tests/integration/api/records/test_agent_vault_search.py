@@ -61,8 +61,8 @@ async def test_a_running_agent_finds_its_calls(tmp_path, monkeypatch):
             none = await run("--call-id", "call-9")
             assert none.stdout == "no such call of this carrier is on the ledger\n"
             for arguments, token, said in (
-                (["--number", NUMBER], TOKEN, "the token lacks the role"),
-                (["--number", NUMBER], "lt_unknown", "the token is not known here"),
+                (["--number", NUMBER], TOKEN, "the token does not have the required role"),
+                (["--number", NUMBER], "lt_unknown", "invalid token"),
                 (["--call-id", " "], "lt_reader", "must be a non-empty string"),
             ):
                 refused = (await run(*arguments, token=token)).exception

@@ -112,16 +112,16 @@ async def test_what_takes_long_to_sign_is_waited_for_again(
 @pytest.mark.parametrize(
     ("path", "status", "said"),
     [
-        ("/v1/settlement?after=first", 400, "not the place of a record"),
-        ("/v1/settlement/differences?limit=2001", 400, "no such number"),
+        ("/v1/settlement?after=first", 400, "invalid record position"),
+        ("/v1/settlement/differences?limit=2001", 400, "invalid number"),
         ("/v1/settlement?period=2026-13", 400, "no such period"),
         ("/v1/settlement?partner=Bravo%20Ltd", 400, "no such partner"),
         ("/v1/settlement?partner=brawo", 409, "no such partner"),
         ("/v1/settlement/statements?digest=xyz", 400, "invalid digest"),
         ("/v1/settlement/statements/bravo/2026-12?draft=yes", 400, "must be true or false"),
         (f"/v1/settlement/calls/{'ab' * 32}/3/parties", 403, "role private"),
-        ("/v1/settlement?order=random", 400, "no such order"),
-        ("/v1/settlement/calls/ab/3", 400, "not the place of a record"),
+        ("/v1/settlement?order=random", 400, "invalid order"),
+        ("/v1/settlement/calls/ab/3", 400, "invalid record position"),
         (f"/v1/settlement/calls/{'ab' * 32}/3", 404, "no call with a partner has this record"),
     ],
 )
@@ -159,7 +159,7 @@ async def test_a_step_that_makes_no_sense_is_not_signed(
 @pytest.mark.parametrize(
     ("token", "status", "said"),
     [
-        ("", 401, "this needs a token"),
+        ("", 401, "a token is required"),
         ("lt_x", 401, "not known"),
         (ENDED, 401, "has ended"),
         (OTHER, 403, "lacks the role"),
@@ -177,7 +177,7 @@ async def test_what_is_missing_is_said_in_a_sentence(tmp_path: Path) -> None:
     async with serving(tmp_path, tokens=TOKENS) as api:
         status, found = await ask(api, DAY, "")
         assert (status, found["type"]) == (503, "urn:ledgerd:problem:not-configured")
-        assert "this node shows no settlement" in str(found["detail"])
+        assert "settlement is not enabled on this node" in str(found["detail"])
     for folder in (tmp_path, tmp_path / "none"):
         async with serving(tmp_path, tokens=TOKENS, settlement=page_requester(folder)) as api:
             status, found = await ask(api, DAY)

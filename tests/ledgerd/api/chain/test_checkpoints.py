@@ -147,7 +147,7 @@ def test_what_is_kept_is_verified_again(home: Home) -> None:
     home.start()
     assert size_of(home.show(24)) == 24
     home.key = LogKey.generate()
-    with pytest.raises(BadSignature, match="not a note that this node signed"):
+    with pytest.raises(BadSignature, match="the note is not signed by this node"):
         home.start()
 
 
