@@ -8,9 +8,9 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Collection
-from functools import partial
+from functools import cache, partial
 from types import SimpleNamespace
-from typing import Annotated, Any, Final, cast
+from typing import Annotated, Any, Final, Literal, cast
 
 import msgspec
 from aiohttp import hdrs, web
@@ -22,7 +22,9 @@ from ledger.errors import ConfigError, FieldError
 from ledgerd.agent.agent import Agent
 from ledgerd.agent.http_api import AgentHttpApi
 from ledgerd.agent.routing.held_calls import UNASSIGNED
+from ledgerd.agent.routing.seen_trunks import SeenTrunk
 from ledgerd.agent.routing.trunks import Trunk, trunks_in
+from ledgerd.carrier.service_status import ServiceStatus
 from ledgerd.carrier.trunks_file import write_trunks
 from ledgerd.carrier_service.chain_runner import ChainRunner
 from ledgerd.carrier_service.extensions import api_routes
@@ -31,30 +33,52 @@ from ledgerd.carrier_service.status import collect_metrics, service_status
 from ledgerd.http.access import BODY_MEMORY, BodyMemory, host_check_middleware, read_body
 from ledgerd.http.errors import NotFound, ServiceDown, Unauthorized
 from ledgerd.http.json_responses import json_response, problem_middleware, raw_response
+from ledgerd.http.openapi import make_document
+from ledgerd.http.routes import Content, Parameter, Route, add_routes, file_response
 from ledgerd.programs.agent_call_queries import QUERIES, READING_ROLE
+from ledgerd.schemas.types import JsonObject, MemberName
 
 BODY_BYTES_MAX: Final = 1024 * 1024
 _OPEN_PATH: Final = re.compile(r"(?:/chains/[^/]+)?(?:/|/healthz|/explorer/.+)?")
 """Matches the paths that need no token: the files of web pages, and health checks."""
 
 
-class _Assignment(msgspec.Struct, forbid_unknown_fields=True):
-    """The body of ``PUT /v1/trunks/PARTNER``."""
+class TrunkAssignment(msgspec.Struct, forbid_unknown_fields=True):
+    """The trunks of a partner, which replace the current ones."""
 
     trunks: Annotated[list[Trunk], msgspec.Meta(max_length=1_000)]
+
+
+class HeldCalls(msgspec.Struct):
+    """The numbers of calls that have not been passed to a chain."""
+
+    unassigned: int
+    """Calls on trunks that are not assigned to a partner."""
+    waiting: dict[str, int]
+    """Calls that are waiting for a chain or an agreement, by partner."""
+
+
+class Trunks(msgspec.Struct):
+    """The assigned trunks by partner, the trunks seen in recent calls, and the held calls."""
+
+    assigned: dict[str, list[Trunk]]
+    seen: list[SeenTrunk]
+    held: HeldCalls
+
+
+class ServiceHealth(msgspec.Struct):
+    """Whether the service accepts CDRs."""
+
+    status: Literal["ok", "full", "failed"]
 
 
 def make_gateway(service: CarrierService, hosts: Collection[str]) -> web.Application:
     """Return the application of the API port. hosts: its names besides those of loopback. Raises ConfigError."""
     app = web.Application(middlewares=[problem_middleware, host_check_middleware(hosts), _require_token])
     app[SERVICE], app[BODY_MEMORY] = service, BodyMemory()
+    add_routes(app, ROUTES)
     app.router.add_routes(
         [
-            web.get("/v1/chains", get_chains),
-            web.get("/v1/trunks", get_trunks),
-            web.put("/v1/trunks/{partner}", put_trunks),
-            web.get("/healthz", get_health),
-            web.get("/metrics", get_metrics),
             web.get("/chains/{chain}", _add_slash),
             web.get("/chains/{chain}/agent/{page:healthz|metrics}", get_agent_page),
             web.post("/chains/{chain}/agent/v1/records/{query}", post_agent_query),
@@ -74,16 +98,16 @@ async def _require_token(request: web.Request, handler: Handler) -> web.StreamRe
     return await handler(request)
 
 
-async def get_chains(request: web.Request) -> web.Response:
+async def get_chains(request: web.Request) -> ServiceStatus:
     """Return the state of the service and of each chain."""
-    return json_response(await service_status(request.app[SERVICE]))
+    return await service_status(request.app[SERVICE])
 
 
 async def get_health(request: web.Request) -> web.Response:
     """Return whether the service accepts CDRs. A chain that has failed does not make it unhealthy."""
     router = request.app[SERVICE].router
-    status = "failed" if router.failure is not None else "ok" if router.has_room else "full"
-    return json_response({"status": status}, status=200 if status == "ok" else 503)
+    health = ServiceHealth("failed" if router.failure is not None else "ok" if router.has_room else "full")
+    return json_response(health, status=200 if health.status == "ok" else 503)
 
 
 async def get_metrics(request: web.Request) -> web.Response:
@@ -93,7 +117,7 @@ async def get_metrics(request: web.Request) -> web.Response:
     return web.Response(body=body, headers={hdrs.CONTENT_TYPE: CONTENT_TYPE_LATEST})
 
 
-async def get_trunks(request: web.Request) -> web.Response:
+async def get_trunks(request: web.Request) -> Trunks:
     """Return the assigned trunks, those seen in recent calls, and how many calls are held."""
     service = request.app[SERVICE]
     service.tokens.require(request, "settle-read")
@@ -101,18 +125,18 @@ async def get_trunks(request: web.Request) -> web.Response:
     seen, counts, waiting = await asyncio.to_thread(
         lambda: (router.seen_trunks(), router.held.counts(), router.held.waiting())
     )
-    held = {UNASSIGNED: counts[UNASSIGNED], "waiting": {partner: each.calls for partner, each in waiting.items()}}
+    held = HeldCalls(counts[UNASSIGNED], {partner: each.calls for partner, each in waiting.items()})
     assigned = {partner: trunks_in(table) for partner, table in service.trunks.tables.items()}
-    return json_response({"assigned": assigned, "seen": seen, "held": held})
+    return Trunks(assigned=assigned, seen=seen, held=held)
 
 
-async def put_trunks(request: web.Request) -> web.Response:
+async def put_trunks(request: web.Request) -> Trunks:
     """Replace the trunks of a partner."""
     service, partner = request.app[SERVICE], request.match_info["partner"]
     service.tokens.require(request, "settle")
     body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
     try:
-        trunks = msgspec.json.decode(body, type=_Assignment).trunks
+        trunks = msgspec.json.decode(body, type=TrunkAssignment).trunks
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise FieldError(f"invalid request: {error}", where="body") from None
     known = {
@@ -182,3 +206,63 @@ def _agent_of(request: web.Request) -> Agent:
 
 def _not_running(runner: ChainRunner) -> ServiceDown:
     return ServiceDown("this chain is not running", where=runner.chain.name, hint="Retry in a few seconds")
+
+
+@cache
+def service_document() -> bytes:
+    """Return the OpenAPI 3.1 document of the service's own routes."""
+    description = (
+        "The routes of `ledgerd serve` itself. Each chain's API is under `/chains/NAME`, and is described by "
+        "`/chains/NAME/openapi.json`. By default, every route except `/healthz` requires a token."
+    )
+    return make_document({"title": "ledgerd serve", "description": description}, ROUTES)
+
+
+async def get_openapi(_request: web.Request) -> web.Response:
+    """Return the OpenAPI document of the service's own routes."""
+    return raw_response(await asyncio.to_thread(service_document))
+
+
+ROUTES: Final[tuple[Route, ...]] = (
+    Route(
+        "GET", "/v1/chains", get_chains, "getChains", "Get the state of the service and its chains", errors=[401, 503]
+    ),
+    Route("GET", "/v1/trunks", get_trunks, "getTrunks", "List trunks", roles=["settle-read"], errors=[503]),
+    Route(
+        "PUT",
+        "/v1/trunks/{partner}",
+        put_trunks,
+        "putTrunks",
+        "Replace the trunks of a partner",
+        parameters=[Parameter("partner", MemberName, "The partner's name.")],
+        body=Content(TrunkAssignment, example={"trunks": [{"field": "address", "value": "203.0.113.7"}]}),
+        roles=["settle"],
+        errors=[404, 503],
+    ),
+    Route(
+        "GET",
+        "/healthz",
+        get_health,
+        "getHealth",
+        "Check whether the service accepts CDRs",
+        responses={200: Content(ServiceHealth, "It does."), 503: Content(ServiceHealth, "It is full or has failed.")},
+    ),
+    Route(
+        "GET",
+        "/metrics",
+        get_metrics,
+        "getMetrics",
+        "Get Prometheus metrics",
+        responses=file_response("text/plain", "See docs/reference/metrics.md."),
+        errors=[401],
+    ),
+    Route(
+        "GET",
+        "/openapi.json",
+        get_openapi,
+        "getOpenapi",
+        "Get this document",
+        responses={200: Content(JsonObject)},
+        errors=[401],
+    ),
+)

@@ -1,5 +1,8 @@
 """The answers of nodes and agents as typed objects, and functions that parse them.
 
+Most governance answers are decoded as ``ledgerd.schemas`` declares them. The types here are for answers that the API
+builds from other types, or that have grown between releases: they have only the fields that the doctor uses.
+
 Source: docs/develop/api.md, "The chain out"; docs/connect/agent.md, "Answers".
 """
 
@@ -17,6 +20,14 @@ from ledger.errors import EncodingError
 from ledgerd.node.monitoring.node_status import ArchiveStatus, ScrubStatus, SyncState
 from ledgerd.node.monitoring.signing_monitor import SigningPermission
 from ledgerd.runtime.disk_usage import DiskUsage
+from ledgerd.schemas.governance import (
+    AllowanceUse,
+    CurrentVotingSet,
+    Decisions,
+    Key,
+    Producers,
+    RankedCandidate,
+)
 
 T = TypeVar("T")
 
@@ -83,61 +94,6 @@ class PeerAnswer(msgspec.Struct, frozen=True):
     is_open_plaintext: bool
 
 
-class VoterAnswer(msgspec.Struct, frozen=True):
-    """A producer of the voting set in ``/v1/producers``, and the highest block for which it voted."""
-
-    member_id: str
-    key_id: str
-    last_vote_height: int | None
-
-
-class VotingSetAnswer(msgspec.Struct, frozen=True):
-    """The voting set in ``/v1/producers``."""
-
-    set_id: int
-    producers: list[VoterAnswer]
-
-
-class SeatAnswer(msgspec.Struct, frozen=True):
-    """The seat of a producer in ``/v1/producers``: how many slots of the epoch it used, and how many it missed."""
-
-    member_id: str
-    sealed: int
-    missed: int
-
-
-class VotingSetChangeAnswer(msgspec.Struct, frozen=True):
-    """A change of the voting set in ``/v1/producers`` that is scheduled, but not in force yet."""
-
-    height: int
-
-
-class EjectedAnswer(msgspec.Struct, frozen=True):
-    """A member that was ejected for double signing."""
-
-    member_id: str
-
-
-class CandidateAnswer(msgspec.Struct, frozen=True):
-    """A member that stands for a seat, in ``/v1/candidates``."""
-
-    member_id: str
-    weight: int
-    is_struck: bool
-
-
-class ProducersAnswer(msgspec.Struct, frozen=True):
-    """The answer of ``/v1/producers``; ``producer_count`` is the number of seats."""
-
-    quorum: int
-    faults_tolerated: int
-    producers: list[SeatAnswer]
-    voting: VotingSetAnswer
-    pending: VotingSetChangeAnswer | None
-    struck: list[EjectedAnswer]
-    producer_count: int
-
-
 class ProposalContent(msgspec.Struct, frozen=True):
     """The part of a proposal's content that the doctor uses."""
 
@@ -154,44 +110,12 @@ class ProposalAnswer(msgspec.Struct, frozen=True):
     weight_needed: int
 
 
-class AllowanceUse(msgspec.Struct, frozen=True):
-    """How much of a daily allowance a member has used."""
-
-    used_bytes: int
-    limit_bytes: int
-
-
 class MemberAnswer(msgspec.Struct, frozen=True):
     """A member in ``/v1/members``."""
 
     member_id: str
     allowance: dict[str, AllowanceUse] | None = None
     """By kind of transaction: ``records`` or ``other``. None if the node or the chain is too old for allowances."""
-
-
-class DecisionAnswer(msgspec.Struct, frozen=True):
-    """A decision on the rules in ``/v1/decisions``."""
-
-    decision_id: str
-    weight: int
-    not_able: list[str]
-    """Producers whose programs do not support the decision."""
-
-
-class DecisionsAnswer(msgspec.Struct, frozen=True):
-    """The answer of ``/v1/decisions``."""
-
-    weight: int
-    decisions: list[DecisionAnswer]
-
-
-class KeyAnswer(msgspec.Struct, frozen=True):
-    """A key in ``/v1/keys``."""
-
-    key_id: str
-    member_id: str
-    standing: str
-    roles: list[str]
 
 
 class BlockAnswer(msgspec.Struct, frozen=True):
@@ -287,12 +211,12 @@ class NodeAnswers:
     asked_ms: int
     clock: ClockOffset
     status: StatusAnswer
-    producers: ProducersAnswer | None = None
-    candidates: list[CandidateAnswer] | None = None
+    producers: Producers | None = None
+    candidates: list[RankedCandidate] | None = None
     peers: list[PeerAnswer] | None = None
     proposals: list[ProposalAnswer] | None = None
-    decisions: DecisionsAnswer | None = None
-    keys: list[KeyAnswer] | None = None
+    decisions: Decisions | None = None
+    keys: list[Key] | None = None
     members: list[MemberAnswer] | None = None
     recent: RecentBlocks | None = None
     pending_since_ms: int | None = None
@@ -394,7 +318,7 @@ def read_answer(document: Any, kind: type[T]) -> T:
         raise EncodingError(str(error), where=getattr(kind, "__name__", "")) from None
 
 
-def summarize_headers(headers: Sequence[SealedHeader], voting: VotingSetAnswer) -> RecentBlocks:
+def summarize_headers(headers: Sequence[SealedHeader], voting: CurrentVotingSet) -> RecentBlocks:
     """Count slots and records in the last blocks, and find each producer's last vote, from the blocks' headers.
 
     voting: the present voting set; votes by earlier sets are ignored.

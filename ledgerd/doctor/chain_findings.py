@@ -10,9 +10,13 @@ from typing import Final
 
 from consensus.engine import STALL_SLOTS
 from consensus.votes import faults_tolerated
-from ledgerd.doctor.answers import Answers, NodeAnswers, ProducersAnswer, VoterAnswer
+from ledgerd.doctor.answers import Answers, NodeAnswers
 from ledgerd.doctor.findings import Finding, bad, duration_text, good, megabytes_text, warn
 from ledgerd.runtime.count_format import format_count
+from ledgerd.schemas.governance import (
+    Producers,
+    SeenVoter,
+)
 
 IDLE_HEARTBEATS: Final = 3
 """An idle chain has one block in each heartbeat interval. Without a final block for this many, something is wrong."""
@@ -172,7 +176,7 @@ def _describe_tolerance(left: int) -> str:
     return f"the chain bears {format_count(left, 'more failure')}" if left else "the chain bears no further failure"
 
 
-def last_vote_height(answers: Answers, voter: VoterAnswer) -> int | None:
+def last_vote_height(answers: Answers, voter: SeenVoter) -> int | None:
     """Return the height of the highest block with a vote of this producer, None if no vote is known."""
     seen = [each for node in answers.nodes if node.producers is not None for each in node.producers.voting.producers]
     heights = [each.last_vote_height for each in seen if each.key_id == voter.key_id]
@@ -298,7 +302,7 @@ def _check_decisions(best: NodeAnswers) -> Iterator[Finding]:
             yield good("governance", about, "on the rules, is agreed on, and all voters can follow")
 
 
-def _check_members(producers: ProducersAnswer) -> Iterator[Finding]:
+def _check_members(producers: Producers) -> Iterator[Finding]:
     for struck in producers.struck:
         yield warn(
             "governance",
@@ -308,7 +312,7 @@ def _check_members(producers: ProducersAnswer) -> Iterator[Finding]:
         )
 
 
-def _check_set_change(best: NodeAnswers, producers: ProducersAnswer) -> Iterator[Finding]:
+def _check_set_change(best: NodeAnswers, producers: Producers) -> Iterator[Finding]:
     if producers.pending is None or best.pending_since_ms is None:
         return
     since_ms = max(0, best.status.now_ms - best.pending_since_ms)

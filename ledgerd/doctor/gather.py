@@ -23,17 +23,13 @@ from ledgerd.doctor.answers import (
     AgentAnswers,
     Answers,
     BlockAnswer,
-    CandidateAnswer,
     ClockOffset,
-    DecisionsAnswer,
     HealthAnswer,
     HistoryConflict,
-    KeyAnswer,
     MemberAnswer,
     NoAnswer,
     NodeAnswers,
     PeerAnswer,
-    ProducersAnswer,
     ProofResult,
     ProposalAnswer,
     RecentBlocks,
@@ -46,6 +42,12 @@ from ledgerd.doctor.findings import duration_text
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.light_source import ApiSource
 from ledgerd.runtime.clock import now_ms
+from ledgerd.schemas.governance import (
+    Decisions,
+    Key,
+    Producers,
+    RankedCandidate,
+)
 
 T = TypeVar("T")
 
@@ -235,13 +237,13 @@ def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) 
             return None
 
     # Requested after the status, so that the votes for the block that was final then are known.
-    producers = ask("/v1/producers", ProducersAnswer)
+    producers = ask("/v1/producers", Producers)
     candidates, peers, proposals, decisions, keys, members = (
-        ask("/v1/candidates", list[CandidateAnswer], "candidates"),
+        ask("/v1/candidates", list[RankedCandidate], "candidates"),
         ask("/v1/peers", list[PeerAnswer], "peers"),
         ask("/v1/proposals", list[ProposalAnswer], "proposals"),
-        ask(DECISIONS, DecisionsAnswer),
-        ask("/v1/keys", list[KeyAnswer], "keys"),
+        ask(DECISIONS, Decisions),
+        ask("/v1/keys", list[Key], "keys"),
         ask("/v1/members", list[MemberAnswer], "members"),
     )
     pending = ask(f"/v1/blocks/{producers.pending.height}", BlockAnswer) if producers and producers.pending else None
@@ -266,7 +268,7 @@ def _complete_node_answers(client: Client, node: NodeAnswers, timeout_s: float) 
     )
 
 
-def _recent_blocks(source: ApiSource, final_height: int, producers: ProducersAnswer) -> RecentBlocks:
+def _recent_blocks(source: ApiSource, final_height: int, producers: Producers) -> RecentBlocks:
     """Request the headers of the last blocks up to ``final_height``, and return a summary of them."""
     if final_height < 1:
         return RecentBlocks()

@@ -9,7 +9,6 @@ from operator import getitem
 from pathlib import Path
 from typing import Any
 
-from ledgerd.api.openapi import openapi_document
 from manual.markup import anchor_of, table, to_markdown
 
 Json = dict[str, Any]
@@ -26,9 +25,9 @@ CONSTRAINTS = {
 }
 
 
-def http_api_page(page: Path) -> str:
+def http_api_page(title: str, document: bytes, page: Path) -> str:
     """Return a page with every route, followed by the schemas that they refer to."""
-    return "\n\n".join(_Reference(json.loads(openapi_document()), page).blocks()) + "\n"
+    return "\n\n".join([f"# {title}", *_Reference(json.loads(document), page).blocks()]) + "\n"
 
 
 class _Reference:
@@ -36,7 +35,6 @@ class _Reference:
         self._document, self._page = document, page
 
     def blocks(self) -> Iterator[str]:
-        yield "# HTTP API reference"
         yield self._text(self._document["info"]) + " [The HTTP API](../develop/api.md) explains how to use it."
         yield "## Routes"
         for path, methods in sorted(self._document["paths"].items()):
@@ -53,7 +51,7 @@ class _Reference:
     def _operation(self, operation: Json, shared_parameters: list[Json]) -> Iterator[str]:
         yield f"{self._text(operation, 'summary').removesuffix('.')}. {self._text(operation)}"
         if security := operation.get("security"):
-            roles = " or ".join(f"`{role}`" for choice in security for role in choice.get("token", ()))
+            roles = " and ".join(f"`{role}`" for choice in security for role in choice.get("token", ()))
             token = f"a token with the role {roles}" if roles else "a token"
             yield f"Some uses require {token}." if {} in security else f"Requires {token}."
         rows = [
@@ -66,6 +64,10 @@ class _Reference:
         bodies = {status: self._resolve(body) for status, body in bodies.items()}
         rows = [(status, self._content(body), self._text(body)) for status, body in bodies.items()]
         yield table(("", "body", "meaning"), rows)
+        for content in bodies.get("request", {}).get("content", {}).values():
+            if "example" in content:
+                yield f"Example request:\n\n```json\n{json.dumps(content['example'], indent=2)}\n```"
+                break
         for status, body in bodies.items():
             for content in body.get("content", {}).values():
                 if fields := self._fields(content.get("schema", {})):
@@ -103,6 +105,7 @@ class _Reference:
             choices = [self._type(choice) for choice in _choices(schema)] or ["any"]
         notes = [text.format(schema[key]) for key, text in CONSTRAINTS.items() if key in schema]
         notes += [f"default `{json.dumps(schema['default'])}`"] if "default" in schema else []
+        notes += [f"e.g. `{json.dumps(example)}`" for example in schema.get("examples", ()) if len(str(example)) < 20]
         return " or ".join(choices) + (f" ({', '.join(notes)})" if notes else "")
 
     def _container(self, kind: str, schema: Json) -> str:

@@ -16,6 +16,8 @@ from mkdocs.utils import get_relative_url
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 import ledgerd
+from ledgerd.api.openapi import openapi_document
+from ledgerd.carrier_service.gateway import service_document
 from manual.commands import PROGRAMS, program_page
 from manual.commonmark import adapt
 from manual.http_api import http_api_page
@@ -68,7 +70,9 @@ def _generated_pages() -> Iterator[tuple[str, str]]:
         uri = f"reference/{program}.md"
         yield uri, program_page(program, DOCS / uri)
     uri = "reference/http-api.md"
-    yield uri, http_api_page(DOCS / uri)
+    yield uri, http_api_page("HTTP API reference", openapi_document(), DOCS / uri)
+    uri = "reference/service-api.md"
+    yield uri, http_api_page("Service API reference", service_document(), DOCS / uri)
     names = sorted(ledgerd.__all__, key=lambda name: (name != "Client", name != "AsyncClient"))
     introduction = "Import these names from `ledgerd`. [The Python client](../develop/client.md) has examples."
     blocks = ["# Python client reference", introduction, *(f"::: ledgerd.{name}" for name in names)]

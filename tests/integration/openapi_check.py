@@ -21,26 +21,26 @@ TYPES: dict[str, Any] = {
 }  # fmt: skip
 
 
-def resolve(node: dict[str, Any]) -> dict[str, Any]:
+def resolve(node: dict[str, Any], document: dict[str, Any] = DOCUMENT) -> dict[str, Any]:
     """Follow a reference."""
     while "$ref" in node:
-        found: Any = DOCUMENT
+        found: Any = document
         for step in node["$ref"].removeprefix("#/").split("/"):
             found = found[step]
         node = found
     return node
 
 
-def faults(value: Any, schema: dict[str, Any], where: str = "$") -> Iterator[str]:
+def faults(value: Any, schema: dict[str, Any], where: str = "$", document: dict[str, Any] = DOCUMENT) -> Iterator[str]:
     """Return what of ``value`` is not as ``schema`` says."""
-    schema = resolve(schema)
+    schema = resolve(schema, document)
     assert set(schema) <= KNOWN_WORDS, set(schema) - KNOWN_WORDS
     if "oneOf" in schema:
-        tried = [list(faults(value, option, where)) for option in schema["oneOf"]]
+        tried = [list(faults(value, option, where, document)) for option in schema["oneOf"]]
         fitting = [found for found in tried if not found]
         if len(fitting) != 1:
             yield f"{where}: fits {len(fitting)} of {len(tried)}: {tried}"
-    if "anyOf" in schema and all(list(faults(value, option, where)) for option in schema["anyOf"]):
+    if "anyOf" in schema and all(list(faults(value, option, where, document)) for option in schema["anyOf"]):
         yield f"{where}: fits none of {schema['anyOf']}"
     names = schema.get("type", [])
     kinds = [TYPES[name] for name in ([names] if isinstance(names, str) else names)]
@@ -55,21 +55,23 @@ def faults(value: Any, schema: dict[str, Any], where: str = "$") -> Iterator[str
         yield f"{where}: {value} is out of bounds"
     if isinstance(value, list):
         for index, item in enumerate(value):
-            yield from faults(item, schema.get("items", {}), f"{where}[{index}]")
+            yield from faults(item, schema.get("items", {}), f"{where}[{index}]", document)
     if isinstance(value, dict):
-        yield from _object_faults(value, schema, where)
+        yield from _object_faults(value, schema, where, document)
 
 
-def _object_faults(value: dict[str, Any], schema: dict[str, Any], where: str) -> Iterator[str]:
+def _object_faults(
+    value: dict[str, Any], schema: dict[str, Any], where: str, document: dict[str, Any]
+) -> Iterator[str]:
     properties, more = schema.get("properties", {}), schema.get("additionalProperties", True)
     yield from (f"{where}.{name}: missing" for name in schema.get("required", []) if name not in value)
     for name, item in value.items():
         if name in properties:
-            yield from faults(item, properties[name], f"{where}.{name}")
+            yield from faults(item, properties[name], f"{where}.{name}", document)
         elif more is False:
             yield f"{where}.{name}: not in the document"
         elif isinstance(more, dict):
-            yield from faults(item, more, f"{where}.{name}")
+            yield from faults(item, more, f"{where}.{name}", document)
 
 
 def operation_of(method: str, path: str) -> dict[str, Any] | None:

@@ -128,7 +128,7 @@ async def get_route(request: web.Request) -> schemas.Route:
     digits = calls.numbers.digits(restore_plus(text)) if text else None
     if not digits:
         expected = "a URL-encoded number or SIP URI; national numbers require the node's region option"
-        raise EncodingError("not a valid international number", where="callee", expected=expected, actual=text or "")
+        raise EncodingError("invalid international number", where="callee", expected=expected, actual=text or "")
     numbering = calls.numbering()
     holder = numbering.holder_of(digits)
     basis = node.engine.head.chain.state.parameters.carbon_basis
@@ -169,7 +169,7 @@ async def post_registration(request: web.Request) -> schemas.RegisteredUntil:
     message = await read_json_body(request, schemas.RegistrationRequest)
     digits = context.node.calls.numbers.digits(message.number)
     if not digits:
-        raise FieldError("not a valid international number", where="number", actual=message.number)
+        raise FieldError("invalid international number", where="number", actual=message.number)
     until_ms = await context.node.calls.request(
         UserRegistrations.register, digits, message.address, message.minutes * 60_000
     )

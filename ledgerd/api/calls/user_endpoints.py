@@ -72,7 +72,7 @@ async def post_subscription(request: web.Request) -> web.StreamResponse:
     node, challenges = request.app[CONTEXT].node, request.app[CHALLENGES]
     digits = node.calls.numbers.digits(message.number)
     if not digits:
-        raise FieldError("not a valid international number", where="number", actual=message.number)
+        raise FieldError("invalid international number", where="number", actual=message.number)
     challenge = bytes.fromhex(message.challenge)
     challenges.check(challenge, now_ms=steady_ms())
     key = await node.calls.request(UserRegistrations.user_key, digits)

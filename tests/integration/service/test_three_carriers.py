@@ -28,6 +28,7 @@ from ledgerd.settlement.periods import format_day
 from p2p.messages import VERSIONS, Close, Hello, decode_message, encode_message
 from tests.carrier_kit import make_carrier, make_chain
 from tests.integration.documented_commands import blocks_of, logical_lines
+from tests.integration.openapi_check import faults
 from tests.service_kit import Served, kamailio_cdr, serving
 
 ALPHA, BETA, GAMMA, CUSTOMER = "192.0.2.1", "192.0.2.2", "192.0.2.3", "10.0.0.7"
@@ -187,6 +188,13 @@ async def test_the_port_for_partners_shows_no_chain_and_no_api(carriers):
                 answer = decode_message(await ws.receive_bytes())
                 assert isinstance(answer, Close)
                 assert answer.reason == "this chain is not running here"
+
+
+def test_the_services_responses_fit_its_openapi_document(carriers):
+    document = carriers.alpha.get("/openapi.json")
+    for path in ("/v1/chains", "/v1/trunks", "/healthz"):
+        schema = document["paths"][path]["get"]["responses"]["200"]["content"]["application/json"]["schema"]
+        assert list(faults(carriers.alpha.get(path), schema, document=document)) == []
 
 
 def test_reading_needs_a_token_and_tokens_apply_without_a_restart(carriers):

@@ -22,33 +22,22 @@ from ledgerd.cli.ctl.doctor import format_finding, summarize_findings
 from ledgerd.cli.ledgerctl import app
 from ledgerd.doctor.answers import (
     AgentAnswers,
-    AllowanceUse,
     Answers,
     BlockPoint,
-    CandidateAnswer,
     CdrSourceAnswer,
     ClockOffset,
-    DecisionAnswer,
-    DecisionsAnswer,
-    EjectedAnswer,
     HealthAnswer,
     HistoryConflict,
     KafkaExportAnswer,
-    KeyAnswer,
     MemberAnswer,
     NoAnswer,
     NodeAnswers,
     PeerAnswer,
-    ProducersAnswer,
     ProofResult,
     ProposalAnswer,
     ProposalContent,
     RecentBlocks,
-    SeatAnswer,
     StatusAnswer,
-    VoterAnswer,
-    VotingSetAnswer,
-    VotingSetChangeAnswer,
     read_answer,
     read_json,
     summarize_headers,
@@ -59,6 +48,25 @@ from ledgerd.node.monitoring.node_status import ArchiveStatus, ScrubStatus, Sync
 from ledgerd.node.monitoring.signing_monitor import SigningPermission
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.disk_usage import DiskUsage
+from ledgerd.schemas.governance import (
+    AllowanceUse,
+    CurrentVotingSet,
+    Decisions,
+    Key,
+    NextVotingSet,
+    OpenDecision,
+    Producers,
+    RankedCandidate,
+    Seat,
+    SeenVoter,
+    Struck,
+)
+
+
+def answer_of(kind, **fields):
+    """Return an answer of the API with these fields. The doctor must not need the others, which are None."""
+    return kind(**dict.fromkeys(kind.__struct_fields__) | fields)
+
 
 NAMES = ("alpha", "beta", "gamma", "delta")
 HEIGHT, NOW_MS, GIB = 1_000, 1_795_250_000_000, 1 << 30
@@ -83,16 +91,24 @@ STATUS = StatusAnswer(
     rule_set="cd" * 32,
     disk=DiskUsage(50 * GIB, GIB, GIB, 4 * 3_600_000),
 )
-PRODUCERS = ProducersAnswer(
+PRODUCERS = answer_of(
+    Producers,
     quorum=3,
     faults_tolerated=1,
-    producers=[SeatAnswer(name, 100, 1) for name in NAMES],
-    voting=VotingSetAnswer(2, [VoterAnswer(name, f"{i:040x}", HEIGHT + 1) for i, name in enumerate(NAMES)]),
+    producers=[answer_of(Seat, member_id=name, sealed=100, missed=1) for name in NAMES],
+    voting=answer_of(
+        CurrentVotingSet,
+        set_id=2,
+        producers=[
+            answer_of(SeenVoter, member_id=name, key_id=f"{i:040x}", last_vote_height=HEIGHT + 1)
+            for i, name in enumerate(NAMES)
+        ],
+    ),
     pending=None,
     struck=[],
     producer_count=21,
 )
-CANDIDATES = [CandidateAnswer(name, 100, is_struck=False) for name in NAMES]
+CANDIDATES = [answer_of(RankedCandidate, member_id=name, weight=100, is_struck=False) for name in NAMES]
 
 
 def node(name: str, **changes: Any) -> NodeAnswers:
@@ -129,17 +145,17 @@ def said(answers: Answers) -> list[tuple[Level, str, str]]:
     return [(each.level, each.check, each.about.partition(" ")[0]) for each in told(answers)]
 
 
-def producers(**changes: Any) -> ProducersAnswer:
+def producers(**changes: Any) -> Producers:
     return changed(PRODUCERS, **changes)
 
 
-def votes_of(**heights: int | None) -> ProducersAnswer:
+def votes_of(**heights: int | None) -> Producers:
     """Return the producers with other last votes."""
     voters = [changed(v, last_vote_height=heights.get(v.member_id, HEIGHT + 1)) for v in PRODUCERS.voting.producers]
-    return producers(voting=VotingSetAnswer(2, voters))
+    return producers(voting=answer_of(CurrentVotingSet, set_id=2, producers=voters))
 
 
-def everywhere(answer: ProducersAnswer) -> list[NodeAnswers]:
+def everywhere(answer: Producers) -> list[NodeAnswers]:
     return [node(name, producers=answer) for name in NAMES]
 
 
@@ -364,14 +380,19 @@ def test_while_nothing_becomes_final_the_newest_block_tells_who_votes() -> None:
 
 
 def test_a_chain_that_tolerates_no_failure_is_told_while_all_is_well() -> None:
-    three = producers(faults_tolerated=0, voting=VotingSetAnswer(2, PRODUCERS.voting.producers[:3]))
+    three = producers(
+        faults_tolerated=0, voting=answer_of(CurrentVotingSet, set_id=2, producers=PRODUCERS.voting.producers[:3])
+    )
     (found,) = told(Answers([node(name, producers=three) for name in NAMES[:3]]))
     assert (found.level, found.what) == (Level.WARN, "all 3 producers vote, and the chain bears no failure")
 
 
 def test_that_the_next_election_leaves_too_few_is_told_before() -> None:
     """A member revoked its only node key, and all was well until one of the other three was restarted."""
-    keys = [KeyAnswer("ab" * 20, "delta", "retiring", ["node"]), KeyAnswer("cd" * 20, "delta", "active", ["submit"])]
+    keys = [
+        answer_of(Key, key_id="ab" * 20, member_id="delta", standing="retiring", roles=["node"]),
+        answer_of(Key, key_id="cd" * 20, member_id="delta", standing="active", roles=["submit"]),
+    ]
     votes, key = told(Answers([node(name, candidates=CANDIDATES[:3], keys=keys) for name in NAMES]))
     assert votes.what == "3 producers will be left after the next election, and the chain then bears no failure"
     assert (key.about, key.what.endswith("no other node key"), "both keys" in key.todo) == ("delta", True, False)
@@ -485,7 +506,7 @@ def test_certificates_tell_who_signed_them_as_far_as_the_set_is_known() -> None:
 
 @pytest.mark.parametrize(("sealed", "missed", "is_said"), [(2, 3, True), (3, 3, False), (0, 2, False), (0, 3, True)])
 def test_who_misses_more_than_half_of_its_slots_is_named(sealed: int, missed: int, *, is_said: bool) -> None:
-    seats = [*PRODUCERS.producers[:3], SeatAnswer("delta", sealed, missed)]
+    seats = [*PRODUCERS.producers[:3], answer_of(Seat, member_id="delta", sealed=sealed, missed=missed)]
     expected = [(Level.WARN, "slots", "delta")] if is_said else []
     assert said(Answers(everywhere(producers(producers=seats)))) == expected
 
@@ -554,7 +575,11 @@ def test_a_proposal_about_to_expire_is_told_a_day_before() -> None:
 def test_whose_node_would_stop_is_told_before_the_rules_change(
     weight: int, not_able: list[str], level: Level, what: str
 ) -> None:
-    decided = DecisionsAnswer(400, [DecisionAnswer("5d01c2" + 58 * "0", weight, not_able)])
+    decided = answer_of(
+        Decisions,
+        weight=400,
+        decisions=[answer_of(OpenDecision, decision_id="5d01c2" + 58 * "0", weight=weight, not_able=not_able)],
+    )
     found = [one for one in examine(Answers([node("alpha", decisions=decided)])) if one.check == "governance"]
     assert [(one.level, one.about, one.what) for one in found] == [(level, "decision 5d01c200", what)]
 
@@ -563,14 +588,20 @@ def test_whose_node_would_stop_is_told_before_the_rules_change(
 def test_a_change_of_the_voting_set_that_takes_too_long(minutes: int, level: Level | None) -> None:
     since_ms = NOW_MS - minutes * 60_000
     nodes = [
-        node(name, producers=producers(pending=VotingSetChangeAnswer(998)), pending_since_ms=since_ms) for name in NAMES
+        node(name, producers=producers(pending=answer_of(NextVotingSet, height=998)), pending_since_ms=since_ms)
+        for name in NAMES
     ]
     assert said(Answers(nodes)) == ([] if level is None else [(level, "governance", "chain")])
 
 
 def test_members_struck_and_keys_that_retire_are_named() -> None:
-    keys = [KeyAnswer("ab" * 20, "beta", "retiring", ["node"]), KeyAnswer("cd" * 20, "beta", "active", ["node"])]
-    nodes = [node(name, producers=producers(struck=[EjectedAnswer("gamma")]), keys=keys) for name in NAMES]
+    keys = [
+        answer_of(Key, key_id="ab" * 20, member_id="beta", standing="retiring", roles=["node"]),
+        answer_of(Key, key_id="cd" * 20, member_id="beta", standing="active", roles=["node"]),
+    ]
+    nodes = [
+        node(name, producers=producers(struck=[answer_of(Struck, member_id="gamma")]), keys=keys) for name in NAMES
+    ]
     assert said(Answers(nodes)) == [(Level.WARN, "governance", "gamma"), (Level.WARN, "governance", "beta")]
 
 
@@ -724,9 +755,20 @@ def test_no_numbers_and_words_are_too_strange(a: int, b: int, c: int, d: int, te
         signing=SigningPermission(text, text, text, d), now_ms=a, is_producer=is_producer, member_id=text,
         disk=DiskUsage(a, b, c, d),
     )  # fmt: skip
-    seats = [SeatAnswer(text, a, b)]
-    voting = VotingSetAnswer(a, [VoterAnswer(text, text, d)])
-    answer = ProducersAnswer(a, b, seats, voting, VotingSetChangeAnswer(c), [EjectedAnswer(text)], c)
+    seats = [answer_of(Seat, member_id=text, sealed=a, missed=b)]
+    voting = answer_of(
+        CurrentVotingSet, set_id=a, producers=[answer_of(SeenVoter, member_id=text, key_id=text, last_vote_height=d)]
+    )
+    answer = answer_of(
+        Producers,
+        quorum=a,
+        faults_tolerated=b,
+        producers=seats,
+        voting=voting,
+        pending=answer_of(NextVotingSet, height=c),
+        struck=[answer_of(Struck, member_id=text)],
+        producer_count=c,
+    )
     strange = replace(
         node("alpha", producers=answer, pending_since_ms=a, recent=RecentBlocks(abs(b), c, {text: d})), status=status
     )
