@@ -10,7 +10,7 @@ import re
 from collections.abc import Collection
 from functools import cache, partial
 from types import SimpleNamespace
-from typing import Annotated, Any, Final, Literal, cast
+from typing import Any, Final, Literal, cast
 
 import msgspec
 from aiohttp import hdrs, web
@@ -22,8 +22,8 @@ from ledger.errors import ConfigError, FieldError
 from ledgerd.agent.agent import Agent
 from ledgerd.agent.http_api import AgentHttpApi
 from ledgerd.agent.routing.held_calls import UNASSIGNED
-from ledgerd.agent.routing.seen_trunks import SeenTrunk
-from ledgerd.agent.routing.trunks import Trunk, trunks_in
+from ledgerd.agent.routing.seen_trunks import PartnerTrunks, TrunkList
+from ledgerd.agent.routing.trunks import trunks_in
 from ledgerd.carrier.service_status import ServiceStatus
 from ledgerd.carrier.trunks_file import write_trunks
 from ledgerd.carrier_service.chain_runner import ChainRunner
@@ -43,12 +43,6 @@ _OPEN_PATH: Final = re.compile(r"(?:/chains/[^/]+)?(?:/|/healthz|/explorer/.+)?"
 """Matches the paths that need no token: the files of web pages, and health checks."""
 
 
-class TrunkAssignment(msgspec.Struct, forbid_unknown_fields=True):
-    """The trunks of a partner, which replace the current ones."""
-
-    trunks: Annotated[list[Trunk], msgspec.Meta(max_length=1_000)]
-
-
 class HeldCalls(msgspec.Struct):
     """The numbers of calls that have not been passed to a chain."""
 
@@ -58,11 +52,9 @@ class HeldCalls(msgspec.Struct):
     """Calls that are waiting for a chain or an agreement, by partner."""
 
 
-class Trunks(msgspec.Struct):
+class Trunks(TrunkList, frozen=True):
     """The assigned trunks by partner, the trunks seen in recent calls, and the held calls."""
 
-    assigned: dict[str, list[Trunk]]
-    seen: list[SeenTrunk]
     held: HeldCalls
 
 
@@ -136,7 +128,7 @@ async def put_trunks(request: web.Request) -> Trunks:
     service.tokens.require(request, "settle")
     body = await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX)
     try:
-        trunks = msgspec.json.decode(body, type=TrunkAssignment).trunks
+        trunks = msgspec.json.decode(body, type=PartnerTrunks).trunks
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise FieldError(f"invalid request: {error}", where="body") from None
     known = {
@@ -235,7 +227,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         "putTrunks",
         "Replace the trunks of a partner",
         parameters=[Parameter("partner", MemberName, "The partner's name.")],
-        body=Content(TrunkAssignment, example={"trunks": [{"field": "address", "value": "203.0.113.7"}]}),
+        body=Content(PartnerTrunks, example={"trunks": [{"field": "address", "value": "203.0.113.7"}]}),
         roles=["settle"],
         errors=[404, 503],
     ),

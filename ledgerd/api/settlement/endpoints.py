@@ -16,6 +16,7 @@ import msgspec
 from aiohttp import web
 
 from ledger.errors import ConfigError, FieldError
+from ledgerd.agent.routing.seen_trunks import Assignment, PartnerTrunks
 from ledgerd.api.context import CONTEXT
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import ChangeNotAllowed, NotConfigured, NotFound
@@ -205,6 +206,18 @@ async def post_signature(request: web.Request) -> web.Response:
     return await _service_response(request_page, WebPageRequest("signature", signature=signature))
 
 
+async def get_trunks(request: web.Request) -> web.Response:
+    """Return the trunks that are assigned at this member's agents, and those of recent calls."""
+    return await _service_response(_authorized_query(request), WebPageRequest("trunks"))
+
+
+async def put_trunks(request: web.Request) -> web.Response:
+    """Replace the trunks of a partner at this member's agents."""
+    request_page, partner = _authorized_signing(request), _path_partner(request)
+    assignment = Assignment((await _read_body(request, PartnerTrunks)).trunks, partner)
+    return await _service_response(request_page, WebPageRequest("assign", assignment=assignment))
+
+
 async def post_corrections(request: web.Request) -> web.Response:
     """Withdraw or correct our own records; return the corrections once they are final."""
     request_page = _authorized_signing(request)
@@ -258,7 +271,7 @@ def _read_page_request(request: web.Request, view: Literal["overview", "differen
     days = NO_DAYS if (period, view) == (LATEST, "overview") else _read_period(period)
     order, direction = query.get("order", LATEST), query.get("direction", "")
     if order.removeprefix("-") not in ORDERS:
-        raise FieldError("invalid order", where="order", expected=", ".join(ORDERS), actual=order)
+        raise FieldError("invalid sort order", where="order", expected=", ".join(ORDERS), actual=order)
     if direction not in DIRECTIONS:
         raise FieldError("invalid direction", where="direction", expected=" or ".join(DIRECTIONS[1:]), actual=direction)
     if after and not _PLACE.fullmatch(after):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final, Literal
 
+from ledgerd.agent.routing.seen_trunks import PartnerTrunks, TrunkList
 from ledgerd.api.parameters import INDEX, MEMBER_FILTER, TX_ID, Number, count_parameter
 from ledgerd.api.settlement import endpoints, messages_and_disputes
 from ledgerd.http.routes import Content, Handler, Parameter, Route, between, file_response, text
@@ -266,6 +267,19 @@ ROUTES: Final = (
         "|| s`, low s), and send the signature with the next poll.",
         body=Content(page_requests.SignatureRequest, example={"session": "9f86d081884c7d659a2feaa0c55ad015"}),
         responses={200: Content(page_responses.MessageToSign)},
+        roles=[endpoints.DISPUTING_ROLE],
+        errors=[409, 503],
+    ),
+    _get("/trunks", endpoints.get_trunks, "getTrunks", "List assigned and recently seen trunks", TrunkList),
+    Route(
+        "PUT",
+        "/v1/settlement/trunks/{partner}",
+        endpoints.put_trunks,
+        "assignTrunks",
+        "Replace the trunks of a partner",
+        parameters=[_PARTNER],
+        body=Content(PartnerTrunks, example={"trunks": [{"field": "address", "value": "203.0.113.7"}]}),
+        responses={200: Content(TrunkList)},
         roles=[endpoints.DISPUTING_ROLE],
         errors=[409, 503],
     ),

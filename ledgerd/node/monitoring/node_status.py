@@ -32,7 +32,7 @@ class SyncState:
     Attributes:
         state: ``in-step``; ``syncing``: a peer has blocks that this node lacks; ``joining``: the node's key
             belongs to no member yet; ``alone``: not connected to a quorum of producers; ``stalled``: records
-            wait for finality longer than STALL_SLOTS.
+            wait for finality for too long.
     """
 
     state: Annotated[str, choices(*SYNC_STATES)]

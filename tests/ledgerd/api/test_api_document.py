@@ -71,7 +71,7 @@ def test_json_bodies_have_examples_that_fit_the_document_and_the_structs():
     # A signed registration has no example that stays valid.
     assert [route.operation_id for route in routes if route.body.example is None] == ["registerOneself"]
     for route in (route for route in routes if route.body.example is not None):
-        media = DOCUMENT["paths"][route.template]["post"]["requestBody"]["content"]["application/json"]
+        media = DOCUMENT["paths"][route.template][route.method.lower()]["requestBody"]["content"]["application/json"]
         assert list(faults(media["example"], media["schema"])) == [], route.operation_id
         msgspec.json.decode(msgspec.json.encode(media["example"]), type=route.body.kind)
 

@@ -120,7 +120,7 @@ async def test_what_takes_long_to_sign_is_waited_for_again(
         ("/v1/settlement/statements?digest=xyz", 400, "invalid digest"),
         ("/v1/settlement/statements/bravo/2026-12?draft=yes", 400, "must be true or false"),
         (f"/v1/settlement/calls/{'ab' * 32}/3/parties", 403, "role private"),
-        ("/v1/settlement?order=random", 400, "invalid order"),
+        ("/v1/settlement?order=random", 400, "invalid sort order"),
         ("/v1/settlement/calls/ab/3", 400, "invalid record position"),
         (f"/v1/settlement/calls/{'ab' * 32}/3", 404, "no call with a partner has this record"),
     ],
