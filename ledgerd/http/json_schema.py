@@ -50,6 +50,7 @@ class SchemaBuilder:
         self.components: dict[str, JsonObject] = {}
         self._name_of = name_of
         self._classes: dict[str, type] = {}
+        self._described: set[tuple[str, bool]] = set()
 
     def schema(self, kind: Any, usage: Usage) -> JsonObject:
         """Return the schema of a type. Raises TypeError if it has no JSON form, or its name is already taken."""
@@ -82,8 +83,9 @@ class SchemaBuilder:
         name = self._name_of(versions[0])
         if self._classes.setdefault(name, versions[0]) is not versions[0]:
             raise TypeError(f"{kind} and {self._classes[name]} have the same schema name, {name}")
-        if name not in self.components:
-            self.components[name] = {}  # Ends the recursion of a type that contains itself.
+        # A type that is used both ways is described as in a request, where fewer fields are required.
+        if not self._described & {(name, True), (name, usage.is_request)}:
+            self._described.add((name, usage.is_request))
             self.components[name] = _merge_versions([self._object(version, usage) for version in versions])
         return _reference(name)
 
