@@ -16,7 +16,7 @@ import msgspec
 
 from ledger.errors import FieldError
 from ledger.readable_json import parse_json
-from ledgerd.api.ingest.record_parsing import private_part_to_json
+from ledgerd.api.ingest.record_parsing import private_part_view
 from ledgerd.api.records.filters import TIME_MS_MAX
 from ledgerd.api.records.private_search import CALLS_MAX, parse_search
 from ledgerd.vault.key_files import month_of
@@ -76,7 +76,7 @@ def find_calls(vault: Vault, region: str, body: bytes) -> bytes:
                 "record_key": record.record_key.hex(),
                 "tx_id": row.tx_id.hex() if row.tx_id is not None else None,
                 "index": row.index if row.tx_id is not None else None,
-                "private": private_part_to_json(view),
+                "private": private_part_view(view),
             }
         )
     return _encode_response(results, calls[CALLS_MAX - 1][0] if len(calls) > CALLS_MAX else next_cursor)

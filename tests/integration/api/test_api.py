@@ -603,7 +603,7 @@ async def test_health_is_honest(api, monkeypatch):
         assert (status, health["status"]) == (503, state)
     # Its member is on the chain, so it does not wait to be admitted.
     monkeypatch.setattr(api.node, "_sync_state", lambda _now_ms: SyncState("joining", 0, 0))
-    assert "key has ended" in (await api.get("/healthz"))[1]["reason"]
+    assert "key is no longer valid" in (await api.get("/healthz"))[1]["reason"]
     monkeypatch.undo()
     api.node.driver.is_disk_full = True
     status, health = await api.get("/healthz")

@@ -203,7 +203,7 @@ def told(one: OwnNumber, path: str, document: dict[str, object]) -> str:
 
 def test_nobody_else_hears_of_calls_or_answers_them(node: DevNode, tmp_path: Path) -> None:
     anna, bert = user(node, tmp_path, NUMBER), user(node, tmp_path, "+442071838751")
-    with pytest.raises(TokenRefused, match="not signed by the key that this number is registered with"):
+    with pytest.raises(TokenRefused, match="does not match the key registered for this number"):
         next(aside(anna))
     anna.register()
     bert.register()
@@ -213,7 +213,7 @@ def test_nobody_else_hears_of_calls_or_answers_them(node: DevNode, tmp_path: Pat
         # Who saw the request cannot use it, and nobody opens the stream of somebody else's number.
         assert "no fresh challenge" in told(bert, "/calls", json.loads(request.body or b""))
         stolen = json.loads(bert._subscription_request(screens=False).body or b"") | {"number": NUMBER}
-        assert "not signed by the key" in told(bert, "/calls", stolen)
+        assert "does not match the key" in told(bert, "/calls", stolen)
         call_id = call(node, FRIEND)
         with pytest.raises(TokenRefused, match="the signature does not match the user who was notified of this call"):
             bert.answer(call_id, is_refused=True)
@@ -224,7 +224,7 @@ def test_nobody_else_hears_of_calls_or_answers_them(node: DevNode, tmp_path: Pat
         again = user(node, tmp_path / "new", NUMBER)
         again.register()
         assert any(line == b'data: {"event":"replaced"}\n' for line in lines)
-    with pytest.raises(NotFound, match="no user was told of such a call"):
+    with pytest.raises(NotFound, match="has not notified a user of this call"):
         anna.answer("00" * 16, is_refused=True)
 
 
@@ -247,21 +247,21 @@ def test_a_user_records_the_calls_that_it_made_as_they_were(node: DevNode, tmp_p
         revealed = private.revealed(["caller", "callee"])
         return {"id": call_id, "record": msgspec.to_builtins(made), "signature": signature, "revealed": revealed}
 
-    assert "this call goes on" in told(anna, "/record", record(anna, one))
+    assert "has not reported the end of this call" in told(anna, "/record", record(anna, one))
     node.client.get(f"/v1/calls/{one}/answered")
     for call_id, sip_code in ((one, 200), (other, 486)):
         node.client.get(f"/v1/calls/{call_id}/ended?sip_code={sip_code}")
     assert "this call was not answered" in told(anna, "/record", record(anna, other))
     long_ago = {"setup_ms": end_ms - 50_000, "answer_ms": end_ms - 50_000}
     assert "the recorded duration exceeds the call's" in told(anna, "/record", record(anna, one, **long_ago))
-    assert "not signed by the user" in told(bert, "/record", record(bert, one))
-    assert "no user was told of such a call" in told(bert, "/record", record(bert, one, leg="terminating"))
+    assert "does not match the user" in told(bert, "/record", record(bert, one))
+    assert "has not notified a user of this call" in told(bert, "/record", record(bert, one, leg="terminating"))
     # Nor does a receipt show that she called somebody else.
     assert "the numbers do not match this call" in told(anna, "/record", record(anna, one, callee=FRIEND))
     unseen = {name: value for name, value in record(anna, one).items() if name != "revealed"}
     assert "not an array of one field or more" in told(anna, "/record", unseen)
     assert anna._post_signed("/record", record(anna, one))["outcome"] == "stored"
-    assert "another record of yours" in told(anna, "/record", record(anna, one, call_commitment="11" * 16))
+    assert "a different record of this call" in told(anna, "/record", record(anna, one, call_commitment="11" * 16))
 
 
 def test_a_program_proves_a_call_that_it_has_signed(node: DevNode, tmp_path: Path) -> None:

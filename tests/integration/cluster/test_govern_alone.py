@@ -216,4 +216,4 @@ def test_a_transaction_that_governs_holds_no_records(chain: Chain, walked: list[
     blocks = [Client(chain.url).get(f"/v1/blocks/{height}") for height in range(1, 4)]
     tx_id = next(tx["tx_id"] for block in blocks for tx in block["transactions"])
     for command in (["show", "record"], ["receipt"]):
-        assert "holds no records" in chain.refused(*command, f"{tx_id}/0")
+        assert "contains no records" in chain.refused(*command, f"{tx_id}/0")

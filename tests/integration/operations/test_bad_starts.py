@@ -354,13 +354,13 @@ def test_a_port_in_use(start: Start, place: ClusterNode, tmp_path: Path, option:
         taken.listen()
         address = f"127.0.0.1:{taken.getsockname()[1]}"
         done = start(*alone(place, tmp_path), option, address)
-    assert_refused(done, f"{option} {address}: the port is in use", "Choose another port, or 0 for a free one")
+    assert_refused(done, f"{option} {address}: the port is in use", "or choose another port")
 
 
 @pytest.mark.parametrize("option", ["--api", "--listen"])
 def test_an_address_that_is_not_ours(start: Start, place: ClusterNode, tmp_path: Path, option: str) -> None:
     done = start(*alone(place, tmp_path), option, "192.0.2.1:1234")
-    assert_refused(done, f"{option} 192.0.2.1:1234: cannot listen", "an address of this machine")
+    assert_refused(done, f"{option} 192.0.2.1:1234: cannot listen", "one of this machine's addresses")
 
 
 @pytest.mark.parametrize(

@@ -29,7 +29,7 @@ def test_a_token_that_was_taken_back_is_refused_at_once() -> None:
         tokens.check(b"Bearer two")
     tokens.set_tokens([Token(b"two")])
     tokens.check(b"Bearer two")
-    with pytest.raises(Unauthorized, match="not known"):
+    with pytest.raises(Unauthorized, match="invalid token"):
         tokens.check(b"Bearer one")
     tokens.set_tokens([Token(b"two", ["read"])])
     with pytest.raises(Forbidden):
@@ -44,7 +44,7 @@ def test_a_token_that_has_ended_is_refused_at_once(monkeypatch: pytest.MonkeyPat
         tokens.check(b"Bearer one")
     clock[0] = 5_000_000
     for _ in range(2):
-        with pytest.raises(Unauthorized, match="ended"):
+        with pytest.raises(Unauthorized, match="expired"):
             tokens.check(b"Bearer one")
 
 

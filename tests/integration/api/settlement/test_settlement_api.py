@@ -141,7 +141,7 @@ async def test_questions_without_an_answer(tmp_path: Path, folder: Path, path: s
         ("notes", {"partner": "bravo", "period": "2026-12", "kind": "gift", "amount": "1", "words": ""}, "gift"),
         ("corrections", {"partner": "bravo", "period": "2026-12", "kind": "withdraw", "reason": "x"}, "exactly one"),
         ("rates", {"partner": "bravo", "file": {"name": "a.csv", "data": "not base64"}}, "base64"),
-        ("disputes/12", {"step": "accept"}, "not the id of a dispute"),
+        ("disputes/12", {"step": "accept"}, "invalid dispute id"),
         (f"disputes/{'ab' * 32}", {"step": "decide"}, "decide"),
     ],
 )
@@ -160,9 +160,9 @@ async def test_a_step_that_makes_no_sense_is_not_signed(
     ("token", "status", "said"),
     [
         ("", 401, "a token is required"),
-        ("lt_x", 401, "not known"),
-        (ENDED, 401, "has ended"),
-        (OTHER, 403, "lacks the role"),
+        ("lt_x", 401, "invalid token"),
+        (ENDED, 401, "has expired"),
+        (OTHER, 403, "required role"),
     ],
     ids=["none", "wrong", "ended", "another role"],
 )
