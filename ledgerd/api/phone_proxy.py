@@ -10,12 +10,13 @@ import re
 from base64 import b64encode
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 from urllib.parse import urlsplit
 
 from ledger.errors import ConfigError
 from ledgerd.http.access import LOOPBACK_HOSTS
 from ledgerd.runtime.keyfile import read_small_file
+from ledgerd.schemas.numbers import PhoneCredentials
 
 _HOST: Final = r"(?:[A-Za-z0-9.-]{1,150}|\[[0-9A-Fa-f:.]{2,45}\])(?::[0-9]{1,5})?"
 _URL: Final = re.compile(rf"wss?://{_HOST}(?:/[A-Za-z0-9._/-]{{0,100}})?")
@@ -44,14 +45,14 @@ class PhoneProxy:
         parts = urlsplit(self.url)
         return f"{parts.scheme}://{parts.netloc}"
 
-    def credentials(self, digits: str, until_ms: int, link_id: str = "") -> dict[str, Any]:
+    def credentials(self, digits: str, until_ms: int, link_id: str = "") -> PhoneCredentials:
         """Return the user name and password with which a phone number registers at the proxy until ``until_ms``.
 
         link_id: the customer's link, so that the proxy can refuse the password once that link is revoked.
         """
         username = f"{until_ms // 1000}:+{digits}" + (f":{link_id}" if link_id else "")
         password = b64encode(hmac.digest(self.secret, username.encode(), "sha1")).decode()
-        return {"username": username, "password": password, "until_ms": until_ms}
+        return PhoneCredentials(username=username, password=password, until_ms=until_ms)
 
 
 def read_phone_proxy(url: str, address: str, secret: Path | None) -> PhoneProxy | None:
@@ -60,16 +61,16 @@ def read_phone_proxy(url: str, address: str, secret: Path | None) -> PhoneProxy 
         return None
     if not (url and address and secret):
         expected = "phone_url, phone_address and phone_secret, or none of them"
-        raise ConfigError("an option for telephones in browsers is missing", where="phone_url", expected=expected)
+        raise ConfigError("an option for browser phones is missing", where="phone_url", expected=expected)
     parts = urlsplit(url) if _URL.fullmatch(url) else None
     if parts is None or (parts.scheme == "ws" and parts.hostname not in LOOPBACK_HOSTS):
-        expected = "wss://HOST:PORT; ws:// only on this machine, because browsers refuse it elsewhere"
-        raise ConfigError("not the address of a WebSocket", where="phone_url", expected=expected, actual=url)
+        expected = "wss://HOST:PORT; browsers allow ws:// only on loopback"
+        raise ConfigError("invalid WebSocket URL", where="phone_url", expected=expected, actual=url)
     if not re.fullmatch(_HOST, address):
-        expected = "HOST:PORT of your SIP proxy, as sip.carrier.example:5060"
-        raise ConfigError("not a SIP address", where="phone_address", expected=expected, actual=address)
-    text = read_small_file(secret, "phone secret", f"Make one with: ledgerctl keygen --secret {secret}").strip()
+        expected = "HOST:PORT of your SIP proxy, e.g. sip.carrier.example:5060"
+        raise ConfigError("invalid SIP address", where="phone_address", expected=expected, actual=address)
+    text = read_small_file(secret, "phone secret", f"Create one with: ledgerctl keygen --secret {secret}").strip()
     if not _SECRET.fullmatch(text):
-        expected = "16 to 200 printable characters without spaces, quotes and backslashes"
-        raise ConfigError("not a secret for the SIP proxy", where=str(secret), expected=expected)
+        expected = "16 to 200 printable characters without spaces, quotes or backslashes"
+        raise ConfigError("invalid SIP proxy secret", where=str(secret), expected=expected)
     return PhoneProxy(url, address, text)
