@@ -200,7 +200,11 @@ async def test_it_is_readable(page: Page, node: DevNode, tx_ids: list[str], sche
     """Contrast of at least 4.5 everywhere, whatever the verdict is."""
     await page.emulate_media(color_scheme=scheme, reduced_motion="reduce")
     await open_proof(page, node, tx_ids[0])
-    for text, said in (("", "Proven, provided"), ("0" * 64, "Not proven"), (chain_id_of(node.genesis()).hex(), "Proven.")):
+    for text, said in (
+        ("", "Proven, provided"),
+        ("0" * 64, "Not proven"),
+        (chain_id_of(node.genesis()).hex(), "Proven."),
+    ):
         await page.get_by_label("Trusted genesis hash").fill(text)
         await expect(verdict(page)).to_contain_text(said)
         await page.locator("[data-step] summary").first.click()
