@@ -8,7 +8,7 @@ from enum import Enum
 from typing import Any
 
 import msgspec
-from msgspec.structs import astuple
+from msgspec.structs import asdict
 
 from consensus.rows import ASK_ELSEWHERE, below_snapshot_error, read_block, read_dropped_blocks, read_joined_snapshot
 from consensus.tree import BlockNode
@@ -215,7 +215,7 @@ def transaction_statuses_view(
             void = bitmap_indexes(bitmaps[block_id].get(tx_id, b""))
         state = promise.state if promise else "unknown"
         promises.append(schemas.TransactionState(tx_id=tx_id.hex(), state=state, height=height, void=void))
-    return schemas.Promises(*astuple(head_view(node)), now_ms=now_ms, promises=promises)
+    return schemas.Promises(**asdict(head_view(node)), now_ms=now_ms, promises=promises)
 
 
 def _void_bitmap(node: Backend, tx_id: bytes, block_id: bytes | None) -> bytes:

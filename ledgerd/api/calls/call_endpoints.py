@@ -73,7 +73,7 @@ _PROXY: Final = re.compile(r"[A-Za-z0-9._-]{1,64}", re.ASCII)
 _FIELDS: Final[dict[type, frozenset[str]]] = {
     kind: frozenset(kind.__struct_fields__) for kind in (AnnounceRequest, VerdictRequest, EventRequest)
 }
-QUERY_FIELDS: Final[dict[type, frozenset[str]]] = {
+QUERY_FIELDS: Final = {
     "announce": _FIELDS[AnnounceRequest] - {"locate"},
     "verdict": _FIELDS[VerdictRequest],
     "answered": frozenset[str](),

@@ -164,7 +164,14 @@ async def get_figures(request: web.Request) -> schemas.FiguresAnswer:
         # They may come from an edited file, and must not outlast its repair.
         cache.clear()
     basis = request.app[CONTEXT].node.engine.head.chain.state.parameters.carbon_basis
-    return schemas.FiguresAnswer(**heights, carbon_basis=basis, **figures._asdict())
+    return schemas.FiguresAnswer(
+        **heights,
+        carbon_basis=basis,
+        from_height=figures.from_height,
+        to_height=figures.to_height,
+        total=figures.total,
+        groups=figures.groups,
+    )
 
 
 def _parse_groupings(text: str | None) -> tuple[str, ...]:
