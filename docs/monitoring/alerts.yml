@@ -40,7 +40,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} peers, which is too few to see finality"
-          description: "Check its option peers, the firewall, and the lines with 'peer connection failed' in its log. docs/operate/troubleshooting.md, The node lags."
+          description: "Check its peers option, the firewall, and 'peer connection failed' lines in its log. docs/operate/troubleshooting.md, The node lags."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-is-cut-off-or-behind"
 
       - alert: LedgerNotSigning

@@ -118,7 +118,7 @@ def _prepare_directory(directory: Path) -> None:
             "is not empty",
             where=str(directory),
             actual=", ".join(sorted(names)[:5]),
-            hint="A backup goes into a new directory: move what is there away",
+            hint="Back up to a new or empty directory",
         )
     for name in names:
         path = directory / name

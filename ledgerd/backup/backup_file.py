@@ -108,7 +108,7 @@ class _HashingFile:
     def read(self, size: int) -> bytes:
         data = self._file.read(size)
         if len(data) != size:
-            raise StoreDamaged("a file ends too early", where=self._name)
+            raise StoreDamaged("a file is truncated", where=self._name)
         self.digest.update(data)
         return data
 
@@ -135,7 +135,7 @@ class BackupMember:
 
 
 def _truncated_error(where: str) -> StoreDamaged:
-    return StoreDamaged("the backup ends too early", where=where, hint="It was cut: copy it again, or use another")
+    return StoreDamaged("the backup is truncated", where=where, hint="Copy it again, or use another backup")
 
 
 class BackupReader:
@@ -152,12 +152,12 @@ class BackupReader:
             data = begin.read(PIECE_BYTES) if begin is not None else b""
             self.about = msgspec.json.decode(data, type=BackupInfo)
         except (tarfile.TarError, msgspec.DecodeError, UnicodeDecodeError, EOFError):
-            raise StoreDamaged("this is no backup", where=name) from None
+            raise StoreDamaged("not a backup file", where=name) from None
         self._digests[INFO_NAME] = sha256(data).hexdigest()
         if self.about.format not in {FORMAT, WHOLE_FORMAT}:
             hint = "Use the release that wrote it, or a later one"
             raise StoreVersion(
-                "the backup is of another format",
+                "unsupported backup format",
                 where=name,
                 expected=WHOLE_FORMAT,
                 actual=self.about.format,
@@ -173,7 +173,7 @@ class BackupReader:
             while (info := self._tar.next()) is not None:
                 file = self._tar.extractfile(info) if info.isreg() else None
                 if file is None or not (self.about.is_valid_name(info.name) or info.name == CHECKSUMS_NAME):
-                    raise StoreDamaged("it has something that belongs into no backup", where=self._name)
+                    raise StoreDamaged("the backup contains an unexpected entry", where=self._name)
                 if info.name == CHECKSUMS_NAME:
                     self._check_digests(file.read())
                     return
@@ -194,5 +194,7 @@ class BackupReader:
         wrong = sorted(name for name, _ in expected.items() ^ self._digests.items())
         if wrong:
             raise StoreDamaged(
-                "the backup was altered, or its disk is faulty", where=f"{self._name}, {wrong[0]}", hint="Use another"
+                "the backup is damaged or has been modified",
+                where=f"{self._name}, {wrong[0]}",
+                hint="Use another backup",
             )

@@ -70,7 +70,7 @@ class Installation:
 
     def _search(self, directory: Path, name: PurePosixPath) -> None:
         if (real := directory.resolve()) in self._names:
-            hint = "Replace the symbolic link by the path that it leads to"
+            hint = "Replace the symbolic link with its target path"
             raise ConfigError("this directory has two names", where=str(directory), actual=real, hint=hint)
         self._names[real] = name
         kind, skipped = kind_of(directory), ["lost+found"]
@@ -94,7 +94,7 @@ class Installation:
             elif entry.is_file():
                 self.files.append(entry)
             elif entry.is_symlink():
-                hint = "Mount the disk that it leads to, or delete it"
+                hint = "Mount the disk that the link points to, or delete the link"
                 raise ConfigError("broken symbolic link", where=str(entry), hint=hint)
 
     def name_of(self, directory: Path) -> PurePosixPath | None:

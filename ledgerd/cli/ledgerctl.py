@@ -37,8 +37,8 @@ class LedgerctlCommands(Program):
             "trunks": ("ctl.trunks:trunks_app", "Show and assign the trunks of your partners."),
         },
         "Nodes and blocks": {
-            "status": ("ctl.show:status", "Show whether nodes are in step with each other."),
-            "doctor": ("ctl.doctor:doctor", "Find out what is wrong with nodes and agents, and what to do."),
+            "status": ("ctl.show:status", "Show whether nodes are in sync."),
+            "doctor": ("ctl.doctor:doctor", "Diagnose problems with nodes and agents, and suggest fixes."),
             "show": ("ctl.show:show_app", "Show blocks, transactions, records and peers."),
             "tail": ("ctl.show:tail", "Print blocks as they become final."),
             "follow": ("ctl.follow:follow", "Print blocks as they are proven final, without trusting a node."),
@@ -57,20 +57,20 @@ class LedgerctlCommands(Program):
             "erasures": ("ctl.erasures:erasures", "Show which private fields members have erased."),
         },
         "Files of a node": {
-            "keygen": ("ctl.keys:keygen", "Make a key pair or a member secret."),
+            "keygen": ("ctl.keys:keygen", "Generate a key pair or a member secret."),
             "key": ("ctl.keys:key_app", "Show keys, and add, rotate or revoke those of a member."),
             "token": ("ctl.tokens:token_app", "Manage access tokens of a node or an agent."),
-            "genesis": ("ctl.genesis:genesis_app", "Found a chain, or check a genesis file."),
-            "network": ("ctl.genesis:network_app", "Make a whole test network on this machine."),
-            "backup": ("ctl.backup:backup", "Back up everything that you cannot get back."),
+            "genesis": ("ctl.genesis:genesis_app", "Create or inspect a genesis file."),
+            "network": ("ctl.genesis:network_app", "Create a test network on this machine."),
+            "backup": ("ctl.backup:backup", "Back up chains, vaults, keys and configuration."),
             "restore": ("ctl.backup:restore", "Restore a backup."),
             "archive": ("ctl.archive:archive", "Write final blocks to compressed files that can be verified."),
-            "witness": ("ctl.witness:witness_app", "Have witnesses cosign what a node says is final."),
+            "witness": ("ctl.witness:witness_app", "Have witnesses cosign a node's checkpoints."),
         },
         "Governance": {
             "members": ("ctl.members:members", "Show the members, their weights and seats."),
             "producers": ("ctl.members:producers", "Show who produces blocks and votes."),
-            "candidates": ("ctl.members:candidates", "Show who stands for a seat."),
+            "candidates": ("ctl.members:candidates", "Show the candidates for a seat."),
             "proposals": ("ctl.members:proposals", "Show open proposals."),
             "evidence": ("ctl.evidence:evidence", "Show who was ejected for double signing, with the proof."),
             "prove": ("ctl.follow:prove", "Show an entry of the chain's state, proven without trusting a node."),
@@ -79,7 +79,7 @@ class LedgerctlCommands(Program):
             "propose": ("ctl.govern:propose_app", "Propose a new member, a weight, or another change."),
             "approve": ("ctl.govern:approve", "Approve a proposal."),
             "upgrade": ("ctl.upgrade:upgrade_app", "Change the version, the rules and the parameters of the chain."),
-            "rule": ("ctl.rule:rule_app", "Write rules for calls, try them and propose them."),
+            "rule": ("ctl.rule:rule_app", "Write, test and propose rules for calls."),
             "close": ("ctl.closing:close", "Close a chain of two without the partner, and archive it."),
             "carry-over": ("ctl.closing:carry_over", "Move the account of a closed chain to its successor."),
             "submit-transaction": ("ctl.govern:submit_transaction", "Submit a transaction that was signed elsewhere."),
@@ -89,7 +89,7 @@ class LedgerctlCommands(Program):
 
 app = make_program(
     LedgerctlCommands,
-    "Ask a node, submit and search records, prepare a node's files, and govern a chain.",
+    "Query nodes, submit and search records, prepare a node's files, and govern a chain.",
     RENAMED_OPTIONS,
 )
 
@@ -101,8 +101,8 @@ def main() -> None:
     except Exception as error:
         if os.environ.get("LEDGERCTL_DEBUG"):
             raise
-        what = f"this program failed: {type(error).__name__}: {error}"
-        print_error(LedgerError(what, hint="Please report it, with what LEDGERCTL_DEBUG=1 shows"))
+        what = f"internal error: {type(error).__name__}: {error}"
+        print_error(LedgerError(what, hint="Please report it, including the output with LEDGERCTL_DEBUG=1"))
         sys.exit(1)
 
 

@@ -5,19 +5,50 @@ from __future__ import annotations
 import os
 import sys
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Final, Literal
 
 import typer
 
 from ledger.errors import LedgerError, ProgramTooOld
 from ledgerd.cli.common.command_groups import CommandGroup, Version, accept_old_options
 from ledgerd.cli.common.config_options import ConfigFile, add_config_options
-from ledgerd.config.options import NodeConfig, load_config
+from ledgerd.cli.common.option_spelling import command_line_spellings, options_as_given
+from ledgerd.config.options import NodeConfig, load_config, option_origins
 from ledgerd.config.renamed_options import RENAMED_NODE_OPTIONS
 from ledgerd.runtime.structlog_import import import_structlog
 
+OPTION_SECTIONS: Final = {
+    "Options": "config dev genesis data log_level log_format _version help",
+    "Keys": "key next_key submit_key member_secret",
+    "Peers": "listen peers endpoint tls_certificate tls_key allow_plaintext await_admission initial_sync",
+    "API and explorer": "api tokens allowed_hosts public_api trusted_proxies settle_folder",
+    "Storage": "retention archive records_retention records_archive scrub_interval rebuild",
+    "Built-in agent": "agent_spool agent_listen region",
+    "Call verification": "calls_api calls_listen refuse_calls number_status",
+    "STIR/SHAKEN": "stir_roots stir_key stir_certificate stir_cps_list stir_cps_listen",
+    "Number certificates and browser phones": (
+        "certificate_keys revoked_certificates phone_url phone_address phone_secret"
+    ),
+    "Transparency log": "checkpoint_key witnesses",
+    "Kafka": "publish_to publish_records publish_begin publish_fields kafka_config",
+}
+"""The names of the parameters in each section of ``ledgerd --help``."""
+
+
+class NodeCommand(CommandGroup):
+    """The ``ledgerd`` command, whose help lists its options in sections."""
+
+    def format_options(self, ctx: Any, formatter: Any) -> None:
+        """Write the commands, then the options, to the help text."""
+        self.format_commands(ctx, formatter)
+        records = {parameter.name: parameter.get_help_record(ctx) for parameter in self.get_params(ctx)}
+        for title, names in OPTION_SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl([records[name] for name in names.split()])
+
+
 app = typer.Typer(
-    cls=CommandGroup,
+    cls=NodeCommand,
     add_completion=False,
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
@@ -33,12 +64,12 @@ EXIT_PROGRAM_TOO_OLD = 4
 def run(context: typer.Context, config: ConfigFile = None, _version: Version = False, *, flags: dict[str, Any]) -> None:
     """Run a node of a call-record ledger.
 
-    To try it: ledgerd --dev. A node of a real chain has its options in a file: ledgerd --config node.toml.
+    To try it out: ledgerd --dev. In production, put the options in a file: ledgerd --config node.toml.
 
-    Each option may also be in the environment, as LEDGERD_ and its name in capitals.
+    Options can also be set as environment variables, e.g. LEDGERD_LOG_LEVEL for --log-level.
     """
     if context.invoked_subcommand is None:
-        sys.exit(_run(flags, config))
+        sys.exit(_run(context, flags, config))
 
 
 @app.command()
@@ -80,15 +111,17 @@ def simulate(context: typer.Context) -> None:
     sys.exit(run_simulation(context.args))
 
 
-def _run(flags: dict[str, Any], config_file: Path | None) -> int:
+def _run(context: typer.Context, flags: dict[str, Any], config_file: Path | None) -> int:
     import_structlog()
     from ledgerd.programs.ledgerd import run_node
     from ledgerd.runtime.logs import set_up_logs
 
     try:
-        config = load_config(flags, os.environ, config_file)
-        set_up_logs(config.log_level, config.log_format)
-        return run_node(config, lambda: load_config(flags, os.environ, config_file))
+        origins = option_origins(NodeConfig, flags, os.environ, config_file)
+        with options_as_given(lambda: origins | command_line_spellings(context)):
+            config = load_config(flags, os.environ, config_file)
+            set_up_logs(config.log_level, config.log_format)
+            return run_node(config, lambda: load_config(flags, os.environ, config_file))
     except LedgerError as error:
         typer.echo(f"ledgerd: {error.sentence()}", err=True)
         return EXIT_PROGRAM_TOO_OLD if isinstance(error, ProgramTooOld) else 1

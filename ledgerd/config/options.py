@@ -77,7 +77,7 @@ def parse_address(value: Any, *, where: str) -> Address:
     except ValueError:
         host = port = None
     if not host or port is None or text != text.strip() or "/" in text:
-        raise ConfigError("not an address", where=where, expected="HOST:PORT, as 127.0.0.1:9090", actual=text)
+        raise ConfigError("invalid address", where=where, expected="HOST:PORT, e.g. 127.0.0.1:9090", actual=text)
     return Address(host, port)
 
 
@@ -89,7 +89,9 @@ def _parse_peer(text: str, *, where: str) -> str:
     except ValueError:
         is_good = False
     if not is_good:
-        raise ConfigError("not a peer address", where=where, expected="ws://HOST:PORT or wss://HOST:PORT", actual=text)
+        raise ConfigError(
+            "invalid peer address", where=where, expected="ws://HOST:PORT or wss://HOST:PORT", actual=text
+        )
     return url
 
 
@@ -109,7 +111,7 @@ def _parse_source(value: Any, *, where: str) -> TopicAddress | DatabaseAddress:
         return parse_database_address(value, where=where)
     if not is_topic_address(value):
         expected = "kafka://HOST:PORT/TOPIC, postgresql://USER@HOST/DATABASE or mysql://USER@HOST/DATABASE"
-        raise ConfigError("nothing that CDRs can be read from", where=where, expected=expected)
+        raise ConfigError("unsupported CDR source", where=where, expected=expected)
     return parse_topic_address(value, where=where)
 
 
@@ -117,14 +119,18 @@ def _parse_nodes(value: Any, *, where: str) -> tuple[str, ...]:
     """Return addresses of nodes' APIs, at least one. Raises ConfigError."""
     parts = value.split(",") if isinstance(value, str) else value
     if not isinstance(parts, list) or not parts:
-        raise ConfigError("no nodes", where=where, expected="http://HOST:PORT, several separated by commas")
+        raise ConfigError(
+            "at least one node is required", where=where, expected="http://HOST:PORT, several separated by commas"
+        )
     return tuple(_parse_node(part, where) for part in parts)
 
 
 def _parse_node(value: Any, where: str) -> str:
     if is_topic_address(value):
         hint = "The node publishes final records to a topic: ledgerd --publish-to, see docs/connect/kafka.md"
-        raise ConfigError("a topic is no node", where=where, expected="http://HOST:PORT", actual=value, hint=hint)
+        raise ConfigError(
+            "expected a node URL, got a Kafka topic", where=where, expected="http://HOST:PORT", actual=value, hint=hint
+        )
     text = value.strip() if isinstance(value, str) else ""
     try:
         parts = urlsplit(text)
@@ -133,9 +139,9 @@ def _parse_node(value: Any, where: str) -> str:
     except ValueError:
         is_good = False
     if not is_good:
-        raise ConfigError("not a node's address", where=where, expected="http://HOST:PORT", actual=value)
+        raise ConfigError("invalid node URL", where=where, expected="http://HOST:PORT", actual=value)
     if parts.username is not None:
-        raise ConfigError("a password in an address", where=where, expected="a token, in --token-file")
+        raise ConfigError("the URL must not contain credentials", where=where, expected="a token, in --token-file")
     return text.rstrip("/")
 
 
@@ -149,7 +155,9 @@ _REGION = "Country of national phone numbers in CDRs, such as GB. Without it, on
 class NodeConfig:
     """The configuration of a node. Durations are in milliseconds."""
 
-    genesis: Path | None = option(None, parse_path, "The chain's genesis file. With --dev a new chain is made without.")
+    genesis: Path | None = option(
+        None, parse_path, "The chain's genesis file. With --dev, a new chain is created if omitted."
+    )
     """Required except with ``--dev``."""
     data: Path = option(
         Path("ledgerd-data"), parse_path, "The node's data directory; nothing else may write there.", secret=True
@@ -158,7 +166,7 @@ class NodeConfig:
     next_key: Path | None = option(None, parse_path, "PEM file of the key that will replace the node key.", secret=True)
     """See docs/operate/keys.md, "Change a node key"."""
     await_admission: bool = option(
-        False, parse_bool, "Start although no member has the node key yet, and wait until one does."
+        False, parse_bool, "Start even if no member has the node key yet, and wait until one does."
     )
     """See docs/start/join.md, "Join a chain"."""
     initial_sync: str = option(
@@ -166,11 +174,11 @@ class NodeConfig:
     )
     """See docs/start/join.md, "Join by a snapshot"."""
     retention: int | None = option(
-        None, parse_duration, "Archive and drop blocks that are older, such as 400d.", default_text="keep all"
+        None, parse_duration, "Archive and drop blocks older than this, e.g. 400d.", default_text="keep all"
     )
     """Hours are written as ``36h``. See docs/operate/archive.md, "Keep a year, archive the rest"."""
     archive: str = option(
-        "", parse_text, "Folder or store for dropped blocks, such as s3://bucket.", default_text="archive in --data"
+        "", parse_text, "Directory or store for dropped blocks, such as s3://bucket.", default_text="archive in --data"
     )
     records_retention: int | None = option(
         None, parse_duration, "Drop older partitions from the table of records, e.g. 90d.", default_text="keep all"
@@ -187,24 +195,24 @@ class NodeConfig:
     rebuild: str = option(
         "yes",
         parse_choice("yes", "keep", "no"),
-        "yes | keep | no: rebuild a damaged index from peers; keep: and keep the damaged one.",
+        "yes | keep | no: rebuild a damaged index from peers; keep also saves the damaged one.",
     )
     """See docs/operate/troubleshooting.md, "The store is damaged"."""
     listen: Address = option(Address("127.0.0.1", 9090), parse_address, "HOST:PORT for peers.")
-    """Port 0 takes a free one."""
+    """Port 0 selects a free port."""
     api: Address = option(Address("127.0.0.1", 8080), parse_address, "HOST:PORT of the API and the explorer.")
-    """Port 0 takes a free one."""
+    """Port 0 selects a free port."""
     public_api: Address | None = option(
-        None, parse_address, "HOST:PORT of a small part of the API, for customers and the internet."
+        None, parse_address, "HOST:PORT of a restricted API for customers and the internet."
     )
-    """Port 0 takes a free one and prints it. See docs/operate/network.md, "The address for customers"."""
+    """Port 0 selects a free port and prints it. See docs/operate/network.md, "The address for customers"."""
     trusted_proxies: tuple[IPv4Network | IPv6Network, ...] = option(
         (ip_network("127.0.0.0/8"), ip_network("::1")),
         parse_networks,
         "Reverse proxies in front of --public-api, such as 192.0.2.7,10.0.0.0/8.",
         default_text="this machine",
     )
-    """From them, the node takes the client's address in the header ``X-Forwarded-For``. The default is
+    """The node trusts their ``X-Forwarded-For`` header for the client's address. The default is
     ``127.0.0.0/8,::1``.
     """
     peers: tuple[str, ...] = option((), _parse_peers, "ws://HOST:PORT of peers to connect to, separated by commas.")
@@ -221,7 +229,7 @@ class NodeConfig:
     """For calls in progress, the default is the country in which you serve numbers, if there is only one. See
     docs/operate/numbers.md.
     """
-    tokens: Path | None = option(None, parse_path, "JSON file of API tokens, made by: ledgerctl token new.")
+    tokens: Path | None = option(None, parse_path, "JSON file of API tokens, created with ledgerctl token new.")
     """Without it, nobody can submit records."""
     allowed_hosts: tuple[str, ...] = option(
         (), parse_list, "Host names under which the API may be used, besides loopback."
@@ -242,11 +250,11 @@ class NodeConfig:
     energy: Mapping[str, Any] = option({}, parse_table)
     """See docs/reference/configuration.md, "Energy"."""
     sensitive: Mapping[str, Any] = option({}, parse_table)
-    """Calls of which caller and callee are never stored, see docs/operate/privacy.md, "Sensitive calls"."""
+    """Calls whose caller and callee are never stored. See docs/operate/privacy.md, "Sensitive calls"."""
     calls_api: Address | None = option(
         None, parse_address, "HOST:PORT where proxies announce calls and ask for verdicts, besides the API."
     )
-    """A separate process answers there, even while the node is busy with records. Port 0 takes a free one and prints
+    """A separate process serves it, even while the node is busy with records. Port 0 selects a free port and prints
     it. See docs/connect/calls.md.
     """
     calls_listen: Address | None = option(
@@ -258,7 +266,7 @@ class NodeConfig:
     refuse_calls: tuple[str, ...] = option(
         (),
         parse_choices("contradicted", "altered", "unknown", *_WARNINGS),
-        "Why proxies should refuse a call, such as contradicted,altered,pumped.",
+        "Reasons for proxies to refuse a call, e.g. contradicted,altered,pumped.",
     )
     """Takes the verdicts ``contradicted``, ``altered`` and ``unknown`` (docs/develop/api.md, "Call verification") and
     the reasons of warnings (docs/operate/numbers.md).
@@ -275,14 +283,14 @@ class NodeConfig:
     """See docs/connect/calls.md, "Calls from other networks"."""
     stir_key: Path | None = option(None, parse_path, "PEM file of the key that signs your calls (STIR).", secret=True)
     """See docs/connect/calls.md, "Calls from other networks"."""
-    stir_certificate: str = option("", parse_text, "https://... where other networks get the certificate of that key.")
+    stir_certificate: str = option("", parse_text, "HTTPS URL where other networks fetch that key's certificate.")
     """Required with ``stir_key``."""
     stir_cps_list: Path | None = option(
-        None, parse_path, "JSON file that says where signatures (STIR) of calls to which numbers are left."
+        None, parse_path, "JSON file that maps called numbers to STIR call placement services."
     )
     """For networks that drop them, see docs/connect/calls.md, "Signatures that get lost"."""
     stir_cps_listen: Address | None = option(
-        None, parse_address, "HOST:PORT where other networks leave signatures (STIR) of calls to your numbers."
+        None, parse_address, "HOST:PORT where other networks post STIR signatures of calls to your numbers."
     )
     """Requires ``stir_roots``, ``tls_certificate`` and ``tls_key``."""
     certificate_keys: tuple[str, ...] = option(
@@ -300,7 +308,7 @@ class NodeConfig:
     phone_url: str = option("", parse_text, "wss://HOST:PORT of your SIP proxy for telephones in browsers.")
     """For example ``wss://phone.alpha.example/sip``. Pages of this node may connect to it. See docs/connect/phone.md.
     """
-    phone_address: str = option("", parse_text, "HOST:PORT of that proxy, under which others call these telephones.")
+    phone_address: str = option("", parse_text, "HOST:PORT at which others call these telephones through that proxy.")
     """Required with ``phone_url``."""
     phone_secret: Path | None = option(None, parse_path, "File with the secret that proxy and node share.", secret=True)
     """Both compute the telephones' passwords from it. Required with ``phone_url``; ``ledgerctl keygen --secret FILE``
@@ -311,9 +319,9 @@ class NodeConfig:
     )
     """See docs/connect/agent.md."""
     agent_listen: Address = option(Address("127.0.0.1", 8090), parse_address, "HOST:PORT of that agent.")
-    """Port 0 takes a free one and prints it."""
+    """Port 0 selects a free port and prints it."""
     checkpoint_key: Path | None = option(
-        None, parse_path, "PEM file of the key that signs /checkpoint, made by: ledgerctl keygen --log.", secret=True
+        None, parse_path, "PEM file of the key that signs /checkpoint, from ledgerctl keygen --log.", secret=True
     )
     """See docs/audit/transparency-log.md."""
     witnesses: tuple[str, ...] = option((), parse_list, "Verifier keys of witnesses, separated by commas.")
@@ -334,13 +342,13 @@ class NodeConfig:
     )
     publish_fields: str = option("", parse_text, "Private fields to publish, such as caller,call_id; or all.")
     kafka_config: Path | None = option(
-        None, parse_path, "client.properties of the Kafka cluster: TLS, password.", secret=True
+        None, parse_path, "The Kafka cluster's client.properties file, for TLS and passwords.", secret=True
     )
     """For ``publish_to``, and for topics that the agent in this process reads. See
     docs/connect/kafka.md, "TLS and passwords".
     """
     settle_folder: Path | None = option(
-        None, parse_path, "Folder of ledger-settle run, whose results the API and the explorer show."
+        None, parse_path, "Directory of ledger-settle run, whose results the API and the explorer show."
     )
     """See docs/operate/settlement-service.md, "In the browser"."""
 
@@ -350,8 +358,8 @@ class AgentConfig:
     """The configuration of an agent, the service that reads a SIP platform's CDRs and submits records to nodes."""
 
     listen: Address = option(Address("127.0.0.1", 8090), parse_address, "HOST:PORT where proxies post their CDRs.")
-    """Port 0 takes a free one and prints it. The connection is not encrypted: put TLS in front of it when you listen
-    beyond loopback.
+    """Port 0 selects a free port and prints it. The connection is not encrypted: put TLS in front of it when you
+    listen beyond loopback.
     """
     spool: Path = option(
         Path("ledger-agent-spool"), parse_path, "The agent's directory; nothing else may write there.", secret=True
@@ -370,10 +378,10 @@ class AgentConfig:
     )
     """Databases of known platforms need none. See docs/connect/mapping.md."""
     kafka_config: Path | None = option(
-        None, parse_path, "client.properties of the Kafka cluster: TLS, password.", secret=True
+        None, parse_path, "The Kafka cluster's client.properties file, for TLS and passwords.", secret=True
     )
     """See docs/connect/kafka.md, "TLS and passwords"."""
-    radius: Address | None = option(None, parse_address, "HOST:PORT to receive RADIUS accounting on, as 0.0.0.0:1813.")
+    radius: Address | None = option(None, parse_address, "HOST:PORT for RADIUS accounting, e.g. 0.0.0.0:1813.")
     """See docs/connect/radius.md."""
     radius_clients: Path | None = option(
         None, parse_path, "With --radius: file with each sender's address and secret.", secret=True
@@ -408,7 +416,9 @@ class AgentConfig:
     )
     """If it serves both, the platform's page says how they are told apart."""
     service: str = option(
-        "voice", parse_choice(*(service.name.lower() for service in Service)), "Kind of calls, if CDRs do not say."
+        "voice",
+        parse_choice(*(service.name.lower() for service in Service)),
+        "Service type of calls whose CDRs do not specify one.",
     )
     region: str = option("", parse_country_code, _REGION)
     """Emergency numbers are then not recognised either, and the log and ``ledgerctl doctor`` warn of ``numbers in
@@ -416,7 +426,7 @@ class AgentConfig:
     docs/operate/privacy.md, "Numbers without a country".
     """
     token_file: Path | None = option(None, parse_path, "File with the token for the nodes.", secret=True)
-    ca_file: Path | None = option(None, parse_path, "Certificate authorities to trust for https nodes, and no others.")
+    ca_file: Path | None = option(None, parse_path, "Trust only these certificate authorities for HTTPS nodes.")
     """A PEM file; without it, those of the system are trusted."""
     ingest_tokens: Path | None = option(None, parse_path, "JSON file of the tokens with which proxies submit CDRs.")
     links: Path | None = option(
@@ -435,7 +445,7 @@ class AgentConfig:
     energy: Mapping[str, Any] = option({}, parse_table)
     """How to calculate the energy of a call, see docs/reference/energy.md."""
     sensitive: Mapping[str, Any] = option({}, parse_table)
-    """Calls of which caller and callee are never stored, see docs/operate/privacy.md, "Sensitive calls"."""
+    """Calls whose caller and callee are never stored. See docs/operate/privacy.md, "Sensitive calls"."""
     sources: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
     """Tables ``[sources.NAME]``: options of each platform's adapter, and ``join_wait_s``."""
     watch: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
@@ -498,19 +508,8 @@ def _load(
     config_file: Path | None,
 ) -> Config:
     parsers: dict[str, Any] = {option_name(each.name): each.metadata["parse"] for each in fields(kind)}
-    given = [
-        (name, value, f"{config_file}: {name}")
-        for name, value in (read_toml(config_file) if config_file else {}).items()
-    ]
-    # Old names come first, so that the new name overrides the old one if both are given.
-    names = [*renamed, *parsers]
-    variables = {name: prefix + name.upper() for name in names if name not in TABLES}
-    given += [
-        (name, environment[variable], variable) for name, variable in variables.items() if variable in environment
-    ]
-    given += [(name, flags[name], "--" + name.replace("_", "-")) for name in names if flags.get(name) is not None]
     values = {}
-    for name, value, where in given:
+    for name, value, where in _given_options(kind, renamed, prefix, flags, environment, config_file):
         current = renamed.get(name, name)
         if current not in parsers:
             raise ConfigError("unknown option", where=where, expected=suggest_name(name, parsers))
@@ -518,6 +517,40 @@ def _load(
             raise ConfigError("must not contain a NUL character", where=where)
         values[current] = parsers[current](value, where=where)
     return kind(**{each.name: values[name] for each in fields(kind) if (name := option_name(each.name)) in values})
+
+
+def _given_options(
+    kind: type[Config],
+    renamed: Mapping[str, str],
+    prefix: str,
+    flags: Mapping[str, Any],
+    environment: Mapping[str, str],
+    config_file: Path | None,
+) -> list[tuple[str, Any, str]]:
+    """Return the name, value and origin of each option that is set; later entries take precedence."""
+    given = [
+        (name, value, f"{config_file}: {name}")
+        for name, value in (read_toml(config_file) if config_file else {}).items()
+    ]
+    # Old names come first, so that the new name overrides the old one if both are given.
+    names = [*renamed, *(option_name(each.name) for each in fields(kind))]
+    variables = {name: prefix + name.upper() for name in names if name not in TABLES}
+    given += [
+        (name, environment[variable], variable) for name, variable in variables.items() if variable in environment
+    ]
+    given += [(name, flags[name], "--" + name.replace("_", "-")) for name in names if flags.get(name) is not None]
+    return given
+
+
+def option_origins(
+    kind: type[Config], flags: Mapping[str, Any], environment: Mapping[str, str], config_file: Path | None
+) -> dict[str, str]:
+    """Return where each option was set (a flag, a variable or a key in the file), by the option's flag."""
+    is_node = kind is NodeConfig
+    renamed = RENAMED_NODE_OPTIONS if is_node else RENAMED_AGENT_OPTIONS
+    prefix = ENVIRONMENT_PREFIX if is_node else AGENT_ENVIRONMENT_PREFIX
+    given = _given_options(kind, renamed, prefix, flags, environment, config_file)
+    return {"--" + renamed.get(name, name).replace("_", "-"): where for name, _, where in given}
 
 
 def _has_nul(value: object) -> bool:

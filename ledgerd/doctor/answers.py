@@ -301,7 +301,7 @@ def read_json(body: bytes) -> Any:
     try:
         return json.loads(body, parse_int=_parse_number)
     except RecursionError:
-        raise ValueError("nested too deep") from None
+        raise ValueError("nested too deeply") from None
 
 
 def _parse_number(text: str) -> int:

@@ -24,10 +24,10 @@ SILENT_BLOCKS: Final = 3
 """A producer's last known vote may be this many blocks old, because later blocks carry the votes for a block."""
 MISSED_MIN: Final = 3
 """Fewer missed slots in an epoch are not reported, because a restart causes them."""
-NO_TOLERANCE: Final = "and the chain bears no failure"
+NO_TOLERANCE: Final = "but the chain tolerates no failure"
 EXPIRES_SOON_MS: Final = 86_400_000
 ALLOWANCE_WARN_PERCENT: Final = 80
-ALLOWANCE_PARTS: Final = {"records": "records", "other": "encrypted messages and all else"}
+ALLOWANCE_PARTS: Final = {"records": "records", "other": "encrypted messages and other data"}
 CHANGE_WARN_MS: Final = 5 * 60_000
 CHANGE_BAD_MS: Final = 30 * 60_000
 """A change of the voting set that is pending for longer is urgent. Normally it takes a few blocks."""
@@ -43,15 +43,18 @@ def findings_of_chain(answers: Answers) -> Iterator[Finding]:
                 "chain",
                 both,
                 conflict.what,
-                "Two histories: ledger-verify compare with both addresses shows where they part and who signed both. "
-                "Keep that, tell every member, and believe neither until it is settled",
+                (
+                    "The histories conflict. Run ledger-verify compare with both addresses to see where they "
+                    "diverge and who signed both. Save the output, notify every member, and trust neither "
+                    "until this is resolved"
+                ),
             )
         else:
             yield warn(
                 "chain",
                 both,
-                f"not shown to have one history: {conflict.what}",
-                "Run this again; if it stays so, ask the operators of both, and ledger-verify compare",
+                f"could not confirm a common history: {conflict.what}",
+                "Run this again. If it persists, contact both operators and run ledger-verify compare",
             )
     if best is None:
         return
@@ -68,8 +71,10 @@ def findings_of_chain(answers: Answers) -> Iterator[Finding]:
 def _check_identity(answers: Answers, best: NodeAnswers) -> Iterator[Finding]:
     chains = {node.status.chain_id: node for node in answers.nodes}
     if len(chains) > 1:
-        what = "; ".join(f"{node.name} is of {chain_id[:16]}" for chain_id, node in sorted(chains.items()))
-        yield bad("chain", "all", f"these are nodes of {len(chains)} chains: {what}", "Ask those of one chain together")
+        what = "; ".join(f"{node.name} is on {chain_id[:16]}" for chain_id, node in sorted(chains.items()))
+        yield bad(
+            "chain", "all", f"these nodes are on {len(chains)} chains: {what}", "Check the nodes of one chain at a time"
+        )
     elif not answers.conflicts:
         yield good("chain", "all", f"chain {best.status.chain_name}, {best.status.chain_id[:16]}")
 
@@ -78,9 +83,10 @@ def _check_finality(answers: Answers, best: NodeAnswers) -> Finding:
     status = best.status
     if status.slot < 0:
         what = (
-            f"the chain begins in {duration_text(-status.slot * answers.slot_ms)}, as its genesis says: no block before"
+            f"the chain starts in {duration_text(-status.slot * answers.slot_ms)}, according to its "
+            "genesis; there are no blocks until then"
         )
-        return warn("finality", "chain", what, "Wait. Records that are handed in now expire after twelve hours")
+        return warn("finality", "chain", what, "Wait. Records submitted now expire after twelve hours")
     # At a node that is syncing, records may be pending that are final elsewhere.
     pools = [node.status.pool_records for node in answers.nodes if node.status.sync.state != "syncing"]
     pool = max(pools, default=0)
@@ -94,11 +100,11 @@ def _check_finality(answers: Answers, best: NodeAnswers) -> Finding:
     if status.final_age_ms > limit_ms:
         full = [node.name for node in answers.nodes if node.status.is_disk_full]
         voters = best.producers.voting.producers if best.producers is not None else []
-        todo = f"Free some space at {', '.join(full)}" if full else "Start the producers that do not vote"
-        todo += ": records are kept and wait; nothing else is to be done"
+        todo = f"Free some space at {', '.join(full)}" if full else "Start the producers that are not voting"
+        todo += ": records are stored and queued; no other action is needed"
         if not full and voters and all(_has_live_node(answers, voter.member_id) for voter in voters):
-            todo = f"All producers are up. If no other line says what is wrong, wait for {duration_text(limit_ms)}"
-        return bad("finality", "chain", f"{what}: nothing becomes final", todo)
+            todo = f"All producers are up. If no other check shows a cause, wait for {duration_text(limit_ms)}"
+        return bad("finality", "chain", f"{what}: finality has stalled", todo)
     return good("finality", "chain", what)
 
 
@@ -120,36 +126,42 @@ def _check_votes(answers: Answers, best: NodeAnswers) -> Iterator[Finding]:
     for voter in producers.voting.producers:
         height = last_vote_height(answers, voter)
         if height is None and not _has_live_node(answers, voter.member_id):
-            silent.append((voter.member_id, "no vote of it was seen, and its node is not there"))
+            silent.append((voter.member_id, "no vote seen, and its node is unreachable"))
         elif height is None:
             unheard.append(voter.member_id)
         elif newest - height > SILENT_BLOCKS:
             silent.append((voter.member_id, f"has not voted since block {height + 1:,}"))
         elif is_idle and not _has_live_node(answers, voter.member_id):
-            silent.append((voter.member_id, "its node is not there to vote for the next block"))
+            silent.append((voter.member_id, "its node is unreachable and cannot vote for the next block"))
     tolerated, voters = producers.faults_tolerated, len(producers.voting.producers)
     for member_id, what in silent:
         bears = _describe_tolerance(tolerated - len(silent))
-        todo = "Is its node up, connected and clear to sign? Tell the member; meanwhile stop no other producer"
+        todo = (
+            "Ask the member to check that its node is up, connected and able to sign. Meanwhile, do not stop "
+            "any other producer"
+        )
         level = bad if len(silent) >= max(tolerated, 1) else warn
         yield level("votes", member_id, f"{what}; {bears}", todo)
     if unheard:
         yield warn(
             "votes",
             ", ".join(unheard),
-            "no vote was seen since the start of the nodes asked",
-            "Ask again in a minute, or ask more nodes: one that has just started knows of a quorum's votes only",
+            "no vote seen since the queried nodes started",
+            ("Retry in a minute, or query more nodes: a node that has just started only knows the votes of a quorum"),
         )
     # A chain with a single producer is a trial, where nobody expects fault tolerance.
     if not silent and not unheard and not tolerated and voters > 1:
         what = f"all {format_count(voters, 'producer')} vote, {NO_TOLERANCE}"
-        todo = "One that is down stops finality for all. Have members stand for a seat until there are four producers"
+        todo = (
+            "If one goes down, finality stops for everyone. Have members stand for a seat until there are "
+            "four producers"
+        )
         yield warn("votes", "chain", what, todo)
     elif not silent and not unheard:
         yield good(
             "votes",
             "chain",
-            f"all {format_count(voters, 'producer')} vote; the chain bears {format_count(tolerated, 'failure')}",
+            (f"all {format_count(voters, 'producer')} vote; the chain tolerates {format_count(tolerated, 'failure')}"),
         )
 
 
@@ -164,16 +176,21 @@ def _check_next_election(best: NodeAnswers) -> Iterator[Finding]:
     if tolerated < producers.faults_tolerated:
         bears = format_count(tolerated, "failure") if tolerated else "no failure"
         what = (
-            f"{format_count(count, 'producer')} will be left after the next election, and the chain then bears {bears}"
+            f"{format_count(count, 'producer')} will be left after the next election, and the chain then "
+            f"tolerates {bears}"
         )
-        todo = "Have members stand for a seat before: docs/operate/members.md, Stand for a seat"
+        todo = "Have members stand for a seat before then: docs/operate/members.md, Stand for a seat"
         yield warn("votes", "chain", what, todo)
 
 
 def _describe_tolerance(left: int) -> str:
     if left < 0:
-        return "with so many silent nothing becomes final"
-    return f"the chain bears {format_count(left, 'more failure')}" if left else "the chain bears no further failure"
+        return "too many are silent for blocks to become final"
+    return (
+        f"the chain tolerates {format_count(left, 'more failure')}"
+        if left
+        else "the chain tolerates no further failure"
+    )
 
 
 def last_vote_height(answers: Answers, voter: SeenVoter) -> int | None:
@@ -200,12 +217,17 @@ def _check_slots(best: NodeAnswers) -> Iterator[Finding]:
             "slots",
             seat.member_id,
             f"missed {seat.missed:,} of {format_count(seat.missed + seat.sealed, 'slot')} of this epoch",
-            "Is its node up, in step, and its clock right? Who misses more than half ranks last in the next election",
+            (
+                "Check that its node is up and in sync, and its clock correct. A producer that misses more "
+                "than half ranks last in the next election"
+            ),
         )
     if not missing:
         total = sum(seat.missed for seat in best.producers.producers)
         yield good(
-            "slots", "chain", f"{format_count(total, 'slot')} missed in this epoch, nobody more than half of its own"
+            "slots",
+            "chain",
+            (f"{format_count(total, 'slot')} missed in this epoch; no producer missed more than half of its slots"),
         )
 
 
@@ -224,11 +246,11 @@ def _check_versions(answers: Answers) -> Iterator[Finding]:
         rule_sets.setdefault(node.status.rule_set, []).append(node.name)
     if len(rule_sets) > 1:
         what = "; ".join(f"{rules[:16]} at {', '.join(names)}" for rules, names in sorted(rule_sets.items()))
-        todo = "They judge records differently: install the release that the chain's members use"
+        todo = "They validate records differently: install the release that the chain's members use"
         yield bad("versions", "all", f"rules differ: {what}", todo)
     if len(versions) > 1:
         what = "; ".join(f"{version} at {', '.join(sorted(names))}" for version, names in sorted(versions.items()))
-        yield warn("versions", "all", f"programs differ: {what}", "Finish the upgrade, one node after another")
+        yield warn("versions", "all", f"programs differ: {what}", "Finish the upgrade, one node at a time")
     elif len(rule_sets) == 1:
         (version,) = versions
         yield good("versions", "all", f"{version} and the same rules everywhere")
@@ -243,12 +265,12 @@ def _check_governance(best: NodeAnswers) -> Iterator[Finding]:
     renewed = {key.member_id for key in keys if key.standing == "active" and "node" in key.roles}
     for key in keys:
         if key.standing == "retiring":
-            what, todo = f"its key {key.key_id[:8]} retires: it still has an office", "Leave both keys at its node"
+            what, todo = f"its key {key.key_id[:8]} is being retired but is still in use", "Keep both keys on its node"
             if key.member_id not in renewed:
                 what += ", and the member has no other node key"
-                todo = "docs/operate/keys.md, Change a node key, says how it gets one. Leave its node running"
+                todo = "To add one, see docs/operate/keys.md, Change a node key. Leave its node running"
             found.append(warn("governance", key.member_id, what, f"{todo} until ledgerctl key list says revoked"))
-    yield from found or [good("governance", "chain", "nothing is open, nobody is struck, no key retires")]
+    yield from found or [good("governance", "chain", "no open proposals, ejected members or retiring keys")]
 
 
 def _check_allowances(best: NodeAnswers) -> Iterator[Finding]:
@@ -261,8 +283,8 @@ def _check_allowances(best: NodeAnswers) -> Iterator[Finding]:
                 used, limit = megabytes_text(use.used_bytes), megabytes_text(use.limit_bytes)
                 what = f"it has used {used} of {limit} for {ALLOWANCE_PARTS[part]} today"
                 todo = (
-                    "If that is its normal traffic, vote for more; else look for a stolen submit key: "
-                    "docs/operate/runbook.md"
+                    "If this is normal traffic, vote for a larger allowance. Otherwise check for a "
+                    "stolen submit key: docs/operate/runbook.md"
                 )
                 found.append(warn("allowance", member_id, what, todo))
     if allowances:
@@ -273,9 +295,9 @@ def _check_proposals(best: NodeAnswers) -> Iterator[Finding]:
     for each in best.proposals or ():
         left_ms = each.proposal.expires_ms - best.status.now_ms
         about, lacks = f"proposal {each.proposal_id[:8]}", each.weight_needed - each.weight
-        what = f"by {each.proposer}, lacks weight {lacks:,}, ends in {duration_text(max(0, left_ms))}"
+        what = f"by {each.proposer}, lacks weight {lacks:,}, expires in {duration_text(max(0, left_ms))}"
         if left_ms < EXPIRES_SOON_MS:
-            todo = "ledgerctl proposals shows it; approve it in time, or let it end and propose it anew"
+            todo = "See ledgerctl proposals. Approve it in time, or let it expire and propose it again"
             yield warn("governance", about, what, todo)
         else:
             yield good("governance", about, what)
@@ -294,12 +316,10 @@ def _check_decisions(best: NodeAnswers) -> Iterator[Finding]:
             yield good("governance", about, f"on the rules, lacks weight {lacks:,}")
         elif each.not_able:
             names = ", ".join(each.not_able)
-            todo = "Their nodes stop when it takes effect: have the newest release installed there before"
-            yield warn(
-                "governance", about, f"on the rules, is agreed on; not known to be able to follow: {names}", todo
-            )
+            todo = "Their nodes will stop when it takes effect: have them upgraded to the newest release first"
+            yield warn("governance", about, f"on the rules, is approved; may not be supported by: {names}", todo)
         else:
-            yield good("governance", about, "on the rules, is agreed on, and all voters can follow")
+            yield good("governance", about, "on the rules, is approved, and all voters support it")
 
 
 def _check_members(producers: Producers) -> Iterator[Finding]:
@@ -307,7 +327,7 @@ def _check_members(producers: Producers) -> Iterator[Finding]:
         yield warn(
             "governance",
             struck.member_id,
-            "it was proven faulty and is out until it is readmitted",
+            "it was proven faulty and is ejected until readmitted",
             "ledgerctl evidence shows what it signed; docs/operate/troubleshooting.md, A producer was ejected",
         )
 

@@ -56,13 +56,20 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[Finding]:
     health, about = agent.health, f"agent {agent.url}"
     yield good("answer", about, f"ledger-agent {health.version}")
     if health.status == "full":
-        yield bad("agent", about, "it refuses CDRs: its disk is nearly full", "Free room; the proxies keep their CDRs")
+        yield bad(
+            "agent",
+            about,
+            "it is refusing CDRs: its disk is nearly full",
+            "Free some disk space; the proxies keep their CDRs",
+        )
     elif health.status != "ok":
-        todo = "Its log says why. It ends with status 1 and is to be started again; nothing is lost"
-        yield bad("agent", about, f"it says {health.status}: a part of it has ended", todo)
+        todo = "Check its log. It will exit with status 1 and must be restarted; nothing is lost"
+        yield bad("agent", about, f"it reports {health.status}: one of its components has stopped", todo)
     if agent.failing_watches:
         errors = [watch.error for name, watch in health.watches.items() if name in agent.failing_watches]
-        todo = "; ".join(filter(None, errors)) or "Its log says why: a folder that is gone, rights, a full disk"
+        todo = (
+            "; ".join(filter(None, errors)) or "Check its log for a missing directory, wrong permissions or a full disk"
+        )
         yield bad(
             "agent",
             about,
@@ -75,7 +82,7 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[Finding]:
     yield from _check_tables(agent)
     yield from _check_durations(agent)
     if agent.metrics_fault:
-        what = f"its metrics cannot be read ({agent.metrics_fault}), so faults of its vault and files do not show here"
+        what = f"its metrics cannot be read ({agent.metrics_fault}), so vault and file problems are not shown here"
         yield warn("agent", about, what, f"Open {agent.url}/metrics, and see its log")
     if agent.vault_damaged:
         todo = (
@@ -87,25 +94,31 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[Finding]:
     )
     if health.oldest_age_ms > BACKLOG_AGE_WARN_MS:
         level = bad if health.oldest_age_ms > BACKLOG_AGE_BAD_MS else warn
-        yield level("agent", about, backlog, "Is the chain final, and are its nodes reached? Nothing is lost meanwhile")
+        yield level(
+            "agent",
+            about,
+            backlog,
+            "Check that the chain is finalising blocks and its nodes are reachable. Nothing is lost meanwhile",
+        )
     if health.nodes_failing:
-        todo = "Its log says which and why. What no node takes waits on its disk"
-        yield warn("agent", about, f"it fails at {format_count(health.nodes_failing, 'node')}", todo)
+        todo = "Check its log for the nodes and the cause. Undelivered records stay on its disk"
+        yield warn("agent", about, f"delivery to {format_count(health.nodes_failing, 'node')} is failing", todo)
     if health.dead_letters:
-        todo = "ledger-agent dead list says why each could not go on"
+        todo = "ledger-agent dead list shows the reason for each"
         yield warn("agent", about, f"{format_count(health.dead_letters, 'dead letter')}", todo)
     if health.unread_numbers:
         what = f"{format_count(health.unread_numbers, 'call')} with a national number of an unknown country"
         todo = (
-            "Set its option region to the country of its platforms, as GB: these calls are hard to find, and to erase"
+            "Set its region option to the country of its platforms, e.g. GB; otherwise these calls are "
+            "hard to find and erase"
         )
         yield warn("agent", about, what, todo)
     room = f"{bytes_text(health.disk_free_bytes)} free"
     if health.status != "full" and health.disk_free_bytes < FREE_WARN_BYTES:
         level = bad if health.disk_free_bytes < FREE_BAD_BYTES else warn
-        yield level("agent", about, room, "Free room: with less it refuses CDRs")
+        yield level("agent", about, room, "Free some disk space, or it will start refusing CDRs")
     if health.status == "ok" and health.oldest_age_ms <= BACKLOG_AGE_WARN_MS:
-        yield good("agent", about, f"{backlog}; {room}" if health.backlog else f"nothing waits; {room}")
+        yield good("agent", about, f"{backlog}; {room}" if health.backlog else f"no backlog; {room}")
 
 
 def _check_ports(agent: AgentAnswers) -> Iterator[Finding]:
@@ -117,15 +130,15 @@ def _check_ports(agent: AgentAnswers) -> Iterator[Finding]:
         page = "docs/connect/hep.md" if watch.unit == "calls" else "docs/connect/radius.md"
         read, lost, refused = (watch.packets.get(outcome, 0) for outcome in ("read", "lost", "refused"))
         if lost:
-            yield warn("agent", about, f"port {name}: {format_count(lost, 'packet')} lost", f"{page} says what to do")
+            yield warn("agent", about, f"port {name}: {format_count(lost, 'packet')} lost", f"See {page}")
         if refused:
             todo = f"If its log names a server of yours, allow it: {page}"
             yield warn("agent", about, f"port {name}: {format_count(refused, 'packet')} from others refused", todo)
         if read:
             yield good("agent", about, f"port {name}: {format_count(read, 'packet')} read")
         else:
-            todo = f"Have your servers send there: {page}"
-            yield warn("agent", about, f"port {name}: no packet has come yet", todo)
+            todo = f"Configure your servers to send to this port: {page}"
+            yield warn("agent", about, f"port {name}: no packets received yet", todo)
 
 
 def _check_tables(agent: AgentAnswers) -> Iterator[Finding]:
@@ -175,7 +188,7 @@ def _check_topics(agent: AgentAnswers) -> Iterator[Finding]:
         if watch.partitions is None or name in agent.failing_watches:
             continue
         if watch.partitions:
-            waiting = f"{format_count(watch.waiting, 'message')} to be read" if watch.waiting else "all is read"
+            waiting = f"{format_count(watch.waiting, 'message')} to be read" if watch.waiting else "up to date"
             yield good("agent", about, f"topic {name}: {format_count(watch.partitions, 'partition')}, {waiting}")
         else:
             todo = "The topic has fewer partitions than its group has agents; add some, or stop this agent"

@@ -60,7 +60,7 @@ PROOF_S: Final = 60.0
 """Time limit for following a node from the genesis file on."""
 DECISIONS: Final = "/v1/decisions"
 START_HINT: Final = (
-    "Is it running, and is this the address that its log names as api? If it is down or hangs, restart it"
+    "Check that it is running and that this is the api address in its log. If it is down or hung, restart it"
 )
 
 
@@ -118,8 +118,8 @@ def _run_all(work: Mapping[str, Callable[[], T]], limit_s: float) -> dict[str, T
 
 
 def _timeout_answer(url: str, limit_s: float) -> NoAnswer:
-    what = f"it answers, but not all within {duration_text(round(1_000 * limit_s))}"
-    return NoAnswer(url, what, "Is that machine overloaded, or the way to it? --timeout gives it longer")
+    what = f"it responds, but did not finish within {duration_text(round(1000 * limit_s))}"
+    return NoAnswer(url, what, "Check whether the machine or the network is overloaded, or raise --timeout")
 
 
 def _address_examiner(client: Client, genesis: Genesis | None, timeout_s: float) -> Callable[[], _AddressResult]:
@@ -129,7 +129,7 @@ def _address_examiner(client: Client, genesis: Genesis | None, timeout_s: float)
         except LedgerError as error:
             return _AddressResult(NoAnswer(client.url, error.sentence(), START_HINT))
         except Exception as error:  # noqa: BLE001 - one address must not keep the others from being looked at
-            what = f"this program failed: {type(error).__name__}: {error}"
+            what = f"internal error: {type(error).__name__}: {error}"
             return _AddressResult(NoAnswer(client.url, what, "Please report it"))
 
     return ask
@@ -146,8 +146,8 @@ def _examine_address(client: Client, genesis: Genesis | None, timeout_s: float) 
     try:
         status = read_answer(document, StatusAnswer)
     except EncodingError as error:
-        todo = "Is it a ledgerd, and of this release? ledgerctl status shows what it says"
-        return _AddressResult(NoAnswer(client.url, f"its status is not that of this release: {error.sentence()}", todo))
+        todo = "Check that it is a ledgerd of this release; ledgerctl status shows its response"
+        return _AddressResult(NoAnswer(client.url, f"its status does not match this release: {error.sentence()}", todo))
     middle_ms = (began_ms + ended_ms) // 2
     clock = ClockOffset(status.now_ms - middle_ms, (ended_ms - began_ms + 1) // 2)
     node = _complete_node_answers(client, NodeAnswers(client.url, middle_ms, clock, status), timeout_s)
@@ -178,16 +178,16 @@ def _foreign_answer_error(status: int, body: bytes, document: Any) -> ApiFault:
         hint = str(document.get("hint", ""))
         # The hint is reported separately.
         what = document["detail"].removesuffix(f". {hint}")
-        return ApiFault(f"it answers {status}: {what}", status=status, hint=hint)
+        return ApiFault(f"it returned {status}: {what}", status=status, hint=hint)
     if status in {401, 403}:
-        what, hint = f"it wants to know who asks (HTTP {status})", "A proxy in between? Ask the node itself"
+        what, hint = f"it requires authentication (HTTP {status})", "If a proxy is in between, query the node directly"
     elif body.lstrip()[:1] == b"<":
-        what, hint = f"a web page (HTTP {status}), not a ledgerd", "Another program, or a proxy, has this port"
+        what, hint = f"a web page (HTTP {status}), not a ledgerd", "Another program or a proxy is using this port"
     elif 300 <= status < 400:
-        what, hint = f"it sends elsewhere (HTTP {status})", "Give the address it leads to"
+        what, hint = f"it redirects (HTTP {status})", "Use the address that it redirects to"
     else:
-        what = f"HTTP {status} with {len(body)} bytes that are no answer of a ledgerd"
-        hint = "Is this the address that its log names as api? Peers have another"
+        what = f"HTTP {status} with {len(body)} bytes, not a ledgerd response"
+        hint = "Use the api address in its log, not the peer address"
     return ApiFault(what, status=status, hint=hint)
 
 
@@ -215,7 +215,7 @@ def _add_metrics(agent: AgentAnswers, client: Client) -> AgentAnswers:
     try:
         families = list(text_string_to_metric_families(body.decode()))
     except ValueError:
-        return replace(agent, metrics_fault="not in the format of Prometheus")
+        return replace(agent, metrics_fault="not in Prometheus format")
     samples = [sample for family in families for sample in family.samples]
     failing = [s.labels.get("watch", "?") for s in samples if s.name == "ledger_agent_watch_failing" and s.value]
     damaged = sum(int(sample.value) for sample in samples if sample.name == "ledger_agent_vault_damaged")

@@ -33,17 +33,17 @@ FREE_BAD_BYTES: Final = 256 << 20
 """With less free space the finding is urgent: the node accepts nothing more when 64 MiB are left."""
 
 SYNC_TODO: Final = {
-    "syncing": "Wait: it serves meanwhile what it has. If the number does not fall, look for peers",
+    "syncing": "Wait; it serves the blocks it has meanwhile. If the number does not fall, check its peers",
     "joining": "Have its key admitted: docs/start/join.md, Join a chain",
-    "alone": "Check its option peers, the firewall, and the lines with 'peer connection failed' in its log",
-    "stalled": "Start the producers that do not vote; nothing else is to be done",
+    "alone": "Check its peers option, the firewall, and 'peer connection failed' lines in its log",
+    "stalled": "Start the producers that are not voting; no other action is needed",
 }
 SIGNING_TODO: Final = {
-    "asking": "It asks its peers what they have seen it sign: a few seconds, else look for peers",
-    "new": "At the founding start the others; else it passes by itself. Leave the node running",
-    "lost": "Is data in its configuration the right directory? Then leave it running until it is over",
-    "old": "Look for a second node with this key first. Then leave it running until it is over",
-    "clock-off": "Mend the clock of that machine (chrony, ntpd) and leave the node running",
+    "asking": "It is asking its peers what it has signed. If this takes more than a few seconds, check its peers",
+    "new": "On a new chain, start the other nodes; otherwise this clears by itself. Leave the node running",
+    "lost": "Check that its data option names the right directory, then leave it running until the wait ends",
+    "old": "First check for a second node with this key, then leave it running until the wait ends",
+    "clock-off": "Fix that machine's clock (chrony, ntpd) and leave the node running",
 }
 
 
@@ -53,7 +53,7 @@ def findings_of_nodes(answers: Answers) -> Iterator[Finding]:
         status = node.status
         yield good("answer", node.name, f"ledgerd {status.version} of chain {status.chain_name}")
         for path, why in node.unanswered.items():
-            yield warn("answer", node.name, f"{path}: {why}", "Ask again; the log of the node has its side")
+            yield warn("answer", node.name, f"{path}: {why}", "Retry, and check the node's log")
         yield from _check_proof(node, answers)
         yield _check_sync(node, answers)
         yield from _check_signing(node)
@@ -74,17 +74,17 @@ def _check_proof(node: NodeAnswers, answers: Answers) -> Iterator[Finding]:
         yield bad(
             "chain",
             node.name,
-            f"it is of chain {node.status.chain_id[:16]}, the genesis file of {answers.chain_id[:16]}",
-            "Is this the node, and the file, that you mean? One of them is of another chain",
+            (f"it is on chain {node.status.chain_id[:16]}, but the genesis file is for {answers.chain_id[:16]}"),
+            "Check the node's address and the genesis file: they belong to different chains",
         )
     elif proof is not None and proof.false_answer:
-        todo = "Believe nothing that it says. ledgerctl follow shows it again, with the evidence"
-        yield bad("proof", node.name, f"what it says is final is not proven: {proof.false_answer}", todo)
+        todo = "Do not trust this node. ledgerctl follow shows the evidence"
+        yield bad("proof", node.name, f"its final block has an invalid proof: {proof.false_answer}", todo)
     elif proof is not None and proof.missing_answer:
         yield warn("proof", node.name, f"nothing could be proven: {proof.missing_answer}", "Ask again")
     elif proof is not None and said - proof.height > _height_tolerance(node, node, answers):
-        todo = "Believe nothing above that height. ledgerctl follow shows how far it is proven"
-        yield bad("proof", node.name, f"it says that block {said:,} is final, and proves {proof.height:,} only", todo)
+        todo = "Do not trust it above that height. ledgerctl follow shows how far it is proven"
+        yield bad("proof", node.name, f"it reports block {said:,} as final, but only proves {proof.height:,}", todo)
     elif proof is not None:
         yield good("proof", node.name, f"block {proof.height:,} is proven final by the genesis file alone")
 
@@ -92,7 +92,7 @@ def _check_proof(node: NodeAnswers, answers: Answers) -> Iterator[Finding]:
 def _check_calls(node: NodeAnswers) -> Iterator[Finding]:
     if node.status.unread_numbers:
         what = f"{format_count(node.status.unread_numbers, 'national number')} of calls could not be read"
-        todo = "Set its option region to the country of its proxies, as GB: other carriers see no caller"
+        todo = "Set its region option to the country of its proxies, e.g. GB; otherwise other carriers see no caller"
         yield warn("calls", node.name, what, todo)
 
 
@@ -107,13 +107,13 @@ def _check_topic(node: NodeAnswers) -> Iterator[Finding]:
             "topic",
             node.name,
             what,
-            "Nothing is lost, and the node tries again. docs/connect/kafka.md, Troubleshooting",
+            "Nothing is lost, and the node keeps retrying. See docs/connect/kafka.md, Troubleshooting",
         )
     elif behind > PUBLISHED_BLOCKS:
         what = (
             f"final records are in the topic up to block {handing_on.height:,}, {format_count(behind, 'block')} behind"
         )
-        yield warn("topic", node.name, what, "Ask again in a minute: the node publishes the rest by itself")
+        yield warn("topic", node.name, what, "Check again in a minute: the node publishes the rest automatically")
     else:
         yield good("topic", node.name, f"final records are in the topic up to block {handing_on.height:,}")
 
@@ -126,21 +126,21 @@ def _check_sync(node: NodeAnswers, answers: Answers) -> Finding:
             return bad(
                 "sync",
                 node.name,
-                f"it says that it is in step, and its final block is {format_count(behind, 'block')} below "
-                f"{best.name}'s",
-                "Who are its peers? Believe the higher one if it is proven (--genesis), and restart this one",
+                (
+                    f"it reports being in sync, but its final block is {format_count(behind, 'block')} below "
+                    f"{best.name}'s"
+                ),
+                "Check its peers. If the higher block is proven (--genesis), restart this node",
             )
     if sync.state == "in-step":
-        return good("sync", node.name, f"in step, final block {node.status.final.height:,}")
+        return good("sync", node.name, f"in sync, final block {node.status.final.height:,}")
     what = f"{sync.state}: at block {node.status.head.height:,}"
     if sync.behind_blocks:
         what += f", {format_count(sync.behind_blocks, 'block')} behind"
     todo = SYNC_TODO.get(sync.state, "docs/operate/troubleshooting.md, The node lags")
     if sync.state == "joining" and node.status.member_id is not None:
-        what += ", and its key has ended"
-        todo = (
-            "ledgerctl key list shows the member's keys: start it with the present one. Is the member removed? Stop it"
-        )
+        what += ", and its key is no longer valid"
+        todo = "Start it with the member's current key (see ledgerctl key list). If the member was removed, stop it"
     elif sync.state in {"syncing", "stalled"} and node.status.is_disk_full:
         todo = "Free some space on its disk"
     elif sync.state in {"syncing", "stalled"} and abs(node.status.clock_skew_ms) > answers.slot_ms // REFUSE_PART:
@@ -173,24 +173,24 @@ def _check_signing(node: NodeAnswers) -> Iterator[Finding]:
 
 def _check_damage(node: NodeAnswers) -> Iterator[Finding]:
     if node.status.is_store_damaged:
-        what = "its store is damaged: it gives what still holds, and ends where it needs what does not"
+        what = "its store is damaged: it serves intact data, and exits if it needs damaged data"
         todo = (
-            "It mends itself by what its peers have: transactions within a minute, its index in its turn. If this "
-            "lasts, its log says what it waits for. If other nodes have the chain, stop it, move all but the folders "
-            "vault and archive out of its data directory and start it, with --await-admission if its member came to "
-            "the chain later; else restore a backup. "
-            "docs/operate/troubleshooting.md, The store is damaged"
+            "It repairs itself from its peers: transactions within a minute, its index when its turn "
+            "comes. If this persists, its log says what it is waiting for. If other nodes have the "
+            "chain, stop it, move everything except the vault and archive subdirectories out of its data "
+            "directory, and start it (with --await-admission if its member joined after genesis). "
+            "Otherwise restore a backup. See docs/operate/troubleshooting.md, The store is damaged"
         )
         yield bad("disk", node.name, what, todo)
 
 
 def _check_disk(node: NodeAnswers, answers: Answers) -> Finding:
-    todo = "Free room, or move the data directory to a larger disk with the node stopped"
+    todo = "Free some space, or stop the node and move the data directory to a larger disk"
     disk = node.status.disk
     if node.status.is_disk_full:
         return bad("disk", node.name, "the disk is full: nothing can be stored", todo)
     if disk is None:
-        return good("disk", node.name, "nobody measures it")
+        return good("disk", node.name, "not measured")
     growth, by = _disk_growth(disk, node, answers)
     what = f"{bytes_text(disk.free_bytes)} free, {bytes_text(disk.store_bytes)} stored, {by}"
     days = disk.free_bytes // growth if growth > 0 else None
@@ -209,7 +209,8 @@ def _check_scrub(node: NodeAnswers) -> Iterator[Finding]:
         return
     for found in scrub.found:
         todo = (
-            "What peers have is fetched from them. If this lasts: docs/operate/troubleshooting.md, The store is damaged"
+            "Damaged data is fetched from peers. If this persists, see docs/operate/troubleshooting.md, "
+            "The store is damaged"
         )
         yield warn("scrub", node.name, found, todo)
     if scrub.finished_ms is None:
@@ -222,17 +223,17 @@ def _check_scrub(node: NodeAnswers) -> Iterator[Finding]:
 def _check_archive(node: NodeAnswers) -> Iterator[Finding]:
     archive, joined = node.status.archive, node.status.joined
     if joined is not None:
-        what = f"it joined by a snapshot of block {joined.height} and has not seen earlier ones: other nodes have them"
+        what = f"it joined from a snapshot at block {joined.height}; earlier blocks are on other nodes"
         yield good("archive", node.name, what)
     if archive is None:
         return
     if archive.problem:
-        todo = "Until it can, old blocks stay on this disk. docs/operate/archive.md, Where files go"
+        todo = "Old blocks stay on this disk until archiving works. See docs/operate/archive.md, Where files go"
         yield warn("archive", node.name, f"it cannot archive: {archive.problem}", todo)
     elif archive.from_height <= 1:
-        yield good("archive", node.name, "it has all blocks, none is old enough to be archived")
+        yield good("archive", node.name, "it has all blocks; none is old enough to be archived")
     else:
-        yield good("archive", node.name, f"it has all blocks from {archive.from_height} on, earlier ones are archived")
+        yield good("archive", node.name, f"it has all blocks from {archive.from_height} on; earlier ones are archived")
 
 
 def _days_text(days: int) -> str:
@@ -244,12 +245,12 @@ def _disk_growth(disk: DiskUsage, node: NodeAnswers, answers: Answers) -> tuple[
     recent = node.recent
     passed_ms = recent.slots * answers.slot_ms if recent is not None else 0
     if disk.growth_bytes_per_day is not None and disk.grown_ms >= GROWTH_KNOWN_MS:
-        growth, by = disk.growth_bytes_per_day, f"by its files in the last {duration_text(disk.grown_ms)}"
+        growth, by = disk.growth_bytes_per_day, f"based on its files in the last {duration_text(disk.grown_ms)}"
     elif recent is not None and passed_ms >= RECENT_KNOWN_MS:
         growth = recent.records * RECORD_BYTES * DAY_MS // passed_ms
-        by = f"by the records of the last {duration_text(passed_ms)}"
+        by = f"based on the records of the last {duration_text(passed_ms)}"
     else:
-        return 0, "how fast it grows is not known yet"
+        return 0, "growth rate not known yet"
     return max(0, growth), f"grows {bytes_text(max(0, growth))} a day {by}"
 
 
@@ -267,7 +268,10 @@ def _check_peers(node: NodeAnswers) -> Iterator[Finding]:
     what = f"{format_count(len(node.peers), 'peer')}, with {reached} of {format_count(len(voters), 'voter')} in reach"
     if absent:
         what += f"; not connected: {', '.join(absent)}"
-    todo = "Are they up? Check the option peers of both sides, the firewall, and 'peer connection failed' in the logs"
+    todo = (
+        "Check that they are up, then the peers option on both sides, the firewall, and 'peer connection "
+        "failed' in the logs"
+    )
     if reached < node.producers.quorum:
         yield bad("peers", node.name, f"{what}; {node.producers.quorum} make a quorum", todo)
     elif absent:
@@ -280,7 +284,7 @@ def _check_peers(node: NodeAnswers) -> Iterator[Finding]:
             "peers",
             node.name,
             f"without TLS beyond this machine: {', '.join(plain)}",
-            "Right only where something below encrypts; else give tls_certificate and dial wss://",
+            "Unless the connection runs through an encrypted tunnel, set tls_certificate and use wss://",
         )
 
 
@@ -298,9 +302,11 @@ def _check_mutual_peers(answers: Answers) -> Iterator[Finding]:
                 yield warn(
                     "peers",
                     node.name,
-                    f"it has {peer.member_id} as a peer, which does not have it",
-                    "A connection that is dead on one side, or two processes with one node key: ask again in a minute, "
-                    "then look for a second process, and at what is between them",
+                    f"it lists {peer.member_id} as a peer, but not the other way round",
+                    (
+                        "The connection may be half-open, or two processes may share a node key. Retry in a "
+                        "minute, then check for a second process and check the network between them"
+                    ),
                 )
 
 
@@ -328,7 +334,7 @@ def _check_clocks(answers: Answers) -> Iterator[Finding]:
             "this machine",
             f"its clock is {duration_text(abs(middle_ms))} {'behind' if middle_ms > 0 else 'ahead of'} the nodes' "
             f"(give or take {duration_text(error_ms)})",
-            "Mend this machine's clock, or where there is only one node, that one's",
+            "Fix this machine's clock or, if there is only one node, check that node's clock too",
         )
 
 
@@ -336,9 +342,9 @@ def _check_clock(node: NodeAnswers, ahead_ms: int, slot_ms: int) -> Finding:
     off_ms = max(0, abs(ahead_ms) - node.clock.error_ms)
     which = "ahead of" if ahead_ms > 0 else "behind"
     what = f"{duration_text(abs(ahead_ms))} {which} the others, give or take {duration_text(node.clock.error_ms)}"
-    todo = "Mend the clock of that machine (chrony, ntpd) and leave the node running"
+    todo = "Fix that machine's clock (chrony, ntpd) and leave the node running"
     if off_ms > slot_ms // REFUSE_PART:
         return bad("clock", node.name, f"{what}: beyond half a slot it seals no blocks", todo)
     if off_ms > slot_ms // WARN_PART:
-        return warn("clock", node.name, f"{what}: its blocks come too late for some", todo)
+        return warn("clock", node.name, f"{what}: its blocks arrive too late for some peers", todo)
     return good("clock", node.name, what)

@@ -59,7 +59,7 @@ def _hep_table(config: AgentConfig) -> Mapping[str, Mapping[str, Any]]:
             )
         return {}
     if HEP_OPTION in config.watch:
-        raise ConfigError("this name is taken by --hep", where=f"watch.{HEP_OPTION}", expected="another name")
+        raise ConfigError("this name is reserved for --hep", where=f"watch.{HEP_OPTION}", expected="another name")
     table = {HEP_OPTION: str(config.hep), "senders": [str(network) for network in config.hep_senders]}
     return {HEP_OPTION: table | ({"key_file": str(config.hep_key_file)} if config.hep_key_file else {})}
 
@@ -68,7 +68,7 @@ def _radius_table(config: AgentConfig) -> Mapping[str, Mapping[str, Any]]:
     if config.radius is None:
         return {}
     if RADIUS in config.watch:
-        raise ConfigError("this name is taken by --radius", where=f"watch.{RADIUS}", expected="another name")
+        raise ConfigError("this name is reserved for --radius", where=f"watch.{RADIUS}", expected="another name")
     clients = {"clients": str(config.radius_clients)} if config.radius_clients else {}
     return {RADIUS: {"radius": str(config.radius), **clients}}
 
@@ -80,12 +80,14 @@ def _settings_of_watch_and_from(config: AgentConfig) -> Mapping[str, Mapping[str
             raise ConfigError("only allowed with --from", where="--source", expected="--from kafka://HOST:PORT/TOPIC")
         return config.watch
     if FROM in config.watch:
-        raise ConfigError("this name is taken by what --from names", where=f"watch.{FROM}", expected="another name")
+        raise ConfigError(
+            "this name is reserved for the source in --from", where=f"watch.{FROM}", expected="another name"
+        )
     if isinstance(config.from_, DatabaseAddress):
         return {**config.watch, FROM: {"source": config.source, "database": str(config.from_)}}
     if not config.source:
         expected = "the name of a platform, or of a mapping"
-        raise ConfigError("needed with a topic", where="--source", expected=expected)
+        raise ConfigError("required when reading from a topic", where="--source", expected=expected)
     return {**config.watch, FROM: {"source": config.source, "topic": str(config.from_)}}
 
 
@@ -171,7 +173,7 @@ def adapter_for(
     adapter = by_name.get(settings.source)
     if adapter is None:
         expected = ", ".join(sorted(by_name))
-        raise ConfigError("no such platform", where=f"{where}.source", expected=expected, actual=settings.source)
+        raise ConfigError("unknown platform", where=f"{where}.source", expected=expected, actual=settings.source)
     if isinstance(settings, FollowedFileSettings):
         try:
             check_supports_growing_files(adapter)

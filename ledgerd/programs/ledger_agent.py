@@ -218,12 +218,18 @@ async def start_server(server: HttpServer, address: Address, option: str) -> Add
 
 def _agent_settings(config: AgentConfig, token: Callable[[], str]) -> AgentSettings:
     if not config.nodes:
-        raise ConfigError("where to?", where="--nodes", hint="Give the API address of a node, as http://127.0.0.1:8080")
-    key_file = _required_path(config.submit_key, "--submit-key", "Make one with: ledgerctl keygen FILE")
+        raise ConfigError(
+            "at least one node is required",
+            where="--nodes",
+            hint="Specify a node's API address, e.g. http://127.0.0.1:8080",
+        )
+    key_file = _required_path(config.submit_key, "--submit-key", "Create one with: ledgerctl keygen FILE")
     secret_file = _required_path(
-        config.member_secret, "--member-secret", "Make one with: ledgerctl keygen --secret FILE"
+        config.member_secret, "--member-secret", "Create one with: ledgerctl keygen --secret FILE"
     )
-    genesis_file = _required_path(config.genesis, "--genesis", "Give the chain's genesis.json, as its nodes have it")
+    genesis_file = _required_path(
+        config.genesis, "--genesis", "Specify the same genesis.json that the chain's nodes use"
+    )
     genesis = genesis_from_json(
         read_small_file(genesis_file, "genesis file", bytes_max=GENESIS_BYTES_MAX), where=str(genesis_file)
     )
@@ -268,7 +274,7 @@ def partner_references_of(config: AgentConfig, secret: bytes) -> PartnerReferenc
     if not partners:
         return PartnerReferences((), (), is_for_all=True)
     file = _required_path(
-        config.links, "--links", "ledger-settle agreement accept makes it, on the machine where it runs"
+        config.links, "--links", "ledger-settle agreement accept creates it on the machine where it runs"
     )
     links = read_reference_secrets(file, secret)
     missing = sorted({each.member_id for each in partners} - {link.member_id for link in links})
@@ -276,7 +282,7 @@ def partner_references_of(config: AgentConfig, secret: bytes) -> PartnerReferenc
         get_log("ledger-agent").warning(
             "partners without agreement: calls with them have no partner reference",
             partners=missing,
-            links=str(file) if file.exists() else f"{file} is not there",
+            links=str(file) if file.exists() else f"{file} does not exist",
         )
     return PartnerReferences(partners, tuple(links), is_for_all=config.links_on == "all")
 
@@ -299,7 +305,7 @@ def read_join_timeouts(sources: Mapping[str, Mapping[str, Any]], keep_s: int = K
 
 def _required_path(path: Path | None, option: str, hint: str) -> Path:
     if path is None:
-        raise ConfigError("records cannot be signed without it", where=option, hint=hint)
+        raise ConfigError("required to sign records", where=option, hint=hint)
     return path
 
 
@@ -312,18 +318,20 @@ def _owner_of_submit_key(config: AgentConfig, genesis: Genesis, key_id: bytes) -
         raise ConfigError(
             "this key may not sign records",
             where="--submit-key",
-            expected="a key with the role submit",
+            expected="a key with the submit role",
             actual="one for " + " and ".join(str(role.name).lower() for role in Role if known[0][1].roles & role),
-            hint="Give the member's submit key, or make one: ledgerctl keygen FILE, then ledgerctl key add",
+            hint="Use the member's submit key, or create one: ledgerctl keygen FILE, then ledgerctl key add",
         )
     if config.member and found not in {"", config.member}:
-        raise ConfigError("another member's key", where="--member", expected=found, actual=config.member)
+        raise ConfigError(
+            "the key belongs to a different member", where="--member", expected=found, actual=config.member
+        )
     if not (config.member or found):
         raise ConfigError(
-            "the genesis file does not know the submit key",
+            "the submit key is not in the genesis file",
             where="--submit-key",
             actual=key_id,
-            hint="Say whose it is with --member, where the key was added to the chain later",
+            hint="If the key was added after genesis, specify its owner with --member",
         )
     return config.member or found
 
@@ -335,11 +343,13 @@ def read_proxy_tokens(path: Path | None, option: str) -> ReloadableFile[list[Tok
     """
     if path is None:
         raise ConfigError(
-            "who may submit CDRs?",
+            "a tokens file is required",
             where=option,
-            hint="Make a tokens file with: ledgerctl token new kamailio-1 --role cdr --file FILE",
+            hint="Create one with: ledgerctl token new kamailio-1 --role cdr --file FILE",
         )
     tokens = ReloadableFile(path, read_tokens)
     if not any(ROLE in with_included_roles(token.roles) for token in tokens.value):
-        raise ConfigError("no token here may submit CDRs", where=f"{option} {path}", expected=f"one of role {ROLE}")
+        raise ConfigError(
+            "no token in this file may submit CDRs", where=f"{option} {path}", expected=f"a token with the {ROLE} role"
+        )
     return tokens

@@ -256,7 +256,7 @@ async def running_node(
     """
     genesis, serve = read_genesis(config), serve or serve_app
     if config.key is None:
-        raise ConfigError("a node needs a key", where="--key", hint="Make one with: ledgerctl keygen FILE")
+        raise ConfigError("a node key is required", where="--key", hint="Create one with: ledgerctl keygen FILE")
     key = read_key(config.key, is_dev=config.dev)
     next_key = read_key(config.next_key, is_dev=config.dev) if config.next_key else None
     submit_key = read_key(config.submit_key, is_dev=config.dev) if config.submit_key else None
@@ -372,11 +372,11 @@ def refuse_foreign_files(data: Path) -> None:
     foreign = sorted(names - DATA_NAMES)
     if foreign and "FORMAT" not in names:
         raise ConfigError(
-            "holds other things and is no node's data directory",
+            "is not empty and is not a ledgerd data directory",
             where=f"--data {data}",
             expected="an empty or new directory, or one that a node has used",
             actual=", ".join(foreign[:5]),
-            hint="A node that was started with other data must go on with it: its votes are remembered there",
+            hint="A node that has run before must keep its data directory, which records its votes",
         )
 
 
@@ -384,9 +384,9 @@ def read_genesis(config: NodeConfig) -> Genesis:
     """Return the chain's genesis. Raises ConfigError."""
     if config.genesis is None:
         raise ConfigError(
-            "no chain is named",
+            "a genesis file is required",
             where="--genesis",
-            hint="Give the chain's genesis.json, or --dev for a chain of your own",
+            hint="Specify the chain's genesis.json, or use --dev for a development chain",
         )
     data = read_small_file(config.genesis, "genesis file", bytes_max=GENESIS_BYTES_MAX)
     return genesis_from_json(data, where=str(config.genesis))
@@ -465,9 +465,7 @@ def read_peer_certificate(config: NodeConfig) -> ServerCertificate | None:
     if file is None and key_file is None:
         return None
     if file is None or key_file is None:
-        raise ConfigError(
-            "a certificate needs its key, and a key its certificate", where="--tls-certificate, --tls-key"
-        )
+        raise ConfigError("a TLS certificate and its key must be given together", where="--tls-certificate, --tls-key")
     from ledgerd.http.certificates import read_certificate
 
     return read_certificate(file, key_file)
@@ -484,7 +482,7 @@ async def _serve_calls(
     node.calls.numbers.option = config.region
     if config.calls_api is None:
         if config.calls_listen is not None:
-            raise ConfigError("means nothing without --calls-api", where="--calls-listen")
+            raise ConfigError("requires --calls-api", where="--calls-listen")
         assert node.call_service is not None
         await node.call_service.set_up(stack, CallOptions.from_config(config))
         return apply_config, None

@@ -118,32 +118,32 @@ INTERRUPTED = 130
 def _make_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="ledgerd sim",
-        description="Run a cluster on a virtual clock, network and disks, and check that no promise is broken.",
+        description="Run a cluster on a virtual clock, network and disks, and check its invariants.",
     )
     parser.add_argument("--seed", type=int, default=0, help="seed of the first schedule (default 0)")
-    parser.add_argument("--schedules", type=int, default=1, help="how many seeds, one after the other (default 1)")
+    parser.add_argument("--schedules", type=int, default=1, help="number of consecutive seeds (default 1)")
     parser.add_argument("--jobs", type=int, help="processes for many schedules (default: one for each core)")
-    parser.add_argument("--nodes", type=int, help=f"seats, 1 to {PRODUCERS_MAX} (default: as the mix has it)")
-    parser.add_argument("--more", type=int, help="members beyond the seats: with any, members govern and are elected")
-    parser.add_argument("--slots", type=int, help="slots of faults before healing (default: as the mix has it)")
+    parser.add_argument("--nodes", type=int, help=f"seats, 1 to {PRODUCERS_MAX} (default: varies by schedule)")
+    parser.add_argument("--more", type=int, help="members without a seat; enables governance and elections")
+    parser.add_argument("--slots", type=int, help="slots of faults before healing (default: varies by schedule)")
     parser.add_argument(
         "--faults",
         default="all",
-        help="what may go wrong: all, none, or a list of " + ", ".join(fault.value for fault in Fault),
+        help="faults to inject: all, none, or a list of " + ", ".join(fault.value for fault in Fault),
     )
     parser.add_argument(
         "--peers",
         choices=["mix", "simple", "real"],
         default="mix",
-        help="how nodes spread messages: one by one in the simplest way, or with the gossip and sync of real nodes",
+        help="how nodes exchange messages: simple direct delivery, or the gossip and sync of real nodes",
     )
     parser.add_argument(
         "--ages", action="store_true", help="only schedules in which old blocks are archived and dropped"
     )
     parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures as one JSON object")
-    parser.add_argument("--no-shrink", action="store_true", help="print failing seeds as they are")
-    parser.add_argument("--save", type=Path, metavar="FILE", help="write the plan of the schedule told")
-    parser.add_argument("--plan", type=Path, metavar="FILE", help="run a plan that was saved instead of a seed's")
+    parser.add_argument("--no-shrink", action="store_true", help="print failing seeds without shrinking them")
+    parser.add_argument("--save", type=Path, metavar="FILE", help="save the schedule's plan to a file")
+    parser.add_argument("--plan", type=Path, metavar="FILE", help="run a saved plan instead of a seed")
     return parser
 
 
@@ -161,16 +161,16 @@ def _select_schedules(parser: argparse.ArgumentParser, options: argparse.Namespa
     except ValueError as error:
         parser.error(f"--faults: {error}")
     if options.nodes is not None and not 1 <= options.nodes <= PRODUCERS_MAX:
-        parser.error(f"--nodes: 1 to {PRODUCERS_MAX}, not {options.nodes}")
+        parser.error(f"--nodes: must be 1 to {PRODUCERS_MAX}, not {options.nodes}")
     if options.more is not None and (
         options.more < 0 or (options.more and (options.nodes or PERMANENT_MEMBERS) < PERMANENT_MEMBERS)
     ):
-        parser.error(f"--more: 0 or more, and members govern only where there are {PERMANENT_MEMBERS} seats")
+        parser.error(f"--more: must be 0 or more, and requires at least {PERMANENT_MEMBERS} seats")
     if min(n for n in (options.schedules, options.slots, options.jobs) if n is not None) < 1:
-        parser.error("--schedules, --slots and --jobs: 1 or more")
+        parser.error("--schedules, --slots and --jobs: must be 1 or more")
     peering = {"mix": None, "simple": False, "real": True}[options.peers]
     if options.ages and (options.more or peering is False):
-        parser.error("--ages: only with real peers, and without more members than seats")
+        parser.error("--ages: requires real peers, and no more members than seats")
     return ScheduleSelection(options.nodes, options.more, peering, faults, options.slots, options.ages)
 
 
@@ -202,7 +202,7 @@ def _read_plan(path: Path) -> Plan:
     except OSError as error:
         raise OSError(f"{path}: cannot be read: {error.strerror}") from None
     except msgspec.MsgspecError as error:
-        raise msgspec.DecodeError(f"{path}: not a plan that --save wrote: {error}") from None
+        raise msgspec.DecodeError(f"{path}: not a plan written by --save: {error}") from None
 
 
 def _run_one(report: Report, name: str, options: argparse.Namespace) -> int:

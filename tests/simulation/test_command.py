@@ -85,13 +85,13 @@ def test_workers_end_with_whoever_asked() -> None:
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        (["--nodes", "22"], "--nodes: 1 to 21, not 22"),
+        (["--nodes", "22"], "--nodes: must be 1 to 21, not 22"),
         (["--faults", "rain"], "--faults: 'rain' is not a valid Fault"),
         (["--schedules", "0"], "1 or more"),
         (["--jobs", "0"], "1 or more"),
         (["--nodes", "3", "--more", "1"], "only where there are 4 seats"),
-        (["--more", "-1"], "--more: 0 or more"),
-        (["--ages", "--peers", "simple"], "--ages: only with real peers"),
+        (["--more", "-1"], "--more: must be 0 or more"),
+        (["--ages", "--peers", "simple"], "--ages: requires real peers"),
     ],
 )
 def test_bad_arguments(arguments: list[str], said: str, capsys: pytest.CaptureFixture[str]) -> None:

@@ -13,18 +13,18 @@ class LedgerAgentCommands(Program):
     """The commands of ``ledger-agent``."""
 
     sections = {  # noqa: RUF012 - nothing changes it
-        "Take CDRs": {
+        "Collect CDRs": {
             "connect": ("agent.connect:connect", "Find a platform's calls, and write the agent's configuration."),
             "run": ("agent.run:run", "Run the agent: receive CDRs from proxies, files and topics, and deliver them."),
             "feed": ("agent.run:feed", "Send the CDRs on standard input to an agent."),
             "dead": (
                 "agent.dead_letters:dead_app",
-                "Look at CDRs that could not be delivered: correct, retry or drop them.",
+                "Inspect, correct, retry or drop undeliverable CDRs.",
             ),
         },
-        "Try files": {
-            "check": ("agent.check:check", "Show what a file of CDRs becomes. Nothing is sent or kept."),
-            "map": ("agent.mapping:map_app", "Try a mapping for a platform of your own."),
+        "Test files": {
+            "check": ("agent.check:check", "Preview the records for a CDR file. Nothing is sent or stored."),
+            "map": ("agent.mapping:map_app", "Test a mapping for a custom platform."),
         },
         "Private fields": {
             "vault": ("agent.vault:app", "Show, disclose, delete or hold the private fields of records.")
@@ -34,7 +34,7 @@ class LedgerAgentCommands(Program):
 
 app = make_program(
     LedgerAgentCommands,
-    "Take CDRs beside a SIP proxy, keep them on disk, and deliver them to ledger nodes.",
+    "Collect CDRs from a SIP platform, store them on disk, and deliver them to ledger nodes.",
     {**RENAMED_AGENT_OPTIONS, "with": "record", "who": "by", "bill-stands": "billed"},
 )
 

@@ -34,9 +34,9 @@ from ledgerd.tables.cell_values import mask_text
 SALTS: Final = [bytes(32)] * 7
 """Salts for the commitments in tried records. They need not be random, because these records are never published."""
 ANY_AGE_MS: Final = 100 * 366 * 86_400_000
-REPORT_NOTE: Final = "a quality report: it is added to its call"
-NO_FIGURES_NOTE: Final = "the platform reported no MOS, and not all of round trip, jitter and loss"
-MISSING_PART_NOTE: Final = "a part of a call: its other part is not here"
+REPORT_NOTE: Final = "a quality report, which is added to its call"
+NO_FIGURES_NOTE: Final = "the platform reported no MOS, and round-trip time, jitter or loss is missing"
+MISSING_PART_NOTE: Final = "part of a call whose other part is missing"
 
 _COLUMNS: Final = re.compile(r".* \((.*)\)")
 """Matches the place of an error in a mapped CDR: a field, and in parentheses the columns that it is read from."""

@@ -54,12 +54,12 @@ def check(
     rows: Annotated[int, typer.Option(min=0, help="Number of calls to show; all are checked.")] = ROWS_SHOWN,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object for each CDR.")] = False,
 ) -> None:
-    """Show what a file of CDRs becomes. Nothing is sent or kept.
+    """Preview the records for a CDR file. Nothing is sent or stored.
 
     Example: ledger-agent check Master.csv --source asterisk
 
-    The exit status is 0 if there are calls and all of them can be recorded. If the output is neither a terminal nor
-    --json, numbers and names are masked: every digit is a 0, every letter an x.
+    The exit status is 0 if there are calls and all of them can be recorded. Unless the output is a terminal or --json
+    is given, numbers and names are masked: digits become 0 and letters become x.
     """
     options = load_agent_config({}, os.environ, config)
     trial = trial_settings(options)
@@ -67,7 +67,7 @@ def check(
 
     def choose(begin: bytes) -> tuple[str, Adapter]:
         name, adapter = choose_adapter(source, options, begin)
-        return name if source else f"{name}, which it looks like (--source NAME reads it as another's)", adapter
+        return name if source else f"{name}, detected automatically (override with --source NAME)", adapter
 
     raise typer.Exit(convert_and_print(file, choose, trial, rows, as_json=as_json))
 
@@ -94,7 +94,7 @@ def convert_and_print(
             if as_json:
                 print_line(result_to_json(result, is_masked=trial.is_masked))
     if report.is_empty:
-        raise EncodingError("no call in it", where=file, expected="at least one")
+        raise EncodingError("no calls found", where=file, expected="at least one")
     if not as_json:
         report.print_report(name)
     return 0 if report.is_successful else 1
@@ -135,12 +135,12 @@ def choose_adapter(source: str, options: AgentConfig, begin: bytes) -> tuple[str
         return source, presets[source]
     known = ", ".join(sorted({*by_name, *presets}))
     if source:
-        raise ConfigError("no such platform", where="--source", expected=f"{known}, or a mapping's file", actual=source)
+        raise ConfigError("unknown platform", where="--source", expected=f"{known}, or a mapping file", actual=source)
     found = guess_platforms(begin, {**by_name, **presets})
     if not found:
         columns = ", ".join(find_column_names(begin))
         hint = f"Its columns are {columns}. " if columns else ""
-        hint += "Name the platform with --source; one that is not in this list needs a mapping: docs/connect/mapping.md"
+        hint += "Specify the platform with --source. Unlisted platforms need a mapping: see docs/connect/mapping.md"
         raise ConfigError("the platform cannot be recognised", where="FILE", expected=f"calls of {known}", hint=hint)
     return found[0], {**by_name, **presets}[found[0]]
 

@@ -52,25 +52,30 @@ def connect(
         str,
         typer.Argument(
             metavar="[PLACE]",
-            help="Configuration file, folder, file of CDRs, packet capture, database, hep://HOST:PORT or "
-            "radius://HOST:PORT. [default: the platform on this machine]",
+            help=(
+                "Configuration file, directory, CDR file, packet capture, database, hep://HOST:PORT or "
+                "radius://HOST:PORT. [default: the platform on this machine]"
+            ),
         ),
     ] = "",
     config: Annotated[
         Path | None,
         typer.Option(help="The agent's TOML file to write. [default: agent.toml, in the carrier's directory]"),
     ] = None,
-    source: Annotated[str, typer.Option(help="Platform that wrote the CDRs. [default: recognised]")] = "",
+    source: Annotated[str, typer.Option(help="Platform that wrote the CDRs. [default: detected]")] = "",
     region: Annotated[str, typer.Option(help="Country of national phone numbers, such as GB.")] = "",
-    timezone: Annotated[str, typer.Option(help="Time zone of times without one. [default: this machine's]")] = "",
+    timezone: Annotated[
+        str, typer.Option(help="Time zone for timestamps that have none. [default: this machine's]")
+    ] = "",
     keys: Annotated[
-        Path | None, typer.Option(help="Folder with genesis.json, submit.pem, secret and tokens. [default: found]")
+        Path | None,
+        typer.Option(help="Directory with genesis.json, submit.pem, secret and tokens. [default: detected]"),
     ] = None,
     senders: Annotated[
-        str, typer.Option(help="With hep://: addresses of your SIP servers. With radius://: file of the clients.")
+        str, typer.Option(help="With hep://: addresses of your SIP servers. With radius://: the clients file.")
     ] = "",
-    kafka_config: Annotated[Path | None, typer.Option(help="client.properties of the topic's cluster.")] = None,
-    wait: Annotated[int, typer.Option(min=1, help="Seconds to wait for calls at a port.")] = WAIT_S,
+    kafka_config: Annotated[Path | None, typer.Option(help="The Kafka cluster's client.properties file.")] = None,
+    wait: Annotated[int, typer.Option(min=1, help="Seconds to wait for calls on a port.")] = WAIT_S,
     yes: Annotated[bool, typer.Option("--yes", help="Replace the file without asking.")] = False,
     home: Home = None,
 ) -> None:
@@ -97,7 +102,11 @@ def connect(
     doubt = _print_sample(sample, calls)
     has_reports = any(isinstance(result, IncompleteCall) and result.why == REPORT_NOTE for result in sample.results)
     remarks = [
-        *(["durations: most calls contradict themselves, so they may be billed wrongly"] if doubt else []),
+        *(
+            ["durations: most calls have inconsistent times and durations, so they may be billed incorrectly"]
+            if doubt
+            else []
+        ),
         *_notes_on_missing_data(calls, settings.get("region", ""), has_reports=has_reports),
         *_notes_on_source(sample.source, zone, is_old=is_old),
     ]
@@ -108,7 +117,7 @@ def connect(
         settings = {"nodes": [LOCAL_NODE_URL], **settings, **find_key_files(keys, config, settings)}
     if config.exists() and not yes:
         if not sys.stdin.isatty():
-            raise ConfigError("the file is there already", where=str(config), expected="--yes to replace it")
+            raise ConfigError("the file already exists", where=str(config), expected="--yes to replace it")
         typer.confirm(f"\nReplace {config}? Its settings are kept, its comments are not", abort=True, err=True)
     with keep_owner(config.parent) if is_service else nullcontext():
         save_config(config, settings, password_file, found.password)
@@ -119,12 +128,14 @@ def _print_next_step(config: Path, settings: Mapping[str, Any], *, is_service: b
     print_line(f"\nwrote {config}")
     if is_service:
         print_line(
-            "ledgerd serve applies it without a restart. To see the trunks of these calls: ledgerctl trunks list"
+            "ledgerd serve applies it without a restart. To list the trunks of these calls: ledgerctl trunks list"
         )
     elif "submit_key" in settings:
         print_line(f"To start the agent: ledger-agent run --config {config}")
     else:
-        print_line("The agent needs the keys of a chain. To try it, start one in this folder with: ledgerd --dev")
+        print_line(
+            "The agent needs keys for a chain. To try it out, start a chain in this directory with: ledgerd --dev"
+        )
         print_line("Then run this command again. For a real chain see docs/connect/agent.md")
 
 
@@ -141,9 +152,9 @@ def _find_platform_config() -> str:
     """Return the platform's configuration on this machine. Raises ConfigError if there is none, or several."""
     places = find_platform_configs()
     if len(places) != 1:
-        expected = " or ".join(places) or "a file, a folder or an address"
+        expected = " or ".join(places) or "a file, a directory or an address"
         raise ConfigError(
-            "not clear where the calls are", where="PLACE", expected=expected, hint="See docs/connect/connect.md"
+            "cannot determine where the calls are", where="PLACE", expected=expected, hint="See docs/connect/connect.md"
         )
     return places[0]
 
@@ -158,11 +169,11 @@ def _apply_options(call_source: CallSource, source: str, senders: str) -> CallSo
             table["senders"] = senders.split(",")
         elif "hep" in table and not parse_address(table["hep"], where="PLACE").is_loopback:
             expected = "the addresses of your SIP servers, separated by commas"
-            raise ConfigError("the senders are missing", where="--senders", expected=expected)
+            raise ConfigError("a list of senders is required", where="--senders", expected=expected)
         if "radius" in table:
             if not senders:
                 expected = "a file with the address and the secret of each device, see docs/connect/radius.md"
-                raise ConfigError("the senders are missing", where="--senders", expected=expected)
+                raise ConfigError("a list of senders is required", where="--senders", expected=expected)
             table["clients"] = str(Path(senders).absolute())
     return replace(call_source, watch=watch)
 
@@ -187,8 +198,8 @@ def _print_sample(sample: CallSample, calls: Sequence[ConvertedCall]) -> bool:
             {"follow", "directory", "topic"} & table.keys() and not table.get("source")
             for table in sample.source.watch.values()
         ):
-            raise ConfigError("no calls are there yet", where="--source", expected="the platform that will write them")
-        print_line("no calls are there yet")
+            raise ConfigError("no calls found yet", where="--source", expected="the platform that will write them")
+        print_line("no calls found yet")
         return False
     report = TrialReport(CALLS_MAX, is_masked=not sys.stdout.isatty())
     for result in sample.results:
@@ -196,7 +207,9 @@ def _print_sample(sample: CallSample, calls: Sequence[ConvertedCall]) -> bool:
     watch = sample.source.watch
     report.print_report(", ".join(str(table.get("source") or name) for name, table in watch.items()))
     if not calls:
-        raise ConfigError("none of these can be recorded", where=sample.source.found, expected="see the reasons above")
+        raise ConfigError(
+            "none of these calls can be recorded", where=sample.source.found, expected="see the reasons above"
+        )
     return bool(report.doubt)
 
 
@@ -205,7 +218,10 @@ def _notes_on_missing_data(calls: Sequence[ConvertedCall], region: str, *, has_r
     parties = [(call.private["caller"], call.private["callee"]) for call in calls]
     unread = 0 if region else sum(any(is_national_number(party.encode()) for party in both) for both in parties)
     if unread:
-        yield f"region: {unread} of {len(calls)} calls have numbers in national form. Name their country: --region GB"
+        yield (
+            f"region: {unread} of {len(calls)} calls have numbers in national form. Specify their country, "
+            "e.g. --region GB"
+        )
     for side, name in enumerate(("caller", "callee")):
         without = sum(not both[side] for both in parties)
         if without:
@@ -225,15 +241,21 @@ def _notes_on_source(source: CallSource, zone: str, *, is_old: bool) -> Iterator
     zones = [source.sources[name].get("timezone") for name in LOCAL_TIME_PLATFORMS & source.sources.keys()]
     zones += [table.get("timezone") for table in source.sources.get("mapped", {}).values()]
     if any(each == zone for each in zones) or any("database" in table for table in source.watch.values()):
-        yield f"time zone: times that name none are read as {zone}. If that is wrong: --timezone Europe/Vienna"
+        yield (
+            f"time zone: timestamps without a zone are read as {zone}. To change this, use e.g. --timezone "
+            "Europe/Vienna"
+        )
     if any(table.get("source") == CAPTURES for table in source.watch.values()):
         yield (
-            "each capture is read on its own: a call that outlasts its file is cut short, see docs/connect/captures.md"
+            "each capture is read separately, so a call that continues in the next file is cut short: "
+            "see docs/connect/captures.md"
         )
     if any("directory" in table for table in source.watch.values()):
-        yield "the agent moves each file to done/ in its folder once it is read"
+        yield "the agent moves each file to the done/ subdirectory after reading it"
         if is_old:
-            yield "some calls are too old for a chain and would become dead letters: move their files away first"
+            yield (
+                "some calls are too old to be recorded and would become dead letters: move their files elsewhere first"
+            )
     elif is_old:
-        yield "some calls are too old for a chain: the agent begins with those that are written from now on"
+        yield "some calls are too old to be recorded: the agent reads only calls written from now on"
     yield from source.notes

@@ -25,10 +25,10 @@ from ledgerd.cli.common.options import Json
 from ledgerd.cli.common.output import escape_unprintable, print_line, read_file
 from ledgerd.runtime.clock import format_time, now_ms
 
-dead_app = command_group("Look at CDRs that could not be delivered: correct, retry or drop them.")
+dead_app = command_group("Inspect, correct, retry or drop undeliverable CDRs.")
 SpoolOption = Annotated[Path, typer.Option("--spool", envvar="LEDGER_AGENT_SPOOL", help="The agent's spool directory.")]
-Ids = Annotated[list[str] | None, typer.Argument(help="Ids, as dead list shows them.")]
-All = Annotated[bool, typer.Option("--all", help="Choose all.")]
+Ids = Annotated[list[str] | None, typer.Argument(help="Ids, as shown by dead list.")]
+All = Annotated[bool, typer.Option("--all", help="Select all dead letters.")]
 DOCUMENT_BYTES_MAX = 1024 * 1024
 
 
@@ -49,9 +49,11 @@ def list_dead_letters(spool: SpoolOption, as_json: Json = False) -> None:
 
 @dead_app.command()
 def show(
-    id_: Annotated[str, typer.Argument(metavar="ID", help="Id, as dead list shows it.")],
+    id_: Annotated[str, typer.Argument(metavar="ID", help="Id, as shown by dead list.")],
     spool: SpoolOption,
-    document: Annotated[bool, typer.Option("--document", help="Print only the CDR as it came, to correct it.")] = False,
+    document: Annotated[
+        bool, typer.Option("--document", help="Print only the original CDR, e.g. to correct it.")
+    ] = False,
 ) -> None:
     """Show a CDR that could not be delivered, and why."""
     letter = _open_queue(spool).get(id_)
@@ -67,14 +69,17 @@ def retry(
     is_all: All = False,
     document: Annotated[str, typer.Option("--record", help="File with the corrected CDR; - for standard input.")] = "",
 ) -> None:
-    """Try to deliver CDRs again. A running agent does so within seconds, a stopped one when it starts."""
+    """Retry delivering CDRs. A running agent retries within seconds, a stopped one when it next starts."""
     letters = _open_queue(spool)
     chosen = _select_ids(letters, ids, is_all=is_all)
     wanted = [QueueEvent("retry", id_, now_ms()) for id_ in chosen]
     if document:
         if len(chosen) != 1:
             raise ConfigError(
-                "a corrected CDR replaces one dead letter", where="--record", expected="one id", actual=len(chosen)
+                "a corrected CDR can replace only one dead letter",
+                where="--record",
+                expected="one id",
+                actual=len(chosen),
             )
         data = read_file(document, bytes_max=DOCUMENT_BYTES_MAX).strip()
         _check_corrected_cdr(letters.get(chosen[0]).kind, data)
@@ -102,7 +107,7 @@ def _check_corrected_cdr(kind: int, data: bytes) -> None:
 
 @dead_app.command()
 def drop(spool: SpoolOption, ids: Ids = None, is_all: All = False) -> None:
-    """Drop CDRs for good: they will be on no ledger."""
+    """Drop CDRs permanently, so that they are never recorded."""
     letters = _open_queue(spool)
     chosen = _select_ids(letters, ids, is_all=is_all)
     with keep_owner(spool):
@@ -112,14 +117,14 @@ def drop(spool: SpoolOption, ids: Ids = None, is_all: All = False) -> None:
 
 def _open_queue(spool: Path) -> DeadLetterQueue:
     if not (spool / "FORMAT").exists():
-        raise ConfigError("no spool here", where=f"--spool {spool}", expected="the directory of a ledger-agent")
+        raise ConfigError("spool not found", where=f"--spool {spool}", expected="an agent's spool directory")
     return DeadLetterQueue(spool)
 
 
 def _select_ids(letters: DeadLetterQueue, ids: list[str] | None, *, is_all: bool) -> list[str]:
     """Return the given ids, or those of all dead letters. Raises ConfigError if one of them does not exist."""
     if is_all == bool(ids):
-        raise ConfigError("not clear which dead letters", where="ID", expected="ids as dead list shows them, or --all")
+        raise ConfigError("specify which dead letters", where="ID", expected="ids as shown by dead list, or --all")
     chosen = list(dict.fromkeys(ids)) if ids else [letter.id for letter in letters]
     for id_ in chosen:
         letters.get(id_)

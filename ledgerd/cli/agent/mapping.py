@@ -19,7 +19,7 @@ from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.output import print_line
 from ledgerd.config.options import AgentConfig
 
-map_app = command_group("Try a mapping for a platform of your own.")
+map_app = command_group("Test a mapping for a custom platform.")
 
 
 @map_app.command()
@@ -30,19 +30,19 @@ def check(
     rows: Annotated[int, typer.Option(min=0, help="Number of calls to show; all rows are checked.")] = ROWS_SHOWN,
     as_json: Annotated[bool, typer.Option("--json", help="Print all fields: one JSON object for each row.")] = False,
 ) -> None:
-    """Check a mapping, and show what it makes of a sample of CDRs, with private values masked.
+    """Check a mapping and preview the records for sample CDRs, with private values masked.
 
     Example: ledger-agent map check our-pbx.toml sample.csv
 
-    The exit status is 1 if the mapping is wrong or a row is refused.
+    The exit status is 1 if the mapping is invalid or a row is refused.
     """
     is_preset = mapping in preset_names() and not Path(mapping).exists()
     if not is_preset and not Path(mapping).expanduser().exists():
         presets = ", ".join(preset_names())
-        raise ConfigError("neither a file nor a preset", where=mapping, expected=f"a TOML file, or one of {presets}")
+        raise ConfigError("no such file or preset", where=mapping, expected=f"a TOML file, or one of {presets}")
     read = read_mapping("tried", None if is_preset else mapping, mapping if is_preset else None, timezone or None)
     if not sample:
-        print_line("the mapping is right; with a file of CDRs behind it, it is tried on them")
+        print_line("the mapping is valid; add a CDR file to the command to test it")
         return
     trial = replace(trial_settings(AgentConfig()).accept_old_calls(), is_masked=True)
     raise typer.Exit(convert_and_print(sample, lambda _: (mapping, MappedAdapter(read)), trial, rows, as_json=as_json))

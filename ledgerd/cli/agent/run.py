@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -20,9 +20,10 @@ from ledgerd.cli.common.ca_file import set_trusted_ca
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.config_options import ConfigFile, add_config_options
 from ledgerd.cli.common.file_owner import keep_owner
+from ledgerd.cli.common.option_spelling import options_as_given
 from ledgerd.cli.common.options import warn_unused_options
 from ledgerd.cli.common.output import escape_unprintable, print_line
-from ledgerd.config.options import AgentConfig, load_agent_config
+from ledgerd.config.options import AgentConfig, load_agent_config, option_origins
 from ledgerd.remote.certificate_errors import explain_certificate_error
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_token
@@ -32,15 +33,16 @@ if TYPE_CHECKING:
     from ledgerd.agent.dead_letters.queue import DeadLetterQueue
     from ledgerd.agent.intake.file_feed import FeedResult
     from ledgerd.agent.spool.spool import Spool
+    from ledgerd.cdr.platforms.base import Adapter
 
 
 @add_config_options(AgentConfig)
 def run(config: ConfigFile = None, *, flags: dict[str, Any]) -> None:
     """Receive CDRs from proxies, files and topics, and deliver them to nodes.
 
-    Example: ledger-agent run --config agent.toml.
+    Example: ledger-agent run --config agent.toml
 
-    Each option may also be in the environment, as LEDGER_AGENT_ and its name in capitals.
+    Options can also be set as environment variables, e.g. LEDGER_AGENT_LOG_LEVEL for --log-level.
     """
     options = load_agent_config(flags, os.environ, config)
     # Before the imports: aiohttp reads the trusted certificates when it is imported.
@@ -50,7 +52,9 @@ def run(config: ConfigFile = None, *, flags: dict[str, Any]) -> None:
     from ledgerd.runtime.logs import set_up_logs
 
     set_up_logs(options.log_level, options.log_format)
-    raise typer.Exit(run_agent(options, lambda: load_agent_config(flags, os.environ, config)))
+    origins = option_origins(AgentConfig, flags, os.environ, config)
+    with options_as_given(lambda: origins):
+        raise typer.Exit(run_agent(options, lambda: load_agent_config(flags, os.environ, config)))
 
 
 def feed(
@@ -69,18 +73,16 @@ def feed(
 
     Example: ledger-agent feed asterisk --url http://127.0.0.1:8090 --token-file token < Master.csv
 
-    Without --url, --spool and --config they go to the service of the carrier's directory, if there is one.
+    Without --url, --spool or --config, they go to the service in the carrier's directory, if there is one.
 
-    The exit status is 0 if all are on the agent's disk; otherwise it says how many are not.
+    The exit status is 0 if the agent has stored every CDR. Otherwise the error says how many were not stored.
     """
-    from ledgerd.agent.intake.file_feed import AgentConnection, HttpSink, SpoolSink
+    from ledgerd.agent.intake.file_feed import AgentConnection, HttpSink
     from ledgerd.agent.intake.file_feed import feed as feed_all
-    from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
     from ledgerd.cdr.platforms.registry import Adapters
-    from ledgerd.cdr.sensitive_calls import parse_sensitive
 
     if url and spool:
-        raise ConfigError("two places for the CDRs", where="--url", expected="either --url or --spool")
+        raise ConfigError("--url and --spool are mutually exclusive", where="--url", expected="either --url or --spool")
     if not (url or spool or config or "LEDGER_AGENT_SPOOL" in os.environ) and is_in_use(home):
         from ledgerd.carrier.directory import Carrier
 
@@ -88,11 +90,11 @@ def feed(
         url, token_file = carrier.agent_url, token_file or carrier.admin_token
         config = carrier.agent_config if carrier.agent_config.exists() else None
     if not url:
-        warn_unused_options("a spool takes records without a token, --url with one", {"--token-file": token_file})
+        warn_unused_options("a token is only used with --url", {"--token-file": token_file})
     options = load_agent_config({"spool": spool}, os.environ, config)
     by_name = Adapters(options.sources).by_name
     if source not in by_name:
-        raise ConfigError("no such platform", where="NAME", expected=", ".join(sorted(by_name)), actual=source)
+        raise ConfigError("unknown platform", where="NAME", expected=", ".join(sorted(by_name)), actual=source)
     adapter = by_name[source]
 
     def read(size: int) -> bytes:
@@ -103,21 +105,31 @@ def feed(
         with closing(AgentConnection(url, source, token)) as connection:
             outcome = feed_all(adapter, read, HttpSink(adapter, connection))
     else:
-        if options.spool == AgentConfig().spool and not options.spool.exists():
-            # A spool created here would keep the records for an agent that nobody starts.
-            raise ConfigError(
-                "no agent is named",
-                where="--spool",
-                expected="--spool DIR, --config FILE, or --url of an agent that runs",
-                hint="There is none in this folder",
-            )
-        with _open_spool(options) as (opened, letters):
-            sensitive = parse_sensitive(
-                options.sensitive, options.region, PartnerReferences(parse_partners(options.partners), ())
-            )
-            sink = SpoolSink(adapter, opened, letters, now_ms=now_ms, sensitive=sensitive)
-            outcome = feed_all(adapter, read, sink)
+        outcome = _feed_spool(adapter, read, options)
     _report_feed(outcome, url)
+
+
+def _feed_spool(adapter: Adapter, read: Callable[[int], bytes], options: AgentConfig) -> FeedResult:
+    """Write CDRs to the spool of a stopped agent. Raises ConfigError if no spool was specified or found."""
+    from ledgerd.agent.intake.file_feed import SpoolSink
+    from ledgerd.agent.intake.file_feed import feed as feed_all
+    from ledgerd.cdr.partner_references import PartnerReferences, parse_partners
+    from ledgerd.cdr.sensitive_calls import parse_sensitive
+
+    if options.spool == AgentConfig().spool and not options.spool.exists():
+        # A spool created here would keep the records for an agent that nobody starts.
+        raise ConfigError(
+            "no agent specified",
+            where="--spool",
+            expected="--spool DIR, --config FILE, or the --url of a running agent",
+            hint="There is no spool in the current directory",
+        )
+    with _open_spool(options) as (opened, letters):
+        sensitive = parse_sensitive(
+            options.sensitive, options.region, PartnerReferences(parse_partners(options.partners), ())
+        )
+        sink = SpoolSink(adapter, opened, letters, now_ms=now_ms, sensitive=sensitive)
+        return feed_all(adapter, read, sink)
 
 
 def _report_feed(outcome: FeedResult, url: str) -> None:

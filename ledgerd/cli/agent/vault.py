@@ -55,8 +55,10 @@ from ledgerd.vault.vault import Vault, VaultRow
 
 app = command_group("Show, disclose, delete or hold the private fields of records. Stop the agent first.")
 
-Key = Annotated[str, typer.Argument(metavar="RECORD_KEY", help="32 hex digits, as the API and find show them.")]
-Reason = Annotated[str, typer.Option("--reason", help="Reason, which is kept and shown: put no phone number in it.")]
+Key = Annotated[str, typer.Argument(metavar="RECORD_KEY", help="32 hex digits, as shown by the API and vault find.")]
+Reason = Annotated[
+    str, typer.Option("--reason", help="The reason. It is stored and displayed, so do not include phone numbers.")
+]
 Who = Annotated[str, typer.Option("--by", help="Name of the person responsible.")]
 RECORD_KEY_BYTES = 16
 DISCLOSED_BYTES_MAX = 1024 * 1024
@@ -67,7 +69,7 @@ app.command("verify")(verify_forgotten)
 @app.command()
 @expand_option_classes
 def show(key: Key, vault: VaultOptions, as_json: Json = False) -> None:
-    """Show the private fields of a record, and why others were deleted."""
+    """Show the private fields of a record, or why they were deleted."""
     with vault.open() as opened:
         record_key, view = _read_private_view(opened, key)
         place = opened.find([record_key])[record_key]
@@ -88,7 +90,9 @@ def disclose(
     receipt: Annotated[
         Path | None,
         typer.Option(
-            "--receipt", metavar="FILE", help="Add the field to this receipt; then --field may name several, or all."
+            "--receipt",
+            metavar="FILE",
+            help="Add the field to this receipt. --field then also accepts several fields, or all.",
         ),
     ] = None,
 ) -> None:
@@ -128,7 +132,7 @@ def _add_fields_to_receipt(key: str, vault: VaultOptions, names: str, file: Path
     data = read_file(str(file), bytes_max=RECEIPT_BYTES_MAX)
     of_receipt = record_key_of(*read_member_and_record(data)).hex()
     if of_receipt != key:
-        raise ConfigError("the receipt is of another record", where=str(file), expected=key, actual=of_receipt)
+        raise ConfigError("the receipt is for a different record", where=str(file), expected=key, actual=of_receipt)
     with vault.open() as opened:
         _, view = _read_private_view(opened, key)
     if names == "all":
@@ -139,7 +143,7 @@ def _add_fields_to_receipt(key: str, vault: VaultOptions, names: str, file: Path
 
 @app.command("check")
 def check_disclosed(
-    file: Annotated[str, typer.Argument(metavar="FILE", help="What disclose printed; - for standard input.")],
+    file: Annotated[str, typer.Argument(metavar="FILE", help="Output of vault disclose; - for standard input.")],
     commitment: Annotated[str, typer.Option("--commitment", help="The record's party_commitment, from the chain.")],
 ) -> None:
     """Check a field that another carrier disclosed against the record on the chain. Needs no vault."""
@@ -149,20 +153,22 @@ def check_disclosed(
         field, said = msgspec.convert(parts, PrivateField), document["value"]
         path, root = [bytes.fromhex(step) for step in document["path"]], bytes.fromhex(commitment)
     except (msgspec.MsgspecError, KeyError, TypeError, AttributeError, ValueError):
-        raise ConfigError("not a disclosed field", where=file, expected="what vault disclose printed") from None
+        raise ConfigError("invalid disclosure", where=file, expected="the output of vault disclose") from None
     check_field(field, path, root)
     text = _decode_text(field.value)
     if said != text:
-        raise ConfigError("the text is not that of the bytes", where=file, expected="what vault disclose printed")
+        raise ConfigError(
+            "the disclosed text does not match the disclosed bytes", where=file, expected="the output of vault disclose"
+        )
     # Somebody else wrote it: no escape sequences for this terminal.
-    print_line(f"{field.name} is what the record was made with: {escape_unprintable(text)}")
+    print_line(f"{field.name} matches the record: {escape_unprintable(text)}")
 
 
 @app.command()
 @expand_option_classes
 def find(
     vault: VaultOptions,
-    subject: Annotated[str, typer.Option("--subject", help="Phone number or URI; -: read it from standard input.")],
+    subject: Annotated[str, typer.Option("--subject", help="Phone number or URI; - to read it from standard input.")],
     region: RegionOption = "",
 ) -> None:
     """List the records of a phone number or URI."""
@@ -181,20 +187,24 @@ def shred(
     agent: AgentOptions,
     reason: Reason,
     subject: Annotated[
-        str, typer.Option("--subject", help="Phone number or URI; -: read it from standard input.")
+        str, typer.Option("--subject", help="Phone number or URI; - to read it from standard input.")
     ] = "",
     period: Annotated[str, typer.Option("--period", help="Month, such as 2026-11.")] = "",
-    is_dry: Annotated[bool, typer.Option("--dry-run", help="Change nothing, and say what would be deleted.")] = False,
+    is_dry: Annotated[
+        bool, typer.Option("--dry-run", help="Show what would be deleted, without changing anything.")
+    ] = False,
     as_json: Json = False,
 ) -> None:
-    """Delete the private fields of a person or a month for good, and their dead letters.
+    """Permanently delete the private fields and dead letters of a person or a month.
 
     Example: ledger-agent vault shred --subject +442071838750 --reason "request 17" --dry-run
 
     Records under a hold are deleted when the hold is released.
     """
     if bool(subject) == bool(period):
-        raise ConfigError("not clear what to delete", where="--subject or --period", expected="one of them")
+        raise ConfigError(
+            "specify what to delete", where="--subject or --period", expected="exactly one of these options"
+        )
     config = agent.load()
     party = read_party(subject, config.region) if subject else ""
     if period:
@@ -224,7 +234,7 @@ def shred(
                 # The number may be in a dropped dead letter, for example.
                 letters.purge(now_ms())
             # A typing error must not look like a deletion.
-            hint = "Nothing was deleted. A person whose data was deleted before is not found either"
+            hint = "Nothing was deleted. This is also the result if the person's data was deleted earlier"
             raise ConfigError(_no_records_message(parties[0], config.region), where="--subject", hint=hint)
         if is_dry:
             done = _combine_erasures(
@@ -242,7 +252,8 @@ def shred(
     print_shredding(done, letters, report, left, is_dry=is_dry, as_json=as_json, held_calls=len(held))
     if party and config.partners and not as_json:
         print_line(
-            "the keys of links can still test the number: ledger-settle agreement forget, see docs/operate/privacy.md"
+            "link keys can still be used to test for the number: run ledger-settle agreement forget (see "
+            "docs/operate/privacy.md)"
         )
 
 
@@ -262,7 +273,7 @@ def _has_data(opened: Vault, letters: AgentDeadLetters, target: ErasureTarget, p
 @app.command()
 @expand_option_classes
 def log(vault: VaultOptions, as_json: Json = False) -> None:
-    """List all deletions of private data: when, why and how many records; the oldest first."""
+    """List all deletions of private data, oldest first, with time, reason and record count."""
     with vault.open() as opened:
         done = opened.erasure.logged_erasures()
     if as_json:
@@ -291,7 +302,7 @@ def hold(
     subjects: Annotated[
         list[str] | None, typer.Option("--subject", help="Phone number or URI; may be repeated.")
     ] = None,
-    period: Annotated[str, typer.Option("--period", help="Month, or several as 2026-09..2026-11.")] = "",
+    period: Annotated[str, typer.Option("--period", help="A month, or a range such as 2026-09..2026-11.")] = "",
     region: RegionOption = "",
 ) -> None:
     """Protect disputed records from deletion until the hold is released."""
@@ -320,13 +331,13 @@ def holds(vault: VaultOptions, as_json: Json = False) -> None:
     if as_json:
         print_json([dataclasses.asdict(one) for one in placed])
     else:
-        print_rows([_hold_row(one) for one in placed], empty="no hold")
+        print_rows([_hold_row(one) for one in placed], empty="no holds")
 
 
 @app.command()
 @expand_option_classes
 def release(
-    number: Annotated[int, typer.Argument(metavar="HOLD", help="Number of the hold, as vault holds shows it.")],
+    number: Annotated[int, typer.Argument(metavar="HOLD", help="Number of the hold, as shown by vault holds.")],
     vault: VaultOptions,
     agent: AgentOptions,
     who: Who,
@@ -346,7 +357,8 @@ def retention(
     vault: VaultOptions,
     agent: AgentOptions,
     days: Annotated[
-        int | None, typer.Option("--days", help="Days to keep them after the end of their month; 0: for ever.")
+        int | None,
+        typer.Option("--days", help="Days to keep private fields after the end of their month; 0 keeps them forever."),
     ] = None,
     keep: Annotated[
         str, typer.Option("--keep", help='"18 months", "2 years", "bill" (until billed), "6 months, bill", "forever".')
@@ -358,7 +370,7 @@ def retention(
 ) -> None:
     """Show or set how long private fields and dead letters are kept; with --apply, delete older ones."""
     if keep and days is not None:
-        raise ConfigError("both set the retention", where="--days", expected="--keep alone")
+        raise ConfigError("conflicting retention options", where="--days", expected="--keep alone")
     lines: list[str] = []
     with vault.open() as opened:
         if keep or days is not None:
@@ -388,8 +400,8 @@ def parse_months(text: str, option: str) -> list[str]:
     try:
         next_ms, end_ms = end_of_month_ms(first), end_of_month_ms(last if dots else first)
     except ConfigError:
-        expected = "2026-11, or the first and last as 2026-09..2026-11"
-        raise ConfigError("not a month, or several", where=option, expected=expected, actual=text) from None
+        expected = "a month such as 2026-11, or a range such as 2026-09..2026-11"
+        raise ConfigError("invalid month or range", where=option, expected=expected, actual=text) from None
     if next_ms > end_ms:
         raise ConfigError("the last month is before the first", where=option, actual=text)
     months = [first]
@@ -403,7 +415,7 @@ def _read_private_view(vault: Vault, key: str) -> tuple[bytes, PrivateView]:
     record_key = _parse_record_key(key)
     view = vault.private_view(record_key)
     if view is None:
-        raise ConfigError("the vault has no private part of this record", where="RECORD_KEY", actual=key)
+        raise ConfigError("the vault has no private fields for this record", where="RECORD_KEY", actual=key)
     return record_key, view
 
 
@@ -413,14 +425,14 @@ def _parse_record_key(text: str) -> bytes:
     except ValueError:
         key = b""
     if len(key) != RECORD_KEY_BYTES:
-        raise ConfigError("not a record key", where="RECORD_KEY", expected=f"{2 * RECORD_KEY_BYTES} hex digits")
+        raise ConfigError("invalid record key", where="RECORD_KEY", expected=f"{2 * RECORD_KEY_BYTES} hex digits")
     return key
 
 
 def _no_records_message(party: str, region: str) -> str:
     """Return the message for a person without records."""
-    text = f"no record of this subject, as the vault writes it: {party}"
-    return text if region else f"{text}. If the platform writes national numbers, give --region, its country"
+    text = f"no records found for this subject, normalised as: {party}"
+    return text if region else f"{text}. If the platform writes national numbers, specify their country with --region"
 
 
 def _hold_row(hold: DisputeHold) -> dict[str, Any]:
@@ -441,7 +453,7 @@ def _hold_row(hold: DisputeHold) -> dict[str, Any]:
 
 def _describe_deletion(shredding: LoggedErasure | None) -> str:
     if shredding is None:
-        return "(shredded; the vault does not know when and why)"
+        return "(shredded; time and reason unknown)"
     if shredding.kind == "subject":
         return f"(shredded: {shredding.reason})"
     return f"(shredded on {format_time(shredding.time_ms)[:10]}: {shredding.reason})"

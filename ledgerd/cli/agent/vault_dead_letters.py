@@ -181,7 +181,7 @@ def open_dead_letters(vault: Vault, directory: Path, agent: AgentOptions) -> Age
     """
     config, spool = agent.load(), agent.spool
     if spool is not None and not _is_spool(spool):
-        raise ConfigError("no spool here", where=f"--spool {spool}", expected="the directory of a ledger-agent")
+        raise ConfigError("spool not found", where=f"--spool {spool}", expected="an agent's spool directory")
     places = [spool] if spool is not None else [directory.absolute().parent, *([config.spool] if agent.config else [])]
     reader = DocumentParser(Adapters(config.sources).by_kind, config.region)
     held = ActiveHolds(vault.erasure.holds.active_targets(), vault.erasure.party_hash, config.region)
@@ -229,7 +229,7 @@ def print_shredding(
     if left.undelivered_calls:
         print_line(f"{format_count(left.undelivered_calls, 'call')} waiting for a partner: shred again after delivery")
     if waiting := left.waiting_documents:
-        print_line(f"{waiting} in the vault, parts of incomplete calls: shred once more when they are a day old")
+        print_line(f"{waiting} in the vault from incomplete calls: shred again when they are a day old")
     if left.mirrored_calls:
         print_line(f"{format_count(left.mirrored_calls, 'mirrored call')} still in progress: {MIRRORED_CALLS_HINT}")
 
@@ -249,7 +249,7 @@ def describe_dead_letters(
 ) -> list[str]:
     """Return lines about the deleted dead letters."""
     if letters.spool is None:
-        return ["dead letters were not looked at: no spool beside this vault, name it with --spool"]
+        return ["dead letters were not checked: there is no spool next to this vault; specify it with --spool"]
     lines = [f"{format_count(len(report.shredded), 'dead letter')} {'to be forgotten' if is_dry else 'forgotten'}"]
     lines += _id_lines(report.shredded)
     if report.held:
@@ -259,17 +259,18 @@ def describe_dead_letters(
         ]
     if report.undecided:
         lines.append(
-            f"{format_count(len(report.undecided), 'dead letter')} left for you: "
-            "see them with ledger-agent dead show ID, and drop them or not"
+            f"{format_count(len(report.undecided), 'dead letter')} left for you to review: inspect them "
+            "with ledger-agent dead show ID, and drop them if necessary"
         )
         lines += _id_lines(report.undecided)
     if spooled:
         lines.append(
-            f"{spooled} in the spool, not records yet: start the agent, let it build them, stop it and shred once more"
+            f"{spooled} in the spool, not yet built into records: start the agent, let it build them, "
+            "then stop it and shred again"
         )
     return lines
 
 
 def _id_lines(letters: Mapping[str, str]) -> list[str]:
     lines = [f"  {id_}  {why}" for id_, why in list(letters.items())[:LINES_MAX]]
-    return lines if len(letters) <= LINES_MAX else [*lines, f"  and {len(letters) - LINES_MAX} more: --json"]
+    return lines if len(letters) <= LINES_MAX else [*lines, f"  and {len(letters) - LINES_MAX} more (see --json)"]

@@ -34,8 +34,8 @@ class VaultOptions:
     def open(self) -> Iterator[Vault]:
         """Open the vault. Raises ConfigError if there is none, and the errors of ``Vault``."""
         if not (self.vault / "vault.sqlite").exists():
-            hint = "It is the folder vault of a node's data, or of an agent's spool"
-            raise ConfigError("no vault here", where=f"--vault {self.vault}", hint=hint)
+            hint = "The vault is the vault subdirectory of a node's data directory or an agent's spool"
+            raise ConfigError("vault not found", where=f"--vault {self.vault}", hint=hint)
         with keep_owner(self.vault):
             vault = Vault(self.vault, read_secret(self.member_secret), partial(typer.echo, err=True))
             try:
@@ -76,6 +76,8 @@ def read_party(text: str, region: str) -> str:
     party = normalize_party(text, region)
     if not party:
         raise ConfigError(
-            "no phone number or URI", where="--subject", expected="a number or URI, or - for a line of standard input"
+            "a phone number or URI is required",
+            where="--subject",
+            expected="a number or URI, or - to read it from standard input",
         )
     return party

@@ -37,7 +37,7 @@ COMMITMENTS_MAX = 1_000
 """Maximum number of records that are compared with the chain."""
 RECEIPTS_MAX = 1_000
 """Maximum number of erasure reports that are compared with the chain; the latest are chosen."""
-SHRED_AGAIN_HINT = "forget it once more (ledger-agent vault shred)"
+SHRED_AGAIN_HINT = "erase it again with ledger-agent vault shred"
 FORMAT_VERSION_SLICE = slice(60, 64)
 """The position of the format version (``user_version``) in an SQLite database file."""
 
@@ -63,9 +63,9 @@ class VerificationResult:
         ``key``. advice: what to do about them.
         """
         if count:
-            self.wrong.append(f"{place}: {format_count(count, thing)} of what was forgotten; {advice}")
+            self.wrong.append(f"{place}: {format_count(count, thing)} with erased data; {advice}")
         else:
-            self.good.append(f"{place}: nothing of what was forgotten")
+            self.good.append(f"{place}: no erased data found")
 
 
 @expand_option_classes
@@ -73,12 +73,12 @@ def verify_forgotten(
     vault: VaultOptions,
     agent: AgentOptions,
     backups: Annotated[
-        list[Path] | None, typer.Option("--backup", help="Folder of an unpacked backup to search too; may be repeated.")
+        list[Path] | None, typer.Option("--backup", help="Also search this unpacked backup; may be repeated.")
     ] = None,
-    url: Annotated[str, typer.Option("--url", help="Node whose chain the vault is compared with.")] = "",
+    url: Annotated[str, typer.Option("--url", help="Compare the vault with this node's chain.")] = "",
     subject: Annotated[
         str,
-        typer.Option("--subject", help="Phone number or URI that must not be found; -: read it from standard input."),
+        typer.Option("--subject", help="Phone number or URI that must not be found; - to read it from standard input."),
     ] = "",
     as_json: Json = False,
 ) -> None:
@@ -120,16 +120,16 @@ def verify_erasures(
     if log or party:
         _check_agent_cdrs(vault, letters, target, result)
     if not party and any(one.kind == "subject" for one in log):
-        result.open.append("subjects: nobody can tell who was forgotten; to look for one, name it with --subject")
+        result.open.append("subjects: erased subjects are not recorded; to search for one, specify it with --subject")
     for folder in backups:
         _check_backup(vault, letters, target, folder, result)
     if not backups:
-        result.open.append("backups: not looked at; name each with --backup")
+        result.open.append("backups: not checked; specify each with --backup")
     if url:
         compare_with_chain(vault, url, result)
         compare_erasures(vault, url, result)
     else:
-        result.open.append("chain: not asked whether it still proves what is left; name a node with --url")
+        result.open.append("chain: remaining fields not checked against it; specify a node with --url")
     return result
 
 
@@ -138,33 +138,35 @@ def _check_vault(vault: Vault, log: list[LoggedErasure], party: str, result: Ver
         left = [format_count(one.records, "record")] if one.records else []
         left += [format_count(one.keys, "key")] if one.keys else []
         if left:
-            result.wrong.append(
-                f"vault: {' and '.join(left)} of what was forgotten in {one.period}; {SHRED_AGAIN_HINT}"
-            )
+            result.wrong.append(f"vault: {' and '.join(left)} with erased data in {one.period}; {SHRED_AGAIN_HINT}")
     if not result.wrong:
         subjects = sum(one.kind == "subject" for one in log)
         gone = f"{format_count(subjects, 'subject')} and {format_count(len(log) - subjects, 'month')}"
-        result.good.append(f"vault: fields and keys of {gone} are gone" if log else "vault: nothing was ever forgotten")
+        result.good.append(f"vault: fields and keys of {gone} are gone" if log else "vault: nothing has been erased")
     if held := sum(one.held for one in log):
         result.open.append(f"vault: {format_count(held, 'record')} kept by a hold until it is released")
     if party and vault.erasure.has_data_of(party):
         records = len(vault.records_of(party))
         result.wrong.append(
-            f"vault: {format_count(records, 'record')} of this subject, perhaps of calls since; {SHRED_AGAIN_HINT}"
+            f"vault: {format_count(records, 'record')} of this subject, possibly from later calls; {SHRED_AGAIN_HINT}"
         )
     elif party:
-        result.good.append("vault: nothing leads to this subject")
+        result.good.append("vault: no trace of this subject")
 
 
 def _check_agent_cdrs(
     vault: Vault, letters: AgentDeadLetters, target: ErasureTarget, result: VerificationResult
 ) -> None:
     """Search the spool, dead letters and incomplete calls for CDRs of deleted records."""
-    result.add("parts of calls", letters.count_incomplete_calls(target, vault), "document", "they go within a day")
+    result.add(
+        "parts of calls", letters.count_incomplete_calls(target, vault), "document", "they are removed within a day"
+    )
     if HeldCalls.exist_in(vault):
         result.add("held calls", len(letters.find_held_calls(target, vault)), "call", SHRED_AGAIN_HINT)
     if letters.spool is None:
-        result.open.append("spool, dead letters: not looked at, for none is beside this vault; name it with --spool")
+        result.open.append(
+            "spool, dead letters: not checked, as there is no spool next to this vault; specify it with --spool"
+        )
         return
     result.add("spool", letters.count_spooled_cdrs(target, includes_built=True), "document", SHRED_AGAIN_HINT)
     if find_journals(letters.spool, vault):
@@ -179,15 +181,15 @@ def _check_agent_cdrs(
         )
     if report.undecided:
         names = ", ".join(report.undecided)
-        result.open.append(f"dead letters: nobody can read these; look (ledger-agent dead show ID) and drop: {names}")
+        result.open.append(f"dead letters: unreadable; inspect (ledger-agent dead show ID) and drop these: {names}")
 
 
 def _check_backup(
     vault: Vault, letters: AgentDeadLetters, target: ErasureTarget, folder: Path, result: VerificationResult
 ) -> None:
     if not folder.is_dir():
-        hint = "ledgerctl restore FILE FOLDER unpacks one" if folder.exists() else ""
-        raise ConfigError("no such folder", where=f"--backup {folder}", expected="an unpacked backup", hint=hint)
+        hint = "Unpack it with ledgerctl restore FILE DIRECTORY" if folder.exists() else ""
+        raise ConfigError("no such directory", where=f"--backup {folder}", expected="an unpacked backup", hint=hint)
     lost = vault.erasure_check.count_erased_keys_in(folder)
     documents = (letters.reader.parse(*document) for document in documents_in_backup(folder, vault))
     matches = [match for each in documents if (match := target.match(each)) and not letters.held.keeps(each)]
@@ -199,7 +201,7 @@ def _check_backup(
     if unsure := len(matches) - sure:
         result.open.append(f"{folder}: {format_count(unsure, 'unreadable CDR')} may contain erased data")
     if any(_has_party_hashes(path) for path in folder.rglob("vault.sqlite")):
-        what = "an earlier release made it; its database shows who called whom to whoever has the member secret"
+        what = "made by an earlier release; its database reveals who called whom to anyone with the member secret"
         result.wrong.append(f"{folder}: {what}; delete this backup")
 
 
@@ -217,9 +219,9 @@ def compare_with_chain(vault: Vault, url: str, result: VerificationResult) -> No
         count += 1
         others += record["party_commitment"] != one.root.hex()
     if others:
-        result.wrong.append(f"chain: what is left of {format_count(others)} is not what it has committed to")
+        result.wrong.append(f"chain: it does not match the remaining fields of {format_count(others)}")
     else:
-        result.good.append(f"chain: it has committed to what is left of {format_count(count, 'record')}")
+        result.good.append(f"chain: it matches the remaining fields of {format_count(count, 'record')}")
 
 
 def compare_erasures(vault: Vault, url: str, result: VerificationResult) -> None:
@@ -237,14 +239,14 @@ def compare_erasures(vault: Vault, url: str, result: VerificationResult) -> None
         others += said is None or said["promise"]["state"] != "final" or said["payload"] != _decode_payload(one)
     if others:
         result.wrong.append(
-            f"chain: {format_count(others, 'receipt')} of erasures are not there as this vault has them"
+            f"chain: {format_count(others, 'receipt')} of erasures missing or different from this vault's"
         )
     elif final:
-        result.good.append(f"chain: it has {format_count(len(final), 'receipt')} of what was erased here")
+        result.good.append(f"chain: it has {format_count(len(final), 'receipt')} for this vault's erasures")
     if late := len(vault.erasure_reports.unreported_erasures()) + len(vault.erasure_reports.pending_reports()):
         result.open.append(
-            f"chain: it has no receipt yet of {format_count(late, 'erasure')}; a running agent or node sees to that, "
-            "on a chain of version 2 or later"
+            f"chain: no receipt yet for {format_count(late, 'erasure')}; a running agent or node submits "
+            "them if the chain is at version 2 or later"
         )
 
 

@@ -38,7 +38,8 @@ def invite(
     shared: Annotated[
         str,
         typer.Option(
-            metavar="NAME", help="Found this shared chain with all the partners or, if you have it, propose one to it."
+            metavar="NAME",
+            help=("Create this shared chain with all the partners or, if it exists, propose the partner as a member."),
         ),
     ] = "",
     trunk: pairing.Trunks = None,
@@ -49,7 +50,7 @@ def invite(
     weight: Annotated[
         int | None, typer.Option(min=1, max=10**9, help="Voting weight of a proposed member. [default: 100]")
     ] = None,
-    cancel: Annotated[bool, typer.Option("--cancel", help="Cancel the invitation, so that its code fails.")] = False,
+    cancel: Annotated[bool, typer.Option("--cancel", help="Cancel the invitation and invalidate its code.")] = False,
     key: pairing.GovernanceKey = None,
     home: Home = None,
 ) -> None:
@@ -86,7 +87,7 @@ def invite(
         window_ms = record_window_days * DAY_MS if record_window_days else DEFAULT_PARAMETERS.record_window_ms
         parameters = msgspec.structs.replace(DEFAULT_PARAMETERS, record_window_ms=window_ms)
         if invitation is not None and record_window_days and invitation.parameters != parameters:
-            raise ConfigError("the open invitation has another record window", hint="Cancel it first with --cancel")
+            raise ConfigError("the open invitation has a different record window", hint="Cancel it first with --cancel")
         invitation = invitation or inviter.invite_to_new_chain(
             partners, shared_name=shared, expires_ms=expires_ms, parameters=parameters
         )
@@ -103,7 +104,7 @@ def _check_partners(carrier: Carrier, partners: list[str], shared: str) -> None:
         expected = "up to 64 lower-case letters, digits, dots, underscores and hyphens"
         raise ConfigError("invalid chain name", where="--shared", expected=expected, actual=shared)
     if len(partners) > 1 and not shared:
-        hint = "Invite each partner separately, or found a chain that all of them can read with --shared NAME"
+        hint = "Invite each partner separately, or use --shared NAME to create a chain that all of them can read"
         raise ConfigError("a private chain has exactly one partner", where="PARTNERS", hint=hint)
 
 
@@ -112,7 +113,7 @@ def _shared_chain(carrier: Carrier, name: str) -> Chain | None:
     chain = next((each for each in carrier.chains() if each.name == name), None)
     if chain is not None and (chain.is_closed or not chain.read_settings().shared):
         what = "this chain is closed" if chain.is_closed else "a private chain cannot be opened to further members"
-        raise ConfigError(what, where=f"--shared {name}", hint="Choose another name to found a new chain")
+        raise ConfigError(what, where=f"--shared {name}", hint="Choose another name to create a new chain")
     return chain
 
 

@@ -23,7 +23,7 @@ CaFile = Annotated[
         "--ca-file",
         metavar="FILE",
         envvar="LEDGERCTL_CA_FILE",
-        help="File with the only certificate authorities to trust.",
+        help="Trust only the certificate authorities in this file.",
     ),
 ]
 ADDRESS_PARAMETERS: Final = frozenset({"url", "urls", "node", "path_or_url", "targets"})
@@ -62,7 +62,9 @@ def set_trusted_ca(ca_file: str) -> None:
     try:
         ssl.create_default_context(cafile=Path(ca_file))
     except ssl.SSLError:
-        raise ConfigError("no certificate in it", where=f"--ca-file {ca_file}", expected="authorities in PEM") from None
+        raise ConfigError(
+            "no certificates found", where=f"--ca-file {ca_file}", expected="CA certificates in PEM format"
+        ) from None
     except OSError as error:
         raise ConfigError(f"cannot be read: {error.strerror}", where=f"--ca-file {ca_file}") from None
     # OpenSSL reads these variables, so they apply to all libraries that use it.

@@ -27,7 +27,11 @@ if TYPE_CHECKING:
 Home = Annotated[
     Path | None,
     typer.Option(
-        "--home", metavar="DIR", envvar=HOME_VARIABLE, help=f"The carrier's directory. [default: {DEFAULT_HOME}]"
+        "--home",
+        metavar="DIR",
+        envvar=HOME_VARIABLE,
+        readable=False,
+        help=f"The carrier's directory. [default: {DEFAULT_HOME}]",
     ),
 ]
 ChainName = Annotated[
@@ -66,7 +70,7 @@ def add_carrier_defaults(app: typer.Typer) -> None:
 def governance_key_of(carrier: Carrier) -> Path:
     """Return the governance key in the carrier's directory. Raises ConfigError if it was taken offline."""
     if not carrier.govern_key.exists():
-        hint = "Name the offline copy with --key FILE"
+        hint = "Specify the offline copy with --key FILE"
         raise ConfigError("this command needs the governance key", where=str(carrier.govern_key), hint=hint)
     return carrier.govern_key
 

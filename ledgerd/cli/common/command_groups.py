@@ -15,10 +15,29 @@ from ledger.errors import LedgerError
 from ledgerd.cli.common.ca_file import add_ca_file_option
 from ledgerd.cli.common.carrier_defaults import add_carrier_defaults
 from ledgerd.cli.common.input_protection import protect_input_files
+from ledgerd.cli.common.option_spelling import ARGUMENTS_KEY, command_line_spellings, options_as_given
 from ledgerd.cli.common.output import print_error
 
 
-class CommandGroup(TyperGroup):
+class _Group(TyperGroup):
+    """A group whose commands accept ``-h``, and whose errors name options the way the user gave them."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        self.context_settings = {"help_option_names": ["--help", "-h"], **self.context_settings}
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Parse the arguments, and keep the program's whole command line for error messages."""
+        ctx.meta.setdefault(ARGUMENTS_KEY, list(args))
+        return super().parse_args(ctx, args)
+
+    def invoke(self, ctx: Any) -> Any:
+        """Run the command."""
+        with options_as_given(lambda: command_line_spellings(ctx)):
+            return super().invoke(ctx)
+
+
+class CommandGroup(_Group):
     """A command group whose help shows the whole first sentence of each command, which typer would truncate."""
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
@@ -61,7 +80,7 @@ def _load_command(name: str, import_path: str) -> Any:
     return typer.main.get_group(app).commands[name]
 
 
-class Program(TyperGroup):
+class Program(_Group):
     """The commands of a program, listed in sections.
 
     Attributes:
@@ -108,7 +127,7 @@ def _print_version(context: typer.Context, is_asked: bool) -> None:
 
 # Eager: --version works without the arguments that the command otherwise requires.
 Version = Annotated[
-    bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Print the version and end.")
+    bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Show the version and exit.")
 ]
 
 
@@ -122,7 +141,7 @@ def make_program(commands: type[TyperGroup], purpose: str, renamed: Mapping[str,
         no_args_is_help=True,
         context_settings=accept_old_options(renamed),
         help=purpose,
-        epilog="COMMAND --help explains a command.",
+        epilog="Run COMMAND --help for help on a command.",
     )
 
     @app.callback()

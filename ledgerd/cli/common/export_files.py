@@ -94,8 +94,8 @@ class ExportFolder:
         with convert_disk_errors(folder):
             if about.exists() and json.loads(about.read_bytes()) != request:
                 if not force and self._has_parts():
-                    hint = "Give the same filters to go on, or --force to begin anew"
-                    raise ConfigError("another export to this place is not finished", where=str(folder), hint=hint)
+                    hint = "Use the same filters to resume it, or --force to start again"
+                    raise ConfigError("an unfinished export to this destination exists", where=str(folder), hint=hint)
                 shutil.rmtree(folder)
             folder.mkdir(exist_ok=True)
             try:
@@ -127,8 +127,10 @@ class ExportFolder:
                 beside.write_bytes(body)
                 part = self._read_part(beside)
                 if parts and part.chain_id != parts[0].chain_id:
-                    hint = f"Delete {self.folder} to begin anew"
-                    raise ConfigError("the node is of another chain than before", where=client.url, hint=hint)
+                    hint = f"Delete {self.folder} to start again"
+                    raise ConfigError(
+                        "the node is on a different chain from the unfinished export", where=client.url, hint=hint
+                    )
                 path = self.folder / f"{part.height:012d}.parquet"
                 beside.replace(path)
             parts.append(self._read_part(path))
@@ -202,7 +204,7 @@ def convert_disk_errors(path: Path) -> Iterator[None]:
     """Convert disk errors to a ConfigError that names the file."""
     import duckdb
 
-    hint = "Make room, or choose another place; the same command goes on where it stopped"
+    hint = "Free some space and repeat the command to resume, or choose another destination"
     try:
         yield
     except OSError as error:

@@ -34,13 +34,16 @@ Nodes = Annotated[
 ]
 Token = Annotated[str, typer.Option("--token", envvar="LEDGERCTL_TOKEN", help="Access token.", show_default=False)]
 TokenFile = Annotated[
-    str, typer.Option("--token-file", help="File with the token; other users of this machine can read --token.")
+    str,
+    typer.Option(
+        "--token-file", help="File with the token. Safer than --token, which other users of this machine can see."
+    ),
 ]
 Json = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 TrustedGenesis = Annotated[
     Path | None,
     typer.Option(
-        "--genesis", metavar="FILE", help="The genesis file you trust. [default: genesis.json in this folder]"
+        "--genesis", metavar="FILE", help="Trusted genesis file. [default: genesis.json in the current directory]"
     ),
 ]
 
@@ -157,7 +160,7 @@ def refuse_unused_options(why: str, options: Mapping[str, object]) -> None:
     """
     for name, value in options.items():
         if value:
-            raise ConfigError(f"{why}: this option has no effect", where=name)
+            raise ConfigError(f"this option has no effect: {why}", where=name)
 
 
 def warn_unused_options(why: str, options: Mapping[str, object]) -> None:

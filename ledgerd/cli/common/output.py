@@ -165,7 +165,7 @@ def read_file(path: str, *, bytes_max: int) -> bytes:
     except OSError as error:
         raise ConfigError(f"cannot be read: {error.strerror}", where=path) from None
     if len(data) > bytes_max:
-        raise ConfigError("too large", where=path, expected=f"at most {bytes_max} bytes")
+        raise ConfigError("the file is too large", where=path, expected=f"at most {bytes_max} bytes")
     return data
 
 
@@ -189,7 +189,7 @@ def write_new_file(path: str, data: bytes, *, force: bool, is_private: bool = Fa
         with open(path, "wb" if force else "xb", opener=opened) as file:
             file.write(data)
     except FileExistsError:
-        raise ConfigError("exists already", where=path, hint="Choose another name, or --force") from None
+        raise ConfigError("already exists", where=path, hint="Choose another name, or use --force") from None
     except OSError as error:
         raise ConfigError(f"cannot be written: {error.strerror}", where=path) from None
 
@@ -219,7 +219,9 @@ def warn_if_incomplete(answer: Mapping[str, Any]) -> None:
         )
     height, final_height = answer.get("to_height"), answer["final_height"]
     if height is not None and height < final_height:
-        sys.stderr.write(f"The node is still reading its chain: this is up to block {height:,} of {final_height:,}\n")
+        sys.stderr.write(
+            f"The node is still reading its chain: results go up to block {height:,} of {final_height:,}\n"
+        )
     if unverified := answer.get("unverified_height", 0):
         sys.stderr.write(
             "The node's table of records may have been changed, and is being verified up to block "

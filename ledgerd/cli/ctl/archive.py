@@ -20,9 +20,9 @@ from ledgerd.remote import Client
 
 
 def archive(
-    target: Annotated[str, typer.Argument(help="A folder, or an object store such as s3://bucket/path.")],
+    target: Annotated[str, typer.Argument(help="A directory, or an object store such as s3://bucket/path.")],
     genesis: Annotated[
-        str, typer.Option("--genesis", metavar="FILE", help="The genesis file you trust. [default: the node's]")
+        str, typer.Option("--genesis", metavar="FILE", help="Trusted genesis file. [default: the node's]")
     ] = "",
     url: Url = LOCAL_URL,
     check: Annotated[
@@ -49,9 +49,9 @@ def archive(
             typer.echo(f"{storage.location_of(archive_name(span))}: {sentence}")
             made += 1
     if not spans:
-        typer.echo(f"block {final_height:,} is final; a file is made once 1,024 heights are", err=True)
+        typer.echo(f"block {final_height:,} is final; a file is written once 1,024 blocks are final", err=True)
     else:
-        typer.echo(f"{target}: {made} new, {len(spans)} in all, up to block {spans[-1].last_height:,}", err=True)
+        typer.echo(f"{target}: {made} new, {len(spans)} in total, up to block {spans[-1].last_height:,}", err=True)
         typer.echo(f"chain {chain_id_of(trusted).hex()}", err=True)
 
 
@@ -71,7 +71,7 @@ def _is_intact(storage: ArchiveStorage, span: Span, genesis: Genesis | None) -> 
                 verify_archive(found, genesis)
     except (StoreDamaged, InvalidProof) as error:
         if genesis is None:
-            error.hint = "Run the same command with --check: it replaces what is damaged"
+            error.hint = "Run the same command with --check to replace damaged files"
             raise
         # The hint is not needed: the file is replaced now.
         error.hint = ""

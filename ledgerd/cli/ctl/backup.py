@@ -33,21 +33,21 @@ def backup(
         str, typer.Argument(metavar="FILE", help="The file to write; - for standard output.", show_default=False)
     ] = "",
     include: Annotated[
-        list[Path] | None, typer.Option(metavar="DIR", help="A further directory to back up; may be repeated.")
+        list[Path] | None, typer.Option(metavar="DIR", help="An additional directory to back up; may be repeated.")
     ] = None,
     home: Home = None,
     chain: Annotated[
         bool,
-        typer.Option("--chain/--no-chain", help="--no-chain leaves out what a node can fetch from its peers again."),
+        typer.Option("--chain/--no-chain", help="--no-chain omits data that a node can fetch again from its peers."),
     ] = True,
     force: Annotated[bool, typer.Option("--force", help="Replace an existing file.")] = False,
 ) -> None:
-    """Back up chains, settlement, vaults, spools, keys and configuration, while the services run or not.
+    """Back up chains, settlement, vaults, spools, keys and configuration. Services may keep running.
 
     Example: ledgerctl backup /mnt/backup/carrier.backup
 
-    The file has your keys and all private fields, and is not encrypted. If DIRECTORY is the data directory of one node
-    or agent, only its data is copied.
+    The file contains your keys and all private fields, and is not encrypted. If DIRECTORY is the data directory of one
+    node or agent, only its data is copied.
     """
     if not destination and Path(directory).is_dir():
         raise ConfigError("the name of the backup file is required", where="FILE")
@@ -72,7 +72,9 @@ def _default_directories(home: Path | None) -> list[Path]:
         return [home_path(home)]
     found = [] if is_in_use(home) else [path for path in PACKAGE_DIRECTORIES if path.exists()]
     if not found:
-        hint = "Name the carrier's directory with --home, or any directories: ledgerctl backup DIR FILE --include DIR"
+        hint = (
+            "Specify the carrier's directory with --home, or list directories: ledgerctl backup DIR FILE --include DIR"
+        )
         raise ConfigError("no installation was found", where=str(home_path(home)), hint=hint)
     return found
 
@@ -87,7 +89,7 @@ def _plan_backup(
     found = Installation(directories)
     counts = {"chain": len(found.nodes), "agent": len(found.agents), "settlement database": len(found.settlements)}
     if not any(counts.values()) and not is_initialised(first) and not any(one.name == "keys" for one in found.files):
-        raise ConfigError("no node, agent or settlement service has its data here", where=str(first))
+        raise ConfigError("not the data directory of a node, agent or settlement service", where=str(first))
     if destination != "-" and found.name_of(Path(destination).parent) is not None:
         hint = "Write it to another disk or machine"
         raise ConfigError("the file is inside a directory that is backed up", where=destination, hint=hint)
@@ -107,9 +109,9 @@ def _copy_database(folder: Path) -> Path:
 def _write_and_check(path: Path, write: Callable[[IO[bytes]], object], *, force: bool) -> int:
     """Write a backup, which gets its name only after it was read back; return its number of files."""
     if path.exists() and not force:
-        raise ConfigError("exists already", where=str(path), hint="Choose another name, or --force")
+        raise ConfigError("already exists", where=str(path), hint="Choose another name, or use --force")
     if not path.parent.is_dir():
-        raise ConfigError("no such folder", where=str(path.parent), hint="Make it first")
+        raise ConfigError("no such directory", where=str(path.parent), hint="Create it first")
     draft = path.with_name(f"{path.name}.part")
     try:
         draft.unlink(missing_ok=True)
@@ -128,9 +130,9 @@ def _write_and_check(path: Path, write: Callable[[IO[bytes]], object], *, force:
 
 
 def restore(
-    source: Annotated[str, typer.Argument(metavar="FILE", help="What ledgerctl backup wrote; - for standard input.")],
+    source: Annotated[str, typer.Argument(metavar="FILE", help="Backup file; - for standard input.")],
     directory: Annotated[
-        Path | None, typer.Argument(help="A new or empty directory. [default: where the files were]")
+        Path | None, typer.Argument(help="A new or empty directory. [default: the original location]")
     ] = None,
 ) -> None:
     """Restore a backup.
@@ -155,4 +157,6 @@ def restore(
     made = f"{datetime.fromtimestamp(reader.about.made_ms // 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
     typer.echo(f"{' '.join(map(str, targets))}: {reader.about.kind} as of {made}")
     if reader.about.roots:
-        typer.echo(f"Start the services, and send your platform's CDRs since {made} again. None counts twice.")
+        typer.echo(
+            f"Start the services, and resend your platform's CDRs since {made}. Duplicates are not counted twice."
+        )

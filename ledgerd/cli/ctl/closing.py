@@ -38,14 +38,16 @@ class ChainOptions:
     """Options that name a chain: one in a carrier's directory, or one with separately run services."""
 
     home: Home = None
-    chain: Annotated[str, typer.Option(metavar="NAME", help="The chain of two. [default: the only one that fits]")] = ""
+    chain: Annotated[
+        str, typer.Option(metavar="NAME", help="The two-member chain. [default: the only matching one]")
+    ] = ""
     config: Annotated[
         Path | None, typer.Option(metavar="FILE", help="For separately run services: the node's configuration.")
     ] = None
     agent_config: Annotated[
         list[Path] | None, typer.Option(metavar="FILE", help="With --config: an agent's configuration; repeatable.")
     ] = None
-    folder: Annotated[Path | None, typer.Option(help="With --config: the folder of ledger-settle.")] = None
+    folder: Annotated[Path | None, typer.Option(help="With --config: the directory of ledger-settle.")] = None
     submit_key: Annotated[
         Path | None, typer.Option(metavar="FILE", help="With --config: the submit key, if no configuration names it.")
     ] = None
@@ -61,7 +63,7 @@ class ChainOptions:
             refuse_unused_options("--config names the chain", {"--chain": self.chain})
             return self._separate_files(self.config)
         separate = {"--agent-config": self.agent_config, "--folder": self.folder, "--submit-key": self.submit_key}
-        refuse_unused_options("it needs --config", separate | {"--member-secret": self.member_secret})
+        refuse_unused_options("it requires --config", separate | {"--member-secret": self.member_secret})
         carrier = Carrier.open(self.home)
         closed = [chain.name for chain in carrier.chains() if chain.is_closed and is_closed]
         if len(closed) > 1 and not self.chain:
@@ -82,7 +84,7 @@ class ChainOptions:
             if value is None:
                 raise ConfigError(f"{option} is required")
         if folder is None or not folder.is_dir():
-            raise ConfigError("--folder must name the folder of ledger-settle", actual=folder or "")
+            raise ConfigError("--folder must be the directory of ledger-settle", actual=folder or "")
         files = [
             AgentFiles(one.spool, one.vault or one.spool / "vault", PartnerReferences(parse_partners(one.partners), ()))
             for one in agents
@@ -201,8 +203,8 @@ def _find_successor(carrier: Carrier, name: str, members: set[str]) -> Chain:
     founded = [one for one in chains if {member.member_id for member in one.read_genesis().members} == members]
     fitting = [one for one in founded if not one.is_closed]
     if len(fitting) > 1:
-        raise ConfigError("several chains fit, so --to is required", expected=" | ".join(one.name for one in fitting))
+        raise ConfigError("several chains match, so --to is required", expected=" | ".join(one.name for one in fitting))
     if not fitting:
         what = f"there is no open chain of {' and '.join(sorted(members))}"
-        raise ConfigError(what, where="--to", actual=name, hint="Found one with ledgerctl invite and ledgerctl join")
+        raise ConfigError(what, where="--to", actual=name, hint="Create one with ledgerctl invite and ledgerctl join")
     return fitting[0]

@@ -38,22 +38,20 @@ def doctor(
         ),
     ] = None,
     url: Urls = None,
-    genesis: Annotated[
-        Path | None, typer.Option(help="The genesis file you trust, to check proofs of final blocks.")
-    ] = None,
+    genesis: Annotated[Path | None, typer.Option(help="Trusted genesis file, used to verify final blocks.")] = None,
     timeout: Annotated[float, typer.Option(min=0.1, max=600.0, help="Seconds to wait for each answer.")] = TIMEOUT_S,
     quiet: Annotated[bool, typer.Option("--quiet", help="Print only warnings and faults.")] = False,
     as_json: Json = False,
     home: Home = None,
-    chain: Annotated[str, typer.Option(metavar="NAME", help="Show every check of this chain of the service.")] = "",
+    chain: Annotated[str, typer.Option(metavar="NAME", help="Show every check for this chain of the service.")] = "",
     token_file: Annotated[str, typer.Option(help="File with a token, for addresses that require one.")] = "",
 ) -> None:
-    """Find out what is wrong with nodes and agents, and what to do about it.
+    """Diagnose problems with nodes and agents, and suggest fixes.
 
     Example: ledgerctl doctor http://node1:8080 http://node2:8080 http://agent:8090
 
-    Without an address it examines the service of the carrier's directory, with all its chains. It changes nothing. The
-    exit status is 0 if all is well, 1 if something is BAD, 3 if there are only warnings.
+    Without an address, it examines the service in the carrier's directory and all its chains. It changes nothing. The
+    exit status is 0 if all checks pass, 1 if any is BAD, and 3 if there are only warnings.
     """
     names_nodes = bool(urls or url or genesis or os.environ.get("LEDGERCTL_URL"))
     if chain and (urls or url or genesis):
@@ -104,5 +102,5 @@ def summarize_findings(findings: Sequence[Finding], *, is_proven: bool) -> str:
     """
     counts = {level: sum(finding.level is level for finding in findings) for level in Level}
     warnings = "1 warning" if counts[Level.WARN] == 1 else f"{counts[Level.WARN]} warnings"
-    text = f"{counts[Level.BAD]} bad, {warnings}, {counts[Level.OK]} well"
-    return text if is_proven else f"{text}; nothing was proven: --genesis FILE does"
+    text = f"{counts[Level.BAD]} bad, {warnings}, {counts[Level.OK]} ok"
+    return text if is_proven else f"{text}; use --genesis FILE to verify proofs too"

@@ -54,8 +54,8 @@ _CARBON_UNITS: Final = (
 )
 
 _BASIS_SCOPES: Final = {
-    "lifecycle": "the whole life of the power plants and their fuel",
-    "direct": "only what leaves the stacks of the power plants",
+    "lifecycle": "the full life cycle of power plants and their fuel",
+    "direct": "direct emissions from power plants only",
 }
 """The emissions that each carbon basis counts, in words."""
 
@@ -82,7 +82,7 @@ def defaults(as_json: Json = False) -> None:
 @energy_app.command()
 def phone(
     feature: Annotated[
-        list[str] | None, typer.Option("--feature", help="A feature, such as gigabit; give it once for each.")
+        list[str] | None, typer.Option("--feature", help="A feature, such as gigabit; may be repeated.")
     ] = None,
     conference: Annotated[bool, typer.Option("--conference", help="For a conference telephone.")] = False,
     as_json: Json = False,
@@ -92,7 +92,7 @@ def phone(
     Example: ledgerctl energy phone --feature gigabit --feature proxy
     """
     device_class = DeviceClass.CONFERENCE if conference else DeviceClass.PHONE
-    base = {"feature": "-", "mW": DEVICES[device_class].power_mw, "for": "the telephone itself"}
+    base = {"feature": "-", "mW": DEVICES[device_class].power_mw, "for": "base allowance"}
     names = list(PHONE_FEATURES) if feature is None else feature
     total_mw = phone_power_mw(device_class, feature or [])
     rows = [base] + [{"feature": name, "mW": PHONE_FEATURES[name][0], "for": PHONE_FEATURES[name][1]} for name in names]
@@ -115,9 +115,9 @@ def zones(basis: Basis = "lifecycle", as_json: Json = False) -> None:
 
 @energy_app.command()
 def pops(
-    pop: Annotated[list[str], typer.Option("--pop", help="NAME=ZONE[,PUE[,SIP-URI]]; give it once for each place.")],
+    pop: Annotated[list[str], typer.Option("--pop", help="NAME=ZONE[,PUE[,SIP-URI]]; repeat for each location.")],
     server_mw: Annotated[
-        int, typer.Option(help="A call's share of your servers: milliwatts of the machine over its calls at once.")
+        int, typer.Option(help="Server power per call in milliwatts: total power divided by concurrent calls.")
     ],
     duration: Annotated[int, typer.Option("--duration", help="Length of the call in seconds.")] = 180,
     codec: Annotated[str, typer.Option(help="RTP name of its codec.")] = CODEC_DEFAULT,
@@ -127,13 +127,13 @@ def pops(
     ] = -1,
     as_json: Json = False,
 ) -> None:
-    """Compare the places of your servers by the carbon emissions of a call.
+    """Compare server locations by carbon emissions per call.
 
     Example: ledgerctl energy pops --pop london=GB,1.3 --pop oslo=NO,1.1 --server-mw 45
     """
     _check_basis(basis)
     if dispatcher >= 0:
-        warn_unused_options("a dispatcher.list is what Kamailio reads", {"--json": as_json})
+        warn_unused_options("a dispatcher.list has a fixed format", {"--json": as_json})
     ranked = rank_pops([parse_pop(text) for text in pop], TypicalCall(server_mw, duration, codec), basis)
     if dispatcher >= 0:
         typer.echo(dispatcher_list(ranked, dispatcher), nl=False)
@@ -160,17 +160,17 @@ def pops(
 
 @energy_app.command()
 def conference(
-    participants: Annotated[int, typer.Option(min=2, max=65_535, help="How many take part.")],
+    participants: Annotated[int, typer.Option(min=2, max=65_535, help="Number of participants.")],
     duration: Annotated[int, typer.Option("--duration", min=1, max=DURATION_S_MAX, help="Length in seconds.")] = 3_600,
     codec: Annotated[str, typer.Option(help="RTP name of the codec.")] = CODEC_DEFAULT,
     kbps: Annotated[
-        int, typer.Option(min=0, max=1_000_000, help="Kilobits a second of each stream, instead of the codec's.")
+        int, typer.Option(min=0, max=1_000_000, help="Bit rate of each stream in kbit/s. [default: the codec's]")
     ] = 0,
     mcu_mw: Annotated[
-        int, typer.Option(min=0, max=SERVER_MW_MAX, help="Milliwatts of a mixing server for each participant.")
+        int, typer.Option(min=0, max=SERVER_MW_MAX, help="Power of a mixing server per participant, in milliwatts.")
     ] = 0,
     sfu_mw: Annotated[
-        int, typer.Option(min=0, max=SERVER_MW_MAX, help="The same for a server that only passes streams on.")
+        int, typer.Option(min=0, max=SERVER_MW_MAX, help="Power of a forwarding server per participant, in milliwatts.")
     ] = 0,
     as_json: Json = False,
 ) -> None:
@@ -211,4 +211,4 @@ def _choose_unit(values: Sequence[int], units: Sequence[_Unit]) -> _Unit:
 
 def _check_basis(basis: str) -> None:
     if basis not in BASES:
-        raise ConfigError("no such carbon basis", where="--basis", expected=" or ".join(BASES), actual=basis)
+        raise ConfigError("unknown carbon basis", where="--basis", expected=" or ".join(BASES), actual=basis)

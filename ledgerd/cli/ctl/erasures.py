@@ -15,22 +15,22 @@ from ledgerd.cli.common.output import print_line, print_rows, warn_if_incomplete
 @expand_option_classes
 def erasures(
     node: NodeQueryOptions,
-    member: Annotated[str | None, typer.Argument(help="Show those of this member only.")] = None,
-    before: Annotated[int | None, typer.Option(min=1, help="Show those in blocks below this height.")] = None,
+    member: Annotated[str | None, typer.Argument(help="Show only this member's erasures.")] = None,
+    before: Annotated[int | None, typer.Option(min=1, help="Show only erasures in blocks below this height.")] = None,
 ) -> None:
-    """Show which private fields members have erased: how many records of which months, and why.
+    """Show which private fields members have erased: record counts, months and reasons.
 
-    The latest are first, a hundred at a time. Members say it themselves, on chains of version 2 or later.
+    Lists a hundred at a time, newest first. Members report their own erasures, on chains of version 2 or later.
     """
     answer = node.get(erasures_path(member, before))
     rows = [row for found in answer["erasures"] for row in _erasure_rows(found)]
     if member and not rows:
         # This fails for an unknown member, so that a typing error does not look like "nothing was erased".
         node.client().get(f"/v1/members/{escape_path_part(member)}")
-    print_rows(rows, empty="no erasure is on the chain" + (f" for {member}" if member else ""))
+    print_rows(rows, empty="no erasures on the chain" + (f" for {member}" if member else ""))
     warn_if_incomplete(answer)
     if answer["is_more"]:
-        print_line(f"\nThere are more: --before {answer['erasures'][-1]['height']}")
+        print_line(f"\nFor more, use --before {answer['erasures'][-1]['height']}")
 
 
 def erasures_path(member: str | None, before: int | None = None) -> str:

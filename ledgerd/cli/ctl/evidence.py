@@ -19,8 +19,8 @@ from ledgerd.cli.common.output import print_columns, print_error, print_facts, p
 STATES = {
     "final": "final in block {block_height}",
     "included": "in block {block_height}, not final yet",
-    "pending": "handed in, in no block yet",
-    "kept": "found by this node, not handed in yet",
+    "pending": "submitted, not in a block yet",
+    "kept": "found by this node, not submitted yet",
 }
 
 
@@ -61,13 +61,13 @@ def _print_evidence(case: dict[str, Any], chain_id: bytes, *, is_silent: bool) -
     print_facts({"key_id": case["key_id"], "public_key": found.public_key.hex()})
     print_line("")
     print_columns(_message_columns(found))
-    print_line(f"\nBoth signatures are good, by this key. {explain_evidence(found, case['member_id'])}")
+    print_line(f"\nBoth signatures are valid for this key. {explain_evidence(found, case['member_id'])}")
     return True
 
 
 def _describe_accuser(case: dict[str, Any]) -> str:
     standing = ", out of the schedule" if case["is_out"] else ""
-    return (f", handed in by {case['accuser']} in transaction {case['tx_id']}" if case["tx_id"] else "") + standing
+    return (f", submitted by {case['accuser']} in transaction {case['tx_id']}" if case["tx_id"] else "") + standing
 
 
 def _message_columns(evidence: Evidence) -> dict[str, dict[str, Any]]:
@@ -107,11 +107,11 @@ def explain_evidence(evidence: Evidence, member_id: str) -> str:
     low, high = sorted(evidence.votes, key=lambda vote: vote.t_height)
     if low.t_height == high.t_height:
         return (
-            f"{member_id} voted twice for height {low.t_height}; an honest producer votes for one block there, and the "
-            "safety of what is final rests on it."
+            f"{member_id} voted twice for height {low.t_height}; an honest producer votes only once per "
+            "height, and finality depends on that."
         )
     return (
-        f"{member_id} voted from {high.s_height} to {high.t_height}, around its own vote from {low.s_height} to "
-        f"{low.t_height}; an honest producer never goes back to a lower source, and the safety of what is final rests "
-        "on it."
+        f"{member_id} voted from {high.s_height} to {high.t_height}, surrounding its own vote from "
+        f"{low.s_height} to {low.t_height}; an honest producer never goes back to a lower source, and "
+        "finality depends on that."
     )

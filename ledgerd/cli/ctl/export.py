@@ -22,7 +22,8 @@ from ledgerd.runtime.count_format import format_count
 @expand_option_classes
 def export(
     target: Annotated[
-        str, typer.Argument(help="calls.parquet, calls.csv or calls.jsonl; a folder, for one file a day; or s3://...")
+        str,
+        typer.Argument(help="calls.parquet, calls.csv or calls.jsonl; a directory, for one file per day; or s3://..."),
     ],
     filters: Filters,
     form: Annotated[
@@ -30,7 +31,7 @@ def export(
         typer.Option(
             "--format",
             metavar="FORMAT",
-            help="Format of the files in a folder: parquet, csv or jsonl. [default: parquet]",
+            help="Format of the files in a directory: parquet, csv or jsonl. [default: parquet]",
         ),
     ] = "",
     force: Annotated[bool, typer.Option("--force", help="Replace existing files, and start again.")] = False,
@@ -56,7 +57,7 @@ def export(
         records = place.write_records(work, parts, force=force)
         is_done = True
     except KeyboardInterrupt:
-        typer.echo(f"\nstopped; the same command goes on from {place.work}", err=True)
+        typer.echo(f"\nstopped; repeat the command to resume from {place.work}", err=True)
         raise typer.Exit(130) from None
     finally:
         work.close(is_done=is_done)
@@ -76,7 +77,7 @@ class _LocalTarget:
         self._kind = "" if target.endswith("/") or path.is_dir() else _parse_ending(path.name)
         self._is_folder = not self._kind
         if self._kind and form not in {"", self._kind}:
-            warn_unused_options(f"the name of the file says {self._kind}", {"--format": form})
+            warn_unused_options(f"the file name implies {self._kind}", {"--format": form})
         self._kind = self._kind or form or "parquet"
         self._path = path
         self.work = path.absolute().with_name(f"{path.absolute().name}.part")
@@ -86,9 +87,9 @@ class _LocalTarget:
         if not self._path.absolute().parent.is_dir():
             raise ConfigError("there is no such directory", where=str(self._path.absolute().parent))
         if self._is_folder and self._path.exists() and not self._path.is_dir():
-            raise ConfigError("is no folder", where=str(self._path))
+            raise ConfigError("is not a directory", where=str(self._path))
         if not self._is_folder and self._path.exists() and not force:
-            raise ConfigError("exists already", where=str(self._path), hint="Choose another name, or --force")
+            raise ConfigError("already exists", where=str(self._path), hint="Choose another name, or use --force")
 
     def write_records(self, work: ExportFolder, parts: list[ExportPart], *, force: bool) -> int:
         """Write the records to this target; return how many. Raises ConfigError."""
@@ -100,7 +101,7 @@ class _LocalTarget:
     def _store_files(self, targets: dict[Path, Path], *, force: bool) -> None:
         there = [path for path in targets.values() if path.exists()]
         if there and not force:
-            raise ConfigError("exists already", where=str(there[0]), hint="Choose another place, or --force")
+            raise ConfigError("already exists", where=str(there[0]), hint="Choose another destination, or use --force")
         with convert_disk_errors(self._path):
             if self._is_folder:
                 self._path.mkdir(exist_ok=True)
@@ -116,8 +117,8 @@ class _RemoteTarget(_LocalTarget):
         try:
             import fsspec
         except ImportError:
-            hint = "pip install fsspec, and what it needs for this kind of store: s3fs, gcsfs, adlfs"
-            raise ConfigError("this needs fsspec", where=target, hint=hint) from None
+            hint = "Run pip install fsspec, plus the package for your store: s3fs, gcsfs or adlfs"
+            raise ConfigError("object stores require fsspec", where=target, hint=hint) from None
         with _convert_store_errors(target):
             self._store, at = fsspec.core.url_to_fs(target)
         # Only the name and format are used from this: the target is not on this machine.
@@ -130,14 +131,14 @@ class _RemoteTarget(_LocalTarget):
         with _convert_store_errors(self._target):
             is_there = not self._is_folder and self._store.exists(self._at)
         if is_there and not force:
-            raise ConfigError("exists already", where=self._target, hint="Choose another name, or --force")
+            raise ConfigError("already exists", where=self._target, hint="Choose another name, or use --force")
 
     def _store_files(self, targets: dict[Path, Path], *, force: bool) -> None:
         names = {path: f"{self._at}/{path.name}" if self._is_folder else self._at for path in targets}
         with _convert_store_errors(self._target):
             there = [name for name in names.values() if self._store.exists(name)]
         if there and not force:
-            raise ConfigError("exists already", where=there[0], hint="Choose another place, or --force")
+            raise ConfigError("already exists", where=there[0], hint="Choose another destination, or use --force")
         with _convert_store_errors(self._target):
             if self._is_folder:
                 create_folder(self._store, self._at)
@@ -161,10 +162,10 @@ def _parse_target(target: str, form: str) -> _LocalTarget:
     if target == "-":
         hint = "For a pipe: curl http://127.0.0.1:8080/v1/records/calls.csv, or calls.jsonl, with the same filters"
         raise ConfigError(
-            "an export is written to a file", where="TARGET", expected="calls.csv", actual=target, hint=hint
+            "an export must be written to a file", where="TARGET", expected="calls.csv", actual=target, hint=hint
         )
     if form and form not in FORMATS:
-        raise ConfigError("no such format", where="--format", expected=" | ".join(FORMATS), actual=form)
+        raise ConfigError("unknown format", where="--format", expected=" | ".join(FORMATS), actual=form)
     scheme, is_address, path = target.partition("://")
     if not is_address:
         return _LocalTarget(target, form)
@@ -177,9 +178,11 @@ def _parse_ending(name: str) -> str:
     ending = Path(name).suffix.removeprefix(".").lower()
     if ending and ending not in FORMATS:
         expected = (
-            "a name that ends in " + ", ".join(f".{known}" for known in FORMATS) + ", or a folder's without ending"
+            "a name that ends in "
+            + ", ".join(f".{known}" for known in FORMATS)
+            + ", or a directory name without an extension"
         )
-        raise ConfigError("no format that this writes", where="TARGET", expected=expected, actual=name)
+        raise ConfigError("unsupported file extension", where="TARGET", expected=expected, actual=name)
     return ending
 
 
@@ -189,11 +192,11 @@ def _convert_store_errors(target: str) -> Iterator[None]:
     try:
         yield
     except ImportError as error:
-        raise ConfigError("this kind of store needs another package", where=target, hint=str(error)) from None
+        raise ConfigError("this kind of store requires an additional package", where=target, hint=str(error)) from None
     except Exception as error:  # noqa: BLE001 - each kind of store has errors of its own
         reason = str(error).partition("\n")[0] or type(error).__name__
-        hint = "Look at the address, and at the rights; the same command goes on where it stopped"
-        raise ConfigError(f"the store refuses: {reason}", where=target, hint=hint) from None
+        hint = "Check the address and permissions, then repeat the command to resume"
+        raise ConfigError(f"object store error: {reason}", where=target, hint=hint) from None
 
 
 @contextmanager

@@ -46,21 +46,19 @@ def follow(
     ] = None,
     url: Urls = None,
     genesis: Annotated[
-        Path | None, typer.Option(help="The genesis file you trust. [default: genesis.json in this folder]")
+        Path | None, typer.Option(help="Trusted genesis file. [default: genesis.json in the current directory]")
     ] = None,
-    checkpoint: Annotated[
-        Path | None, typer.Option(help="File to resume from, which is updated; made if missing.")
-    ] = None,
-    once: Annotated[bool, typer.Option("--once", help="Verify all blocks up to now, and end.")] = False,
+    checkpoint: Annotated[Path | None, typer.Option(help="File to resume from and update; created if missing.")] = None,
+    once: Annotated[bool, typer.Option("--once", help="Verify all blocks up to now, then exit.")] = False,
     headers: Annotated[
         bool, typer.Option("--headers", help="Check every header, instead of skipping ahead by proofs.")
     ] = False,
-    as_json: Annotated[bool, typer.Option("--json", help="One JSON object a line.")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object per line.")] = False,
 ) -> None:
-    """Print each block once it is proven final. Only the genesis file is trusted, no node.
+    """Print each block once it is proven final, trusting only the genesis file.
 
-    Ends with status 1 at the first false answer, and says what is wrong. With --once the exit status is 3 if a node
-    does not answer, or is behind the checkpoint.
+    Exits with status 1 at the first invalid response, and explains what is wrong. With --once, the exit status is 3 if
+    a node does not respond or is behind the checkpoint.
     """
     asked = choose_urls(urls, url)
     trusted = trusted_genesis(genesis, asked)
@@ -71,9 +69,9 @@ def follow(
             client = LightClient(trusted, resumed)
         except InvalidProof as error:
             raise ConfigError(
-                f"not a checkpoint of this chain: {error}",
+                f"invalid checkpoint for this chain: {error}",
                 where=str(checkpoint),
-                hint="Choose another file; this one is not written over",
+                hint="Choose another file; this one will not be overwritten",
             ) from None
         followers.append(Follower(client, ApiSource(one), all_headers=headers))
     watch = NodeComparison(followers, as_json=as_json)
@@ -94,7 +92,9 @@ def follow(
 def prove(
     entry: Annotated[str, typer.Argument(help="member, key, candidate, delegation, proposal, struck, voting, ...")],
     node: NodeQueryOptions,
-    names: Annotated[list[str] | None, typer.Argument(help="Which one: a name, an id in hex, or two names.")] = None,
+    names: Annotated[
+        list[str] | None, typer.Argument(help="The entry's key: a name, an id in hex, or two names.")
+    ] = None,
     genesis: TrustedGenesis = None,
 ) -> None:
     """Show an entry of the chain's final state, or that there is none, proven without trusting a node.
@@ -108,7 +108,10 @@ def prove(
         proved = verify_state_answer(answer, trusted, key)
     except InvalidProof as error:
         raise InvalidProof(
-            f"{url} does not prove it: {error.what}", where=error.where, expected=error.expected, actual=error.actual
+            f"{url} returned an invalid proof: {error.what}",
+            where=error.where,
+            expected=error.expected,
+            actual=error.actual,
         ) from None
     header, value = proved.header, to_readable(proved.value)
     node.return_or_print_json(
@@ -189,7 +192,7 @@ class NodeComparison:
     def print_begin(self) -> None:
         """Print the height from which blocks are followed."""
         client = self._followers[0].client
-        begin = "genesis" if client.final is None else f"height {client.point.height}, as the checkpoint says"
+        begin = "genesis" if client.final is None else f"height {client.point.height}, from the checkpoint"
         typer.echo(f"chain {client.chain_id.hex()}, from {begin}", err=True)
 
     def _print_chain_event(self, follower: Follower, news: ChainEvent) -> None:
@@ -212,7 +215,8 @@ class NodeComparison:
         elif isinstance(news, SkippedHeaders):
             if news.last > self._shown_height:
                 text = (
-                    f"final  heights {news.first:,} to {news.last:,}, by the history of the next; --headers shows them"
+                    f"final  heights {news.first:,} to {news.last:,}, proven by the next block's history; "
+                    "use --headers to list them"
                 )
                 self._print_event(text, {"event": "crossed", "first": news.first, "last": news.last})
         elif news.new.set_id > self._shown_set:

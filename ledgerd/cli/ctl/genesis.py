@@ -30,37 +30,37 @@ from ledgerd.runtime.clock import now_ms, parse_time_ms
 from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis, parse_public_key
 
-genesis_app = command_group("Found a chain, or look at one.")
-network_app = command_group("Make a whole test network on this machine.")
+genesis_app = command_group("Create or inspect a genesis file.")
+network_app = command_group("Create a test network on this machine.")
 
 
 @genesis_app.command("new")
 def new(
-    name: Annotated[str, typer.Option(help="Name of the chain, as gsma-settlement-1.")],
+    name: Annotated[str, typer.Option(help="Name of the chain, e.g. gsma-settlement-1.")],
     member: Annotated[
         list[str],
         typer.Option(
-            help="ID:WEIGHT:NODE[:SUBMIT[:GOVERN]], each key a .pub or PEM file, or hex. A role without a key of its"
-            " own goes to the node key. Once for each member."
+            help=(
+                "ID:WEIGHT:NODE[:SUBMIT[:GOVERN]]; repeat for each member. Each key is a .pub or PEM file, "
+                "or hex. Omitted keys default to the node key."
+            )
         ),
     ],
     out: Annotated[str, typer.Option(help="File to write.")] = "genesis.json",
-    endpoint: Annotated[list[str] | None, typer.Option(help="ID=ws://HOST:PORT where peers reach it.")] = None,
+    endpoint: Annotated[list[str] | None, typer.Option(help="ID=ws://HOST:PORT: a member's address for peers.")] = None,
     zone: Annotated[
-        list[str] | None, typer.Option(help="ID=ZONE where its electricity is from, as GB or US-CA.")
+        list[str] | None, typer.Option(help="ID=ZONE: a member's electricity grid zone, e.g. GB or US-CA.")
     ] = None,
     observer: Annotated[
         list[str] | None, typer.Option(help="ID of a member that records calls but runs no producer.")
     ] = None,
-    start: Annotated[str, typer.Option(help="Start of slot 0: UTC, as 2027-01-01T00:00:00, or now.")] = "now",
+    start: Annotated[str, typer.Option(help="Start of slot 0 in UTC, e.g. 2027-01-01T00:00:00, or now.")] = "now",
     slot_ms: Annotated[int, typer.Option(help="Length of a slot in milliseconds.")] = 1_000,
     epoch_slots: Annotated[int, typer.Option(help="Slots between elections.")] = 3_600,
     producers: Annotated[
         int, typer.Option(help="Maximum number of seats, up to 21; with 4 or more, one may fail.")
     ] = 21,
-    max_unfinal: Annotated[
-        int, typer.Option(help="Number of blocks without finality after which empty blocks wait.")
-    ] = 100,
+    max_unfinal: Annotated[int, typer.Option(help="Pause empty blocks after this many blocks without finality.")] = 100,
     heartbeat_slots: Annotated[int, typer.Option(help="Slots between the empty blocks of an idle chain.")] = 60,
     record_window_days: Annotated[int, typer.Option(help="Days after which a call can no longer be recorded.")] = 35,
     block_records: Annotated[int, typer.Option(help="Maximum number of records in a block.")] = 200_000,
@@ -98,7 +98,7 @@ def new(
 @genesis_app.command("show")
 def show(
     file: Annotated[Path, typer.Argument(help="A genesis file.")] = Path("genesis.json"),
-    as_json: Annotated[bool, typer.Option("--json", help="Print the checked file itself.")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="Print the validated file itself.")] = False,
 ) -> None:
     """Check a genesis file and show its chain: id, members, seats, rules, and how many producers may fail."""
     genesis = genesis_from_json(read_file(str(file), bytes_max=GENESIS_BYTES_MAX), where=str(file))
@@ -122,11 +122,11 @@ def new_network(
     ] = None,
     as_json: Json = False,
 ) -> None:
-    """Make a whole test network on this machine: keys, tokens, genesis file and a configuration for each node.
+    """Create a test network on this machine: keys, tokens, genesis file and a configuration for each node.
 
     Example: ledgerctl network new /tmp/network
 
-    The token of each node has the roles submit and private: ledgerctl token new --help explains them.
+    Each node's token has the submit and private roles; see ledgerctl token new --help.
     """
     cluster = make_cluster(
         directory,
@@ -158,7 +158,7 @@ def parse_founders(members: list[str], endpoints: list[str], zones: list[str], o
         member_id, *rest = text.split(":")
         if not 2 <= len(rest) <= 4 or not rest[0].isascii() or not rest[0].isdigit():
             raise ConfigError(
-                "not a member", where="--member", expected="ID:WEIGHT:NODE[:SUBMIT[:GOVERN]]", actual=text
+                "invalid member", where="--member", expected="ID:WEIGHT:NODE[:SUBMIT[:GOVERN]]", actual=text
             )
         where = f"--member {member_id}"
         keys = [parse_public_key(key, where=where) if key else None for key in (*rest[1:], "", "")]
@@ -188,7 +188,7 @@ def _parse_pairs(texts: list[str], option: str) -> dict[str, str]:
     for text in texts:
         name, separator, value = text.partition("=")
         if not name or not separator or not value:
-            raise ConfigError("not a pair", where=option, expected="ID=VALUE", actual=text)
+            raise ConfigError("invalid ID=VALUE pair", where=option, expected="ID=VALUE", actual=text)
         pairs[name] = value
     return pairs
 
@@ -198,8 +198,8 @@ def parse_start_time(text: str) -> int:
     try:
         return now_ms() if text == "now" else parse_time_ms(text)
     except ValueError:
-        expected = "now, or such as 2027-01-01T00:00:00"
-        raise ConfigError("not a time", where="--start", expected=expected, actual=text) from None
+        expected = "now, or e.g. 2027-01-01T00:00:00"
+        raise ConfigError("invalid time", where="--start", expected=expected, actual=text) from None
 
 
 def print_genesis(genesis: Genesis, where: str) -> None:

@@ -44,7 +44,7 @@ Days = Annotated[int, typer.Option("--days", min=1, max=30, help="Days during wh
 def stand(
     node_key: Annotated[str, typer.Option(help="The node key: its file, or its id in hex.")],
     endpoint: Annotated[str, typer.Option(help="ws://HOST:PORT or wss://HOST:PORT where peers reach it.")] = "",
-    zone: Annotated[str, typer.Option(help="Where its electricity is from, as GB or US-CA.")] = "",
+    zone: Annotated[str, typer.Option(help="Electricity grid zone, e.g. GB or US-CA.")] = "",
 ) -> Change:
     """Stand for a seat, or change the key, endpoint or zone of a candidacy."""
     candidate = validate_payload(Candidate(parse_key_id(node_key), endpoint, zone))
@@ -58,7 +58,7 @@ def withdraw() -> Change:
     return Change(
         Kind.CANDIDATE,
         CandidateChange(None),
-        _describe_effect_at_election("stands no longer; what it holds it keeps so long"),
+        _describe_effect_at_election("is no longer a candidate; it keeps any seat until then"),
         lambda signer: EffectOnElection([signer.member_id]),
     )
 
@@ -70,12 +70,12 @@ def delegate(
 ) -> Change:
     """Split this member's weight among candidates. This replaces earlier delegations."""
     if bool(parts) == none:
-        raise ConfigError("either candidates or --none", where="PARTS", expected="CANDIDATE=WEIGHT ...")
+        raise ConfigError("specify either candidates or --none", where="PARTS", expected="CANDIDATE=WEIGHT ...")
     weights: dict[str, int] = {}
     for text in parts or []:
         name, _, weight = text.partition("=")
         if not name or name in weights or not (weight.isascii() and weight.isdigit() and 0 < int(weight) <= 10**9):
-            raise ConfigError("not a delegation", where="PARTS", expected="CANDIDATE=WEIGHT, each once", actual=text)
+            raise ConfigError("invalid delegation", where="PARTS", expected="CANDIDATE=WEIGHT, each once", actual=text)
         weights[name] = int(weight)
     payload = validate_payload(Delegations([DelegationPart(name, weights[name]) for name in sorted(weights)]))
     said = ", ".join(f"{name} {weight}" for name, weight in sorted(weights.items())) or "nobody"
@@ -93,7 +93,7 @@ def effect_of_delegation(signer: TransactionSubmitter, weights: Mapping[str, int
 def _describe_effect_at_election(action: str) -> Any:
     def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
         return [
-            f"From height {height} on {signer.member_id} {action}: it counts at the election {next_election(signer)}"
+            (f"From height {height} on {signer.member_id} {action}: effective at the election {next_election(signer)}")
         ]
 
     return effect
@@ -105,8 +105,8 @@ def admit(
     member: MemberArgument,
     weight: Annotated[int, typer.Option(min=1, max=10**9, help="Voting weight.")],
     node_key: Annotated[str, typer.Option(help="Its node key: a .pub or PEM file, or hex.")],
-    submit_key: Annotated[str, typer.Option(help="Its submit key; else the node key submits.")] = "",
-    govern_key: Annotated[str, typer.Option(help="Its govern key; else the node key governs.")] = "",
+    submit_key: Annotated[str, typer.Option(help="Its submit key. [default: the node key]")] = "",
+    govern_key: Annotated[str, typer.Option(help="Its governance key. [default: the node key]")] = "",
     days: Days = 7,
 ) -> Change:
     """Propose a new member."""
@@ -126,14 +126,14 @@ def weight(
     weight: Annotated[int, typer.Argument(min=1, max=10**9, help="Its new voting weight.")],
     days: Days = 7,
 ) -> Change:
-    """Propose another voting weight for a member."""
+    """Propose a new voting weight for a member."""
     return _propose(ProposalAction.REWEIGH, days, member=member, weight=weight)
 
 
 @propose_app.command()
 @signing_command
 def remove(member: MemberArgument, days: Days = 7) -> Change:
-    """Propose to remove a member, with its keys, its candidacy and all delegations."""
+    """Propose removing a member, with its keys, candidacy and delegations."""
     return replace(
         _propose(ProposalAction.REMOVE, days, member=member), at_election=lambda _: EffectOnElection([member])
     )
@@ -142,7 +142,7 @@ def remove(member: MemberArgument, days: Days = 7) -> Change:
 @propose_app.command()
 @signing_command
 def readmit(member: MemberArgument, days: Days = 7) -> Change:
-    """Propose to readmit a member that was ejected for double signing."""
+    """Propose readmitting a member that was ejected for double signing."""
     return _propose(ProposalAction.READMIT, days, member=member)
 
 
@@ -151,10 +151,10 @@ def readmit(member: MemberArgument, days: Days = 7) -> Change:
 def seats(
     count: Annotated[int, typer.Argument(min=1, max=21, help="Maximum number of seats.")], days: Days = 7
 ) -> Change:
-    """Propose another number of seats. With fewer than four, one failure stops finality."""
+    """Propose a new number of seats. With fewer than four, one failure stops finality."""
     tolerated = faults_tolerated(count)
     bears = format_count(tolerated, "failure") if tolerated else "no failure"
-    typer.echo(f"With {format_count(count, 'seat')} the chain bears {bears}", err=True)
+    typer.echo(f"With {format_count(count, 'seat')} the chain tolerates {bears}", err=True)
     return replace(
         _propose(ProposalAction.SEATS, days, seats=count), at_election=lambda _: EffectOnElection(seats=count)
     )
@@ -163,7 +163,7 @@ def seats(
 @propose_app.command()
 @signing_command
 def allowance(
-    megabytes: Annotated[int, typer.Argument(min=10, max=10**9, help="Megabytes a day.")],
+    megabytes: Annotated[int, typer.Argument(min=10, max=10**9, help="Megabytes per day.")],
     member: Annotated[
         str, typer.Argument(help="Name of the member. [default: all without an allowance of their own]")
     ] = "",
@@ -216,7 +216,7 @@ def proposal_status_lines(signer: TransactionSubmitter, proposal_id: str, height
     entry = next((p for p in signer.get("/v1/proposals")["proposals"] if p["proposal_id"] == proposal_id), None)
     if entry is None:
         return [
-            f"Carried out at height {height}",
+            f"Applied at height {height}",
             f"A change of weights or seats takes effect at the next election, {next_election(signer)}",
         ]
     weight = f"weight {entry['weight']} of the {entry['weight_needed']} needed"
@@ -236,9 +236,9 @@ def find_proposal(signer: TransactionSubmitter, text: str) -> bytes:
     found = [one for one in ids if text and one.startswith(text)]
     if len(found) != 1:
         raise ConfigError(
-            "not an open proposal" if not found else "more than one proposal begins so",
+            "no such open proposal" if not found else "ambiguous proposal id",
             where="PROPOSAL",
-            expected=", ".join(found or ids) or "no proposal is open",
+            expected=", ".join(found or ids) or "no open proposals",
             actual=text,
         )
     return bytes.fromhex(found[0])
@@ -265,7 +265,7 @@ def validate_payload(payload: Any) -> Any:
 
 
 def submit_transaction(
-    file: Annotated[Path, typer.Argument(help="File that --out wrote.")],
+    file: Annotated[Path, typer.Argument(help="Transaction file written with --out.")],
     node: Nodes = None,
     token: Token = "",
     token_file: TokenFile = "",
@@ -279,9 +279,9 @@ def submit_transaction(
         envelope = decode(raw, Transaction).envelope
     except EncodingError as error:
         raise ConfigError(
-            f"not a signed transaction: {error.what}",
+            f"invalid signed transaction: {error.what}",
             where=str(file),
-            expected="what ledgerctl wrote with --out; records go in with ledgerctl submit",
+            expected="a file written by ledgerctl with --out; for records, use ledgerctl submit",
         ) from None
     tx_id = hash_of("tx", envelope).hex()
     client = submit_to_any(make_clients(node, token, token_file), raw)

@@ -33,34 +33,38 @@ OldKey = Annotated[str, typer.Argument(help="The old key: its file, or its id or
 
 def keygen(
     file: Annotated[Path, typer.Argument(help="New file.")],
-    secret: Annotated[bool, typer.Option("--secret", help="Make a member secret instead of a key pair.")] = False,
+    secret: Annotated[bool, typer.Option("--secret", help="Generate a member secret instead of a key pair.")] = False,
     log: Annotated[
-        bool, typer.Option("--log", help="Make an Ed25519 key for the node's option checkpoint_key.")
+        bool, typer.Option("--log", help="Generate an Ed25519 key for the node's checkpoint_key option.")
     ] = False,
     genesis: Annotated[
         Path | None, typer.Option(help="With --log: the chain's genesis file, to print what its witnesses need.")
     ] = None,
     as_json: Json = False,
 ) -> None:
-    """Make a key pair, a member secret or a log key, in a file that only its owner can read.
+    """Generate a key pair, a member secret or a log key, in a file that only its owner can read.
 
     Example: ledgerctl keygen node.pem writes the private key to node.pem, and the public key for other members to
     node.pub.
     """
     if secret:
-        warn_unused_options("--secret makes another kind of key", {"--log": log, "--genesis": genesis})
+        warn_unused_options("--secret generates a different kind of key", {"--log": log, "--genesis": genesis})
         write_private(file, new_secret().hex().encode() + b"\n")
         facts = {"file": str(file)}
     elif log:
         facts = _create_transparency_log_key(file, genesis)
     else:
-        warn_unused_options("only a log key, made with --log, belongs to a chain", {"--genesis": genesis})
+        warn_unused_options("it only applies with --log", {"--genesis": genesis})
         key = PrivateKey.generate()
         public_file = file.with_suffix(".pub")
         if public_file == file:
-            raise ConfigError("the ending .pub is for the public key", where=str(file), expected="as node.pem")
+            raise ConfigError(
+                "the .pub extension is reserved for the public key", where=str(file), expected="e.g. node.pem"
+            )
         if public_file.exists() and not file.exists():
-            raise ConfigError("exists already", where=str(public_file), hint="Choose another name, or move it away")
+            raise ConfigError(
+                "already exists", where=str(public_file), hint="Choose another name, or move the existing file"
+            )
         write_key(file, key)
         write_new_file(str(public_file), key.public_key.hex().encode() + b"\n", force=False)
         facts = {
@@ -114,7 +118,7 @@ def key_add(
 @key_app.command("rotate")
 @signing_command
 def key_rotate(old: OldKey, new: NewKey) -> Change:
-    """Replace a key by a new one, which takes over its roles and its candidacy."""
+    """Replace a key with a new one, which takes over its roles and candidacy."""
     old_id, public_key = parse_key_id(old), parse_public_key(new, where="NEW")
 
     def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
@@ -134,7 +138,7 @@ def key_revoke(old: OldKey) -> Change:
     old_id = parse_key_id(old)
 
     def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
-        return old_key_status_lines(signer, old_id) or [f"{old_id.hex()} signs nothing after height {height}"]
+        return old_key_status_lines(signer, old_id) or [f"{old_id.hex()} cannot sign after height {height}"]
 
     return Change(
         Kind.KEY,
@@ -152,14 +156,14 @@ def old_key_status_lines(signer: TransactionSubmitter, key_id: bytes) -> list[st
         return []
     if not any(key["standing"] == "active" and "node" in key["roles"] for key in keys):
         return [
-            f"The key is in office: it seals until the next election, {next_election(signer)},",
+            f"The key is still in use: it seals blocks until the next election, {next_election(signer)},",
             "and votes until a change of the voting set is final. Leave its node running until then.",
-            "The member has no other node key: docs/operate/keys.md, Change a node key, says how it gets one",
+            "The member has no other node key: to add one, see docs/operate/keys.md, Change a node key",
         ]
     return [
-        f"The old key is in office: it seals until the next election, {next_election(signer)},",
+        f"The old key is still in use: it seals blocks until the next election, {next_election(signer)},",
         "and votes until the new one has sealed a block and a change of the voting set is final.",
-        "Keep both at hand until then: ledgerd --key OLD --next-key NEW; ledgerctl producers shows how far it is",
+        ("Run the node with both until then: ledgerd --key OLD --next-key NEW; ledgerctl producers shows the progress"),
     ]
 
 

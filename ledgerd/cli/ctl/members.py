@@ -21,9 +21,9 @@ SILENT_BLOCKS = 3
 
 @expand_option_classes
 def members(
-    node: NodeQueryOptions, member: Annotated[str, typer.Argument(help="Show all that is known of this member.")] = ""
+    node: NodeQueryOptions, member: Annotated[str, typer.Argument(help="Show the details of this member.")] = ""
 ) -> None:
-    """Show the weight, seat and candidacy of each member, or all about one member."""
+    """Show the weight, seat and candidacy of each member, or the details of one member."""
     answer = node.get(f"/v1/members/{escape_path_part(member)}" if member else "/v1/members")
     if member:
         keys = answer.pop("keys")
@@ -53,7 +53,7 @@ def candidates(node: NodeQueryOptions) -> None:
         }
         for one in answer["candidates"]
     ]
-    print_rows(rows, empty="nobody stands")
+    print_rows(rows, empty="no candidates")
 
 
 @expand_option_classes
@@ -73,7 +73,7 @@ def proposals(node: NodeQueryOptions) -> None:
         }
         for one in answer["proposals"]
     ]
-    print_rows(rows, empty="no proposal is open")
+    print_rows(rows, empty="no open proposals")
 
 
 def describe_proposal(proposal: dict[str, Any]) -> str:
@@ -122,7 +122,7 @@ def producers(node: NodeQueryOptions) -> None:
     typer.echo(f"on, {format_time(answer['next_epoch_ms'])}, for {answer['producer_count']} seats at most.")
     for one in answer["struck"]:
         out = "out" if one["is_out"] else "out from the next election on"
-        typer.echo(f"{one['member_id']} was struck at height {one['height']}: {out}, until it is readmitted.")
+        typer.echo(f"{one['member_id']} was ejected at height {one['height']}: {out}, until it is readmitted.")
 
 
 @expand_option_classes

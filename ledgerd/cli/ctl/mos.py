@@ -100,7 +100,7 @@ def mos(
         rating = rate_call_quality(row, chosen, network)
     except FieldError as error:
         where = f"--{error.where.replace('_', '-')}"
-        hint = error.hint.replace("bring Ie and Bpl along", "give your own with --ie and --bpl; see --list")
+        hint = error.hint.replace("it requires your own Ie and Bpl", "specify your own with --ie and --bpl; see --list")
         raise ConfigError(error.what, where=where, expected=error.expected, actual=error.actual, hint=hint) from None
     if as_json:
         print_json(_rating_to_json(rating, row, network))
@@ -118,11 +118,11 @@ def find_codec(name: str, ptime_ms: int = 0, *, plc: bool = False) -> Codec:
     names = list(dict.fromkeys(codec.name for codec in voices))
     if not name:
         hint = "ledgerctl mos --codec G.711 --rtt 120 --jitter 12 --loss 0.8; ledgerctl mos --list shows the codecs"
-        raise ConfigError("no codec", where="--codec", hint=hint)
+        raise ConfigError("a codec is required", where="--codec", hint=hint)
     wanted = _normalize_codec_name(CODEC_ALIASES.get(_normalize_codec_name(name), name))
     rows = [codec for codec in voices if _normalize_codec_name(codec.name) == wanted]
     if not rows:
-        raise ConfigError("no such codec", where="--codec", expected=", ".join(names), actual=name)
+        raise ConfigError("unknown codec", where="--codec", expected=", ".join(names), actual=name)
     if len({codec.concealment for codec in rows}) > 1:
         rows = [codec for codec in rows if (codec.concealment == "plc") == plc]
     elif plc and rows[0].concealment != "plc":
@@ -133,7 +133,7 @@ def find_codec(name: str, ptime_ms: int = 0, *, plc: bool = False) -> Codec:
         if codec.packet_us == 1000 * ptime_ms:
             return codec
     known = ", ".join(str(codec.packet_us // 1000) for codec in rows)
-    raise ConfigError(f"no such packet time of {rows[0].name}", where="--ptime", expected=known, actual=ptime_ms)
+    raise ConfigError(f"unsupported packet time for {rows[0].name}", where="--ptime", expected=known, actual=ptime_ms)
 
 
 def _normalize_codec_name(name: str) -> str:
@@ -149,7 +149,7 @@ def _parse_thousandths(where: str, text: str, maximum: int, *, minimum: int = 0)
         number = Decimal("NaN")
     # Comparing a NaN raises an error, so this is checked first.
     if not number.is_finite() or not minimum <= number <= maximum:
-        raise ConfigError("out of bounds", where=where, expected=f"a number from {minimum} to {maximum}", actual=text)
+        raise ConfigError("out of range", where=where, expected=f"a number from {minimum} to {maximum}", actual=text)
     return int((number * 1000).to_integral_value())
 
 
@@ -158,7 +158,9 @@ def _with_own_impairment(codec: Codec, ie: str, bpl: str) -> Codec:
     if not ie and not bpl:
         return codec
     if not ie or not bpl:
-        raise ConfigError("Ie and Bpl go together", where="--bpl" if ie else "--ie", expected="both, or neither")
+        raise ConfigError(
+            "--ie and --bpl must be given together", where="--bpl" if ie else "--ie", expected="both, or neither"
+        )
     ie_milli = _parse_thousandths("--ie", ie, IE_MAX)
     bpl_milli = _parse_thousandths("--bpl", bpl, BPL_MAX, minimum=1)
     # The user is responsible for these values, so they count as reliable.
@@ -173,7 +175,7 @@ def _parse_method(name: str, codec: Codec) -> QualityMethod:
     known = {method_name(method): method for method in METHODS}
     found = known.get(name.lower().replace("_", "-").replace("g.107", "g107").replace("g107-", "g107."))
     if found is None:
-        raise ConfigError("no such method to compute by", where="--method", expected=", ".join(known), actual=name)
+        raise ConfigError("unknown method", where="--method", expected=", ".join(known), actual=name)
     return found
 
 

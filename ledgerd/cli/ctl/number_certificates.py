@@ -40,7 +40,7 @@ browsers do not send that part of an address to the server.
 
 
 def certificate(
-    number: Annotated[str, typer.Argument(help="Your customer's number with its country code, as +442071838750.")],
+    number: Annotated[str, typer.Argument(help="Your customer's number with its country code, e.g. +442071838750.")],
     key_file: SubmitKeyFile,
     public_key: Annotated[
         str, typer.Argument(metavar="PUBLIC-KEY", help="Your customer's public key: 66 hex digits.")
@@ -48,7 +48,8 @@ def certificate(
     link: Annotated[
         str,
         typer.Option(
-            metavar="URL", help="Also make the key, and print a link with both to the page Phone at this address."
+            metavar="URL",
+            help=("Also generate the key, and print a link to the Phone page at this address that contains both."),
         ),
     ] = "",
     days: Annotated[
@@ -58,19 +59,19 @@ def certificate(
     as_member: MemberName = "",
     genesis: GenesisFile = None,
 ) -> None:
-    """Print the number certificate by which a customer registers for a number with a key of its own.
+    """Print a number certificate, which lets a customer register for a number with their own key.
 
-    Give it to the customer. It is of no use without the private key. It counts only if your nodes name the key that
-    signs it in their option certificate_keys.
+    Give it to the customer; it is useless without the private key. It is only accepted if the signing key is listed in
+    your nodes' certificate_keys option.
 
-    With --link, the customer needs no key of its own. Whoever has the link can use the number.
+    With --link, the customer does not need a key. Anyone who has the link can use the number.
     """
     digits = digits_of(number)
     if not digits:
-        raise ConfigError("no international number", where="NUMBER", expected="as +442071838750", actual=number)
+        raise ConfigError("invalid international number", where="NUMBER", expected="as +442071838750", actual=number)
     if bool(public_key) == bool(link):
         expected = "the customer's public key, or --link with the address of your page for customers"
-        raise ConfigError("either a key or --link is needed", where="PUBLIC-KEY", expected=expected)
+        raise ConfigError("either a key or --link is required", where="PUBLIC-KEY", expected=expected)
     page = _parse_page_address(link) if link else ""
     user = PrivateKey.generate() if link else None
     point = user.public_key if user is not None else _parse_public_key(public_key)
@@ -86,15 +87,15 @@ def certificate(
         return
     print_line(page + LINK_PATH + encode_phone_link(digits, user, made))
     print_line(
-        f"\nWhoever has this link can use +{digits} until {format_time(until_ms)}. Give it to this customer alone:\n"
-        "as a QR code on the spot or in an encrypted message, not by SMS or e-mail.\n"
-        f"Its public key, by which you can revoke it: {point.hex()}"
+        f"\nAnyone with this link can use +{digits} until {format_time(until_ms)}. Give it only to this "
+        "customer:\nas a QR code in person or in an encrypted message, not by SMS or email.\nPublic key, "
+        f"for revoking the link: {point.hex()}"
     )
 
 
 def revoke_certificate(
     target: Annotated[str, typer.Argument(metavar="LINK|NUMBER", help="The link to revoke, or the customer's number.")],
-    file: Annotated[Path, typer.Option(help="The file in the node's option revoked_certificates.")],
+    file: Annotated[Path, typer.Option(help="The file named by the node's revoked_certificates option.")],
     public_key: Annotated[
         str, typer.Argument(metavar="[PUBLIC-KEY]", help="With a number: the key of the link or certificate to revoke.")
     ] = "",
@@ -161,16 +162,16 @@ def _parse_page_address(link: str) -> str:
     parts = urlsplit(link)
     is_safe = parts.scheme == "https" or (parts.scheme == "http" and parts.hostname in LOOPBACK_HOSTS)
     if not is_safe or not parts.hostname or parts.fragment:
-        expected = "an address as https://phone.carrier.example/"
-        raise ConfigError("not the address of a page over HTTPS", where="--link", expected=expected, actual=link)
+        expected = "a URL such as https://phone.carrier.example/"
+        raise ConfigError("invalid HTTPS URL", where="--link", expected=expected, actual=link)
     return link.removesuffix("#")
 
 
 def _parse_public_key(text: str) -> bytes:
     """Return a customer's public key. Raises ConfigError."""
-    expected = "66 hex digits that begin with 02 or 03, as the customer's page or program shows them"
+    expected = "66 hex digits starting with 02 or 03, as shown by the customer's page or program"
     if not re.fullmatch(r"0[23][0-9a-fA-F]{64}", text.strip(), re.ASCII):
-        raise ConfigError("not a public key", where="PUBLIC-KEY", expected=expected, actual=text)
+        raise ConfigError("invalid public key", where="PUBLIC-KEY", expected=expected, actual=text)
     point = bytes.fromhex(text)
     try:
         check_public_key(point)
@@ -184,7 +185,7 @@ def _check_served(answer: dict[str, object], member_id: str, number: str) -> Non
     held = answer["range"]
     actual = held["member_id"] if isinstance(held, dict) else "nobody"
     if actual != member_id:
-        hint = "ledgerctl numbers lookup tells who serves it; ledgerctl numbers grant changes that"
+        hint = "Check who serves it with ledgerctl numbers lookup; change that with ledgerctl numbers grant"
         raise ConfigError(
             f"{number} is not served by this key's member", where="NUMBER", expected=member_id, actual=actual, hint=hint
         )

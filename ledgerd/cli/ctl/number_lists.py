@@ -18,24 +18,24 @@ from ledgerd.cli.common.output import print_rows
 from ledgerd.remote import Client
 
 REASONS: Final = {
-    "forged": "callers show these numbers without having them",
+    "forged": "these numbers are used as spoofed caller IDs",
     "one-ring": "these numbers call and hang up at once, so that people call back",
-    "pumped": "calls to these numbers are made only for the fee that they bring",
-    "test-calls": "somebody uses these numbers to test which calls get through",
+    "pumped": "calls to these numbers are made only to generate fees",
+    "test-calls": "these numbers are used to test which calls get through",
     "nuisance": "many unwanted calls come from these numbers",
-    "hijacked": "somebody misuses a telephone system with these numbers",
+    "hijacked": "these numbers are used to abuse a telephone system",
 }
 
 
 @expand_option_classes
 def list_numbers(
     node: NodeQueryOptions,
-    member: Annotated[str, typer.Option("--member", metavar="NAME", help="Only what concerns this member.")] = "",
+    member: Annotated[str, typer.Option("--member", metavar="NAME", help="Show only entries for this member.")] = "",
     prefix: Annotated[
         str, typer.Option("--prefix", metavar="PREFIX", help="Only numbers that begin with these digits.")
     ] = "",
 ) -> None:
-    """Show who serves which numbers, grants that need more approvals, where members take calls, and warnings."""
+    """Show who serves which numbers, pending grants, points of interconnection and warnings."""
     client = node.client()
     begin = parse_digits(prefix, where="--prefix") if prefix else ""
     found = {
@@ -76,7 +76,7 @@ def _print_numbers(numbers: dict[str, Any]) -> None:
         }
         for one in numbers["ranges"]
     ]
-    print_rows(ranges, empty="nobody serves any numbers")
+    print_rows(ranges, empty="no numbers have been granted")
     wishes = [
         {
             "numbers": format_prefix(one["prefix"]),
@@ -103,14 +103,14 @@ def interconnection_row(point: dict[str, Any]) -> dict[str, Any]:
         "takes calls at": point["address"],
         "name": point["name"],
         "zone": point["grid_zone"] or None,
-        "calls at once": point["capacity"].replace("_", " "),
+        "concurrent calls": point["capacity"].replace("_", " "),
     }
 
 
 def warning_row(warning: dict[str, Any]) -> dict[str, Any]:
     """Return a warning as a table row."""
     return {
-        "warned of by": warning["member_id"],
+        "reported by": warning["member_id"],
         "because": REASONS[warning["reason"].replace("_", "-")],
         "until": format_time(warning["until_ms"]),
     }
@@ -121,7 +121,7 @@ def lookup(
     number: Annotated[str, typer.Argument(help="With its country code, such as +44 20 7183 8750.")],
     node: NodeQueryOptions,
 ) -> None:
-    """Show who serves a number, where that member takes calls, and who warns of it."""
+    """Show who serves a number, where that member takes calls, and any warnings about it."""
     # The node needs only these digits, and must not learn the whole number.
     digits = parse_digits(number, where="NUMBER")[:PREFIX_DIGITS_MAX]
     answer = node.get(f"/v1/numbers/{digits}")

@@ -29,17 +29,17 @@ numbers_app = command_group("Show and change who serves which telephone numbers.
 
 PrefixesArgument = Annotated[
     list[str],
-    typer.Argument(metavar="PREFIX...", help="First digits with the country code, such as +4420; all: every number."),
+    typer.Argument(metavar="PREFIX...", help="Prefix with the country code, such as +4420, or all for every number."),
 ]
 
 
 @numbers_app.command()
 @signing_command
 def grant(member: MemberArgument, prefixes: PrefixesArgument) -> Change:
-    """Grant a range of numbers to a member: it then serves all that begin with these digits.
+    """Grant a number range to a member, which then serves all numbers with this prefix.
 
-    The member that holds the range with the next shorter prefix decides this alone. Otherwise members with two thirds
-    of the weight have to run the same command within 30 days.
+    The member that holds the enclosing range can do this alone. Otherwise members with two thirds of the weight must
+    run the same command within 30 days.
     """
     return _assign_ranges(parse_prefixes(prefixes), member)
 
@@ -49,7 +49,7 @@ def grant(member: MemberArgument, prefixes: PrefixesArgument) -> Change:
 def release(prefixes: PrefixesArgument) -> Change:
     """Give up a range, or take back one that you granted.
 
-    Its numbers then belong to the range with the next shorter prefix.
+    Its numbers return to the enclosing range.
     """
     return _assign_ranges(parse_prefixes(prefixes), None)
 
@@ -73,7 +73,7 @@ def grant_status_lines(signer: TransactionSubmitter, prefixes: list[str], member
     if done and member is not None:
         lines.append(f"From height {height} on {member} serves {format_prefixes(done)}")
     elif done:
-        lines.append(f"From height {height} on there is no range {format_prefixes(done)}: the next shorter one counts")
+        lines.append(f"From height {height} on there is no range {format_prefixes(done)}: the enclosing range applies")
     if not waiting:
         return lines
     count = len(signer.get("/v1/members")["members"])
@@ -83,10 +83,10 @@ def grant_status_lines(signer: TransactionSubmitter, prefixes: list[str], member
         who = f"{len(by)} of {count} members want{'s' if len(by) == 1 else ''}"
         weight = f"weight {these[0]['weight']} of the {these[0]['weight_needed']} needed"
         lines.append(f"{who} {member or 'nobody'} to serve {numbers}: {', '.join(by)}, {weight}")
-        lines.append(f"It counts until {format_time(until_ms)}")
+        lines.append(f"The request expires at {format_time(until_ms)}")
     command = f"grant {member}" if member is not None else "release"
     spelled = " ".join(f"+{prefix}" if prefix else "all" for prefix in waiting)
-    return [*lines, f"Others say so with: ledgerctl numbers {command} {spelled}"]
+    return [*lines, f"Others approve it with: ledgerctl numbers {command} {spelled}"]
 
 
 @numbers_app.command()
@@ -118,13 +118,13 @@ def announce(
 def points(
     name: Annotated[str, typer.Argument(help="Your name for the point of interconnection, such as lon-1.")],
     address: Annotated[str, typer.Argument(help="Where it takes calls, such as sip:gw1.example.net:5060.")] = "",
-    zone: Annotated[str, typer.Option(help="Where its electricity comes from, such as GB or US-CA.")] = "",
-    calls: Annotated[int, typer.Option(min=1, help="Roughly how many calls it can take at the same time.")] = 100,
+    zone: Annotated[str, typer.Option(help="Electricity grid zone, such as GB or US-CA.")] = "",
+    calls: Annotated[int, typer.Option(min=1, help="Approximate capacity in concurrent calls.")] = 100,
     remove: Annotated[bool, typer.Option("--remove", help="Remove this point.")] = False,
 ) -> Change:
     """Add, change or remove a point of interconnection, where you take calls. Your other points stay."""
     if remove == bool(address):
-        raise ConfigError("say where it takes calls, or --remove", where="ADDRESS", expected="sip:HOST[:PORT]")
+        raise ConfigError("an address or --remove is required", where="ADDRESS", expected="sip:HOST[:PORT]")
     if address and not address.lower().startswith(("sip:", "sips:")):
         address = f"sip:{address}"
 
@@ -132,7 +132,12 @@ def points(
         present = signer.get("/v1/numbers/points")["points"].get(signer.member_id, [])
         left = {one["name"]: from_readable(one, InterconnectionPoint) for one in present}
         if remove and name not in left:
-            raise ConfigError("no such point", where="NAME", expected=", ".join(left) or "none is known", actual=name)
+            raise ConfigError(
+                "no such point of interconnection",
+                where="NAME",
+                expected=", ".join(left) or "none is known",
+                actual=name,
+            )
         left.pop(name, None)
         if address:
             left[name] = InterconnectionPoint(name, address, zone, capacity_class(calls))
@@ -152,24 +157,27 @@ def capacity_class(calls: int) -> Any:
 
 
 def _warn(
-    prefix: Annotated[str, typer.Argument(help="First digits with the country code, such as +4420.")],
+    prefix: Annotated[str, typer.Argument(help="Prefix with the country code, such as +4420.")],
     reason: Annotated[str, typer.Argument(help=" | ".join(REASONS))],
-    days: Annotated[int, typer.Option(min=1, max=30, help="How many days the warning holds.")] = 7,
+    days: Annotated[int, typer.Option(min=1, max=30, help="Days until the warning expires.")] = 7,
     withdraw: Annotated[bool, typer.Option("--withdraw", help="Withdraw the warning.")] = False,
 ) -> Change:
-    """Warn other members of numbers. Their proxies get the warning with each call from such a number."""
+    """Warn other members about numbers. Their proxies get the warning with each call from such a number."""
     spelled = reason.lower().replace("_", "-")
     if spelled not in REASONS:
-        raise ConfigError("not a reason", where="REASON", expected=" | ".join(REASONS), actual=reason)
+        raise ConfigError("unknown reason", where="REASON", expected=" | ".join(REASONS), actual=reason)
     (wanted,) = parse_prefixes([prefix])
     # 30 s less than the maximum, because block time may be behind this clock.
     until_ms = None if withdraw else time.time_ns() // 1_000_000 + min(days * DAY_MS, 30 * DAY_MS - 30_000)
 
     def effect(signer: TransactionSubmitter, _tx_id: str, _height: int) -> list[str]:
         if until_ms is None:
-            return [f"{signer.member_id} warns no longer of {format_prefix(wanted)}: {spelled}"]
+            return [f"{signer.member_id} no longer warns about {format_prefix(wanted)}: {spelled}"]
         return [
-            f"{signer.member_id} warns of {format_prefix(wanted)} until {format_time(until_ms)}: {REASONS[spelled]}"
+            (
+                f"{signer.member_id} warns about {format_prefix(wanted)} until {format_time(until_ms)}: "
+                f"{REASONS[spelled]}"
+            )
         ]
 
     code = WarningReason[spelled.replace("-", "_").upper()]
@@ -187,10 +195,10 @@ def parse_prefixes(texts: list[str]) -> list[str]:
                 error.what, where="PREFIX", expected=error.expected, actual=text, hint=error.hint
             ) from None
     if len(found) > PREFIXES_MAX:
-        hint = f"With a file of them, one a line: xargs -n {PREFIXES_MAX} ledgerctl numbers ... < FILE"
+        hint = f"For a file with one prefix per line: xargs -n {PREFIXES_MAX} ledgerctl numbers ... < FILE"
         expected = f"at most {PREFIXES_MAX}"
         raise ConfigError(
-            "too many for one transaction", where="PREFIX", expected=expected, actual=len(found), hint=hint
+            "too many prefixes for one transaction", where="PREFIX", expected=expected, actual=len(found), hint=hint
         )
     return sorted(found)
 

@@ -39,20 +39,22 @@ def print_own_calls(
         if name not in SUPPORTED_FILTERS:
             option = f"--{name.replace('_', '-')}"
             raise ConfigError(
-                "goes without --number and --call-id", where=option, hint="With these: --from and --until"
+                "cannot be combined with --number or --call-id",
+                where=option,
+                hint="Only --from and --until can narrow this search",
             )
     if order not in ORDERS:
-        raise ConfigError("not an order", where="--order", expected=" | ".join(ORDERS), actual=order)
+        raise ConfigError("invalid sort order", where="--order", expected=" | ".join(ORDERS), actual=order)
     # All users of the machine can see the command line, so "-" reads a line of standard input.
     search = {name: sys.stdin.readline().strip() if value == "-" else value for name, value in query.items()}
     answer = _search_node(client, search) if agent is None else _search_agent(client, agent, search)
     # A Call-ID belongs to one call, so the order does not matter.
     if answer["has_more"] and order != "newest" and "number" in search:
         raise ConfigError(
-            f"too many calls to tell which is the {order}",
+            f"too many calls to find the {order}",
             where="--order",
             expected=f"at most {RECORDS_MAX}",
-            hint="Say more exactly when it was, with --from and --until",
+            hint="Narrow the time range with --from and --until",
         )
     found = sort_records(answer["records"], order)
     records = answer["records"] = found[:limit]
@@ -60,14 +62,20 @@ def print_own_calls(
     if as_json:
         print_json(answer)
     else:
-        print_rows([_table_row(record) for record in records], empty="no such call of this carrier is on the ledger")
+        print_rows(
+            [_table_row(record) for record in records], empty="no matching call of this carrier is on the ledger"
+        )
         if answer["has_more"]:
-            typer.echo(f"There are {'older ones: say --until' if order == 'newest' else 'more: say --limit'}", err=True)
+            typer.echo(
+                f"There are {'older calls: use --until' if order == 'newest' else 'more: use --limit'}", err=True
+            )
     if not receipt:
         return
     if len(records) != 1:
-        hint = "Say more exactly when it was, or: ledgerctl receipt TXID/INDEX" if records else ""
-        raise ConfigError("a receipt is of one record", where="--receipt", actual=f"{len(records)} records", hint=hint)
+        hint = "Narrow the time range, or use ledgerctl receipt TXID/INDEX" if records else ""
+        raise ConfigError(
+            "a receipt covers exactly one record", where="--receipt", actual=f"{len(records)} records", hint=hint
+        )
     place = f"{records[0]['tx_id']}/{records[0]['index']}"
     write_new_file(receipt, client.get_bytes(f"/v1/records/{place}/receipt"), force=False)
     typer.echo(f"{receipt}: check it with: ledger-verify receipt {receipt} --genesis genesis.json", err=True)

@@ -41,10 +41,10 @@ class Filters:
     ] = ""
     mos_above: Annotated[str, typer.Option(metavar="MOS", help="Calls with a higher MOS.")] = ""
     mos_below: Annotated[str, typer.Option(metavar="MOS", help="Calls with a lower MOS.")] = ""
-    talk_above: Annotated[str, typer.Option(metavar="SECONDS", help="Calls with more talk time.")] = ""
-    talk_below: Annotated[str, typer.Option(metavar="SECONDS", help="Calls with less talk time.")] = ""
-    energy_above: Annotated[str, typer.Option(metavar="WH", help="Calls that used more, in watt-hours.")] = ""
-    energy_below: Annotated[str, typer.Option(metavar="WH", help="Calls that used less.")] = ""
+    talk_above: Annotated[str, typer.Option(metavar="SECONDS", help="Calls with a longer talk time.")] = ""
+    talk_below: Annotated[str, typer.Option(metavar="SECONDS", help="Calls with a shorter talk time.")] = ""
+    energy_above: Annotated[str, typer.Option(metavar="WH", help="Calls that used more energy, in watt-hours.")] = ""
+    energy_below: Annotated[str, typer.Option(metavar="WH", help="Calls that used less energy, in watt-hours.")] = ""
     counts: Annotated[
         str,
         typer.Option(
@@ -65,7 +65,7 @@ def records(
     number: Annotated[
         str,
         typer.Option(
-            metavar="NUMBER", help="Find this carrier's calls of a phone number; -: read it from standard input."
+            metavar="NUMBER", help="Find this carrier's calls for a phone number; - to read it from standard input."
         ),
     ] = "",
     call_id: Annotated[str, typer.Option(metavar="CALL_ID", help="Find this carrier's call with this Call-ID.")] = "",
@@ -78,7 +78,9 @@ def records(
     ] = "",
     order: Annotated[str, typer.Option(metavar="ORDER", help="newest, oldest, or worst (MOS) first.")] = "newest",
     limit: Annotated[int, typer.Option(min=1, help="Maximum number of records.")] = 100,
-    page: Annotated[str, typer.Option(metavar="PAGE", help="Continue a search: the value that it printed.")] = "",
+    page: Annotated[
+        str, typer.Option(metavar="PAGE", help="Continue a search from the page value that it printed.")
+    ] = "",
 ) -> None:
     """Search final records by time, carrier, SIP response, quality, energy and more.
 
@@ -96,12 +98,14 @@ def records(
         return
     if receipt or agent:
         option = "--receipt" if receipt else "--agent"
-        raise ConfigError("goes with --number or --call-id", where=option, hint="Or: ledgerctl receipt TXID/INDEX")
+        raise ConfigError(
+            "requires --number or --call-id", where=option, hint="Alternatively, use ledgerctl receipt TXID/INDEX"
+        )
     query["order"] = order
     answer = node.return_or_print_json(fetch_records(Client(node.url), query, limit))
     print_rows([_table_row(record) for record in answer["records"]], empty="no records match these filters")
     if answer["next_page"]:
-        typer.echo(f"There are more: the same again with --page {answer['next_page']}, or --limit", err=True)
+        typer.echo(f"There are more: repeat with --page {answer['next_page']}, or raise --limit", err=True)
     if not page:
         warn_if_incomplete(answer)
 

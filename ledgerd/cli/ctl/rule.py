@@ -24,7 +24,7 @@ from ledgerd.remote.decision_text import DEEDS, rule_text
 from ledgerd.remote.decisions import RuleChangeRequest, make_decision
 from ledgerd.remote.rule_trial import WrittenRuleCheck, try_rules
 
-rule_app = command_group("Write rules for calls, and have members decide.")
+rule_app = command_group("Write, test and propose rules for calls.")
 
 RuleText = Annotated[
     str, typer.Argument(metavar="RULE", help="Condition for the calls to refuse, such as 'sip_code == 200'.")
@@ -48,7 +48,7 @@ def _parse_rule(name: str, text: str, *, is_flag: bool) -> WrittenRule:
         raise ConfigError(error.what, where=where, expected=error.expected, actual=error.actual, hint=hint) from None
     if _lacks_answer_check(root):
         typer.echo(
-            'note: answer_ms is 0 for a call that nobody answered; add "answer_ms > 0 and" for answered calls alone',
+            ('note: answer_ms is 0 for unanswered calls; add "answer_ms > 0 and" to match only answered calls'),
             err=True,
         )
     return rule
@@ -64,7 +64,7 @@ def _mistake_hint(text: str) -> str:
         close = get_close_matches(word.lower(), (*WORDS, *FIELDS), 1)
         if close and close[0] != word:
             return f"Write {close[0]} instead of {word}"
-    return 'docs/spec/rules.md, "Written rules", shows how to write one, and where the fields are'
+    return 'For the syntax and fields, see docs/spec/rules.md, "Written rules"'
 
 
 def _lacks_answer_check(root: RuleNode) -> bool:
@@ -88,7 +88,7 @@ def check(rule: RuleText, is_flag: Flag = False) -> None:
 def try_out(
     rule: RuleText,
     is_flag: Flag = False,
-    hours: Annotated[int, typer.Option(min=1, max=24 * 35, help="How many hours of records to try.")] = 24,
+    hours: Annotated[int, typer.Option(min=1, max=24 * 35, help="Hours of recent records to test.")] = 24,
     *,
     at: GovernanceOptions,
 ) -> None:
@@ -129,7 +129,7 @@ def drop(
     *,
     at: GovernanceOptions,
 ) -> None:
-    """Propose to end a rule."""
+    """Propose removing a rule."""
     signer = at.signer(key)
     wish = RuleChangeRequest(0, "keep", (), after_days * DAY_MS, 30 * DAY_MS, (), (name,))
     approve_decision(signer, make_decision(signer.get("/v1/decisions"), wish), as_json=at.as_json)

@@ -51,9 +51,9 @@ def status(
     url: Urls = None,
     as_json: Json = False,
 ) -> None:
-    """Show whether nodes are in step, their last blocks, peers, pending records, clock and votes.
+    """Show each node's sync state, latest blocks, peers, pending records, clock and votes.
 
-    The exit status is 1 if a node does not answer.
+    The exit status is 1 if a node does not respond.
     """
     found: dict[str, dict[str, Any]] = {}
     asked = choose_urls(urls, url)
@@ -109,15 +109,15 @@ def tx(tx_id: Annotated[str, typer.Argument(help="Id in hex.")], node: NodeQuery
 @show_app.command()
 @expand_option_classes
 def record(
-    place: Annotated[str, typer.Argument(metavar="TXID/INDEX", help="The record's place on the chain.")],
+    place: Annotated[str, typer.Argument(metavar="TXID/INDEX", help="The record's position on the chain.")],
     node: PrivateQueryOptions,
     distance_km: Annotated[
         int | None, typer.Option(min=0, help="Distance between the two ends, to flag delays that are too short for it.")
     ] = None,
 ) -> None:
-    """Show a record, its status and what is suspicious in it; with a token of role private, also its private fields.
+    """Show a record, its status and any anomalies. With a token of the private role, also show its private fields.
 
-    A flagged record is valid. Its flags say where to look first when two carriers' figures differ.
+    A flagged record is still valid. Its flags suggest where to look first when two carriers' figures differ.
     """
     from ledger.models.tables import CODECS
 
@@ -147,7 +147,7 @@ def peers(node: NodeQueryOptions) -> None:
 @show_app.command()
 @expand_option_classes
 def genesis(node: NodeQueryOptions) -> None:
-    """Show how the chain was founded; with --json the genesis file itself."""
+    """Show the chain's genesis settings; with --json, the genesis file itself."""
     from ledger.genesis import genesis_from_json
     from ledgerd.cli.ctl.genesis import print_genesis
 
@@ -163,7 +163,7 @@ def genesis(node: NodeQueryOptions) -> None:
 
 @expand_option_classes
 def receipt(
-    place: Annotated[str, typer.Argument(metavar="TXID/INDEX", help="The place of a final record on the chain.")],
+    place: Annotated[str, typer.Argument(metavar="TXID/INDEX", help="The position of a final record on the chain.")],
     node: NodeAccessOptions,
     out: Annotated[str, typer.Option(help="File to write; - for standard output.")] = "-",
     force: Annotated[bool, typer.Option(help="Replace an existing file.")] = False,
@@ -187,18 +187,18 @@ def receipt(
         return
     write_new_file(out, body, force=force, is_private=bool(reveal))
     if reveal:
-        typer.echo(f"{out} holds personal data: only its owner may read it here", err=True)
+        typer.echo(f"{out} contains personal data, so only its owner can read it", err=True)
     typer.echo(f"{out}: check it with: ledger-verify receipt {out} --genesis genesis.json", err=True)
 
 
 @expand_option_classes
 def tail(node: NodeQueryOptions) -> None:
-    """Print events as they happen, such as new and final blocks. Ctrl-C ends it."""
+    """Print events as they happen, such as new and final blocks. Press Ctrl-C to stop."""
     client = node.client()
     try:
         if not node.as_json:
             final = client.get("/v1/head")["final"]["height"]
-            typer.echo(f"Block {final} is final. Waiting for the next one; Ctrl-C ends it.", err=True)
+            typer.echo(f"Block {final} is final. Waiting for the next one; press Ctrl-C to stop.", err=True)
         for event in client.events():
             print_line(json.dumps(event) if node.as_json else describe_event(event))
     except KeyboardInterrupt:
@@ -209,8 +209,8 @@ def parse_record_place(text: str) -> str:
     """Return a record's place on the chain, ``TXID/INDEX``, in the form that URLs need. Raises ConfigError."""
     tx_id, _, index = text.partition("/")
     if len(tx_id) != 64 or set(tx_id) - set("0123456789abcdef") or not index.isascii() or not index.isdigit():
-        expected = "64 hex digits, a slash, a number"
-        raise ConfigError("not the place of a record", where="TXID/INDEX", expected=expected, actual=text)
+        expected = "TXID/INDEX: 64 hex digits, a slash and a number"
+        raise ConfigError("invalid record position", where="TXID/INDEX", expected=expected, actual=text)
     return f"{tx_id}/{int(index)}"
 
 

@@ -51,15 +51,16 @@ USUAL_WAIT_S: Final = 10
 """If a transaction is not final after this time, the command says whose votes are missing."""
 
 KeyFile = Annotated[
-    Path, typer.Option("--key", envvar="LEDGERCTL_KEY", help="PEM file of the govern key that signs.", readable=False)
+    Path,
+    typer.Option("--key", envvar="LEDGERCTL_KEY", help="PEM file of the governance key to sign with.", readable=False),
 ]
 SubmitKeyFile = Annotated[
     Path,
-    typer.Option("--key", envvar="LEDGERCTL_KEY", help="PEM file of the submit key that signs.", readable=False),
+    typer.Option("--key", envvar="LEDGERCTL_KEY", help="PEM file of the submit key to sign with.", readable=False),
     SUBMIT_KEY,
 ]
 MemberName = Annotated[
-    str, typer.Option("--member", help="Member that the key belongs to. [default: as the node says]")
+    str, typer.Option("--member", help="Member that the key belongs to. [default: looked up on the node]")
 ]
 GenesisFile = Annotated[
     Path | None,
@@ -74,7 +75,7 @@ ValidMinutes = Annotated[
     typer.Option(
         min=1,
         max=VALID_MINUTES_MAX,
-        help="Minutes until the transaction expires. [default: 10; with --out 1440, the most]",
+        help="Minutes until the transaction expires. [default: 10; with --out, the maximum of 1440]",
     ),
 ]
 Wait = Annotated[str, typer.Option(help="Wait until the transaction is: final | stored.")]
@@ -175,7 +176,7 @@ def signing_command(make: Callable[..., Change], kind: type[SigningOptions] = Si
 def open_signer(options: SigningOptions) -> TransactionSubmitter:
     """Return a client that signs and submits transactions with these options. Raises ConfigError."""
     if options.wait not in WAITS:
-        raise ConfigError("not a status", where="--wait", expected=" | ".join(WAITS), actual=options.wait)
+        raise ConfigError("invalid status", where="--wait", expected=" | ".join(WAITS), actual=options.wait)
     if options.is_dry_run:
         warn_unused_options("--dry-run signs nothing", {"--out": options.out})
     chain_id = None
@@ -183,7 +184,9 @@ def open_signer(options: SigningOptions) -> TransactionSubmitter:
         data = read_file(str(options.genesis), bytes_max=GENESIS_BYTES_MAX)
         chain_id = chain_id_of(genesis_from_json(data, where=str(options.genesis)))
         if options.out and not options.as_member:
-            raise ConfigError("without a node the member must be named", where="--member", expected="--member NAME")
+            raise ConfigError(
+                "--member is required when signing without a node", where="--member", expected="--member NAME"
+            )
     clients = make_clients(options.node, options.token, options.token_file)
     # Development keys, which everybody knows, are accepted: only development chains have them.
     key, member_id = read_key(options.key, is_dev=True), options.as_member or None
@@ -271,7 +274,7 @@ def print_file_and_expiry(transaction: Transaction, options: SigningOptions) -> 
     if options.as_json:
         print_json({"tx_id": tx_id, "file": options.out, "expires_ms": envelope.expires_ms})
         return
-    typer.echo(f"{options.out}: {envelope.kind.name.lower()} {tx_id}, good until {format_time(envelope.expires_ms)}")
+    typer.echo(f"{options.out}: {envelope.kind.name.lower()} {tx_id}, valid until {format_time(envelope.expires_ms)}")
     typer.echo(f"Submit it with: ledgerctl submit-transaction {options.out}")
 
 
@@ -290,6 +293,6 @@ def confirm_weaker_chain(signer: TransactionSubmitter, change: EffectOnElection)
     lost = ", ".join(one["member_id"] for one in candidates if one not in left)
     cause = f"without {lost} as a producer" if lost else f"with {format_count(change.seats, 'seat')}"
     bears = format_count(after, "failure") if after else "no failure: one producer that is down stops finality for all"
-    typer.echo(f"Warning: {cause}, the chain bears {bears}. Otherwise it bears {before}", err=True)
+    typer.echo(f"Warning: {cause}, the chain tolerates {bears}. It currently tolerates {before}", err=True)
     if sys.stdin.isatty():
-        typer.confirm("Go on?", abort=True, err=True)
+        typer.confirm("Continue?", abort=True, err=True)

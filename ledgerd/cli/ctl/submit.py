@@ -22,21 +22,25 @@ WAIT_STATES: Final = ("stored", "accepted", "included", "final")
 
 @expand_option_classes
 def submit(
-    file: Annotated[str, typer.Argument(help="JSON: a record, an array, or one a line; - for standard input.")],
+    file: Annotated[
+        str, typer.Argument(help="JSON: a record, an array, or one record per line; - for standard input.")
+    ],
     node: PrivateQueryOptions,
-    kamailio: Annotated[bool, typer.Option("--kamailio", help="The file holds CDRs of Kamailio's acc_json.")] = False,
+    kamailio: Annotated[
+        bool, typer.Option("--kamailio", help="The file contains CDRs from Kamailio's acc_json module.")
+    ] = False,
     wait: Annotated[
-        str, typer.Option(help="stored | accepted | included | final: wait until all records are.")
+        str, typer.Option(help="stored | accepted | included | final: wait until all records reach this status.")
     ] = "stored",
     timeout: Annotated[int, typer.Option(help="Seconds to wait.", min=1)] = 60,
 ) -> None:
-    """Submit call records; each is on the node's disk when its line says stored.
+    """Submit call records. A record is on the node's disk once it is reported as stored.
 
-    A record is a bare CallRecord, or {"record": ..., "private": ...}. Submitting one again does no harm.
-    The exit status is 1 if one was refused, or did not get as far as --wait says in time.
+    A record is a bare CallRecord, or {"record": ..., "private": ...}. It is safe to submit a record again.
+    The exit status is 1 if a record was refused, or did not reach the --wait status in time.
     """
     if wait not in WAIT_STATES:
-        raise ConfigError("not a status of records", where="--wait", expected=" | ".join(WAIT_STATES), actual=wait)
+        raise ConfigError("invalid record status", where="--wait", expected=" | ".join(WAIT_STATES), actual=wait)
     data = read_file(file, bytes_max=SUBMIT_BYTES_MAX)
 
     for document in parse_documents(data, where=file):
@@ -96,16 +100,18 @@ def _parse_lines(data: bytes, where: str) -> Iterator[Any]:
         try:
             yield json.loads(line)
         except (ValueError, RecursionError) as error:
-            reason = "nested too deep" if isinstance(error, RecursionError) else error
+            reason = "nested too deeply" if isinstance(error, RecursionError) else error
             raise EncodingError(
-                f"not JSON: {reason}", where=f"{where}, line {number}", expected="an object, an array, or one a line"
+                f"invalid JSON: {reason}",
+                where=f"{where}, line {number}",
+                expected="an object, an array, or one object per line",
             ) from None
 
 
 def refuse_kamailio(document: Any) -> None:
     """Raise ConfigError for a CDR of Kamailio, which needs the option ``--kamailio``."""
     if isinstance(document, dict) and {"call_id", "start_time"} <= document.keys():
-        raise ConfigError("a CDR of Kamailio, not a record", where="FILE", hint="Say so with --kamailio")
+        raise ConfigError("expected a record, got a Kamailio CDR", where="FILE", hint="Use --kamailio")
 
 
 def describe_result(number: int, result: SubmitResult) -> str:
@@ -139,7 +145,10 @@ def print_summary(outcomes: Mapping[str, int], states: dict[str, str], wanted_st
         counts = {state: list(states.values()).count(state) for state in dict.fromkeys(states.values())}
         text += "; transactions: " + ", ".join(f"{count} {state}" for state, count in counts.items())
     if late:
-        text += f"; not all {wanted_status} in time: hand them in again to see how far they are, none counts twice"
+        text += (
+            f"; not all {wanted_status} in time: submit them again to check their status; duplicates are not "
+            "counted twice"
+        )
     typer.echo(text, err=True)
     return not outcomes.get("refused") and not late
 

@@ -28,14 +28,14 @@ token_app = command_group("Manage access tokens of a node or an agent.")
 File = Annotated[
     Path | None, typer.Option("--file", help="The tokens file of a node or agent. [default: the carrier's]")
 ]
-Name = Annotated[str, typer.Argument(help="Name of the token, as token list shows it.")]
+Name = Annotated[str, typer.Argument(help="Name of the token, as shown by token list.")]
 WHEN = "2027-03-31 (its beginning, UTC), or 2027-03-31T18:00:00"
 _ROLES = "\n".join(f"  {role:14} {allows}" for role, allows in ROLES.items())
-NEW_HELP = f"""Make a token and print it, this once: the file keeps only its SHA-256. It counts within a second.
+NEW_HELP = f"""Create a token and print it once; the file stores only its SHA-256. It works within a second.
 
 Example: ledgerctl token new kamailio-1 --role cdr --file tokens.json
 
-Give each system a token of its own, with the narrowest role that does its job:
+Give each system its own token, with the narrowest role that it needs:
 
 \b
 {_ROLES}
@@ -50,7 +50,7 @@ def new(
     until: Annotated[str, typer.Option(help=f"When it expires: {WHEN}. [default: never]")] = "",
     home: Home = None,
 ) -> None:
-    """Make a token and print it."""
+    """Create a token and print it."""
     roles = list(dict.fromkeys(role or ["submit"]))
     for one in roles:
         if one not in ROLES:
@@ -59,7 +59,9 @@ def new(
     file = _tokens_file(file, home)
     with edit_tokens(file) as tokens:
         if any(token.name == name for token in tokens):
-            raise ConfigError("there is a token of this name", where=f"{file}: {name}", hint="Choose another name")
+            raise ConfigError(
+                "a token with this name already exists", where=f"{file}: {name}", hint="Choose another name"
+            )
         text, token = new_token(name, roles, ends_ms)
         tokens.append(token)
     print_line(text)
@@ -79,8 +81,7 @@ def list_tokens(file: File = None, as_json: Json = False, home: Home = None) -> 
         {
             "name": one.name,
             "roles": one.roles,
-            "ends": (format_time(one.ends_ms) if one.ends_ms else "never")
-            + (" (has ended)" if _has_ended(one) else ""),
+            "ends": (format_time(one.ends_ms) if one.ends_ms else "never") + (" (expired)" if _has_ended(one) else ""),
         }
         for one in tokens
     ]
@@ -95,13 +96,13 @@ def expire(
     file: File = None,
     home: Home = None,
 ) -> None:
-    """Set when a token expires. The change counts within a second."""
+    """Set when a token expires. The change takes effect within a second."""
     ends_ms = 0 if when == "never" else _parse_expiry_time(when, "WHEN")
     file = _tokens_file(file, home)
     with edit_tokens(file) as tokens:
         place = _find_token(tokens, name, file)
         tokens[place] = msgspec.structs.replace(tokens[place], ends_ms=ends_ms)
-    print_line(f"{name} ends {format_time(ends_ms)}" if ends_ms else f"{name} does not end")
+    print_line(f"{name} expires {format_time(ends_ms)}" if ends_ms else f"{name} never expires")
 
 
 @token_app.command("revoke")
@@ -133,7 +134,7 @@ def _find_token(tokens: list[Token], name: str, file: Path) -> int:
     names = [token.name for token in tokens]
     if name not in names:
         expected = suggest_name(name, names) if names else ""
-        raise ConfigError("there is no token of this name", where=f"{file}: {name}", expected=expected)
+        raise ConfigError("no such token", where=f"{file}: {name}", expected=expected)
     return names.index(name)
 
 
@@ -142,8 +143,8 @@ def _parse_expiry_time(text: str, where: str) -> int:
     try:
         ends_ms = parse_time_ms(text)
     except (ValueError, OverflowError):
-        raise ConfigError("not a time", where=where, expected=WHEN, actual=text) from None
+        raise ConfigError("invalid time", where=where, expected=WHEN, actual=text) from None
     if ends_ms <= now_ms():
-        hint = "To have a token refused at once: ledgerctl token revoke NAME --file FILE"
-        raise ConfigError("this time is past", where=where, actual=text, hint=hint)
+        hint = "To revoke a token immediately: ledgerctl token revoke NAME --file FILE"
+        raise ConfigError("the time is in the past", where=where, actual=text, hint=hint)
     return ends_ms

@@ -23,7 +23,7 @@ from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.remote.quorum import describe_missing_approvals, member_weights, missing_approval_lines
 from ledgerd.remote.rule_trial import RuleTrial, rules_after, try_rules
 
-upgrade_app = command_group("Decide with the other members on the version, the rules and the parameters of the chain.")
+upgrade_app = command_group("Change the chain's protocol version, rules and parameters by vote.")
 
 LATEST_MS: Final = 253_402_300_799_000
 """The last second of the year 9999. It is shown instead of any later time, for which Python has no date."""
@@ -50,7 +50,7 @@ def propose(
     *,
     at: GovernanceOptions,
 ) -> None:
-    """Propose another version, other rules or other parameters, and approve them.
+    """Propose and approve a new version, rules or parameters.
 
     Example: ledgerctl upgrade propose --set heartbeat_slots=120 --key govern.pem
     """
@@ -69,9 +69,11 @@ def approve(decision: DecisionId, key: KeyFile, *, at: GovernanceOptions) -> Non
     (left_behind,) = (one["not_able"] for one in found["decisions"] if one["decision_id"].startswith(decision.lower()))
     if left_behind:
         typer.echo(
-            f"Warning: not known to be able to follow this decision: the nodes of {', '.join(left_behind)}. They "
-            "run an earlier release, or are not connected. A node that cannot follow stops when the decision takes "
-            "effect, or goes on with a chain of its own: have it upgraded first",
+            (
+                f"Warning: these members' nodes may not support this decision: {', '.join(left_behind)}. They "
+                "run an earlier release, or are not connected. A node without support stops or forks when "
+                "the decision takes effect, so have it upgraded first"
+            ),
             err=True,
         )
         if sys.stdin.isatty():
@@ -82,7 +84,7 @@ def approve(decision: DecisionId, key: KeyFile, *, at: GovernanceOptions) -> Non
 @upgrade_app.command("withdraw")
 @expand_option_classes
 def withdraw(decision: DecisionId, key: KeyFile, *, at: GovernanceOptions) -> None:
-    """Withdraw an approval for good: the same key cannot approve this decision again."""
+    """Withdraw an approval permanently: the same key cannot approve this decision again."""
     signer = at.signer(key)
     approve_decision(
         signer, find_decision(signer.get("/v1/decisions"), decision), is_withdrawal=True, as_json=at.as_json
@@ -105,7 +107,7 @@ def approve_decision(
         if entry["decision_id"] == decision_id and not is_withdrawal:
             for line in missing_approval_lines(member_weights(signer.get("/v1/members")), entry["wanted_by"]):
                 typer.echo(line)
-    typer.echo("ledgerctl upgrade status shows who else does, and whose programs could carry it out")
+    typer.echo("ledgerctl upgrade status shows who else approves, and whose nodes support it")
 
 
 @upgrade_app.command("status")
@@ -122,9 +124,9 @@ def status(at: GovernanceOptions) -> None:
         for line in _decision_lines(one, found, member_weights(at.client().get("/v1/members"))):
             print_line(line)
     if not found["decisions"]:
-        typer.echo("No decision is open")
+        typer.echo("No open decisions")
     elif len(found["decisions"]) > 1:
-        typer.echo("\nOnce one of these takes effect, the others end: propose again what is still wanted")
+        typer.echo("\nOnce one of these takes effect, the others lapse and must be proposed again if still needed")
 
 
 def _version_lines(state: dict[str, Any]) -> list[str]:
@@ -161,7 +163,7 @@ def _decision_lines(entry: dict[str, Any], state: dict[str, Any], weights: dict[
 @expand_option_classes
 def try_out(
     decision: DecisionId,
-    hours: Annotated[int, typer.Option(min=1, max=24 * 35, help="How many hours of records to try.")] = 24,
+    hours: Annotated[int, typer.Option(min=1, max=24 * 35, help="Hours of recent records to test.")] = 24,
     *,
     at: GovernanceOptions,
 ) -> None:

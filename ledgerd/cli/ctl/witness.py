@@ -19,20 +19,24 @@ from ledgerd.remote import Client
 from ledgerd.remote.light_source import ApiSource
 from ledgerd.remote.witness import WitnessClient, cosign_newest_note
 
-witness_app = command_group("Have witnesses cosign what a node says is final.")
+witness_app = command_group("Have witnesses cosign a node's checkpoints.")
 
 
 @witness_app.command("push")
 @expand_option_classes
 def push(
-    witness: Annotated[str, typer.Argument(metavar="WITNESS", help="Its submission prefix, as https://HOST/PREFIX.")],
+    witness: Annotated[
+        str, typer.Argument(metavar="WITNESS", help="The witness's submission prefix, e.g. https://HOST/PREFIX.")
+    ],
     key: Annotated[str, typer.Option("--key", metavar="VKEY", help="The witness's verifier key.")],
     node: PrivateQueryOptions,
-    every: Annotated[int, typer.Option(help="Repeat after so many seconds, until interrupted; 0: once.", min=0)] = 0,
+    every: Annotated[
+        int, typer.Option(help="Repeat at this interval in seconds, until interrupted; 0 runs once.", min=0)
+    ] = 0,
 ) -> None:
-    """Have a witness cosign the node's newest checkpoint, and give the cosignature to the node.
+    """Have a witness cosign the node's newest checkpoint, and pass the cosignature to the node.
 
-    A witness signs only what extends all that it has seen of the chain. The node must name it in its option witnesses.
+    A witness only signs checkpoints that extend those it has seen. It must be listed in the node's witnesses option.
     """
     asked = WitnessClient(witness, parse_note_key(key, where="--key", kinds=[COSIGNATURE]))
     client, source = node.client(), ApiSource(node.url)

@@ -49,7 +49,7 @@ class SettlementOptions:
         Path, typer.Option(envvar="LEDGER_SETTLE_MEMBER_SECRET", help="File with your member's secret.")
     ]
     key: Annotated[
-        Path | None, typer.Option(envvar="LEDGER_SETTLE_KEY", help="PEM file of your govern key: signs agreements.")
+        Path | None, typer.Option(envvar="LEDGER_SETTLE_KEY", help="PEM file of your governance key: signs agreements.")
     ] = None
     folder: Annotated[
         Path, typer.Option(envvar="LEDGER_SETTLE_FOLDER", help="Where keys, links and messages are stored.")
@@ -108,7 +108,7 @@ def _add_command(function: Any) -> Any:
 
 @_add_command
 def mailbox(at: SettlementOptionsWithJson) -> None:
-    """Publish a mailbox, so that others can send you offers. The command propose does so by itself."""
+    """Publish a mailbox, so that others can send you offers. The propose command does this automatically."""
     settlement = at.open(signs=True)
     is_new = settlement.publish_mailbox_key()
     _print_result(
@@ -255,7 +255,7 @@ def show(
             typer.echo(line)
     if said := _reference_key_deletion_days(settlement.member_id, member, mail):
         asked, confirmed = said["asked_before"], said["confirmed_before"]
-        has_done = f"{member} has forgotten those before {confirmed}" if confirmed else f"{member} has not confirmed it"
+        has_done = f"{member} has deleted those before {confirmed}" if confirmed else f"{member} has not confirmed it"
         typer.echo(
             f"You asked {member} to forget links of days before {asked}: {has_done}." if asked else f"{has_done}."
         )
@@ -263,7 +263,9 @@ def show(
         _print_offer(settlement.member_id, member, found, mail, entry)
     if mail.unread:
         unread = format_count(mail.unread, "message")
-        typer.echo(f"Cannot be read here: {unread}. The key of the mailbox is not in {at.folder}, or they are damaged.")
+        typer.echo(
+            f"Cannot be read here: {unread}. The mailbox key is not in {at.folder}, or the messages are damaged."
+        )
 
 
 @_add_command
@@ -272,7 +274,7 @@ def forget(
     at: SettlementOptionsWithJson,
     is_dry: Annotated[bool, typer.Option("--dry-run", help="Change nothing; show the consequences.")] = False,
 ) -> None:
-    """Delete the keys of the links of earlier days, and ask partners to do the same. It cannot be undone."""
+    """Delete the link keys of earlier days, and ask partners to do the same. This cannot be undone."""
     import sys
 
     from ledgerd.runtime.keyfile import read_secret
@@ -299,7 +301,7 @@ def forget(
         {"before": format_day(day), "links": str(key_store.links), "asked": asked, "not_asked": problems},
         f"Links of days before {format_day(day)} cannot be opened with {key_store.links} any more.",
         "Copy it to your agents, and delete its backups.",
-        *(f"{partner} was asked to do the same: agreement show {partner} tells whether it has." for partner in asked),
+        *(f"{partner} was asked to do the same; check with agreement show {partner}." for partner in asked),
         *(f"{partner} was not asked, run this again: {why}" for partner, why in problems.items()),
     )
 
@@ -400,7 +402,7 @@ def _describe_link_file(settlement: SettlementClient) -> list[str]:
     links = settlement.key_store.links
     if (links.parent.parent / "chain.toml").exists():
         return []
-    return [f"Copy {links} to your agents whenever it has changed, and restart them."]
+    return [f"Copy {links} to your agents whenever it changes, and restart them."]
 
 
 def _describe_agreement(member: str, entry: AgreementEntry | None) -> str:
@@ -443,8 +445,8 @@ def _print_offer(
                 **prices,
                 "currency": terms.currency if len(set(currencies)) == 1 else each_currency,
                 **({} if billing is None else describe_billing(billing)),
-                "talk may differ by": f"{terms.talk_tolerance_ms / 1000:g} s",
-                "clocks may be apart": f"{terms.clock_tolerance_ms / 1000:g} s",
+                "duration tolerance": f"{terms.talk_tolerance_ms / 1000:g} s",
+                "clock tolerance": f"{terms.clock_tolerance_ms / 1000:g} s",
                 "decimals of a call, a total": f"{terms.call_places}, {terms.total_places}, {rounding}",
                 "to object to a statement": f"{terms.dispute_days} days",
                 "to answer in a dispute": f"{rules.answer_days} days, else the claim is {rules.silence.name.lower()}",

@@ -23,11 +23,11 @@ SHOWN_MAX: Final = 50
 
 def arbiter(
     file: Annotated[
-        Path, typer.Argument(help="Evidence from one of the carriers, which ledger-settle dispute evidence wrote.")
+        Path, typer.Argument(help="Evidence file from one of the carriers, written by ledger-settle dispute evidence.")
     ],
     genesis: Annotated[
         Path | None,
-        typer.Option(metavar="FILE", help="The chain's genesis file. [default: genesis.json in this folder]"),
+        typer.Option(metavar="FILE", help="The chain's genesis file. [default: genesis.json in the current directory]"),
     ] = None,
     award: Annotated[
         str, typer.Option(metavar="AMOUNT", help="Decide: credit this amount to the carrier that opened the dispute.")
@@ -50,9 +50,9 @@ def arbiter(
     from ledgerd.settlement.money import parse_amount
 
     if not award:
-        warn_unused_options("nothing is decided without --award", {"--words": words, "--out": out})
+        warn_unused_options("it only applies with --award", {"--words": words, "--out": out})
     elif key is None:
-        raise ConfigError("an award has to be signed", where="--key", expected="PEM file of your key")
+        raise ConfigError("an award must be signed", where="--key", expected="PEM file of your key")
     evidence = decode_evidence(read_file(str(file), bytes_max=EVIDENCE_BYTES_MAX))
     verified = verify_evidence(evidence, trusted_genesis(genesis))
     for line in describe_dispute(verified):
@@ -64,7 +64,7 @@ def arbiter(
     place = out or Path("award.json")
     write_new_file(str(place), encode_award(signed), force=False)
     name = verified.dispute.dispute_id.hex()[:8]
-    typer.echo(f"{place}: your award. Give it to both; either of them hands it in with:")
+    typer.echo(f"{place}: your award. Give it to both carriers; either can submit it with:")
     typer.echo(f"  ledger-settle dispute decide {name} {place.name}")
 
 
@@ -79,7 +79,7 @@ def describe_dispute(verified: VerifiedEvidence) -> Iterator[str]:
     dispute, claim = verified.dispute, verified.claim
     opener, other = verified.pair[dispute.opened_by], verified.pair[1 - dispute.opened_by]
     currency = "" if verified.terms is None else f" {verified.terms.currency}"
-    yield f"Everything in the file holds. Dispute {dispute.dispute_id.hex()[:8]} of {opener} with {other}"
+    yield f"The evidence is valid. Dispute {dispute.dispute_id.hex()[:8]} of {opener} with {other}"
     yield f"Reason: {reason_name(dispute.reason)}, {REASONS[dispute.reason]}"
     if verified.statement is not None:
         period = verified.statement.period
@@ -96,7 +96,7 @@ def describe_dispute(verified: VerifiedEvidence) -> Iterator[str]:
     for call in verified.calls[:SHOWN_MAX]:
         yield from _describe_call(verified, call, currency)
     if len(verified.calls) > SHOWN_MAX:
-        yield f"  and {len(verified.calls) - SHOWN_MAX:,} more, worth less"
+        yield f"  and {len(verified.calls) - SHOWN_MAX:,} more with smaller amounts"
 
 
 def _describe_call(verified: VerifiedEvidence, proved: ProvedCall, currency: str) -> Iterator[str]:
@@ -106,7 +106,7 @@ def _describe_call(verified: VerifiedEvidence, proved: ProvedCall, currency: str
     for member, side, receipt in zip(pair, call.sides, proved.receipts, strict=True):
         yield f"    {member}: {_describe_record(side, receipt, currency)}"
     if all(proved.receipts) and not proved.is_one_call:
-        yield "    nothing proves that these two records are of one call: Call-ID and minute differ"
+        yield "    these two records are not proven to be the same call: Call-ID and minute differ"
     if proved.in_total:
         stated_by = 0 if verified.statement is None else verified.statement.period.made_by
         yield f"    its amount is in the total that {pair[stated_by]} stated"
@@ -119,7 +119,7 @@ def _describe_record(side: CallSide | None, receipt: ReceiptFacts | None, curren
     if side is None or receipt is None:
         return "no record"
     record = receipt.record
-    talk = f"{side.seconds:,} s of talk" if record.answer_ms else "not answered"
+    talk = f"{side.seconds:,} s" if record.answer_ms else "not answered"
     return (
         f"{talk}, {format_amount(side.amount)}{currency}; "
         f"set up {format_time(record.setup_ms)}, SIP {record.sip_code}, recorded {format_time(receipt.block_ms)}"

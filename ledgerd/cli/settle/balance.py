@@ -29,13 +29,13 @@ PastPeriod = Annotated[
     typer.Argument(help="A past period: 2027-01, 2027-01-04, 2027-W02, 2027-01-H1 or 2027-01-05..2027-01-31."),
 ]
 AcceptUnpriced = Annotated[
-    int, typer.Option(metavar="COUNT", min=0, help="Sign although up to this many calls have no price.")
+    int, typer.Option(metavar="COUNT", min=0, help="Sign even if up to this many calls have no price.")
 ]
 AcceptDifference = Annotated[
-    str, typer.Option(metavar="AMOUNT", help="Sign although your records of some calls differ by up to this.")
+    str, typer.Option(metavar="AMOUNT", help="Sign even if the two carriers' records differ by up to this amount.")
 ]
 AcceptUnexplained = Annotated[
-    str, typer.Option(metavar="AMOUNT", help="Sign although up to this amount does not follow from the records.")
+    str, typer.Option(metavar="AMOUNT", help="Sign even if up to this amount is not supported by the records.")
 ]
 
 
@@ -181,7 +181,7 @@ def show(
     from ledgerd.settlement.live.call_database import FILE_NAME
 
     if pdf is None:
-        warn_unused_options("only a page has names, with --pdf", {"--name": name, "--font": font})
+        warn_unused_options("it only applies with --pdf", {"--name": name, "--font": font})
     days, settlement = parse_period_days(period), at.open()
     found = find_agreed(settlement, partner, days)
     # The database also has the records that were left out, and statements that the chain's state no longer has.
@@ -255,8 +255,8 @@ def _parse_names(texts: list[str], members: list[str]) -> dict[str, str]:
     for text in texts:
         member, equals, lines = text.partition("=")
         if not equals or member.strip() not in members:
-            expected = f"MEMBER=TEXT, as {members[0]}='Name, address, account'"
-            raise ConfigError("not the name of one of the two", where="--name", expected=expected, actual=text)
+            expected = f"MEMBER=TEXT, e.g. {members[0]}='Name, address, account'"
+            raise ConfigError("not a party to this balance", where="--name", expected=expected, actual=text)
         # A shell passes a line break as two characters.
         found[member.strip()] = normalize_name_and_address(lines.replace("\\n", "\n"))
     return found

@@ -30,7 +30,7 @@ Period = Annotated[str, typer.Argument(help="The period of the calls, such as 20
 def withdraw(
     partner: Partner,
     period: Period,
-    file: Annotated[Path, typer.Argument(help="CSV or Excel, with a column call_id or record.")],
+    file: Annotated[Path, typer.Argument(help="CSV or Excel file with a call_id or record column.")],
     at: SettlementOptionsWithJson,
     reason: Reason,
 ) -> None:
@@ -41,7 +41,9 @@ def withdraw(
 def correct(
     partner: Partner,
     period: Period,
-    file: Annotated[Path, typer.Argument(help="CSV or Excel, with the columns seconds and call_id or record.")],
+    file: Annotated[
+        Path, typer.Argument(help="CSV or Excel file with a seconds column and a call_id or record column.")
+    ],
     at: SettlementOptionsWithJson,
     reason: Reason,
 ) -> None:
@@ -57,7 +59,7 @@ def reassign(
     agent: Agents = None,
     agent_token_file: AgentTokenFile = "",
     file: Annotated[
-        Path | None, typer.Option(help="Take the calls in this table's column record. [default: ask the agents]")
+        Path | None, typer.Option(help="Use the calls in this file's record column. [default: ask the agents]")
     ] = None,
     previous: Annotated[
         str, typer.Option("--from", metavar="MEMBER", help="The partner that the records name. [default: none]")
@@ -79,7 +81,7 @@ def reassign(
     if file is not None:
         check_size(len(named))
     if not all(named):
-        raise ConfigError("each call needs a value in the column record", where=str(file))
+        raise ConfigError("each call needs a value in the record column", where=str(file))
     settlement, token = at.open(), read_token("", agent_token_file)
     look_up = AgentQueries([Client(url, token) for url in agent], recognise=True).look_up_numbers
     found = find_reassignable(settlement, look_up, partner, parse_period_days(period), named=named, previous=previous)

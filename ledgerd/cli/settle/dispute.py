@@ -53,7 +53,7 @@ def open_(
     direction: Annotated[
         Literal["", "outgoing", "incoming"], typer.Option(help="Only calls of this direction.", show_default=False)
     ] = "",
-    amount: Annotated[str, typer.Option(help="What you claim. [default: what the calls are worth]")] = "",
+    amount: Annotated[str, typer.Option(help="Amount to claim. [default: the value of the calls]")] = "",
     words: WordsOption = "",
 ) -> None:
     """Claim that calls are billed by your records, not the partner's. The reason selects the calls."""
@@ -70,7 +70,7 @@ def open_(
 
 
 def list_(
-    at: SettlementOptionsWithJson, partner: Annotated[str, typer.Argument(help="Only those with this carrier.")] = ""
+    at: SettlementOptionsWithJson, partner: Annotated[str, typer.Argument(help="Only disputes with this carrier.")] = ""
 ) -> None:
     """Show all disputes, with the steps that you may take in each."""
     import msgspec
@@ -121,7 +121,7 @@ def accept(
     amount: Annotated[str, typer.Option(help="Accept only if this is the amount on offer.")] = "",
     words: WordsOption = "",
 ) -> None:
-    """Accept what the partner claimed or offered last. This ends the dispute."""
+    """Accept the partner's claim or latest offer. This ends the dispute."""
     _answer(dispute_id, at, "accept", words, amount)
 
 
@@ -138,7 +138,7 @@ def counter(
     at: SettlementOptionsWithJson,
     words: WordsOption = "",
 ) -> None:
-    """Make a counter-offer: another amount than the claimed one."""
+    """Make a counter-offer for a different amount."""
     _answer(dispute_id, at, "counter", words, amount)
 
 
@@ -174,7 +174,7 @@ def evidence(
     if at.as_json:
         print_json({"file": str(file), "receipts": len(found.receipts), "days": days})
         return
-    links = f"what opens the links of {', '.join(days) or 'no day'}"
+    links = f"the link keys for {', '.join(days) or 'no day'}"
     typer.echo(f"{file}: {format_count(len(found.receipts))} with receipts, and {links}.")
     typer.echo("The arbiter reads it with:")
     typer.echo(f"  ledger-settle arbiter {file.name} --genesis genesis.json")
@@ -249,7 +249,7 @@ STEP_WORDS: Final = {
     "counter": "offers",
     "withdraw": "withdraws the claim",
     "refer": "asks the arbiter",
-    "decide": "hands in the arbiter's award of",
+    "decide": "submits the arbiter's award of",
 }
 """A verb for each step of a dispute."""
 
@@ -260,9 +260,9 @@ def _describe_next_step(dispute: Dispute) -> str:
 
     if dispute.stage in {"accepted", "dropped", "withdrawn", "decided"}:
         result = f"{dispute.result} {dispute.currency}" if dispute.result is not None else "an amount not known here"
-        return f"It is over ({dispute.stage}): {dispute.opened_by} is credited {result}."
+        return f"Closed ({dispute.stage}): {dispute.opened_by} is credited {result}."
     turn = " or ".join(filter(None, [", ".join(dispute.turn[:-1]), *dispute.turn[-1:]]))
-    who = f"You may {turn}" if turn else f"It is for {dispute.partner} to answer"
+    who = f"You may {turn}" if turn else f"Waiting for {dispute.partner} to respond"
     if dispute.due_ms is None:
         return f"{who}. The arbiter has no deadline."
     return f"{who}. If neither carrier acts by {format_time(dispute.due_ms)}, the claim is {dispute.unanswered}."

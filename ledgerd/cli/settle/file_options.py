@@ -53,8 +53,8 @@ class FileOptions:
     ours_columns: Annotated[list[str] | None, column_names_option("our file")] = None
     theirs_columns: Annotated[list[str] | None, column_names_option("their file")] = None
     price_columns: Annotated[list[str] | None, column_names_option("the price lists")] = None
-    timezone: Annotated[str, typer.Option(help="Time zone of times that name none, such as Europe/Vienna.")] = ""
-    theirs_timezone: Annotated[str, typer.Option(help="Time zone of their file, if it is another one.")] = ""
+    timezone: Annotated[str, typer.Option(help="Time zone for timestamps that have none, such as Europe/Vienna.")] = ""
+    theirs_timezone: Annotated[str, typer.Option(help="Time zone of their file, if different.")] = ""
     dates: Annotated[str, typer.Option(help="Order of dates such as 10/12/26: day-first, month-first, year-first.")] = (
         ""
     )
@@ -161,7 +161,7 @@ def _export_database(address: DatabaseAddress, period: str, folder: Path, option
     from ledgerd.settlement.periods import parse_period
 
     if not period:
-        raise ConfigError("which calls of the database?", where=option, expected="--period 2026-12, or a day")
+        raise ConfigError("--period is required for a database", where=option, expected="--period 2026-12, or a day")
     # The other side may have a table of the same name.
     place = folder / option.strip("-")
     place.mkdir(exist_ok=True)
@@ -175,7 +175,9 @@ def parse_column_names(texts: list[str] | None, option: str) -> dict[str, str]:
     for text in texts or []:
         fact, equals, column = text.partition("=")
         if not (fact and equals and column):
-            raise ConfigError("not a column", where=option, expected="FACT=COLUMN, as called='B Number'", actual=text)
+            raise ConfigError(
+                "invalid column mapping", where=option, expected="FACT=COLUMN, e.g. called='B Number'", actual=text
+            )
         found[fact.strip()] = column.strip()
     return found
 
@@ -188,7 +190,7 @@ class ReportOptions:
     """The options that name the files for a report."""
 
     json: Annotated[Path | None, typer.Option(help="Write all figures to this file, as JSON.")] = None
-    differences: Annotated[Path | None, typer.Option(help="Write all that differs to this file, as CSV.")] = None
+    differences: Annotated[Path | None, typer.Option(help="Write all differences to this file, as CSV.")] = None
     html: Annotated[Path | None, typer.Option(help="Write a printable page to this file.")] = None
     xlsx: Annotated[Path | None, typer.Option(help="Write an Excel workbook to this file.")] = None
 

@@ -25,7 +25,7 @@ def invoice(
     *,
     invoice: Annotated[list[Path], typer.Option(help="The supplier's invoice: PDF, CSV or Excel.")],
     ours: Annotated[list[Path], typer.Option(help="Our calls in that period: CSV or Excel. Several are joined.")],
-    prices: Annotated[list[Path], typer.Option(help="The supplier's rate deck. Each further one amends it.")],
+    prices: Annotated[list[Path], typer.Option(help="The supplier's rate deck. Additional decks amend it.")],
     theirs: Annotated[
         list[Path] | None, typer.Option(help="The supplier's calls, to find the calls behind a difference.")
     ] = None,

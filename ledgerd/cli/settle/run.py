@@ -34,7 +34,7 @@ Tolerance = Annotated[
     typer.Option(
         envvar=["LEDGER_SETTLE_TOLERANCE", "LEDGER_SETTLE_LET_GO"],
         metavar="AMOUNT",
-        help="With --balances: agree if the calls that differ are together worth no more than this.",
+        help="With --balances: agree if the differing calls total no more than this amount.",
     ),
 ]
 Agents = Annotated[
@@ -42,9 +42,7 @@ Agents = Annotated[
 ]
 AgentTokenFile = Annotated[
     str,
-    typer.Option(
-        envvar="LEDGER_SETTLE_AGENT_TOKEN_FILE", help="File with a token of the agents, with the role private."
-    ),
+    typer.Option(envvar="LEDGER_SETTLE_AGENT_TOKEN_FILE", help="File with an agent token that has the private role."),
 ]
 Folder = Annotated[Path, typer.Option(envvar="LEDGER_SETTLE_FOLDER", help="Where ledger-settle run keeps its tables.")]
 
@@ -70,7 +68,7 @@ def run(
     ] = None,
     webhook_format: Annotated[
         Literal["auto", "json", "slack", "teams", "google-chat", "mattermost"],
-        typer.Option(envvar="LEDGER_SETTLE_WEBHOOK_FORMAT", help="Format of the alerts. auto: by the address."),
+        typer.Option(envvar="LEDGER_SETTLE_WEBHOOK_FORMAT", help="Alert format; auto detects it from the address."),
     ] = "auto",
     balances: AutomaticBalances = "",
     tolerance: Tolerance = TOLERANCE_DEFAULT,
@@ -95,15 +93,15 @@ def run(
 
     set_up_logs(log_level, log_format)
     if not balances:
-        warn_unused_options("nothing is agreed without --balances", {"--tolerance": tolerance != TOLERANCE_DEFAULT})
+        warn_unused_options("it only applies with --balances", {"--tolerance": tolerance != TOLERANCE_DEFAULT})
     if not agent:
-        warn_unused_options("no agent is asked without --agent", {"--agent-token-file": agent_token_file})
+        warn_unused_options("it only applies with --agent", {"--agent-token-file": agent_token_file})
     token = read_token("", agent_token_file)
     agents = [Client(url, token) for url in agent or []]
     listen = parse_address(metrics, where="--metrics") if metrics else None
     limit = Decimal(format_amount(parse_amount(alert_over, "--alert-over"))) if alert_over else None
     if webhook_file is None:
-        warn_unused_options("nothing is posted without --webhook-file", {"--webhook-format": webhook_format != "auto"})
+        warn_unused_options("it only applies with --webhook-file", {"--webhook-format": webhook_format != "auto"})
     hook = read_webhook(webhook_file, webhook_format) if webhook_file is not None else None
     given = parse_amount(tolerance, "--tolerance")
     settings = SettleSettings(
@@ -123,14 +121,14 @@ def run(
 
 def differences(
     folder: Folder = Path("ledger-settle"),
-    partner: Annotated[str, typer.Option(metavar="MEMBER", help="Only those with this carrier.")] = "",
+    partner: Annotated[str, typer.Option(metavar="MEMBER", help="Only differences with this carrier.")] = "",
     last: Annotated[int, typer.Option(help="Number of differences to show, the latest ones; 0: all.", min=0)] = SHOWN,
     follow: Annotated[
         bool, typer.Option("--follow", "-f", help="Continue with new differences as they are found.")
     ] = False,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object for each call.")] = False,
 ) -> None:
-    """Show the calls that you and your partners recorded differently, the latest last."""
+    """Show the calls that you and your partners recorded differently, oldest first."""
     import time
 
     from ledger.errors import StoreError
@@ -160,7 +158,7 @@ def copy(
     from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
 
     if file.exists():
-        raise ConfigError("exists already", where=str(file), hint="Choose another name")
+        raise ConfigError("already exists", where=str(file), hint="Choose another name")
     found = request_database(folder, DatabaseRequest(copy=True))
     try:
         shutil.move(folder / found.copy, file)

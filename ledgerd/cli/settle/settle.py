@@ -82,7 +82,7 @@ def files(
     theirs: Annotated[list[str], typer.Option(metavar="FILE", help="Their calls.")],
     prices: Annotated[
         list[Path] | None,
-        typer.Option(help="Price list: prefix, price a minute, increments, dates. Each further one amends it."),
+        typer.Option(help="Rate deck with prefixes, rates, increments and dates. Additional decks amend it."),
     ] = None,
     period: Annotated[str, typer.Option(help="Month or day to compare, e.g. 2026-12. Required for a database.")] = "",
     at: FileOptions,
@@ -103,7 +103,7 @@ def files(
 
     if not prices:
         idle = {"--price-columns": at.price_columns, "--currency": at.currency, "--holiday": at.holiday}
-        warn_unused_options("there are no prices without --prices", idle)
+        warn_unused_options("it only applies with --prices", idle)
     # A database has its own time zone, in which the period was already applied.
     choices = at.to_choices(period="" if any(map(is_database_address, (*ours, *theirs))) else period)
     with TemporaryDirectory(prefix="ledger-settle-") as folder:

@@ -45,7 +45,10 @@ def trusted_genesis(path: Path | None, urls: Sequence[str] = ()) -> Genesis:
         return read_genesis(path)
     if not GENESIS_HERE.is_file():
         raise ConfigError(
-            "no genesis file", where="--genesis", expected="the chain's genesis.json", hint="Give --genesis FILE"
+            "a genesis file is required",
+            where="--genesis",
+            expected="the chain's genesis.json",
+            hint="Specify it with --genesis FILE",
         )
     genesis = read_genesis(GENESIS_HERE)
     chain_id = chain_id_of(genesis).hex()
@@ -54,11 +57,11 @@ def trusted_genesis(path: Path | None, urls: Sequence[str] = ()) -> Genesis:
         found = _fetch_chain_id(url)
         if found not in {"", chain_id}:
             raise ConfigError(
-                f"this node is of another chain than {GENESIS_HERE} in this folder",
+                f"this node is on a different chain from {GENESIS_HERE} in the current directory",
                 where=url,
                 expected=chain_id,
                 actual=found,
-                hint="Give the genesis file that you trust: --genesis FILE",
+                hint="Specify a trusted genesis file with --genesis FILE",
             )
     return genesis
 
@@ -67,7 +70,7 @@ def genesis_summary(path: Path, genesis: Genesis) -> str:
     """Return the path and chain id of a genesis file as text, with a warning if it is of a development chain."""
     from ledger.genesis import chain_id_of
 
-    mark = ", a development chain: everybody knows its keys" if genesis.name in DEVELOPMENT_NAMES else ""
+    mark = ", a development chain with publicly known keys" if genesis.name in DEVELOPMENT_NAMES else ""
     return f"{path}; chain {chain_id_of(genesis).hex()}{mark}"
 
 
@@ -93,9 +96,9 @@ def read_checkpoint(path: Path | None) -> LightCheckpoint | None:
         return checkpoint_from_json(read_file(str(path), bytes_max=CHECKPOINT_BYTES_MAX))
     except EncodingError as error:
         raise ConfigError(
-            f"not a checkpoint: {error}",
+            f"invalid checkpoint: {error}",
             where=str(path),
-            expected="a file that ledgerctl follow or ledger-verify --save-checkpoint wrote",
+            expected="a file written by ledgerctl follow or ledger-verify --save-checkpoint",
         ) from None
 
 
@@ -128,10 +131,10 @@ def read_earlier_states(texts: Sequence[str], genesis: Genesis) -> list[SeenStat
             seen.append(parse_seen_state(text, where="--since"))
         else:
             raise ConfigError(
-                "no such file, and not a block",
+                "not a file or a block reference",
                 where="--since",
                 expected="HEIGHT:ID or FILE",
                 actual=text,
-                hint="--save-checkpoint FILE makes one, at the first audit",
+                hint="Create one with --save-checkpoint FILE during the first audit",
             )
     return seen

@@ -58,31 +58,29 @@ def verify(
         )
         subcommands.compare(targets, genesis, json_file)
     if len(targets) != 1:
-        raise ConfigError("one target at a time", where="TARGET", hint="--compare holds several nodes side by side")
+        raise ConfigError("only one target is allowed", where="TARGET", hint="Use --compare to compare several nodes")
     target = targets[0]
     if reference:
-        refuse_unused_options(
-            "the second implementation keeps nothing to go on from", {"--resume": resume, "--dask": dask}
-        )
-        refuse_unused_options("the second implementation reads no notes", {"--key": keys})
+        refuse_unused_options("the second implementation cannot resume", {"--resume": resume, "--dask": dask})
+        refuse_unused_options("the second implementation does not read notes", {"--key": keys})
         if since or save_checkpoint:
-            raise ConfigError("the second implementation takes and leaves no checkpoint", where="--reference")
+            raise ConfigError("the second implementation does not use checkpoints", where="--reference")
         subcommands.reference(target, genesis, json_file, archive)
     if is_receipt(target):
         refuse_unused_options("a receipt has no chain", {"--since": since, "--key": keys, **of_blocks})
         subcommands.receipt(target, genesis, json_file)
     if is_archive(target):
-        refuse_unused_options("an archive is verified by itself", {"--since": since, "--key": keys, **of_blocks})
+        refuse_unused_options("an archive is verified on its own", {"--since": since, "--key": keys, **of_blocks})
         subcommands.archive(target, genesis, json_file)
     if is_note(target):
         refuse_unused_options("a note has no chain", of_blocks)
         subcommands.note(target, genesis, since, keys, json_file)
-    refuse_unused_options("a chain is signed by no log", {"--key": keys})
+    refuse_unused_options("a chain has no log signature", {"--key": keys})
     if is_url(target) and since and not full:
         refuse_unused_options(
-            "proofs are asked for, not blocks; --full audits them", {"--resume": resume, "--dask": dask}
+            "only proofs are requested; use --full to audit blocks", {"--resume": resume, "--dask": dask}
         )
-        refuse_unused_options("a node brings its old blocks along", {"--archive": archive})
+        refuse_unused_options("a node serves its own old blocks", {"--archive": archive})
         subcommands.consistency(target, since, genesis, save_checkpoint, json_file)
     subcommands.chain(target, genesis, since, save_checkpoint, json_file, jobs, dask, resume, archive)
 

@@ -34,10 +34,10 @@ GenesisFile = Annotated[
         "--genesis",
         metavar="FILE",
         readable=False,
-        help="The chain's genesis file, from somebody you trust. [default: the one found with what is checked]",
+        help="The chain's genesis file, from a source you trust. [default: the one found with the target]",
     ),
 ]
-JsonFile = Annotated[Path | None, typer.Option("--json", metavar="FILE", help="Write a report for programs.")]
+JsonFile = Annotated[Path | None, typer.Option("--json", metavar="FILE", help="Write a JSON report.")]
 Since = Annotated[
     list[str] | None,
     typer.Option(
@@ -48,7 +48,7 @@ Since = Annotated[
 ]
 SaveCheckpoint = Annotated[
     Path | None,
-    typer.Option("--save-checkpoint", metavar="FILE", readable=False, help="Save what the next --since needs."),
+    typer.Option("--save-checkpoint", metavar="FILE", readable=False, help="Save a checkpoint for a later --since."),
 ]
 Jobs = Annotated[
     int | None,
@@ -66,7 +66,9 @@ ArchivePlace = Annotated[
     typer.Option(
         "--archive",
         metavar="PLACE",
-        help="Folder or store with the blocks that a data directory has dropped. [default: its folder archive]",
+        help=(
+            "Directory or store with the blocks that a data directory has dropped. [default: its archive subdirectory]"
+        ),
     ),
 ]
 Keys = Annotated[
@@ -102,7 +104,7 @@ def chain(
     from ledgerd.cli.verify.auditor_files import read_earlier_states, write_checkpoint
 
     if dask is not None:
-        refuse_unused_options("a cluster has as many workers as it has", {"--jobs": jobs})
+        refuse_unused_options("a cluster determines its own number of workers", {"--jobs": jobs})
     with closing(open_source(path_or_url, archive)) as source:
         trusted = load_genesis(source, path_or_url, genesis)
         known = [
@@ -131,7 +133,7 @@ def consistency(
     from ledgerd.cli.verify.verify_light import verify_consistency
 
     if not since:
-        raise typer.BadParameter("say what you saw earlier", param_hint="--since")
+        raise typer.BadParameter("--since is required", param_hint="--since")
     raise typer.Exit(print_verdict(*verify_consistency(url, genesis, since, save_checkpoint), json_file))
 
 
@@ -142,7 +144,7 @@ def compare(
 ) -> None:
     """Check that several nodes have the same history.
 
-    If not, it says where the histories part and who signed both.
+    If not, it reports where the histories diverge and who signed both.
 
     Example: ledger-verify compare http://a:8080 http://b:8080 --genesis genesis.json
     """
@@ -180,8 +182,10 @@ def archive(
 
 
 def export(
-    file: Annotated[str, typer.Argument(help="What ledgerctl export wrote: calls.parquet, calls.csv or calls.jsonl.")],
-    path_or_url: Annotated[str, typer.Argument(metavar="CHAIN", help="What the subcommand chain accepts.")],
+    file: Annotated[
+        str, typer.Argument(help="File written by ledgerctl export: calls.parquet, calls.csv or calls.jsonl.")
+    ],
+    path_or_url: Annotated[str, typer.Argument(metavar="CHAIN", help="Any target that the chain subcommand accepts.")],
     genesis: GenesisFile = None,
     json_file: JsonFile = None,
     archive: ArchivePlace = "",
@@ -226,7 +230,7 @@ def note(
 
 def reference(
     path_or_url: Annotated[
-        str, typer.Argument(metavar="TARGET", help="What the subcommands chain and receipt accept.")
+        str, typer.Argument(metavar="TARGET", help="Any target that the chain or receipt subcommand accepts.")
     ],
     genesis: GenesisFile = None,
     json_file: JsonFile = None,
@@ -262,7 +266,7 @@ def verify_one_receipt(path: Path, genesis: Path | None) -> tuple[int, str, dict
         return NOT_OK, f"NOT OK: receipt, field {error.sentence()}", report
     print_message(f"  {verdict.call()}")
     shown = [
-        f"\n  {field.name} is what the record was made with: {printable_value(field)}"
+        f"\n  {field.name} matches the record: {printable_value(field)}"
         for field in verdict.revealed
         if field.name != "raw" or not signed
     ]

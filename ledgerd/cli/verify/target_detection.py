@@ -96,10 +96,16 @@ def open_source(target: str, archive: str = "") -> ChainSource:
     path = Path(target)
     if path.is_dir() and not is_url(target):
         if any(path.glob(f"*{ARCHIVE_SUFFIX}")):
-            raise ConfigError("these are archive files", where=target, hint="Name one: each is verified by itself")
+            raise ConfigError(
+                "these are archive files", where=target, hint="Specify one file; each is verified separately"
+            )
         return DirectorySource(path, with_archive=_archive_opener(archive))
     if archive:
-        raise ConfigError("this is for data directories", where="--archive", hint="Others bring their old blocks along")
+        raise ConfigError(
+            "this option only applies to data directories",
+            where="--archive",
+            hint="Other targets include their old blocks",
+        )
     if is_url(target):
         return NodeSource(target)
     try:
@@ -111,7 +117,7 @@ def open_source(target: str, archive: str = "") -> ChainSource:
     if not begin.startswith(MAGIC[:8]) or begin.startswith(_CLOSING_MAGIC):
         file.close()
         raise ConfigError(
-            "nothing that can be audited",
+            "unrecognised audit target",
             where=target,
             expected="a data directory, an export, an archive, the address of a node, or a receipt",
             hint=_hint_for(begin),
@@ -144,9 +150,9 @@ def _hint_for(begin: bytes) -> str:
         if begin.removeprefix(BOM_UTF8).lstrip().startswith(magic):
             return f"Use ledger-verify {subcommand}"
     if begin.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):
-        return "It is text in UTF-16: save it as UTF-8"
+        return "The file is UTF-16 text: save it as UTF-8"
     if begin.startswith(INFO_NAME.encode()):
-        return "It is a backup: put it into a new directory with ledgerctl restore, and audit that"
+        return "This is a backup: restore it to a new directory with ledgerctl restore, and audit that"
     return ""
 
 
@@ -170,13 +176,16 @@ def load_genesis(source: ChainSource | None, target: str, genesis_file: Path | N
             genesis = decode(carried, Genesis)
             check_genesis(genesis)
         except LedgerError as error:
-            raise StoreDamaged(f"the genesis it carries cannot be used: {error}", where=target) from None
+            raise StoreDamaged(f"its embedded genesis is invalid: {error}", where=target) from None
         print_message(f"genesis: carried by {target}; chain {chain_id_of(genesis).hex()}")
         print_message(COMPARE_CHAIN_HINT)
         return genesis
     if path is None:
         raise ConfigError(
-            "no genesis file", where="--genesis", expected="the chain's genesis.json", hint="Give --genesis FILE"
+            "a genesis file is required",
+            where="--genesis",
+            expected="the chain's genesis.json",
+            hint="Specify it with --genesis FILE",
         )
     genesis = read_genesis(path)
     chain_id = chain_id_of(genesis).hex()
@@ -196,11 +205,11 @@ def _check_genesis_matches(target: str, path: Path, chain_id: str) -> None:
     stated = _read_chain_id(target)
     if stated and stated != chain_id:
         raise ConfigError(
-            f"no genesis file was named, and {path} is of another chain",
+            f"no genesis file was specified, and {path} belongs to a different chain",
             where=target,
             expected=chain_id,
             actual=stated,
-            hint="Give the genesis file that you trust: --genesis FILE",
+            hint="Specify a trusted genesis file with --genesis FILE",
         )
 
 

@@ -27,7 +27,7 @@ class VerifyCommand(CommandGroup):
 
     def make_context(self, info_name: Any, args: Any, parent: Any = None, **extra: Any) -> Any:
         """Parse the arguments, which may begin with a subcommand or have the form of earlier releases."""
-        args = list(args)
+        args = ["--help" if argument == "-h" else argument for argument in args]
         if "--help" in args and args[0] not in self.commands:
             args = ["--help"]
         if args[:1] in (["--help"], ["--version"]) or self._has_subcommand(args):
@@ -55,8 +55,10 @@ app = typer.Typer(
     add_completion=False,
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
-    help="Check a chain, a running node or a single record, without trusting any node.\n\n"
-    "Exit status: 0 everything holds, 1 something does not, 2 no verdict.",
+    help=(
+        "Check a chain, a running node or a single record, without trusting any node.\n\nExit status: 0 "
+        "verified, 1 verification failed, 2 no verdict."
+    ),
 )
 for _subcommand in (chain, receipt, export, consistency, compare, archive, note, reference):
     app.command()(_subcommand)
@@ -83,12 +85,10 @@ def main() -> None:
         print_message(f"ledger-verify: {explain_certificate_error(error)}")
         sys.exit(UNREADABLE)
     except OSError as error:
-        print_message(f"ledger-verify: {error.filename or 'the system refuses'}: {error.strerror or error}")
+        print_message(f"ledger-verify: {error.filename or 'system error'}: {error.strerror or error}")
         sys.exit(UNREADABLE)
     except Exception as error:  # noqa: BLE001 - a traceback is no answer; this line is what to report
-        print_message(
-            f"ledger-verify: an error of the program itself, please report it: {type(error).__name__}: {error}"
-        )
+        print_message(f"ledger-verify: internal error, please report it: {type(error).__name__}: {error}")
         sys.exit(UNREADABLE)
 
 

@@ -52,7 +52,7 @@ def run_audit(
     if carried is not None and carried != encode(genesis):
         report = AuditReport(source.name, chain_id_of(genesis))
         report.head_id = report.chain_id
-        what = "the genesis carried is not the one given"
+        what = "the embedded genesis differs from the one specified"
         report.first_difference = Difference(0, "genesis", what, f"chain {report.chain_id.hex()}", "another")
         return report
     with (
@@ -61,12 +61,12 @@ def run_audit(
     ):
         if pool is not None:
             jobs = pool.count + 1
-            print_message(f"{pool.count} threads of a Dask cluster check")
+            print_message(f"using {pool.count} threads of a Dask cluster")
         speed = AuditSpeed()
         if file is not None and file.saved is not None:
             speed = AuditSpeed(file.saved.point.height, file.saved.sums.records)
             print_message(
-                f"goes on after height {speed.first_height:,}, as {resume} says; what is below is not looked at again"
+                f"resuming after height {speed.first_height:,} from {resume}; earlier blocks are not checked again"
             )
         try:
             with show_progress(speed) as show:
@@ -81,7 +81,11 @@ def run_audit(
                     resume=file,
                 )
         except KeyboardInterrupt:
-            hint = f"Go on with --resume {resume}" if resume is not None else "With --resume FILE an audit can go on"
+            hint = (
+                f"Continue with --resume {resume}"
+                if resume is not None
+                else "Use --resume FILE to make an audit resumable"
+            )
             raise WorkInterrupted(f"interrupted after height {speed.height:,}", hint=hint) from None
 
 

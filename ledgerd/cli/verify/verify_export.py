@@ -58,7 +58,7 @@ class ExportComparison:
         self._kind = path.suffix.removeprefix(".").lower()
         if self._kind not in FORMATS:
             raise ConfigError(
-                "not exported records", where=self.name, expected=" or ".join(f"*.{kind}" for kind in FORMATS)
+                "not a file of exported records", where=self.name, expected=" or ".join(f"*.{kind}" for kind in FORMATS)
             )
         self._given = READERS[self._kind].format(quote_path_for_sql(path))
         self._folder = Path(tempfile.mkdtemp(prefix="ledger-verify-"))
@@ -76,7 +76,10 @@ class ExportComparison:
             self.close()
             odd = next((name for name in columns if name not in EXPORTED_COLUMNS), "") or "some are missing"
             raise ConfigError(
-                "other columns than an export has", where=self.name, expected="all, in their order", actual=odd
+                "the columns differ from those of an export",
+                where=self.name,
+                expected="all columns, in their original order",
+                actual=odd,
             )
 
     def __enter__(self) -> Self:

@@ -143,7 +143,7 @@ def _describe_false_answer(name: str, error: InvalidProof) -> str:
     line = f"NOT OK: {name}: {error}"
     if not isinstance(error, ConflictingHistories):
         return line
-    kept = "--json FILE keeps the evidence: headers, proofs, and two contradicting votes of each."
+    kept = "Use --json FILE to save the evidence: headers, proofs, and each producer's two conflicting votes."
     return "\n".join([line, *_describe_fork(error), describe_accused(error), kept])
 
 
@@ -154,7 +154,7 @@ def _describe_fork(error: ConflictingHistories) -> list[str]:
     if fork is None:
         return []
     ids = " and ".join(point_of(side.header).block_id.hex() for side in fork.sides)
-    return [f"The histories part at height {fork.height}: {ids}."]
+    return [f"The histories diverge at height {fork.height}: {ids}."]
 
 
 def describe_accused(error: ConflictingHistories) -> str:
@@ -162,11 +162,11 @@ def describe_accused(error: ConflictingHistories) -> str:
     conflict = error.conflict
     names = [each.producer.member_id for each in conflict.accused]
     if not names:
-        return "No two votes of one producer were found that contradict each other: ask both nodes for their headers."
+        return "No conflicting votes from one producer were found: ask both nodes for their headers."
     who = f"Proven to have voted for both: {', '.join(names)}."
     if len(names) > conflict.tolerated:
-        return f"{who} The chain bears {conflict.tolerated} faulty, and these are {len(names)}."
-    return f"{who} More than {conflict.tolerated} must have; the votes of the others are not at hand."
+        return f"{who} The chain tolerates {conflict.tolerated} faulty, but there are {len(names)}."
+    return f"{who} More than {conflict.tolerated} must have done so; the others' votes are not available."
 
 
 def _error_to_json(error: InvalidProof) -> dict[str, Any]:
@@ -202,7 +202,9 @@ def verify_note(
             "a note does not show what came before its block",
             where="--since",
             expected="a checkpoint, for the voting set that it names",
-            hint="Hold a node against what was seen: ledger-verify consistency http://HOST:PORT --since SEEN",
+            hint=(
+                "Check a node against an earlier observation: ledger-verify consistency http://HOST:PORT --since SEEN"
+            ),
         )
     report: dict[str, Any] = {"ok": False, "source": name, "chain_id": chain_id_of(genesis).hex()}
     try:

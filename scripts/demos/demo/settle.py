@@ -252,7 +252,7 @@ class Settlement:
         opened = ours.settle("dispute", "open", theirs.name, self.date, "--reason", "duration", "--words", words)
         name = opened.split()[1]
         said = theirs.settle("dispute", "accept", name, "--words", "We have found them in our traces")
-        held(f"dispute {name} is settled", "It is over (accepted)" in said)
+        held(f"dispute {name} is settled", "Closed (accepted)" in said)
 
     def balance(self) -> None:
         self.screen.title("What one pays the other")

@@ -681,11 +681,11 @@ async def test_dead_letters_are_listed_shown_mended_and_dropped(tmp_path: Path) 
 
 def test_the_command_line_explains_itself(tmp_path: Path) -> None:
     for arguments, said in (
-        (("run",), "where to?"),
-        (("run", "--nodes", "ftp://x"), "not a node's address"),
+        (("run",), "at least one node is required"),
+        (("run", "--nodes", "ftp://x"), "invalid node URL"),
         (("run", "--nodes", "http://a:8080", "--listen", "here"), "not an address"),
         (("run", "--config", str(tmp_path / "none.toml")), "cannot be read"),
-        (("dead", "list", "--spool", str(tmp_path / "none")), "no spool here"),
+        (("dead", "list", "--spool", str(tmp_path / "none")), "spool not found"),
     ):
         done = command(*arguments)
         assert (done.returncode, "Traceback" in done.stderr) == (1, False)

@@ -88,7 +88,7 @@ async def test_a_spool_is_fed_while_no_agent_runs(tmp_path: Path) -> None:
     data = (FIXTURES / "asterisk" / "Master.csv").read_bytes()
     spool = str(tmp_path / "spool")
     status, _, errors = await feed(data, "asterisk", folder=tmp_path)
-    assert (status, "no agent is named" in errors, names_in(tmp_path)) == (1, True, []), "kept for no agent"
+    assert (status, "no agent specified" in errors, names_in(tmp_path)) == (1, True, []), "kept for no agent"
     assert await feed(data, "asterisk", "--spool", spool) == (0, "6 on disk\n", "")
     async with running_agent(configure(tmp_path)):
         status, _, errors = await feed(data, "asterisk", "--spool", spool)

@@ -74,7 +74,7 @@ async def test_files_are_made_once_and_prove_themselves(served, tmp_path):
     path = tmp_path / "calls" / "000000000001-000000001023.archive"
     assert done.exit_code == 0, done
     assert "OK: blocks 1 to 1023, 20 records (0 void), final under height" in done.stdout
-    assert "1 new, 1 in all, up to block 1,023" in done.stderr
+    assert "1 new, 1 in total, up to block 1,023" in done.stderr
     assert f"chain {chain_id_of(served.node.genesis).hex()}" in done.stderr
     assert [*path.parent.iterdir()] == [path]
     before = path.stat()
@@ -109,7 +109,7 @@ def _verify_alone(path: Path, node: ApiNode, tmp_path: Path) -> None:
     (tmp_path / "genesis.json").write_bytes(genesis_to_json(make_genesis()))
     beside = verified(path)
     assert isinstance(beside.exception, LedgerError)
-    assert "no genesis file was named" in str(beside.exception)
+    assert "no genesis file was specified" in str(beside.exception)
     cut = tmp_path / "cut.archive"
     cut.write_bytes(path.read_bytes()[:-9])
     found = verified(cut, "--genesis", tmp_path / "chain.json")

@@ -138,7 +138,7 @@ def test_an_audit_that_is_interrupted(stalled: Stalled) -> None:
     status, out, err = stalled.end()
     assert (status, out) == (2, "")
     assert "ledger-verify: interrupted after height " in err
-    assert "Go on with --resume " in err
+    assert "Continue with --resume " in err
     # One that was just being started ends with its input.
     wait_until(lambda: all(map(is_gone, stalled.workers)))
 
@@ -162,4 +162,4 @@ def test_an_audit_that_goes_on(original: Parts, genesis_file: Path, tmp_path: Pa
         check=False,
     )
     assert (done.returncode, done.stdout) == first
-    assert f"goes on after height 14, as {state} says; what is below is not looked at again" in done.stderr
+    assert f"resuming after height 14 from {state} earlier blocks are not checked again" in done.stderr

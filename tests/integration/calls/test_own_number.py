@@ -139,9 +139,9 @@ def test_a_link_for_a_customer(node: DevNode) -> None:
     private = load_der_private_key(key, None)
     point = private.public_key().public_bytes(Encoding.X962, PublicFormat.CompressedPoint)
     assert (f"+{digits}", certificate[1]) == (NUMBER, point)
-    with pytest.raises(AssertionError, match="not the address of a page over HTTPS"):
+    with pytest.raises(AssertionError, match="invalid HTTPS URL"):
         node.ctl("numbers", "certificate", NUMBER, "--link", "http://phone.carrier.example/", *command[-2:])
-    with pytest.raises(AssertionError, match="either a key or --link is needed"):
+    with pytest.raises(AssertionError, match="either a key or --link is required"):
         node.ctl("numbers", "certificate", NUMBER, *command[-2:])
 
 

@@ -234,6 +234,6 @@ def test_a_shared_chain_is_founded_and_admits_a_member_as_the_page_says(tmp_path
         services["beta"].until(lambda: services["beta"].get("/chains/settlement-1/v1/proposals")["proposals"])
         delta = services["delta"]
         delta.until(lambda: "no member has this node key" in delta.log.read_text())
-        assert "Carried out" in type_on(carriers["beta"], f"ledgerctl approve {proposal}").result()
+        assert "Applied at height" in type_on(carriers["beta"], f"ledgerctl approve {proposal}").result()
         delta.until(lambda: delta.request("GET", "/chains/settlement-1/v1/members/delta")[0] == 200)
         assert "mailbox is open" in type_on(carriers["delta"], joined.splitlines()[-1]).result()

@@ -88,7 +88,7 @@ def test_a_producer_that_equivocates_is_struck(
             assert metric(node, "ledgerd_faults_proven_total") == 1
         wait_until("everything is final", lambda: all(is_final(node, tx) for tx in feeder.sent for node in honest))
         shown = ledgerctl(honest[2], "evidence", "delta")
-        assert (shown.returncode, "Both signatures are good" in shown.stdout) == (0, True), shown.stderr
+        assert (shown.returncode, "Both signatures are valid" in shown.stdout) == (0, True), shown.stderr
         assert f"delta: {fault}, final in block" in shown.stdout
         (looked_up,) = commands("A producer is proven faulty")
         assert "delta" in ledgerctl(honest[0], *looked_up.split()[1:]).stdout

@@ -96,9 +96,9 @@ def test_what_the_guide_says_to_try(walked: list[str]) -> None:
     members, _, added, revoked, shown, proposed, delegated, proved, producers = walked
     assert "Weight 1; a proposal needs 1 of it." in members
     assert "it may sign from height" in added
-    assert "signs nothing after height" in revoked
+    assert "cannot sign after height" in revoked
     assert '"candidate_id": "dev"' in shown
-    assert "Carried out at height" in proposed
+    assert "Applied at height" in proposed
     assert "From height" in delegated
     assert "which is final. Changes of the voting set since genesis, each signed by quorums of both sets: 0." in proved
     assert proved.split()[:2] == ["weight", "5"]
@@ -128,7 +128,7 @@ def test_signed_elsewhere_and_handed_in_here(chain: Chain, walked: list[str], tm
     shown = chain.ctl("show", "tx", told["tx_id"])
     assert (shown["records"], shown["payload"]) == ([], {"parts": [{"candidate_id": "dev", "weight": 4}]})
     assert '"candidate_id": "dev"' in chain.run("show", "tx", told["tx_id"]).stdout
-    assert "exists already" in chain.refused("delegate", "dev=4", "--out", out, *offline, *chain.govern)
+    assert "already exists" in chain.refused("delegate", "dev=4", "--out", out, *offline, *chain.govern)
 
 
 def test_the_second_node_is_tried_where_the_first_does_not_answer(chain: Chain, walked: list[str]) -> None:
@@ -143,10 +143,10 @@ def test_the_second_node_is_tried_where_the_first_does_not_answer(chain: Chain, 
     [
         (["delegate", "nobody=1"], "unknown candidate"),
         (["delegate", "dev=1000"], "the amount exceeds the member's weight"),
-        (["delegate", "dev"], "not a delegation"),
+        (["delegate", "dev"], "invalid delegation"),
         (["delegate"], "either candidates or --none"),
         (["delegate", "dev=1", "--none"], "either candidates or --none"),
-        (["approve", "ab"], "not an open proposal"),
+        (["approve", "ab"], "no such open proposal"),
         (["approve", "ab" * 32], "no such open proposal"),
         (["key", "revoke", "ab" * 20], "not an active key of this member"),
         (["key", "add", "{new}", "--role", "king"], "unknown role"),

@@ -148,7 +148,7 @@ def admit(cluster: Cluster, nodes: list[LocalNode], epsilon: LocalNode) -> None:
     assert made["effect"][0].startswith("Open until")
     ctl("approve", made["tx_id"][:10], *signing(beta))
     done = ctl("approve", made["tx_id"], *signing(gamma))
-    assert done["effect"][0].startswith(f"Carried out at height {done['height']}")
+    assert done["effect"][0].startswith(f"Applied at height {done['height']}")
     # Gamma said so; alpha may have that block a moment later.
     wait_until(
         "alpha has no such open proposal",

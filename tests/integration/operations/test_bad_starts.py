@@ -151,7 +151,7 @@ def test_a_wrong_command_line_is_status_2() -> None:
         ("data = 5", ("node.toml: data: not text", "found 5")),
         ('data = "~nobody-here/x"', ("node.toml: data: home directory not found", "found ~nobody-here/x")),
         ("data = ", ("node.toml: invalid TOML: Invalid value",)),
-        ('peers = ["http://127.0.0.1:1"]', ("node.toml: peers: not a peer address", "ws://HOST:PORT")),
+        ('peers = ["http://127.0.0.1:1"]', ("node.toml: peers: invalid peer address", "ws://HOST:PORT")),
         ("dev = 1.5", ("node.toml: dev: invalid boolean", "found 1.5")),
     ],
 )
@@ -172,7 +172,7 @@ def test_no_configuration_file(start: Start, tmp_path: Path) -> None:
         ("LEDGERD_API", "8080", ("LEDGERD_API: not an address", "expected HOST:PORT", "found 8080")),
         ("LEDGERD_LOG_LEVEL", "loud", ("LEDGERD_LOG_LEVEL: not a choice", "debug | info | warning | error")),
         ("LEDGERD_DEV", "perhaps", ("LEDGERD_DEV: invalid boolean", "found perhaps")),
-        ("LEDGERD_ENDPOINT", "here:1", ("LEDGERD_ENDPOINT: not a peer address", "wss://HOST:PORT", "found here:1")),
+        ("LEDGERD_ENDPOINT", "here:1", ("LEDGERD_ENDPOINT: invalid peer address", "wss://HOST:PORT", "found here:1")),
     ],
 )
 def test_the_environment(start: Start, name: str, value: str, parts: tuple[str, ...]) -> None:
@@ -183,7 +183,7 @@ def test_the_environment(start: Start, name: str, value: str, parts: tuple[str, 
 
 
 def test_no_genesis(start: Start) -> None:
-    assert_refused(start(), "--genesis: no chain is named", "Give the chain's genesis.json, or --dev")
+    assert_refused(start(), "--genesis: a genesis file is required", "Specify the chain's genesis.json, or use --dev")
 
 
 def test_a_genesis_that_is_not_there(start: Start, tmp_path: Path) -> None:
@@ -253,7 +253,7 @@ def test_a_genesis_without_end(start: Start, place: ClusterNode, tmp_path: Path)
 
 def test_no_key(start: Start, network: Cluster, tmp_path: Path) -> None:
     done = start("--genesis", network.genesis_file)
-    assert_refused(done, "--key: a node needs a key", "ledgerctl keygen")
+    assert_refused(done, "--key: a node key is required", "ledgerctl keygen")
 
 
 def test_a_key_that_is_not_there(start: Start, place: ClusterNode, tmp_path: Path) -> None:
@@ -371,7 +371,7 @@ def test_an_address_that_is_not_ours(start: Start, place: ClusterNode, tmp_path:
 )
 def test_a_bad_peer_address(start: Start, place: ClusterNode, tmp_path: Path, url: str) -> None:
     done = start(*alone(place, tmp_path), "--peers", url)
-    assert_refused(done, "--peers: not a peer address", "expected ws://HOST:PORT or wss://HOST:PORT", f"found {url}")
+    assert_refused(done, "--peers: invalid peer address", "expected ws://HOST:PORT or wss://HOST:PORT", f"found {url}")
 
 
 def test_plaintext_beyond_loopback(start: Start, place: ClusterNode, tmp_path: Path) -> None:
@@ -401,7 +401,7 @@ def test_a_directory_of_other_things(start: Start, place: ClusterNode, tmp_path:
     data.mkdir()
     (data / "node.pem").write_text("something of the operator's")
     done = start(*alone(place, tmp_path))
-    assert_refused(done, f"--data {data}", "no node's data directory", "node.pem", "its votes are remembered there")
+    assert_refused(done, f"--data {data}", "not a ledgerd data directory", "node.pem", "which records its votes")
     assert sorted(path.name for path in data.iterdir()) == ["node.pem"]
 
 

@@ -49,12 +49,12 @@ FULL = {
 }  # fmt: skip
 STRANGERS: dict[str, tuple[Answer, str]] = {
     "page": ((200, "text/html", b"<!doctype html><title>It works"), "a web page (HTTP 200), not a ledgerd"),
-    "login": ((401, "text/html", b"<html>"), "it wants to know who asks (HTTP 401)"),
-    "elsewhere": ((302, "text/plain", b""), "it sends elsewhere (HTTP 302)"),
-    "other": ((200, "application/json", b'{"status": "UP"}'), "its status is not that of this release"),
-    "list": ((200, "application/json", b"[]"), "HTTP 200 with 2 bytes that are no answer of a ledgerd"),
-    "bytes": ((200, "application/json", b"\xff\x00"), "HTTP 200 with 2 bytes that are no answer of a ledgerd"),
-    "deep": ((200, "application/json", b"[" * 100_000), "HTTP 200 with 100000 bytes that are no answer of a ledgerd"),
+    "login": ((401, "text/html", b"<html>"), "it requires authentication (HTTP 401)"),
+    "elsewhere": ((302, "text/plain", b""), "it redirects (HTTP 302)"),
+    "other": ((200, "application/json", b'{"status": "UP"}'), "its status does not match this release"),
+    "list": ((200, "application/json", b"[]"), "HTTP 200 with 2 bytes, not a ledgerd response"),
+    "bytes": ((200, "application/json", b"\xff\x00"), "HTTP 200 with 2 bytes, not a ledgerd response"),
+    "deep": ((200, "application/json", b"[" * 100_000), "HTTP 200 with 100000 bytes, not a ledgerd response"),
     "name": ((421, "application/problem+json", PROBLEM), "it answers 421: not that name"),
 }
 
@@ -128,7 +128,7 @@ def test_one_that_answers_a_byte_at_a_time_is_given_up() -> None:
         stop.set()
         thread.join()
     assert (status, len(findings)) == (1, 1)
-    assert findings[0]["what"] == "it answers, but not all within 1200 ms"
+    assert findings[0]["what"] == "it responds, but did not finish within 1200 ms"
 
 
 def test_what_is_no_address_is_refused() -> None:
@@ -149,7 +149,7 @@ def test_an_agent_that_is_full_is_one(tmp_path: Path) -> None:
         status, findings = examine(url)
     assert status == 1
     assert [(each["level"], each["what"]) for each in findings if each["check"] == "agent"] == [
-        ("bad", "it refuses CDRs: its disk is nearly full"),
+        ("bad", "it is refusing CDRs: its disk is nearly full"),
         ("bad", "nothing can be read from watch.cdrs"),
         ("bad", "3 documents not final, the oldest for 6 min 40 s"),
         ("warn", "2 dead letters"),
@@ -158,7 +158,7 @@ def test_an_agent_that_is_full_is_one(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("answer", "why"),
-    [((404, "text/plain", b""), "HTTP 404"), ((200, "text/plain", b"<html> 1 2 3"), "not in the format of Prometheus")],
+    [((404, "text/plain", b""), "HTTP 404"), ((200, "text/plain", b"<html> 1 2 3"), "not in Prometheus format")],
 )
 def test_an_agent_without_readable_metrics_is_not_called_well(answer: Answer, why: str) -> None:
     health = {**FULL, "status": "ok", "backlog": 0, "oldest_age_ms": 0, "dead_letters": 0}
@@ -169,7 +169,7 @@ def test_an_agent_without_readable_metrics_is_not_called_well(answer: Answer, wh
     with serving(answer_to) as url:
         _, findings = examine(url)
     warned = [each["what"] for each in findings if each["check"] == "agent" and each["level"] == "warn"]
-    assert warned == [f"its metrics cannot be read ({why}), so faults of its vault and files do not show here"]
+    assert warned == [f"its metrics cannot be read ({why}), so vault and file problems are not shown here"]
 
 
 # -- real nodes ------------------------------------------------------------------------------------------------------
@@ -225,7 +225,7 @@ def test_a_network_that_is_well_and_one_node_that_stops(tmp_path: Path) -> None:
             }  # fmt: skip
             (votes,) = [each["what"] for each in findings if each["check"] == "votes"]
             assert votes.startswith("has not voted since block ")
-            assert votes.endswith("; the chain bears no further failure")
+            assert votes.endswith("; the chain tolerates no further failure")
         finally:
             agent.terminate()
             agent.wait_stopped()

@@ -126,7 +126,7 @@ async def test_a_folder_has_a_file_for_each_day(served, tmp_path):
     for path in found:
         assert {str(row["setup_utc"].date()) for row in read(path)} == {path.stem}
     assert sum(len(read(path)) for path in found) == 120
-    assert "exists already" in await served.refusal("calls")
+    assert "already exists" in await served.refusal("calls")
     assert (await served.export("calls", "--format", "csv")).exit_code == 0
     assert len(list((tmp_path / "calls").glob("*.csv"))) == 2
 
@@ -154,10 +154,12 @@ async def test_what_was_cut_off_goes_on_and_never_looks_whole(served, tmp_path, 
 async def test_what_cannot_be_done_is_told_before_anything_is_fetched(served, tmp_path, monkeypatch):
     monkeypatch.setattr(Client, "get_bytes", None)
     (tmp_path / "calls.parquet").touch()
-    assert await served.refusal("calls.parquet") == ("calls.parquet: exists already. Choose another name, or --force")
+    assert await served.refusal("calls.parquet") == (
+        "calls.parquet: already exists. Choose another name, or use --force"
+    )
     assert await served.refusal("nowhere/calls.csv") == f"{tmp_path}/nowhere: there is no such directory"
     assert "ends in .parquet, .csv, .jsonl" in await served.refusal("calls.xlsx")
-    assert "--format: no such format" in await served.refusal("calls", "--format", "xls")
+    assert "--format: unknown format" in await served.refusal("calls", "--format", "xls")
     assert "no_such_kind" in await served.refusal("no_such_kind://bucket/calls.parquet")
     monkeypatch.setitem(sys.modules, "fsspec", None)
     assert await served.refusal("memory://calls.parquet") == (
@@ -192,7 +194,7 @@ async def test_a_store_elsewhere_gets_whole_files(served, tmp_path):
     store = fsspec.filesystem("memory")
     assert (await served.export("memory://exports/calls.parquet", "--leg", "originating")).exit_code == 0
     assert (await served.export("memory://exports/days/")).exit_code == 0
-    assert "exists already" in await served.refusal("memory://exports/calls.parquet")
+    assert "already exists" in await served.refusal("memory://exports/calls.parquet")
     names = sorted(store.find("/exports"))
     assert [name.count("/") for name in names] == [2, 3, 3]
     store.get_file(names[0], str(tmp_path / "back.parquet"))
@@ -272,7 +274,11 @@ async def test_what_is_no_export_is_refused(served, tmp_path):
     (tmp_path / "bill.csv").write_text("caller,seconds\n1,2\n")
     (tmp_path / "bill.xlsx").write_text("")
     (tmp_path / "bill.parquet").write_text("")
-    for name, expected in (("bill.csv", "other columns"), ("bill.xlsx", "not exported"), ("bill.parquet", "cannot be")):
+    for name, expected in (
+        ("bill.csv", "the columns differ"),
+        ("bill.xlsx", "not a file of exported"),
+        ("bill.parquet", "cannot be"),
+    ):
         result = await asyncio.to_thread(CliRunner().invoke, verify_app, ["export", name, served.url])
         assert isinstance(result.exception, ConfigError), result
         assert expected in result.exception.sentence()

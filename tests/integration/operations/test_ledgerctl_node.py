@@ -231,7 +231,7 @@ def test_a_receipt_shows_what_the_carrier_chooses(node: LocalNode, private_place
     assert run(node, "receipt", private_place, "--reveal", "caller", "--out", out, LEDGERCTL_TOKEN="").returncode == 1
     ctl(node, "receipt", private_place, "--reveal", "caller", "--out", out, is_json=False)
     status, said = verify(node, out)
-    assert (status, said[1:]) == (0, ["  caller is what the record was made with: +442071838750"])
+    assert (status, said[1:]) == (0, ["  caller matches the record: +442071838750"])
     assert ("ben@" in out.read_text(), out.stat().st_mode & 0o777) == (False, 0o600)
 
 
@@ -299,7 +299,7 @@ def test_follow_verifies_what_is_final(node: LocalNode, handed: list[dict[str, A
     assert (first.returncode, first.stderr.count("from genesis")) == (0, 1), first.stderr
     assert re.match(r"OK: final at height \d+ id [0-9a-f]{64}; voting set 0: solo$", first.stdout.splitlines()[-1])
     again = run(node, *asked, "--checkpoint", far)
-    assert (again.returncode, again.stderr.count("as the checkpoint says")) == (0, 1), again.stderr
+    assert (again.returncode, again.stderr.count("from the checkpoint")) == (0, 1), again.stderr
 
 
 def test_records_are_found_by_what_is_known_of_their_calls(node, records, tmp_path):  # type: ignore[no-untyped-def]

@@ -202,7 +202,7 @@ def test_plain_certificates_of_a_named_authority_are_accepted(
 
 def test_a_file_without_authorities_is_refused(capsys, monkeypatch, tmp_path: Path) -> None:
     (tmp_path / "text").write_text("no PEM")
-    for name, what in (("text", "no certificate in it"), ("missing", "cannot be read: No such file or directory")):
+    for name, what in (("text", "no certificates found"), ("missing", "cannot be read: No such file or directory")):
         words = ["show", "peers", "--ca-file", str(tmp_path / name)]
         _, error = run(capsys, monkeypatch, ledgerctl.main, *words)
         assert error.startswith(f"error: {what}\n  where: --ca-file {tmp_path / name}\n")

@@ -388,7 +388,7 @@ def forget_and_verify(folder: Path, cluster: Cluster, vault: Vault, record: tupl
     assert shown["callee"] == CALLEE
     disclosed.write_text(vault.said("disclose", key, "--field", "callee"))
     checked = run("agent", "vault", "check", str(disclosed), "--commitment", commitment.hex())
-    assert checked.stdout == f"callee is what the record was made with: {CALLEE}\n"
+    assert checked.stdout == f"callee matches the record: {CALLEE}\n"
     refused = vault.run("disclose", key, "--field", "caller")
     assert (refused.returncode, "this field was erased" in refused.stderr) == (1, True)
     forget_the_rest(folder, vault)

@@ -105,7 +105,7 @@ def test_two_carriers_settle_their_calls(environment: dict[str, str]) -> None:
     assert (done.stderr, done.returncode) == ("", 0)
     for name in ("alpha", "beta"):
         assert f"{name} has found 6 calls that differ" in done.stdout
-    assert "It is over (accepted): alpha is credited" in done.stdout
+    assert "Closed (accepted): alpha is credited" in done.stdout
     stated, sent, agreed, shown = re.findall(r"(?:Sent to|Agreed with) \w+: (\w+ pays \w+ [\d.]+ EUR)", done.stdout)
     assert stated != sent == agreed == shown
 

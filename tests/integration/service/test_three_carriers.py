@@ -264,7 +264,7 @@ def test_the_commands_in_the_manual_work(carriers):
     assert re.search(rf"^{GAMMA} +[0-9]+ +gamma$", said, re.MULTILINE)
     assert f"beta: {BETA}, 203.0.113.0/24\n" in said
     assert re.search(r"^OK +proof +chain beta", said, re.MULTILINE)
-    assert "bears no failure" not in said
+    assert "tolerates no failure" not in said
     alpha.carrier.trunks.write_text(before)
     alpha.until(lambda: "alpha" not in alpha.get("/v1/trunks")["assigned"])
 

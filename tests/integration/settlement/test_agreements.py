@@ -124,7 +124,7 @@ def _check_forgetting(ours: Carrier, theirs: Carrier) -> None:
     assert f"{theirs.name} has not confirmed it" in ours.said("show", theirs.name)
     service = theirs.start("run")
     try:
-        confirmed = f"{theirs.name} has forgotten those before {day}"
+        confirmed = f"{theirs.name} has deleted those before {day}"
         wait_until("the partner's service to confirm", lambda: confirmed in ours.said("show", theirs.name))
     finally:
         service.terminate()

@@ -121,7 +121,7 @@ def test_an_arbiter_decides_and_learns_nothing_else(carriers: list[Carrier], day
         "--out",
         award,
     )
-    assert "Everything in the file holds" in heard.stdout, heard.stderr
+    assert "The evidence is valid" in heard.stdout, heard.stderr
     assert "no record" in heard.stdout
     assert f'{theirs.name} rejects this: "We have all calls"' in heard.stdout
     _check_curious_arbiter(ours, file.read_bytes(), day)

@@ -72,7 +72,7 @@ def test_keygen_never_overwrites(ctl, tmp_path: Path) -> None:
     before = path.read_bytes()
     run = ctl("keygen", path)
     assert (run.status, run.out, path.read_bytes()) == (1, "", before)
-    assert run.err.splitlines()[:2] == ["error: exists already", f"  where: {path}"]
+    assert run.err.splitlines()[:2] == ["error: already exists", f"  where: {path}"]
 
 
 def test_keygen_on_a_full_disk_leaves_no_empty_key(ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -178,7 +178,7 @@ def test_a_token_that_root_adds_leaves_the_file_to_the_service(ctl, tmp_path: Pa
 
 @pytest.mark.parametrize(
     ("arguments", "what"),
-    [(["x", "--role", "root"], "unknown role"), (["had"], "there is a token of this name")],
+    [(["x", "--role", "root"], "unknown role"), (["had"], "a token with this name already exists")],
 )
 def test_token_refuses(ctl, tmp_path: Path, arguments: list[str], what: str) -> None:
     path = tmp_path / "tokens.json"
@@ -335,7 +335,7 @@ def test_a_sentence_that_stands_alone_is_shown_whole(capsys: pytest.CaptureFixtu
 def test_records_are_no_signed_transaction(ctl, tmp_path: Path) -> None:
     (tmp_path / "calls.jsonl").write_text('{"record": {}}\n')
     run = ctl("submit-transaction", tmp_path / "calls.jsonl")
-    assert (run.status, run.err.splitlines()[0]) == (1, "error: not a signed transaction: Expected array, got int")
+    assert (run.status, run.err.splitlines()[0]) == (1, "error: invalid signed transaction: Expected array, got int")
     assert f"  where: {tmp_path / 'calls.jsonl'}" in run.err.splitlines()
 
 
@@ -435,7 +435,7 @@ def test_a_token_cannot_smuggle_a_header() -> None:
 @pytest.mark.parametrize("place", ["", "x/0", "00/0", "00" * 32, "00" * 32 + "/", "00" * 32 + "/-1", "AA" * 32 + "/0"])
 def test_a_place_that_is_none_is_named(ctl, place: str) -> None:
     run = ctl("receipt", place)
-    assert (run.status, run.err.splitlines()[0]) == (1, "error: not the place of a record")
+    assert (run.status, run.err.splitlines()[0]) == (1, "error: invalid record position")
 
 
 # -- pure parts ----------------------------------------------------------------------------------------------------
@@ -478,7 +478,7 @@ def test_any_bytes_are_documents_or_an_encoding_error(data: bytes) -> None:
 def test_a_cdr_of_kamailio_is_no_record() -> None:
     for other in ({"setup_ms": 1}, {"record": {}}, {"x": 1}, 3, None):
         refuse_kamailio(other)
-    with pytest.raises(ConfigError, match="Say so with --kamailio"):
+    with pytest.raises(ConfigError, match="Use --kamailio"):
         refuse_kamailio({"start_time": "1795242769.323", "call_id": "x@h"})
 
 

@@ -33,7 +33,7 @@ def test_the_new_name_counts_where_both_are_given() -> None:
 
 
 def test_an_error_says_the_name_that_was_given() -> None:
-    with pytest.raises(Exception, match="LEDGER_AGENT_TO: not a node's address"):
+    with pytest.raises(Exception, match="LEDGER_AGENT_TO: invalid node URL"):
         load_agent_config({}, {"LEDGER_AGENT_TO": "ftp://a"})
 
 

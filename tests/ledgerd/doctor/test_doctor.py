@@ -177,7 +177,7 @@ def test_nothing_is_wrong_with_four_that_are_well() -> None:
 
 
 def test_which_blocks_are_archived() -> None:
-    for height, words in ((1, "none is old enough to be archived"), (2_048, "from 2048 on, earlier ones are archived")):
+    for height, words in ((1, "none is old enough to be archived"), (2_048, "from 2048 on; earlier ones are archived")):
         findings = examine(Answers(four(status={"archive": ArchiveStatus(height, "")})))
         assert [each.what for each in findings if each.check == "archive" and words not in each.what] == []
         assert "archive" in {each.check for each in findings}
@@ -332,7 +332,7 @@ def test_records_that_have_just_arrived_on_a_quiet_chain_are_no_finding() -> Non
 def test_after_an_outage_of_all_producers_nobody_looks_for_one_that_is_down() -> None:
     """On an idle chain, it takes two more blocks until one is final again."""
     found = told(Answers([node(name, status={"final_age_ms": 800_000, "pool_records": 0}) for name in NAMES]))
-    expected = "All producers are up. If no other line says what is wrong, wait for 3 min 20 s"
+    expected = "All producers are up. If no other check shows a cause, wait for 3 min 20 s"
     assert [each.todo for each in found] == [expected]
 
 
@@ -343,7 +343,7 @@ def test_a_chain_that_has_not_begun_is_not_well_and_not_late() -> None:
     answer = votes_of(**dict.fromkeys(NAMES))
     (found,) = told(Answers([node(name, status=status, producers=answer) for name in NAMES]))
     assert (found.level, found.check) == (Level.WARN, "finality")
-    assert found.what == "the chain begins in 1 d 1 h, as its genesis says: no block before"
+    assert found.what == "the chain starts in 1 d 1 h, according to its genesis; there are no blocks until then"
 
 
 # -- votes -----------------------------------------------------------------------------------------------------------
@@ -352,7 +352,7 @@ def test_a_chain_that_has_not_begun_is_not_well_and_not_late() -> None:
 def test_who_does_not_vote_is_named_with_the_height() -> None:
     (found,) = told(Answers(everywhere(votes_of(delta=HEIGHT - 4))))
     assert (found.level, found.check, found.about) == (Level.BAD, "votes", "delta")
-    assert found.what == "has not voted since block 997; the chain bears no further failure"
+    assert found.what == "has not voted since block 997; the chain tolerates no further failure"
 
 
 @pytest.mark.parametrize(("age_ms", "is_silent"), [(2_100, False), (28_000, True)])
@@ -363,7 +363,7 @@ def test_on_an_idle_chain_a_producer_that_is_down_is_silent(age_ms: int, *, is_s
     }
     nodes = [node(name, peers=peers[name], status={"final_age_ms": age_ms}) for name in NAMES[:3]]
     found = [(each.about, each.what) for each in told(Answers(nodes)) if each.check == "votes"]
-    what = "its node is not there to vote for the next block; the chain bears no further failure"
+    what = "its node is unreachable and cannot vote for the next block; the chain tolerates no further failure"
     assert found == ([("delta", what)] if is_silent else [])
 
 
@@ -379,7 +379,7 @@ def test_while_nothing_becomes_final_the_newest_block_tells_who_votes() -> None:
         ("votes", "gamma"),
         ("votes", "delta"),
     ]
-    assert found[1].what == "has not voted since block 1,002; with so many silent nothing becomes final"
+    assert found[1].what == "has not voted since block 1,002; too many are silent for blocks to become final"
 
 
 def test_a_chain_that_tolerates_no_failure_is_told_while_all_is_well() -> None:
@@ -387,7 +387,7 @@ def test_a_chain_that_tolerates_no_failure_is_told_while_all_is_well() -> None:
         faults_tolerated=0, voting=answer_of(CurrentVotingSet, set_id=2, producers=PRODUCERS.voting.producers[:3])
     )
     (found,) = told(Answers([node(name, producers=three) for name in NAMES[:3]]))
-    assert (found.level, found.what) == (Level.WARN, "all 3 producers vote, and the chain bears no failure")
+    assert (found.level, found.what) == (Level.WARN, "all 3 producers vote, but the chain tolerates no failure")
 
 
 def test_that_the_next_election_leaves_too_few_is_told_before() -> None:
@@ -397,7 +397,7 @@ def test_that_the_next_election_leaves_too_few_is_told_before() -> None:
         answer_of(Key, key_id="cd" * 20, member_id="delta", standing="active", roles=["submit"]),
     ]
     votes, key = told(Answers([node(name, candidates=CANDIDATES[:3], keys=keys) for name in NAMES]))
-    assert votes.what == "3 producers will be left after the next election, and the chain then bears no failure"
+    assert votes.what == "3 producers will be left after the next election, and the chain then tolerates no failure"
     assert (key.about, key.what.endswith("no other node key"), "both keys" in key.todo) == ("delta", True, False)
 
 
@@ -457,13 +457,13 @@ def test_with_seven_voters_one_silent_can_wait_and_three_stop_the_chain() -> Non
     ]
     assert (found.level, found.what) == (
         Level.WARN,
-        "has not voted since block 6; the chain bears 1 more failure",
+        "has not voted since block 6; the chain tolerates 1 more failure",
     )
     stopped = [
         each for each in told(Answers([node("alpha", producers=three, candidates=seven)])) if each.check == "votes"
     ]
     assert {(each.level, each.what) for each in stopped} == {
-        (Level.BAD, "has not voted since block 6; with so many silent nothing becomes final")
+        (Level.BAD, "has not voted since block 6; too many are silent for blocks to become final")
     }
 
 
@@ -529,7 +529,7 @@ def test_too_few_peers_are_bad_and_one_that_is_not_there_is_a_warning() -> None:
 def test_a_connection_that_only_one_side_has_is_told() -> None:
     nodes = [node("alpha"), with_peers("beta", "gamma", "delta"), node("gamma"), node("delta")]
     found = [(each.about, each.what) for each in told(Answers(nodes)) if "which does not have it" in each.what]
-    assert found == [("alpha http://alpha:8080", "it has beta as a peer, which does not have it")]
+    assert found == [("alpha http://alpha:8080", "it has beta as a peer, but not the other way round")]
 
 
 def test_of_two_nodes_of_one_member_nobody_says_which_is_meant() -> None:
@@ -571,8 +571,8 @@ def test_a_proposal_about_to_expire_is_told_a_day_before() -> None:
     ("weight", "not_able", "level", "what"),
     [
         (266, ["delta"], Level.OK, "on the rules, lacks weight 1"),
-        (267, [], Level.OK, "on the rules, is agreed on, and all voters can follow"),
-        (267, ["delta"], Level.WARN, "on the rules, is agreed on; not known to be able to follow: delta"),
+        (267, [], Level.OK, "on the rules, is approved, and all voters support it"),
+        (267, ["delta"], Level.WARN, "on the rules, is approved; may not be supported by: delta"),
     ],
 )
 def test_whose_node_would_stop_is_told_before_the_rules_change(
@@ -660,7 +660,7 @@ def test_ports_are_told_with_what_is_lost() -> None:
         (Level.WARN, "port a: 1 packet lost"),
         (Level.OK, "port a: 70 packets read"),
         (Level.WARN, "port b: 3 packets from others refused"),
-        (Level.WARN, "port b: no packet has come yet"),
+        (Level.WARN, "port b: no packets received yet"),
     ]
 
 
@@ -832,8 +832,8 @@ def test_the_status_of_the_command_says_how_bad_it_is(doctor: Doctor) -> None:
 def test_lines_are_for_people(doctor: Doctor) -> None:
     _, out = doctor(Answers(everywhere(votes_of(delta=HEIGHT - 4))), "--quiet")
     assert out.splitlines() == [
-        "BAD   votes       delta: has not voted since block 997; the chain bears no further failure",
-        "      -> Is its node up, connected and clear to sign? Tell the member; meanwhile stop no other producer",
+        "BAD   votes       delta: has not voted since block 997; the chain tolerates no further failure",
+        "      -> Ask the member to check that its node is up, connected and able to sign. Meanwhile, do not stop any other producer",
         summarize_findings(examine(Answers(everywhere(votes_of(delta=HEIGHT - 4)))), is_proven=False),
     ]
     assert out.splitlines()[-1].startswith("1 bad, 0 warnings, ")

@@ -95,4 +95,4 @@ def test_a_node_that_is_silent_when_compared_is_told_of(cluster: Cluster, young:
     assert unknown == HistoryConflict(("http://b", "http://a"), "the node does not answer: refused", is_proven=False)
     (finding,) = findings_of_chain(Answers((), conflicts=[unknown]))
     assert (finding.level, finding.about) == (Level.WARN, "http://b and http://a")
-    assert finding.what == "not shown to have one history: the node does not answer: refused"
+    assert finding.what == "could not confirm a common history: the node does not answer: refused"

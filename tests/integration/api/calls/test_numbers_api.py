@@ -71,10 +71,10 @@ def say(api: Api, tmp_path: Path) -> Say:
 
 
 async def test_two_members_settle_who_serves_what(api: Api, say: Say) -> None:
-    assert await say("list") == "nobody serves any numbers"
+    assert await say("list") == "no numbers have been granted"
     said = await say("grant", MEMBER, "+44", "0049", by=MEMBER)
     assert f"1 of 2 members wants {MEMBER} to serve +44 (GB), +49 (DE): {MEMBER}, weight 1 of the 2 needed" in said
-    assert f"Others say so with: ledgerctl numbers grant {MEMBER} +44 +49" in said
+    assert f"Others approve it with: ledgerctl numbers grant {MEMBER} +44 +49" in said
     assert "+49 (DE) carrier-a carrier-a 1 of 2" in await say("list")
     said = await say("grant", MEMBER, "+44", by="carrier-b")
     assert f"on {MEMBER} serves +44 (GB)" in said
@@ -91,9 +91,9 @@ async def test_two_members_settle_who_serves_what(api: Api, say: Say) -> None:
     assert "carrier-a these numbers call and hang up at once" in said
     assert "carrier-a serves this number" in await say("who", "+44 161 496 0000")
     assert await say("who", "+33 1 99 00 12 34") == "No member serves this number"
-    assert "the next shorter one counts" in await say("release", "+4420", by=MEMBER)
+    assert "the enclosing range applies" in await say("release", "+4420", by=MEMBER)
     assert "carrier-a serves this number" in await say("who", "+44 20 7183 8750")
-    assert "warns no longer" in await say("warn", "+44207", "one-ring", "--withdraw", by=MEMBER)
+    assert "no longer warns" in await say("warn", "+44207", "one-ring", "--withdraw", by=MEMBER)
     assert "takes no calls at lon-1" in await say("points", "lon-1", "--remove", by="carrier-b")
     listed = json.loads(await say("list", "--json"))
     assert [one["prefix"] for one in listed["ranges"]] == ["44"]
@@ -108,7 +108,7 @@ async def test_what_a_range_cannot_be(say: Say) -> None:
         ("", "not a telephone number"),
     ):
         assert why in await say("grant", MEMBER, text, by=MEMBER, status=1)
-    assert "not a reason" in await say("warn", "+44", "boredom", by=MEMBER, status=1)
+    assert "unknown reason" in await say("warn", "+44", "boredom", by=MEMBER, status=1)
     assert "no such point" in await say("points", "lon-1", "--remove", by=MEMBER, status=1)
 
 

@@ -46,7 +46,7 @@ class Member:
 
 async def test_proposed_shown_and_withdrawn(api: Api, tmp_path: Path) -> None:
     member = Member(api, tmp_path)
-    assert "No decision is open" in (await member.run("upgrade", "status"))[1]
+    assert "No open decisions" in (await member.run("upgrade", "status"))[1]
     status, said = await member.run("upgrade", "propose", "--set", "heartbeat_slots=60", "--json", is_signing=True)
     assert status == 0, said
     decision_id = json.loads(said)["decision_id"]
@@ -74,7 +74,7 @@ async def test_whoever_approves_hears_who_cannot_follow(
     assert "Warning" not in (await member.run("upgrade", "approve", decision_id[:8], is_signing=True))[1]
     monkeypatch.setattr(api.node.engine.rule_changes, "supporters", lambda _decision: [])
     said = (await member.run("upgrade", "approve", decision_id[:8], is_signing=True))[1]
-    assert f"Warning: not known to be able to follow this decision: the nodes of {MEMBER}" in said
+    assert f"Warning: these members' nodes may not support this decision {MEMBER}" in said
     assert "or are not connected" in said
 
 

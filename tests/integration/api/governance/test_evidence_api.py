@@ -102,14 +102,14 @@ async def test_evidence_from_a_vote_to_a_final_block(api: Api) -> None:
     assert (await api.get("/v1/evidence?member=carrier-b"))[1]["evidence"] == []
     status, text = await show(api)
     assert status == 0
-    assert f"{MEMBER}: double-vote, final in block 1, handed in by {MEMBER}" in text
+    assert f"{MEMBER}: double-vote, final in block 1, submitted by {MEMBER}" in text
 
 
 @pytest.mark.parametrize(
     ("fault", "columns", "sentence"),
     [
         ("double-vote", ("one vote", "other vote"), "voted twice for height 9"),
-        ("surrounding-vote", ("one vote", "other vote"), "voted from 0 to 9, around its own vote from 5 to 6"),
+        ("surrounding-vote", ("one vote", "other vote"), "voted from 0 to 9, surrounding its own vote from 5 to 6"),
         ("double-block", ("one block", "other block"), "sealed two blocks in slot"),
     ],
 )
@@ -119,11 +119,11 @@ async def test_the_two_messages_stand_side_by_side(
     await commit_fault(api.node, fault=fault)
     status, text = await show(api)
     assert status == 0, text
-    assert f"{MEMBER}: {fault}, found by this node, not handed in yet" in text
+    assert f"{MEMBER}: {fault}, found by this node, not submitted yet" in text
     (titles,) = [line for line in text.splitlines() if columns[0] in line]
     assert columns[1] in titles
     assert KEY.public_key.hex() in text
-    assert f"Both signatures are good, by this key. {MEMBER} {sentence}" in text
+    assert f"Both signatures are valid for this key. {MEMBER} {sentence}" in text
     assert json.loads((await show(api, "--json"))[1]) == (await api.get("/v1/evidence"))[1]
 
 
@@ -144,7 +144,7 @@ async def test_a_node_that_lies_is_found_out(api: Api, lie: str) -> None:
     status, text = await show(api)
     assert status == 1
     assert "error: " in text
-    assert "Both signatures are good" not in text
+    assert "Both signatures are valid" not in text
 
 
 async def test_what_is_proven_is_said_in_a_sentence() -> None:
@@ -152,5 +152,5 @@ async def test_what_is_proven_is_said_in_a_sentence() -> None:
     await commit_fault(node, fault="surrounding-vote")
     (evidence,) = node.engine.faults.kept.values()
     assert explain_evidence(evidence, "carrier-a").startswith(
-        "carrier-a voted from 0 to 9, around its own vote from 5 to 6;"
+        "carrier-a voted from 0 to 9, surrounding its own vote from 5 to 6;"
     )

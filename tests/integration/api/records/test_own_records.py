@@ -94,9 +94,9 @@ async def test_what_is_left_is_compared_with_the_chain(api):
         return found
 
     api.vault.erasure.erase_party(CALLER, reason="letter 5", now_ms=NOW_MS)
-    assert await ask() == vault_verify.VerificationResult(good=["chain: it has committed to what is left of 6 records"])
+    assert await ask() == vault_verify.VerificationResult(good=["chain: it matches the remaining fields of 6 records"])
     api.vault._db.execute("UPDATE record SET leaves = zeroblob(224) WHERE number = 2")
-    wrong = ["chain: what is left of 1 record is not what it has committed to"]
+    wrong = ["chain: it does not match the remaining fields of 1 record is not what it has committed to"]
     assert await ask() == vault_verify.VerificationResult(wrong=wrong)
 
 
@@ -162,7 +162,7 @@ async def test_the_command_shows_state_and_receipt_in_one_step(api, tmp_path, mo
     assert ([one["tx_id"] for one in two["records"]], two["has_more"]) == ([one["tx_id"] for one in newest], True)
     many = await run("--number", CALLER, "--receipt", "other.json")
     assert isinstance(many.exception, LedgerError)
-    assert many.exception.sentence().startswith("--receipt: a receipt is of one record (found 6 records)")
+    assert many.exception.sentence().startswith("--receipt: a receipt covers exactly one record (found 6 records)")
     assert not (tmp_path / "other.json").exists()
     refused = await run("--number", CALLER, "--sip", "200")
     assert isinstance(refused.exception, LedgerError)
@@ -182,7 +182,7 @@ async def test_the_command_shows_them_in_the_order_asked_for(api, monkeypatch):
     assert found["oldest"] == found["newest"][::-1]
     monkeypatch.setattr(module, "FOUND_MAX", 4)
     assert len(json.loads((await run("newest")).stdout)["records"]) == 4
-    for order, where in (("oldest", "too many calls to tell which is the oldest"), ("best", "not an order")):
+    for order, where in (("oldest", "too many calls to find the oldest"), ("best", "invalid sort order")):
         refused = (await run(order)).exception
         assert isinstance(refused, LedgerError)
         assert (refused.where, refused.what) == ("--order", where)

@@ -84,12 +84,12 @@ async def test_for_people(api: Api) -> None:
         assert done.exit_code == 0, done.output
         return " ".join(done.output.split())
 
-    assert await say() == "no erasure is on the chain"
+    assert await say() == "no erasures on the chain"
     tx_id = await hand_in(api, ASKED, KEPT)
     said = await say(MEMBER)
     assert f"{MEMBER} 2026-11-21 request 2026-01 to 2026-12 up to 100 1 {tx_id}" in said
     assert f"{MEMBER} 2026-11-21 18 months 2025-04 up to 820,000 1 {tx_id}" in said
-    assert await say("carrier-b") == "no erasure is on the chain for carrier-b"
+    assert await say("carrier-b") == "no erasures on the chain for carrier-b"
 
 
 async def test_a_damaged_row_is_the_stores_fault(api: Api) -> None:
@@ -127,7 +127,7 @@ async def test_an_agent_tells_a_node(api: Api, tmp_path: Path) -> None:
     while await telling.report_next():
         await node.tick()
     await asking.close()
-    assert await verify() == VerificationResult(good=["chain: it has 1 receipt of what was erased here"])
+    assert await verify() == VerificationResult(good=["chain: it has 1 receipt for this vault's erasures"])
     (told,) = (await api.get("/v1/erasures"))[1]["erasures"]
     assert told["erased"] == [to_readable(make_erasure_note(REQUEST, ("2026-11", "2026-11"), 1, NOW_MS))]
     forged = ErasureTransaction(bytes(32), keeper.vault.erasure_reports.final_reports()[0].raw, 0)

@@ -80,7 +80,7 @@ def test_what_becomes_of_each_row(run, table):
             "",
             "refused: line 5, 6: setup (Start): not a time of that form (expected ISO 8601, found xxxxxxxxx)",
             "left out: line 8: a total is no call",
-            "again: line 7: the same call as before: the ledger counts one of them",
+            "again: line 7: duplicate of an earlier call: the ledger counts it once",
             "MOS: line 3, 7: reported by the platform, method measured",
             "",
             "6 rows: 2 calls, 2 refused, 1 left out, 1 again",
@@ -106,7 +106,7 @@ def test_where_each_mos_comes_from_or_why_there_is_none(run, table):
     reasons = [
         "reported by the platform, method measured",
         "calculated by G.107 from round trip, jitter and loss",
-        "none: the platform reported no MOS, and not all of round trip, jitter and loss",
+        "none: the platform reported no MOS, and round-trip time, jitter or loss is missing",
         "none: no MOS was reported, and codec opus has no confirmed values to compute one with",
     ]
     assert [line for line in output.splitlines() if line.startswith("MOS: ")] == [
@@ -160,7 +160,7 @@ def test_json_has_every_call_whole(run, table):
 )
 def test_whose_calls_they_are_is_told_by_the_file(run, file, platform):
     _, output, _ = run(FIXTURES / file)
-    assert output.splitlines()[0] == f"read as {platform}, which it looks like (--source NAME reads it as another's)"
+    assert output.splitlines()[0] == f"read as {platform}, detected automatically (override with --source NAME)"
 
 
 def test_parts_of_calls_are_put_together(run):
@@ -168,7 +168,7 @@ def test_parts_of_calls_are_put_together(run):
     _, output, _ = run(FIXTURES / "kamailio-5.6.3-acc_json-transactions.jsonl", "--rows", 0)
     assert " calls, 0 refused" in output.splitlines()[-1]
     _, output, _ = run(FIXTURES / "cucm/cmr_StandAloneCluster_01_202611211506_18")
-    assert "a quality report: it is added to its call" in output
+    assert "a quality report, which is added to its call" in output
 
 
 def test_sessions_show_their_mos(run, tmp_path):

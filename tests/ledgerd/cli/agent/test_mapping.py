@@ -64,12 +64,12 @@ def test_refused_rows_and_calls_that_count_once(run, tmp_path):
     lines = output.splitlines()
     assert status == 1
     assert f'refused: line 3: answered (disposition): "LOST" has no meaning (expected {known}, unknown)' in lines
-    assert "again: line 2: the same call as before: the ledger counts one of them" in lines
+    assert "again: line 2: duplicate of an earlier call: the ledger counts it once" in lines
     assert lines[-1] == "3 rows: 1 calls, 1 refused, 1 again"
 
 
 def test_mapping_alone(run, tmp_path):
-    assert run("3cx")[:2] == (0, "the mapping is right; with a file of CDRs behind it, it is tried on them\n")
+    assert run("3cx")[:2] == (0, "the mapping is valid; add a CDR file to the command to test it\n")
     (tmp_path / "m.toml").write_text("[call]\nwho = 1\n")
     status, _, error = run(tmp_path / "m.toml")
     assert (status, "m.toml: call.who" in error, "unknown key" in error) == (1, True, True)
@@ -115,7 +115,7 @@ def test_a_sample_without_rows_is_no_success(run, tmp_path):
     (tmp_path / "m.toml").write_text(SMALL)
     (tmp_path / "sample").write_text("id,from,at,s\n")
     status, _, error = run(tmp_path / "m.toml", tmp_path / "sample")
-    assert (status, "no call in it" in error) == (1, True)
+    assert (status, "no calls found" in error) == (1, True)
 
 
 @pytest.mark.parametrize("column", ["id", "from", "at", "s", "mos", "way", "to"])

@@ -101,7 +101,7 @@ def test_a_disclosed_field_convinces_a_counterparty_and_shows_nothing_else(comma
     (tmp_path / "shown.json").write_text(said)
     check = ["vault", "check", str(tmp_path / "shown.json"), "--commitment"]
     good = CliRunner().invoke(app, [*check, commitment.hex()])
-    assert (good.exception, good.stdout) == (None, f"caller is what the record was made with: {ANNA}\n")
+    assert (good.exception, good.stdout) == (None, f"caller matches the record: {ANNA}\n")
     assert isinstance(CliRunner().invoke(app, [*check, party_commitment(PARTS[2]).hex()]).exception, InvalidProof)
     assert isinstance(CliRunner().invoke(app, [*check, "nonsense"]).exception, ConfigError)
     changed = {**shown, "value": "+1", "value_hex": b"+1".hex()}
@@ -120,7 +120,7 @@ def test_a_value_that_is_no_text_is_disclosed_as_it_is(commands: Commands, tmp_p
     vault.close()
     (tmp_path / "shown.json").write_text(commands.said("disclose", key(4).hex(), "--field", "caller"))
     check = ["vault", "check", str(tmp_path / "shown.json"), "--commitment", party_commitment(part).hex()]
-    assert CliRunner().invoke(app, check).stdout == "caller is what the record was made with: J\\xf6rg\n"
+    assert CliRunner().invoke(app, check).stdout == "caller matches the record: J\\xf6rg\n"
 
 
 def test_fields_are_added_to_a_receipt_and_verified_with_it(commands: Commands, tmp_path: Path) -> None:
@@ -218,7 +218,7 @@ def test_holds_and_retention(commands: Commands) -> None:
     said = commands.said("shred", "--period", "2026-11", "--reason", "audit over")
     assert said == (
         "1 record of period 2026-11 forgotten; 2 records kept by a hold until it is released\n"
-        "dead letters were not looked at: no spool beside this vault, name it with --spool\n"
+        "dead letters were not checked: there is no spool next to this vault; specify it with --spool\n"
     )
     assert json.loads(commands.said("show", key(1).hex(), "--json"))["caller"] == ANNA
     assert commands.said("release", "1", "--by", "legal") == "hold 1 is released\n"
@@ -414,7 +414,7 @@ def test_every_command_is_in_the_document() -> None:
 
 
 def test_what_was_forgotten_is_verified(agents: Commands, tmp_path: Path) -> None:
-    assert "ok   vault: nothing was ever forgotten\n" in agents.said("verify")
+    assert "ok   vault: nothing has been erased\n" in agents.said("verify")
     backup = tmp_path.parent / f"{tmp_path.name}-backup"
     shutil.copytree(agents.folder, backup)
     agents.said("shred", "--subject", ANNA, "--region", "GB", "--reason", "letter 9")
@@ -423,24 +423,22 @@ def test_what_was_forgotten_is_verified(agents: Commands, tmp_path: Path) -> Non
     ask = ("verify", "--config", str(config))
     assert agents.said(*ask).splitlines() == [
         "ok   vault: fields and keys of 1 subject and 0 months are gone",
-        "ok   parts of calls: nothing of what was forgotten",
-        "ok   spool: nothing of what was forgotten",
-        "ok   dead letters: nothing of what was forgotten",
-        "?    subjects: nobody can tell who was forgotten; to look for one, name it with --subject",
-        "?    backups: not looked at; name each with --backup",
-        "?    chain: not asked whether it still proves what is left; name a node with --url",
+        "ok   parts of calls: no erased data found",
+        "ok   spool: no erased data found",
+        "ok   dead letters: no erased data found",
+        "?    subjects: erased subjects are not recorded; to search for one, specify it with --subject",
+        "?    backups: not checked; specify each with --backup",
+        "?    chain: remaining fields not checked against it; specify a node with --url",
     ]
     said = agents.said(*ask, "--subject", "-", stdin="020 7183 8750\n").splitlines()
-    assert "ok   vault: nothing leads to this subject" in said
-    assert (
-        f"?    dead letters: nobody can read these; look (ledger-agent dead show ID) and drop: {SPOILT[2].id}" in said
-    )
+    assert "ok   vault: no trace of this subject" in said
+    assert f"?    dead letters: unreadable; inspect (ledger-agent dead show ID) and drop these: {SPOILT[2].id}" in said
     result = agents.run(*ask, "--backup", str(backup), "--json")
     assert result.exit_code == 1
     found = json.loads(result.stdout)
     assert (found["is_good"], found["wrong"]) == (
         False,
-        [f"{backup}: 1 key of what was forgotten; delete this backup"],
+        [f"{backup}: 1 key with erased data; delete this backup"],
     )
     assert isinstance(agents.refused("verify", "--backup", str(tmp_path / "nowhere")), ConfigError)
     (tmp_path / "agent.backup").touch()
@@ -474,7 +472,7 @@ def test_cdrs_in_a_backup_are_found_without_changing_it(
     agents.said("shred", *what, "--region", "GB", "--reason", "request 9")
     is_subject = what[0] == "--subject"
     said = agents.run("verify", *(what if is_subject else ()), "--region", "GB", "--backup", str(backup)).stdout
-    assert f"LEFT {backup}: {4 if is_subject else 6} CDRs of what was forgotten; delete this backup" in said
+    assert f"LEFT {backup}: {4 if is_subject else 6} CDRs with erased data; delete this backup" in said
     assert f"ok   {backup}" not in said
     assert bytes_in(backup) == before
 
@@ -513,9 +511,9 @@ def test_documents_of_what_was_forgotten_are_found(agents: Commands, tmp_path: P
         assert (
             wrong
             == [
-                "parts of calls: 1 document of what was forgotten",
-                "spool: 1 document of what was forgotten",
-                "dead letters: 1 letter of what was forgotten",
+                "parts of calls: 1 document with erased data",
+                "spool: 1 document with erased data",
+                "dead letters: 1 letter with erased data",
             ][:lines]
         )
         DeadLetterQueue(tmp_path).add([QueueEvent("dropped", spoilt.id, 1)])

@@ -25,6 +25,6 @@ class Node:
 
 def test_who_mistypes_a_name_does_not_read_that_nothing_was_erased(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.remote.Client", Node)
-    assert CliRunner().invoke(app, ["erasures", "carrier-a"]).stdout == "no erasure is on the chain for carrier-a\n"
+    assert CliRunner().invoke(app, ["erasures", "carrier-a"]).stdout == "no erasures on the chain for carrier-a\n"
     mistyped = CliRunner().invoke(app, ["erasures", "carrier-b"])
     assert (mistyped.stdout, str(mistyped.exception)) == ("", "no such member")

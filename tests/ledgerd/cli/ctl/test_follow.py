@@ -81,7 +81,7 @@ def test_a_checkpoint_is_written_and_resumed_from(run: Run, tmp_path: Path) -> N
     before = file.read_bytes()
     status, lines, err = run("http://a", "--once", "--checkpoint", file)
     assert (status, len(lines), file.read_bytes()) == (0, 1, before)
-    assert err.endswith("from height 59, as the checkpoint says\n")
+    assert err.endswith("from height 59, from the checkpoint\n")
     assert sorted(path.name for path in tmp_path.iterdir()) == ["far", "genesis.json"]
 
 
@@ -92,7 +92,7 @@ def test_a_damaged_checkpoint_is_not_written_over(run: Run, tmp_path: Path) -> N
     document["final"]["header"]["slot"] += 1
     for text in ("", "{}", json.dumps(document)):
         file.write_text(text)
-        with pytest.raises(Exception, match="not a checkpoint") as caught:
+        with pytest.raises(Exception, match="invalid checkpoint") as caught:
             run("http://a", "--once", "--checkpoint", file)
         assert (caught.value.where, file.read_text()) == (str(file), text)
 
@@ -140,7 +140,7 @@ def test_two_histories_are_told_with_their_proof(
         "NOT OK: http://b and http://a: height 15: two different blocks are final at the same height (expected "
     )
     assert lines[at + 1].startswith("Proven to have voted for both: ")
-    assert "The chain bears 1 faulty, and these are " in lines[at + 1]
+    assert "The chain tolerates 1 faulty, but there are " in lines[at + 1]
     document = json.loads("\n".join(lines[at + 2 :]))
     assert document["headers"][1] == to_readable(sources["http://a"].headers(15, 1)[0].header)
     assert [sorted(part) for part in document["proofs"]] == [["certificate", "header", "siblings", "voting"]] * 2

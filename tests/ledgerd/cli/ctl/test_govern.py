@@ -179,12 +179,12 @@ def test_what_is_proposed(ctl: Ctl, tmp_path: Path, name: str) -> None:
 @pytest.mark.parametrize(
     ("count", "said"),
     [
-        (1, "With 1 seat the chain bears no failure\n"),
-        (2, "With 2 seats the chain bears no failure\n"),
-        (3, "With 3 seats the chain bears no failure\n"),
-        (4, "With 4 seats the chain bears 1 failure\n"),
-        (7, "With 7 seats the chain bears 2 failures\n"),
-        (21, "With 21 seats the chain bears 6 failures\n"),
+        (1, "With 1 seat the chain tolerates no failure\n"),
+        (2, "With 2 seats the chain tolerates no failure\n"),
+        (3, "With 3 seats the chain tolerates no failure\n"),
+        (4, "With 4 seats the chain tolerates 1 failure\n"),
+        (7, "With 7 seats the chain tolerates 2 failures\n"),
+        (21, "With 21 seats the chain tolerates 6 failures\n"),
     ],
 )
 def test_who_proposes_seats_is_told_what_the_number_costs(ctl: Ctl, count: int, said: str) -> None:
@@ -210,7 +210,7 @@ def test_a_dry_run_shows_what_would_be_signed(ctl: Ctl, tmp_path: Path) -> None:
 def test_a_file_is_never_written_over(ctl: Ctl, tmp_path: Path) -> None:
     (tmp_path / "tx").write_text("mine")
     status, said, error = ctl("delegate", "--none", *offline(), "--out", tmp_path / "tx")
-    assert (status, said, "exists already" in error) == (1, "", True)
+    assert (status, said, "already exists" in error) == (1, "", True)
     assert (tmp_path / "tx").read_text() == "mine"
 
 
@@ -223,10 +223,10 @@ def test_its_lifetime_is_as_asked_for(ctl: Ctl, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (["delegate", "a=0"], "not a delegation"),
-        (["delegate", "a=1", "a=2"], "not a delegation"),
+        (["delegate", "a=0"], "invalid delegation"),
+        (["delegate", "a=1", "a=2"], "invalid delegation"),
         (["delegate", "A=1"], "parts[0].candidate_id"),
-        (["key", "add", "02" + "ff" * 32, "--role", "node"], "not a public key"),
+        (["key", "add", "02" + "ff" * 32, "--role", "node"], "invalid public key"),
         (["key", "add", NEW, "--role", "boss"], "unknown role"),
         (["candidate", "stand", "--node-key", NODE, "--zone", "Mars"], "grid_zone"),
         (["propose", "admit", "a_b", "--weight", "1", "--node-key", NEW], "member_id"),
@@ -298,7 +298,7 @@ def test_a_proposal_is_found_by_its_beginning() -> None:
     signer = TransactionSubmitter([client], PrivateKey.from_seed(b"x"))
     assert find_proposal(signer, "ab") == bytes.fromhex(ids[0])
     assert find_proposal(signer, "ff" * 32) == b"\xff" * 32
-    for text, words in (("a", "more than one"), ("x", "not an open proposal"), ("", "not an open proposal")):
+    for text, words in (("a", "more than one"), ("x", "no such open proposal"), ("", "no such open proposal")):
         with pytest.raises(LedgerError, match=words):
             find_proposal(signer, text)
 
@@ -306,10 +306,14 @@ def test_a_proposal_is_found_by_its_beginning() -> None:
 @pytest.mark.parametrize(
     ("names", "lost", "warning"),
     [
-        ("alpha beta gamma delta", "delta", "without delta as a producer, the chain bears no failure: one producer"),
-        ("alpha beta gamma delta", "3", "without delta as a producer, the chain bears no failure"),
-        ("a b c d e f g", "g", "without g as a producer, the chain bears 1 failure. Otherwise it bears 2"),
-        ("alpha beta gamma delta", "", "with 3 seats, the chain bears no failure: one producer"),
+        (
+            "alpha beta gamma delta",
+            "delta",
+            "without delta as a producer, the chain tolerates no failure: one producer",
+        ),
+        ("alpha beta gamma delta", "3", "without delta as a producer, the chain tolerates no failure"),
+        ("a b c d e f g", "g", "without g as a producer, the chain tolerates 1 failure. It currently tolerates 2"),
+        ("alpha beta gamma delta", "", "with 3 seats, the chain tolerates no failure: one producer"),
         ("alpha beta gamma", "", ""),
         # Somebody else gets the seat, or nothing changes.
         ("alpha beta gamma delta more", "delta", ""),
@@ -367,7 +371,7 @@ def test_what_is_said_of_a_proposal_that_was_carried_out() -> None:
     first, second = proposal_status_lines(
         TransactionSubmitter([FakeClient(answers)], PrivateKey.from_seed(b"x")), "ab" * 32, 7
     )
-    assert first == "Carried out at height 7"
+    assert first == "Applied at height 7"
     assert second.startswith("A change of weights or seats takes effect at the next election, in the first block from")
 
 

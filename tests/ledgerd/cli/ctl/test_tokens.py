@@ -58,13 +58,13 @@ def test_a_token_that_is_revoked_is_gone(ctl, file: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["revoke", "biling"], "error: there is no token of this name\n  where: FILE: biling\n  expected: billing\n"),
+        (["revoke", "biling"], "error: no such token\n  where: FILE: biling\n  expected: billing\n"),
         (["until", "billing", "soon"], "error: not a time\n  where: WHEN\n  expected: 2027-"),
         (
             ["until", "billing", "2020-01-01"],
-            "error: this time is past\n  where: WHEN\n  found: 2020-01-01\n  hint: To",
+            "error: the time is in the past\n  where: WHEN\n  found: 2020-01-01\n  hint: To",
         ),
-        (["new", "x", "--until", "2020-01-01"], "error: this time is past\n  where: --until\n"),
+        (["new", "x", "--until", "2020-01-01"], "error: the time is in the past\n  where: --until\n"),
     ],
 )
 def test_what_cannot_be_done_changes_nothing(ctl, file: Path, arguments: list[str], message: str) -> None:

@@ -26,7 +26,7 @@ def _here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_the_development_chain_is_never_taken_silently(capsys: pytest.CaptureFixture[str]) -> None:
     shutil.copy(DEVELOPMENT, "genesis.json")
     chain_id = chain_id_of(trusted_genesis(None)).hex()
-    told = f"genesis: genesis.json; chain {chain_id}, a development chain: everybody knows its keys\n"
+    told = f"genesis: genesis.json; chain {chain_id}, a development chain with publicly known keys\n"
     assert capsys.readouterr().err == told
     trusted_genesis(DEVELOPMENT)
     assert capsys.readouterr().err == ""
@@ -54,7 +54,7 @@ def test_a_receipt_or_note_of_another_chain_is_not_false(begin: str) -> None:
     target.write_text(begin % own)
     load_genesis(None, "target", None)
     target.write_text(begin % ("5a" * 32))
-    with pytest.raises(ConfigError, match=r"no genesis file was named, and .*genesis\.json is of another chain"):
+    with pytest.raises(ConfigError, match=r"no genesis file was specified, and .*genesis\.json is of another chain"):
         load_genesis(None, "target", None)
     load_genesis(None, "target", Path("genesis.json"))
 

@@ -67,8 +67,8 @@ def test_options_that_mean_nothing_are_named(tmp_path: Path, monkeypatch: pytest
     idle = ["--tolerance", "5.00", "--agent-token-file", str(token)]
     said = CliRunner().invoke(app, ["run", *keys, *idle]).stderr.splitlines()
     assert said == [
-        "--tolerance has no effect: nothing is agreed without --balances",
-        "--agent-token-file has no effect: no agent is asked without --agent",
+        "--tolerance has no effect: it only applies with --balances",
+        "--agent-token-file has no effect: it only applies with --agent",
     ]
     used = ["--balances", "day", "--agent", "http://127.0.0.1:1"]
     assert CliRunner().invoke(app, ["run", *keys, *idle, *used]).stderr == ""

@@ -43,10 +43,10 @@ def test_the_subcommand_is_recognised(
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        ("EXPORT EXPORT", "one target at a time"),
+        ("EXPORT EXPORT", "only one target is allowed"),
         ("EXPORT --compare", "nothing to compare"),
-        ("EXPORT --key x", "--key: a chain is signed by no log"),
-        ("EXPORT --reference --resume state", "--resume: the second implementation keeps nothing to go on from"),
+        ("EXPORT --key x", "--key: a chain has no log signature"),
+        ("EXPORT --reference --resume state", "--resume: the second implementation cannot resume"),
         ("EXPORT --reference --since 1:00", "takes and leaves no checkpoint"),
         ("EXPORT --reference --save-checkpoint far.json", "takes and leaves no checkpoint"),
         ("RECEIPT --since 1:00", "--since: a receipt has no chain"),

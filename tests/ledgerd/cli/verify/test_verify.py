@@ -122,7 +122,7 @@ def test_a_receipt_that_another_program_saved(run: Run, receipt: Path, genesis_f
     assert read_seen_state(receipt.read_bytes(), genesis_from_json(genesis_file.read_bytes()), where="").height == H
     receipt.write_bytes(text.encode("utf-16"))
     status, _, err = run("receipt", receipt, "--genesis", genesis_file)
-    assert (status, err.endswith(". It is text in UTF-16: save it as UTF-8\n")) == (2, True)
+    assert (status, err.endswith(". The file is UTF-16 text: save it as UTF-8\n")) == (2, True)
 
 
 def test_a_forged_receipt(run: Run, receipt: Path, genesis_file: Path, tmp_path: Path) -> None:
@@ -257,7 +257,7 @@ def test_the_genesis_file_beside_the_target_is_found(
         (["chain", "127.0.0.1:8080"], "The address of a node begins with http://"),
         (["chain", "EMPTY"], "no store found"),
         (["chain", "ARCHIVED"], "these are archive files. Name one"),
-        (["chain", "TEXT"], "nothing that can be audited"),
+        (["chain", "TEXT"], "unrecognised audit target"),
         (["chain", "RECEIPT"], "Use ledger-verify receipt"),
         (["chain", "BACKUP"], "It is a backup: put it into a new directory with ledgerctl restore"),
         (["chain", "DATA"], "no genesis file"),
@@ -265,7 +265,7 @@ def test_the_genesis_file_beside_the_target_is_found(
         (["chain", "DATA", "--genesis", "TEXT"], "invalid JSON"),
         (
             ["chain", "EXPORT", "--since", "12"],
-            "--since: no such file, and not a block (expected HEIGHT:ID or FILE, found 12). --save-checkpoint FILE",
+            "--since: not a file or a block reference (expected HEIGHT:ID or FILE, found 12). --save-checkpoint FILE",
         ),
         (["chain", "EXPORT", "--since", "12:zz"], "--since: not a block"),
         (["chain", "EXPORT", "--since", f"-1:{'00' * 32}"], "--since: not a block"),
@@ -284,7 +284,7 @@ def test_the_genesis_file_beside_the_target_is_found(
         (["compare", "http://a"], "nothing to compare"),
         (["compare", "EXPORT", "EXPORT"], "invalid API URL"),
         (["compare", "http://127.0.0.1:1", "http://127.0.0.1:2", "--genesis", "GENESIS"], "the node does not answer"),
-        (["consistency", "http://127.0.0.1:1"], "say what you saw earlier"),
+        (["consistency", "http://127.0.0.1:1"], "--since is required"),
         (["consistency", "http://127.0.0.1:1", "--since", f"1:{'00' * 32}"], "no genesis file"),
         (
             ["consistency", "http://127.0.0.1:1", "--since", f"1:{'00' * 32}", "--genesis", "GENESIS"],
@@ -382,7 +382,7 @@ def test_an_interruption_is_no_verdict(run: Run, export: Path, monkeypatch: pyte
 
     monkeypatch.setattr(where, interrupt)
     status, out, err = run("chain", export)
-    hint = " after height 0. With --resume FILE an audit can go on" if where.startswith("ledgerd.audit") else ""
+    hint = " after height 0. Use --resume FILE to make an audit resumable" if where.startswith("ledgerd.audit") else ""
     assert (status, out, err.splitlines()[-1]) == (2, "", f"ledger-verify: interrupted{hint}")
 
 
@@ -391,7 +391,7 @@ def test_an_audit_is_gone_on_with(run: Run, export: Path, genesis_file: Path, tm
     for _ in range(2):
         status, out, err = run("chain", export, "--genesis", genesis_file, "--resume", state)
         assert (status, out) == (0, ok)
-    assert f"goes on after height 14, as {state} says; what is below is not looked at again" in err
+    assert f"resuming after height 14, as {state} earlier blocks are not checked again" in err
     state.write_bytes(b"no state")
     status, _, err = run("chain", export, "--genesis", genesis_file, "--resume", state)
     assert (status, err.splitlines()[-1].startswith(f"ledger-verify: {state}: invalid resume file")) == (2, True)

@@ -212,7 +212,7 @@ def test_two_histories_of_one_voting_set_are_blamed(run: Run, sources: dict[str,
     assert run("consistency", B, "--since", f"0:{chain_id_of(genesis).hex()}", "--save-checkpoint", "far")[0] == 0
     status, out, _ = run("consistency", A, "--since", "far", "--json", "verdict")
     # Of the history seen there is one certificate left: that of the checkpoint.
-    assert (status, "Proven to have voted for both: alfa, bravo. The chain bears 1 faulty" in out) == (1, True)
+    assert (status, "Proven to have voted for both: alfa, bravo. The chain tolerates 1 faulty" in out) == (1, True)
     assert accused(json.loads(Path("verdict").read_bytes())) == ["alfa", "bravo"]
 
 
@@ -292,9 +292,11 @@ def test_where_two_histories_part(run: Run, sources: dict[str, PeerSource], fork
     a, c = (block_at(sources[url], 21).partition(":")[2] for url in (A, "http://c"))
     assert status == 1
     assert lines[0].startswith("NOT OK: http://c and http://")
-    assert lines[1] == f"The histories part at height 21: {c} and {a}."
+    assert lines[1] == f"The histories diverge at height 21: {c} and {a}."
     # The voters of height 21, though on one side bravo has another key since, and charlie was struck.
-    assert lines[2].startswith("Proven to have voted for both: alfa, bravo, charlie, echo. The chain bears 1 faulty")
+    assert lines[2].startswith(
+        "Proven to have voted for both: alfa, bravo, charlie, echo. The chain tolerates 1 faulty"
+    )
     report = json.loads(Path("report").read_bytes())
     parting = report["conflict"]["first_difference"]
     assert (parting["height"], [side["block_id"] for side in parting["sides"]]) == (21, [c, a])

@@ -85,7 +85,10 @@ def test_another_genesis(run: Run, export: Path, tmp_path: Path, genesis: Genesi
     path = tmp_path / "another.json"
     path.write_bytes(genesis_to_json(replace(genesis, name="another")))
     status, out, _ = run("reference", export, "--genesis", path)
-    assert (status, out) == (1, "NOT OK: height 0, field genesis: the genesis carried is not the one given\n")
+    assert (status, out) == (
+        1,
+        "NOT OK: height 0, field genesis: the embedded genesis differs from the one specified\n",
+    )
 
 
 def test_damage(run: Run, export: Path, genesis_file: Path, data_dir: Path, tmp_path: Path) -> None:
