@@ -42,6 +42,7 @@ from ledgerd.settlement.service.page_requests import (
     WebPageRequest,
     WebPageResponse,
 )
+from ledgerd.settlement.service.page_responses import ServiceMember, Session, Task
 
 T = TypeVar("T")
 READING_ROLE: Final = "settle-read"
@@ -63,11 +64,12 @@ _ID: Final = re.compile(r"[0-9a-f]{64}", re.ASCII)
 _PLACE: Final = re.compile(r"[0-9a-f]{64}/[0-9]{1,4}", re.ASCII)
 
 
-async def get_session(request: web.Request) -> web.Response:
+async def get_session(request: web.Request) -> Session:
     """Return the name and roles of the request's token, and the member that it acts for."""
     reply = await _ask_service(_authorized_query(request), WebPageRequest("session"))
     bearer = request.app[CONTEXT].tokens.require(request, READING_ROLE)
-    return json_response({"name": bearer.name, "roles": sorted(bearer.roles), **msgspec.json.decode(reply.document)})
+    member = msgspec.json.decode(reply.document, type=ServiceMember)
+    return Session(bearer.name, sorted(bearer.roles), member.member_id)
 
 
 async def get_accounts(request: web.Request) -> web.Response:
@@ -447,7 +449,7 @@ def _authorized_query(request: web.Request, role: str = READING_ROLE) -> Request
     """Check the token; return the function that queries the service. Raises NotConfigured, Unauthorized, Forbidden."""
     context = request.app[CONTEXT]
     if context.parts.settlement is None:
-        hint = "Ask its operator to connect it to the settlement service"
+        hint = "Ask the node's operator to connect it to the settlement service"
         raise NotConfigured("settlement is not enabled on this node", hint=hint)
     context.tokens.require(request, role)
     return context.parts.settlement
@@ -476,7 +478,7 @@ async def _service_response(
     """Send a request to the settlement service; return its response as JSON, or as a file of ``file_type``."""
     reply = await _ask_service(request_page, page_request)
     if reply.task_id:
-        return json_response({"task_id": reply.task_id}, status=HTTPStatus.ACCEPTED)
+        return json_response(Task(reply.task_id), status=HTTPStatus.ACCEPTED)
     if file_type:
         return web.Response(body=reply.file, content_type=file_type)
     return raw_response(bytes(reply.document))

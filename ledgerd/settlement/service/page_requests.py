@@ -58,9 +58,11 @@ class BalanceRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     force: bool = False
     """Accept the known difference between the two carriers' records, whatever its amount."""
     difference: str = ""
+    """The largest known difference to accept."""
     unpriced: Annotated[int, msgspec.Meta(ge=0)] = 0
+    """The largest number of unpriced calls to accept."""
     unexplained: str = ""
-    """With ``difference`` and ``unpriced``: what the user accepts, as in ``Approval``."""
+    """The largest deviation of the statement from its sender's records to accept."""
 
 
 class Upload(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

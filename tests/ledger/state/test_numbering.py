@@ -137,16 +137,16 @@ def test_what_does_not_fit(payload: Any, where: str) -> None:
     with pytest.raises(UnusableTransaction) as caught:
         apply(FOUNDED, "alba", payload, NOW_MS)
     assert caught.value.where == where
-    with pytest.raises(UnusableTransaction, match="no member"):
+    with pytest.raises(UnusableTransaction, match="unknown member"):
         apply(FOUNDED, "nobody", payload, NOW_MS)
 
 
 def test_what_is_wrong_by_itself() -> None:
     for prefixes in (["49", "44"], ["44", "44"]):
-        with pytest.raises(InvalidTransaction, match="ascending"):
+        with pytest.raises(InvalidTransaction, match="sorted"):
             check_prefixes(Grant(prefixes, None))
     point = InterconnectionPoint("lon", "sip:gw.example.net", "GB", CallCapacity.HUNDREDS)
-    with pytest.raises(InvalidTransaction, match="ascending"):
+    with pytest.raises(InvalidTransaction, match="sorted"):
         check_interconnection(InterconnectionChange([point, point]))
 
 
@@ -179,7 +179,7 @@ def test_a_member_that_leaves_takes_everything_of_its_own_along() -> None:
 def test_nobody_fills_the_state(monkeypatch: pytest.MonkeyPatch) -> None:
     prefixes = [str(number) for number in range(100, 100 + NUMBER_VOTES_MAX)]
     state = apply_grant(FOUNDED, Grant(prefixes, "alba"), at("alba", NOW_MS))
-    with pytest.raises(UnusableTransaction, match="too many wishes"):
+    with pytest.raises(UnusableTransaction, match="too many open requests"):
         granted(state, "alba", "99", "alba")
     monkeypatch.setattr(numbering, "GRANTED_MAX", 3)
     state = apply_grant(registered(), Grant(["1", "2", "3"], "alba"), at("dora", NOW_MS))

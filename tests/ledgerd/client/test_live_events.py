@@ -130,13 +130,13 @@ def test_another_chain_at_the_same_address_is_told() -> None:
     network.run(following.wait_for_node())
     network.run(following.missed_heights())
     network.nodes[URL] = Chain(1, "c2")
-    with pytest.raises(NodeError, match=r"of another chain than before \(expected c1, found c2\)"):
+    with pytest.raises(NodeError, match=r"on a different chain \(expected c1, found c2\)"):
         network.run(following.wait_for_node())
 
 
 def test_nonsense_is_told() -> None:
     network = Network({URL: lambda _request: (200, [1])})
-    with pytest.raises(NodeError, match="not the answer of a ledgerd"):
+    with pytest.raises(NodeError, match="the response is not from a ledgerd node"):
         network.run(EventFollower(network.client_of(), None).wait_for_node())
 
 

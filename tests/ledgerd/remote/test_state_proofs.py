@@ -7,6 +7,7 @@ from copy import deepcopy
 from typing import Any
 
 import pytest
+from msgspec import to_builtins
 
 from consensus.election import founding_state
 from ledger.errors import EncodingError, InvalidProof
@@ -42,7 +43,7 @@ def bench() -> Bench:
 def ask(bench: Bench, text: str) -> dict[str, Any]:
     """Return what a node answers."""
     reader = ProofReader(bench.stores[-1], bench.world.genesis)
-    return state_proof(reader, parse_state_key(text))
+    return to_builtins(state_proof(reader, parse_state_key(text)))
 
 
 def check(bench: Bench, answer: Any, text: str = WHO) -> ProvenEntry:
@@ -162,13 +163,13 @@ def test_the_answer_to_another_question_is_refused(bench: Bench) -> None:
 
 
 def test_another_genesis_refuses_it(bench: Bench) -> None:
-    with pytest.raises(InvalidProof, match="of another chain"):
+    with pytest.raises(InvalidProof, match="a different chain"):
         verify_state_answer(ask(bench, WHO), Bench(5).world.genesis, WHO, is_valid=is_stand_in_signature)
 
 
 def test_whatever_is_no_answer(bench: Bench) -> None:
     for nonsense in (None, [], "x", 5, {}, {"final": None}):
-        with pytest.raises(InvalidProof, match="not the answer of a node"):
+        with pytest.raises(InvalidProof, match="invalid response from the node"):
             check(bench, nonsense)
 
 

@@ -19,7 +19,7 @@ def test_a_disk_without_room_leaves_no_half_of_a_key(tmp_path: Path) -> None:
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (10, limits[1]))
     try:
-        with pytest.raises(ConfigError, match="cannot be written: File too large") as caught:
+        with pytest.raises(ConfigError, match="cannot write the file: File too large") as caught:
             write_private(path, bytes(100))
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
@@ -71,7 +71,7 @@ def test_a_token_in_the_place_of_its_hash_is_not_quoted(tmp_path: Path) -> None:
     """The error goes into a log."""
     path = tmp_path / "tokens.json"
     path.write_bytes(b'[{"name": "a", "sha256": "lt_secret", "roles": []}]')
-    with pytest.raises(ConfigError, match="not the hash of a token") as caught:
+    with pytest.raises(ConfigError, match="invalid token hash") as caught:
         read_tokens(path)
     assert "lt_secret" not in caught.value.sentence()
 
