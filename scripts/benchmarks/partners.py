@@ -11,8 +11,9 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from functools import partial
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -21,6 +22,7 @@ from benchmarks.processes import end, rss_bytes, tree_cpu_s
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
 from ledger.time_units import DAY_MS
+from ledgerd.agent.intake.file_feed import AgentConnection
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.carrier.creation import create_carrier
 from ledgerd.carrier.directory import Carrier, CarrierSettings, Chain, ChainKeys, ChainSettings
@@ -192,7 +194,7 @@ def _governing(chain: Chain) -> SettlementClient:
 
 def _deliver_calls(hub: Carrier, api: Client) -> None:
     """Post calls from customers to the partners in turn, and wait until all are final."""
-    intake, end_s = Client(hub.agent_url, hub.read_admin_token(), timeout_s=WAIT_S), now_ms() // 1000
+    end_s = now_ms() // 1000
     cdrs = [
         {
             "call_id": f"{number}@hub.example",
@@ -207,8 +209,10 @@ def _deliver_calls(hub: Carrier, api: Client) -> None:
         }
         for number in range(CALLS)
     ]
-    for first in range(0, CALLS, POST_CALLS):
-        body = json.dumps(cdrs[first : first + POST_CALLS]).encode()
-        intake.post("/v1/ingest/kamailio", body, content_type="application/json")
+    with closing(AgentConnection(hub.agent_url, "kamailio", hub.read_admin_token())) as post:
+        for first in range(0, CALLS, POST_CALLS):
+            answer = post(json.dumps(cdrs[first : first + POST_CALLS]).encode(), "application/json")
+            if answer.status != HTTPStatus.ACCEPTED:
+                raise RuntimeError(f"the intake responded with {answer}")
     _until(api, lambda status: status["calls"]["delivered"] == CALLS)
     _until_all_chains(api, lambda chain: not chain["backlog"] and not chain["dead_letters"])

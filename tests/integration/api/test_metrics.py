@@ -69,7 +69,8 @@ def test_every_label_is_named_beside_its_metric(scraped: dict[str, Family]) -> N
 
 def test_the_text_beside_the_table_names_metrics_that_are(scraped: dict[str, Family]) -> None:
     named = set(re.findall(r"\b(?:ledgerd|process|python)_\w+", OF_NODES))
-    assert named <= set(scraped)
+    # The alerts also name metrics that only ledgerd serve has; test_monitoring.py checks these.
+    assert {name for name in named if not name.startswith("ledgerd_service_")} <= set(scraped)
 
 
 def test_names_are_as_the_conventions_have_it(scrape: str) -> None:

@@ -170,6 +170,7 @@ def test_nothing_is_wrong_with_four_that_are_well() -> None:
         "allowance",
         "archive",
         "calls",
+        "routing",
         "scrub",
         "topic",
     }

@@ -169,6 +169,7 @@ def test_metrics_are_those_of_the_document(ours: Carrier) -> None:
         (Path(__file__).parents[4] / "docs" / "reference" / "metrics.md")
         .read_text()
         .partition("\n## ledger-settle\n")[2]
+        .partition("\n## ")[0]
     )
     rows = dict(re.findall(r"^\| `(\w+)` \| \w+ \| (.+) \|$", document, re.MULTILINE))
     assert {name.removesuffix("_info") for name in rows} == {name.removesuffix("_info") for name in found}
