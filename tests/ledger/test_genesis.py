@@ -83,25 +83,25 @@ def swap(items: list[Any]) -> None:
 ANOTHER_KEY = "02" + "00" * 31 + "05"
 
 FAULTS: list[tuple[str, Callable[[Document], Any], str, str]] = [
-    ("members unordered", lambda d: swap(members(d)), "members", "members must be ascending and unique"),
-    ("member twice", lambda d: members(d).insert(0, members(d)[0]), "members", "members must be ascending and unique"),
+    ("members unordered", lambda d: swap(members(d)), "members", "members must be sorted and unique"),
+    ("member twice", lambda d: members(d).insert(0, members(d)[0]), "members", "members must be sorted and unique"),
     (
         "key of two members",
         lambda d: members(d)[1]["keys"].append(members(d)[0]["keys"][0]),
         "members.bora.keys[1]",
-        "a key may be listed once and belong to one member only",
+        "each key must be listed once, under one member",
     ),
     (
         "key twice in one member",
         lambda d: members(d)[0]["keys"].append({**members(d)[0]["keys"][0], "roles": 2}),
         "members.alba.keys[2]",
-        "a key may be listed once and belong to one member only",
+        "each key must be listed once, under one member",
     ),
     (
         "no point",
         lambda d: members(d)[2]["keys"][0].update(public_key="02" + "ff" * 32),
         "members.cima.keys[0].public_key",
-        "not a compressed point on P-256",
+        "invalid P-256 public key",
     ),
     (
         "candidate with a key that is not its own",
@@ -119,56 +119,56 @@ FAULTS: list[tuple[str, Callable[[Document], Any], str, str]] = [
         "nobody stands",
         lambda d: [d.update(delegations=[]), *(m.update(candidate=None) for m in members(d))],
         "members",
-        "nobody stands for a seat",
+        "the genesis has no producer candidates",
     ),
-    ("delegations unordered", lambda d: swap(d["delegations"]), "delegations", "must be ascending and unique"),
+    ("delegations unordered", lambda d: swap(d["delegations"]), "delegations", "must be sorted and unique"),
     (
         "delegation twice",
         lambda d: d["delegations"].insert(0, {**d["delegations"][0], "weight": 1}),
         "delegations",
-        "must be ascending and unique",
+        "must be sorted and unique",
     ),
     (
         "delegation of nobody",
         lambda d: d["delegations"].append({"member_id": "zeta", "candidate_id": "alba", "weight": 1}),
         "delegations",
-        "names a member or candidate that does not exist",
+        "unknown member or candidate",
     ),
     (
         "delegation to nobody",
         lambda d: members(d)[3].update(candidate=None),
         "delegations",
-        "names a member or candidate that does not exist",
+        "unknown member or candidate",
     ),
     (
         "delegates too much",
         lambda d: d["delegations"][2].update(weight=101),
         "delegations.cima",
-        "delegates more than its weight",
+        "the delegated weight exceeds the member's weight",
     ),
     (
         "delegates too much in two parts",
         lambda d: d["delegations"].insert(1, {"member_id": "alba", "candidate_id": "bora", "weight": 1}),
         "delegations.alba",
-        "delegates more than its weight",
+        "the delegated weight exceeds the member's weight",
     ),
     ("delegates nothing", lambda d: d["delegations"][0].update(weight=0), "delegations[0].weight", "Expected"),
-    ("modules unordered", lambda d: swap(d["rules"]["modules"]), "rules.modules", "rule modules must be ascending"),
-    ("tables unordered", lambda d: swap(d["rules"]["tables"]), "rules.tables", "tables must be ascending and unique"),
+    ("modules unordered", lambda d: swap(d["rules"]["modules"]), "rules.modules", "rule modules must be sorted"),
+    ("tables unordered", lambda d: swap(d["rules"]["tables"]), "rules.tables", "tables must be sorted and unique"),
     (
         "parameter twice",
         lambda d: d["rules"]["modules"][0].update(parameters=2 * [{"name": "packet_slack", "value": 2}]),
         "rules.modules.call-shape.parameters",
-        "parameters must be ascending and unique",
+        "parameters must be sorted and unique",
     ),
     ("no members", lambda d: d.update(members=[]), "members", "Expected"),
     ("member without keys", lambda d: members(d)[0].update(keys=[]), "members[0].keys", "Expected"),
-    ("name", lambda d: d.update(name="Not a name"), "name", "not of the form"),
-    ("member name", lambda d: members(d)[0].update(member_id="Älba"), "members[0].member_id", "not of the form"),
+    ("name", lambda d: d.update(name="Not a name"), "name", "invalid format"),
+    ("member name", lambda d: members(d)[0].update(member_id="Älba"), "members[0].member_id", "invalid format"),
     ("endpoint", lambda d: members(d)[0]["candidate"].update(endpoint="http://a"), "members[0].candidate.endpoint", ""),
     ("zone", lambda d: members(d)[0]["candidate"].update(grid_zone="de"), "members[0].candidate.grid_zone", ""),
     ("basis", lambda d: d["parameters"].update(carbon_basis="mixed"), "parameters.carbon_basis", "Invalid"),
-    ("version", lambda d: d.update(version=VERSION_NEWEST + 1), "version", "does not know"),
+    ("version", lambda d: d.update(version=VERSION_NEWEST + 1), "version", "unsupported protocol version"),
     ("unknown field", lambda d: d["parameters"].update(colour=1), "parameters.colour", "unknown field"),
     ("missing field", lambda d: d["parameters"].pop("slot_ms"), "parameters.slot_ms", "missing field"),
     ("float", lambda d: d["parameters"].update(slot_ms=1000.0), "parameters.slot_ms", "wrong type"),
@@ -233,7 +233,7 @@ def test_what_is_no_genesis(data: bytes) -> None:
 def test_a_file_too_large_is_not_read() -> None:
     with pytest.raises(ConfigError) as caught:
         genesis_from_json(b" " * (GENESIS_BYTES_MAX + 1))
-    assert (caught.value.what, caught.value.where) == ("too large", "genesis.json")
+    assert (caught.value.what, caught.value.where) == ("the genesis file is too large", "genesis.json")
 
 
 def test_a_field_given_twice_is_refused() -> None:
@@ -241,7 +241,7 @@ def test_a_field_given_twice_is_refused() -> None:
     text = genesis_to_json(GENESIS).replace(b'"slot_ms": 1000', b'"slot_ms": 500, "slot_ms": 1000')
     with pytest.raises(ConfigError) as caught:
         genesis_from_json(text)
-    assert (caught.value.where, caught.value.what) == ("genesis.json: slot_ms", "given twice")
+    assert (caught.value.where, caught.value.what) == ("genesis.json: slot_ms", "duplicate field")
 
 
 @settings(max_examples=80, deadline=None)

@@ -16,6 +16,7 @@ import msgspec
 from aiohttp import web
 
 from ledger.errors import ConfigError, FieldError
+from ledgerd.agent.routing.seen_trunks import Assignment, PartnerTrunks
 from ledgerd.api.context import CONTEXT
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import ChangeNotAllowed, NotConfigured, NotFound
@@ -41,6 +42,7 @@ from ledgerd.settlement.service.page_requests import (
     WebPageRequest,
     WebPageResponse,
 )
+from ledgerd.settlement.service.page_responses import ServiceMember, Session, Task
 
 T = TypeVar("T")
 READING_ROLE: Final = "settle-read"
@@ -62,11 +64,12 @@ _ID: Final = re.compile(r"[0-9a-f]{64}", re.ASCII)
 _PLACE: Final = re.compile(r"[0-9a-f]{64}/[0-9]{1,4}", re.ASCII)
 
 
-async def get_session(request: web.Request) -> web.Response:
+async def get_session(request: web.Request) -> Session:
     """Return the name and roles of the request's token, and the member that it acts for."""
     reply = await _ask_service(_authorized_query(request), WebPageRequest("session"))
     bearer = request.app[CONTEXT].tokens.require(request, READING_ROLE)
-    return json_response({"name": bearer.name, "roles": sorted(bearer.roles), **msgspec.json.decode(reply.document)})
+    member = msgspec.json.decode(reply.document, type=ServiceMember)
+    return Session(bearer.name, sorted(bearer.roles), member.member_id)
 
 
 async def get_accounts(request: web.Request) -> web.Response:
@@ -203,6 +206,18 @@ async def post_signature(request: web.Request) -> web.Response:
     return await _service_response(request_page, WebPageRequest("signature", signature=signature))
 
 
+async def get_trunks(request: web.Request) -> web.Response:
+    """Return the trunks that are assigned at this member's agents, and those of recent calls."""
+    return await _service_response(_authorized_query(request), WebPageRequest("trunks"))
+
+
+async def put_trunks(request: web.Request) -> web.Response:
+    """Replace the trunks of a partner at this member's agents."""
+    request_page, partner = _authorized_signing(request), _path_partner(request)
+    assignment = Assignment((await _read_body(request, PartnerTrunks)).trunks, partner)
+    return await _service_response(request_page, WebPageRequest("assign", assignment=assignment))
+
+
 async def post_corrections(request: web.Request) -> web.Response:
     """Withdraw or correct our own records; return the corrections once they are final."""
     request_page = _authorized_signing(request)
@@ -256,11 +271,11 @@ def _read_page_request(request: web.Request, view: Literal["overview", "differen
     days = NO_DAYS if (period, view) == (LATEST, "overview") else _read_period(period)
     order, direction = query.get("order", LATEST), query.get("direction", "")
     if order.removeprefix("-") not in ORDERS:
-        raise FieldError("no such order", where="order", expected=", ".join(ORDERS), actual=order)
+        raise FieldError("invalid sort order", where="order", expected=", ".join(ORDERS), actual=order)
     if direction not in DIRECTIONS:
-        raise FieldError("no such direction", where="direction", expected=" or ".join(DIRECTIONS[1:]), actual=direction)
+        raise FieldError("invalid direction", where="direction", expected=" or ".join(DIRECTIONS[1:]), actual=direction)
     if after and not _PLACE.fullmatch(after):
-        raise FieldError("not the place of a record", where="after", expected="TXID/INDEX", actual=after)
+        raise FieldError("invalid record position", where="after", expected="TXID/INDEX", actual=after)
     limit = _read_number(request, "limit", 0, (1, DIFFERENCES_MAX))
     names = query.get("trunk", ""), query.get("destination", ""), query.get("reason", "")
     return WebPageRequest(view, partner, days, CallQuery(*names, direction, order, after, limit))
@@ -273,7 +288,7 @@ def _read_number(request: web.Request, name: str, default: int, span: tuple[int,
         return default
     least, most = span
     if not (text.isascii() and text.isdecimal() and len(text) < 10 and least <= int(text) <= most):
-        raise FieldError("no such number", where=name, expected=f"{least} to {most}", actual=text)
+        raise FieldError("invalid number", where=name, expected=f"{least} to {most}", actual=text)
     return int(text)
 
 
@@ -292,7 +307,7 @@ async def get_call_parties(request: web.Request) -> web.Response:
 def _read_place(request: web.Request) -> str:
     position = f"{request.match_info['tx_id']}/{request.match_info['index']}"
     if not _PLACE.fullmatch(position):
-        raise FieldError("not the place of a record", where="path", expected="TXID/INDEX", actual=position)
+        raise FieldError("invalid record position", where="path", expected="TXID/INDEX", actual=position)
     return position
 
 
@@ -434,8 +449,8 @@ def _authorized_query(request: web.Request, role: str = READING_ROLE) -> Request
     """Check the token; return the function that queries the service. Raises NotConfigured, Unauthorized, Forbidden."""
     context = request.app[CONTEXT]
     if context.parts.settlement is None:
-        hint = "Ask its operator to connect it to the settlement service"
-        raise NotConfigured("this node shows no settlement", hint=hint)
+        hint = "Ask the node's operator to connect it to the settlement service"
+        raise NotConfigured("settlement is not enabled on this node", hint=hint)
     context.tokens.require(request, role)
     return context.parts.settlement
 
@@ -463,7 +478,7 @@ async def _service_response(
     """Send a request to the settlement service; return its response as JSON, or as a file of ``file_type``."""
     reply = await _ask_service(request_page, page_request)
     if reply.task_id:
-        return json_response({"task_id": reply.task_id}, status=HTTPStatus.ACCEPTED)
+        return json_response(Task(reply.task_id), status=HTTPStatus.ACCEPTED)
     if file_type:
         return web.Response(body=reply.file, content_type=file_type)
     return raw_response(bytes(reply.document))

@@ -14,6 +14,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
+from ledgerd.agent.routing.seen_trunks import Assignment
 from ledgerd.http.errors import ServiceDown
 from ledgerd.runtime.control_socket import socket_address
 from ledgerd.runtime.logs import get_log
@@ -57,9 +58,11 @@ class BalanceRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     force: bool = False
     """Accept the known difference between the two carriers' records, whatever its amount."""
     difference: str = ""
+    """The largest known difference to accept."""
     unpriced: Annotated[int, msgspec.Meta(ge=0)] = 0
+    """The largest number of unpriced calls to accept."""
     unexplained: str = ""
-    """With ``difference`` and ``unpriced``: what the user accepts, as in ``Approval``."""
+    """The largest deviation of the statement from its sender's records to accept."""
 
 
 class Upload(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -175,7 +178,7 @@ class WebPageRequest(msgspec.Struct, frozen=True, omit_defaults=True):
         "overview", "differences", "call", "disputes", "balances", "claim", "open", "answer", "state", "task", "file",
         "session", "accounts", "review", "statements", "unpriced", "parties", "dispute-calls", "correction-calls",
         "rates", "rate-notice", "transit", "correct", "note", "note-step", "send-rates",
-        "agreements", "offer", "propose", "offer-step", "mailbox", "signature",
+        "agreements", "offer", "propose", "offer-step", "mailbox", "signature", "trunks", "assign",
     ]  # fmt: skip
     partner: str = ""
     """Empty: all partners."""
@@ -197,6 +200,7 @@ class WebPageRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     offer_step: OfferStepRequest | None = None
     mailbox: MailboxRequest | None = None
     signature: SignatureRequest | None = None
+    assignment: Assignment | None = None
     subject: str = ""
     """Id of a note, correction, offer or rate notice, or the first digits of a statement's digest."""
     actor: str = ""

@@ -141,18 +141,18 @@ def test_the_second_node_is_tried_where_the_first_does_not_answer(chain: Chain, 
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (["delegate", "nobody=1"], "no candidate"),
-        (["delegate", "dev=1000"], "more than the member's weight"),
+        (["delegate", "nobody=1"], "unknown candidate"),
+        (["delegate", "dev=1000"], "the amount exceeds the member's weight"),
         (["delegate", "dev"], "not a delegation"),
         (["delegate"], "either candidates or --none"),
         (["delegate", "dev=1", "--none"], "either candidates or --none"),
         (["approve", "ab"], "not an open proposal"),
-        (["approve", "ab" * 32], "no open proposal"),
+        (["approve", "ab" * 32], "no such open proposal"),
         (["key", "revoke", "ab" * 20], "not an active key of this member"),
         (["key", "add", "{new}", "--role", "king"], "unknown role"),
         (["key", "add", "nowhere.pub", "--role", "node"], "cannot be read"),
         (["propose", "remove", "dev"], "the last member cannot be removed"),
-        (["propose", "readmit", "dev"], "the member was not struck"),
+        (["propose", "readmit", "dev"], "the member has not been ejected"),
         (["propose", "admit", "Upper", "--weight", "1", "--node-key", "{new}"], "member_id"),
         (["candidate", "stand", "--node-key", "{new}"], "not a node key of this member"),
         (["candidate", "stand", "--node-key", "{new}", "--endpoint", "http://x"], "endpoint"),
@@ -168,7 +168,9 @@ def test_what_does_not_fit_is_said_in_words(chain: Chain, walked: list[str], arg
 def test_the_wrong_key_is_named_before_anything_is_signed(chain: Chain, walked: list[str], tmp_path: Path) -> None:
     assert walked
     chain.run("keygen", tmp_path / "mine.pem")
-    assert "the chain does not know this key" in chain.refused("delegate", "dev=1", "--key", tmp_path / "mine.pem")
+    assert "the key is not registered on this chain" in chain.refused(
+        "delegate", "dev=1", "--key", tmp_path / "mine.pem"
+    )
     submit = chain.data / "dev" / "submit.pem"
     assert "this key may not govern" in chain.refused("delegate", "dev=1", "--key", submit)
     assert "where: Authorization" in chain.refused("delegate", "dev=1", *chain.govern, token="")
@@ -187,7 +189,7 @@ def test_what_is_proved_and_what_is_proved_absent(chain: Chain, walked: list[str
     assert chain.ctl("prove", "delegation", "dev", "dev", *genesis)["value"] == delegates["dev"]
     other = ROOT / "genesis.json"
     assert "does not prove it" in chain.refused("prove", "member", "dev", "--genesis", other)
-    assert "not an entry of the state" in chain.refused("prove", "crown", *genesis)
+    assert "invalid state entry" in chain.refused("prove", "crown", *genesis)
 
 
 def test_answers_are_as_the_document_says(chain: Chain, walked: list[str]) -> None:
@@ -216,4 +218,4 @@ def test_a_transaction_that_governs_holds_no_records(chain: Chain, walked: list[
     blocks = [Client(chain.url).get(f"/v1/blocks/{height}") for height in range(1, 4)]
     tx_id = next(tx["tx_id"] for block in blocks for tx in block["transactions"])
     for command in (["show", "record"], ["receipt"]):
-        assert "holds no records" in chain.refused(*command, f"{tx_id}/0")
+        assert "contains no records" in chain.refused(*command, f"{tx_id}/0")

@@ -172,7 +172,7 @@ async def test_damage_where_the_node_decides_stops_it_and_costs_no_peer(monkeypa
     node.driver.peer_up(peer)
 
     def damaged(vote: Vote, *, now_ms: int) -> None:
-        raise StoreDamaged("a row of record keys is cut", where="minute 1")
+        raise StoreDamaged("a row of record keys is truncated", where="minute 1")
 
     monkeypatch.setattr(node.engine, "receive_vote", damaged)
     node.driver.receive(peer, Votes([Vote(0, bytes(32), 1, bytes(32), peer, bytes(64))]))
@@ -550,7 +550,7 @@ async def test_a_transaction_that_governs_is_refused_at_once_where_it_does_not_f
     first, second = await node.submit_transactions([withdraw, wrong])
     assert (first.status, first.error) == ("stored", None)
     assert second.error is not None
-    assert (second.status, second.error.what) == ("refused", "no candidate")
+    assert (second.status, second.error.what) == ("refused", "unknown candidate")
     await until(lambda: "carrier-00" not in node.state.candidates)
     (again,) = await node.submit_transactions([withdraw])
     assert (again.status, again.error) == ("known", None)

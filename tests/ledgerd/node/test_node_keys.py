@@ -54,8 +54,8 @@ def test_a_key_that_may_have_come_up_since() -> None:
 @pytest.mark.parametrize(
     ("keys", "words"),
     [
-        ((STRANGER,), "belongs to no member"),
-        ((submit_key(1),), "has ended"),
+        ((STRANGER,), "does not belong to a member"),
+        ((submit_key(1),), "has been revoked"),
         ((producer_key(1), producer_key(2)), "different members"),
     ],
 )
@@ -93,7 +93,7 @@ def test_a_key_rotates() -> None:
     assert identity.connection_key is NEW
     assert identity.node_key(producer_key(3).key_id) is None
     assert identity.voting_keys_of_members([producer_key(3).key_id]) == {NEW.key_id}
-    with pytest.raises(ConfigError, match="has ended"):
+    with pytest.raises(ConfigError, match="has been revoked"):
         NodeKeys(bench.engines[3], (producer_key(3),))
     assert NodeKeys(bench.engines[3], (NEW,)).connection_key is NEW
 

@@ -20,18 +20,18 @@ NUMBER = "+442071838750"
             {"code": "field", "reason": "not a number", "field": "record.sip_code"},
         ),
         (
-            RuleViolation("ends before it begins", rule="call-shape/times", where="end_ms", actual=1),
+            RuleViolation("the end is before the start", rule="call-shape/times", where="end_ms", actual=1),
             {
                 "code": "rule-violation",
-                "reason": "ends before it begins",
+                "reason": "the end is before the start",
                 "field": "end_ms",
                 "rule": "call-shape/times",
             },
         ),
         (FieldError("unknown field", where="alice"), {"code": "field", "reason": "unknown field"}),
         (
-            FieldError("there is no such parameter", where="x"),
-            {"code": "field", "reason": "there is no such parameter"},
+            FieldError("unknown parameter", where="x"),
+            {"code": "field", "reason": "unknown parameter"},
         ),
         (FieldError("missing field", where=f"private.{NUMBER}"), {"code": "field", "reason": "missing field"}),
         (FieldError("missing field", where="x442071838750"), {"code": "field", "reason": "missing field"}),
