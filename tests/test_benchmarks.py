@@ -166,7 +166,7 @@ def test_a_network_on_virtual_time_finds_how_soon_blocks_are_final(
     """Four real nodes, forty slots: everything handed in is final, no sooner than two ways and a slot allow."""
     monkeypatch.setattr(traffic, "CHUNK_RECORDS", 4_500)
     path = tmp_path / "records"
-    traffic._make_chunk((0, path), traffic.yesterday_ms())
+    traffic._make_chunk((0, path), traffic.yesterday_ms(), traffic.RECORDS_PER_S)
     chain = finality.Chain(4, 4, 100, [path])
 
     async def play() -> tuple[dict[int, float], list[int]]:
