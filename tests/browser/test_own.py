@@ -69,4 +69,4 @@ async def test_who_is_not_there_is_said_to_be_none(page: Page, node: DevNode) ->
     await page.get_by_label("Calling or called number").fill("+44 20 7183 0000")
     await page.get_by_label("Token with the private role").fill(node.token)
     await page.get_by_role("button", name="Find").click()
-    await expect(page.get_by_text("No such call was found on this node.")).to_be_visible()
+    await expect(page.get_by_text("No calls were found on this node.")).to_be_visible()
