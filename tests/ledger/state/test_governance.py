@@ -183,8 +183,8 @@ def test_the_candidacy_follows_two_rotations() -> None:
     assert state.candidates["bora"].key_id == NEWER.key_id
 
 
-KNOWN = ("changes[0].public_key", "the chain knows this key already")
-NOT_OWN = ("changes[0].key_id", "not an active key of this member")
+KNOWN = ("changes[0].public_key", "the key is already registered on this chain")
+NOT_OWN = ("changes[0].key_id", "the key is not an active key of this member")
 
 
 def test_a_key_is_new_to_the_chain_for_ever() -> None:
@@ -236,7 +236,7 @@ def test_how_many_keys_a_member_has() -> None:
 
 def test_how_many_keys_a_member_ever_has() -> None:
     full = STATE.changed(many_keys(KEYS_EVER_MAX - 1, KeyStatus.REVOKED))
-    assert refusal(full, "bora", KeyChanges([add()])) == ("changes", "too many keys, ended ones included")
+    assert refusal(full, "bora", KeyChanges([add()])) == ("changes", "too many keys, including revoked ones")
     assert apply(full, "alba", KeyChanges([add()]))
 
 
@@ -256,10 +256,10 @@ def test_delegations_wait_for_a_candidate_that_withdrew() -> None:
 
 def test_who_may_not_stand_or_withdraw() -> None:
     gone = apply(STATE, "cima", CandidateChange(None))
-    assert refusal(gone, "cima", CandidateChange(None)) == ("candidate", "the member does not stand")
+    assert refusal(gone, "cima", CandidateChange(None)) == ("candidate", "the member is not a candidate")
     here = CandidateChange(STATE.candidates["cima"])
-    assert refusal(struck(STATE), "cima", here) == ("candidate", "the member was struck")
-    wrong = ("candidate.key_id", "not a node key of this member")
+    assert refusal(struck(STATE), "cima", here) == ("candidate", "the member was ejected")
+    wrong = ("candidate.key_id", "the key is not a node key of this member")
     for key in (SUBMIT_KEY, BORA, NEW):
         assert refusal(STATE, "alba", CandidateChange(Candidate(key.key_id, "", ""))) == wrong
     retiring = apply(with_govern(STATE), "alba", KeyChanges([revoke(ALBA)]))
@@ -280,8 +280,8 @@ def test_delegations_take_the_place_of_those_before() -> None:
 
 def test_what_may_not_be_delegated() -> None:
     too_much = Delegations([DelegationPart("bora", 60), DelegationPart("dora", 41)])
-    assert refusal(STATE, "alba", too_much) == ("parts", "more than the member's weight")
-    nobody = ("parts.candidate_id", "no candidate")
+    assert refusal(STATE, "alba", too_much) == ("parts", "the amount exceeds the member's weight")
+    nobody = ("parts.candidate_id", "unknown candidate")
     assert refusal(STATE, "alba", Delegations([DelegationPart("edda", 1)])) == nobody
     gone = apply(STATE, "cima", CandidateChange(None))
     for state in (gone, struck(STATE)):
@@ -315,16 +315,19 @@ def test_exactly_two_thirds_are_enough(weight: int, is_enough: bool) -> None:
 
 def test_when_a_proposal_is_open() -> None:
     proposal = propose(ProposalAction.SEATS, seats=3)
-    wrong = ("expires_ms", "expired, or open for too long")
+    wrong = ("expires_ms", "the proposal's expiry is in the past or too far in the future")
     for expires_ms in (NOW_MS, NOW_MS + PROPOSAL_LIFETIME_MS_MAX + 1):
         assert refusal(STATE, "alba", msgspec.structs.replace(proposal, expires_ms=expires_ms)) == wrong
     for expires_ms in (NOW_MS + 1, NOW_MS + PROPOSAL_LIFETIME_MS_MAX):
         assert apply(STATE, "alba", msgspec.structs.replace(proposal, expires_ms=expires_ms)).proposals
     state = apply(STATE, "alba", proposal, tx=1)
-    closed = ("proposal_id", "no open proposal")
+    closed = ("proposal_id", "no such open proposal")
     assert refusal(state, "bora", Approval((1).to_bytes(32)), now=NOW_MS + DAY_MS) == closed
     assert refusal(state, "bora", Approval(bytes(32))) == closed
-    assert refusal(state, "alba", Approval((1).to_bytes(32))) == ("proposal_id", "approved already")
+    assert refusal(state, "alba", Approval((1).to_bytes(32))) == (
+        "proposal_id",
+        "the member has already approved this proposal",
+    )
 
 
 def test_open_proposals_of_one_member_are_few_and_nobody_elses_business() -> None:
@@ -332,7 +335,7 @@ def test_open_proposals_of_one_member_are_few_and_nobody_elses_business() -> Non
     for tx in range(PROPOSALS_PER_MEMBER_MAX):
         state = apply(state, "alba", propose(ProposalAction.SEATS, seats=3), tx=tx)
     again = propose(ProposalAction.SEATS, seats=3)
-    assert refusal(state, "alba", again, tx=99) == ("proposals", "too many proposals of this member are open")
+    assert refusal(state, "alba", again, tx=99) == ("proposals", "this member has too many open proposals")
     assert apply(state, "bora", again, tx=99)
     later = NOW_MS + DAY_MS
     fresh = propose(ProposalAction.SEATS, seats=3, expires_ms=later + 1)
@@ -348,8 +351,8 @@ def test_a_member_is_admitted() -> None:
 
 
 def test_who_cannot_be_admitted() -> None:
-    assert refusal(STATE, "alba", admit("bora")) == ("proposal.member_id", "a member already")
-    known = ("proposal.keys[1].public_key", "the chain knows this key already")
+    assert refusal(STATE, "alba", admit("bora")) == ("proposal.member_id", "the member already exists")
+    known = ("proposal.keys[1].public_key", "the key is already registered on this chain")
     assert refusal(STATE, "alba", admit("edda", NEW, SUBMIT_KEY)) == known
     full = STATE.changed({("member", f"m{i}"): MemberEntry(0) for i in range(MEMBERS_MAX - 4)})
     assert refusal(full, "alba", admit()) == ("proposal.member_id", "too many members")
@@ -361,7 +364,7 @@ def test_a_proposal_that_no_longer_fits_stays_open() -> None:
     state = carried(state, admit())
     state = apply(state, "bora", Approval((1).to_bytes(32)))
     # The newcomer's 50 of 450 count too: three of the old members are still enough.
-    assert refusal(state, "cima", Approval((1).to_bytes(32)))[1] == "a member already"
+    assert refusal(state, "cima", Approval((1).to_bytes(32)))[1] == "the member already exists"
     assert state.proposals[(1).to_bytes(32)].approvals == ["alba", "bora"]
 
 
@@ -398,12 +401,12 @@ def test_a_member_is_removed_with_all_it_has() -> None:
 
 def test_who_was_removed_has_no_say_and_comes_back_without_its_past() -> None:
     removed = carried(STATE, propose(ProposalAction.REMOVE, "dora"))
-    assert refusal(removed, "dora", CandidateChange(None)) == ("envelope.member_id", "no member")
+    assert refusal(removed, "dora", CandidateChange(None)) == ("envelope.member_id", "unknown member")
     back = carried(removed, admit("dora"), ("alba", "bora"))
     assert back.members["dora"] == MemberEntry(50, HEIGHT)
     assert back.key_with_role(DORA.key_id, Role.NODE) is None
     # Faults proven before it came back are settled, and its old key stays its own.
-    assert refusal(back, "alba", double_vote(DORA, HEIGHT))[1] == "settled: the member was readmitted since"
+    assert refusal(back, "alba", double_vote(DORA, HEIGHT))[1] == "the member has been readmitted since this fault"
     assert apply(back, "alba", double_vote(DORA, HEIGHT + 1)).struck == {"dora": EjectionEntry(HEIGHT, 0)}
 
 
@@ -415,7 +418,7 @@ def test_the_last_member_stays() -> None:
 
 @pytest.mark.parametrize("action", [ProposalAction.REWEIGH, ProposalAction.REMOVE, ProposalAction.READMIT])
 def test_only_members_are_decided_about(action: ProposalAction) -> None:
-    assert refusal(STATE, "alba", propose(action, "edda", weight=1)) == ("proposal.member_id", "no member")
+    assert refusal(STATE, "alba", propose(action, "edda", weight=1)) == ("proposal.member_id", "unknown member")
 
 
 def test_a_struck_member_is_readmitted_and_stands_by_itself() -> None:
@@ -430,7 +433,7 @@ def test_a_struck_member_is_readmitted_and_stands_by_itself() -> None:
 
 def test_who_was_not_struck_is_not_readmitted() -> None:
     proposal = propose(ProposalAction.READMIT, "cima")
-    assert refusal(STATE, "alba", proposal) == ("proposal.member_id", "the member was not struck")
+    assert refusal(STATE, "alba", proposal) == ("proposal.member_id", "the member has not been ejected")
 
 
 def test_a_struck_member_still_has_its_say() -> None:
@@ -455,18 +458,18 @@ def test_evidence_by_a_key_that_has_ended_strikes_nobody() -> None:
     """A thief of a key given up long ago could have its member struck for ever, however often it is readmitted."""
     key_id = key_id_of(CIMA.public_key)
     ended = STATE.changed({("key", key_id): msgspec.structs.replace(STATE.keys[key_id], standing=KeyStatus.REVOKED)})
-    assert refusal(ended, "alba", double_vote(CIMA)) == ("public_key", "the key accused has ended")
+    assert refusal(ended, "alba", double_vote(CIMA)) == ("public_key", "the accused key has been revoked")
     retiring = KeyStatus.RETIRING
     ending = STATE.changed({("key", key_id): msgspec.structs.replace(STATE.keys[key_id], standing=retiring)})
     assert apply(ending, "alba", double_vote(CIMA)).struck == {"cima": EjectionEntry(HEIGHT, 0)}
 
 
 def test_evidence_that_does_not_fit() -> None:
-    nobody = ("public_key", "the key accused is no member's")
+    nobody = ("public_key", "the accused key does not belong to a member")
     assert refusal(STATE, "alba", double_vote(NEW)) == nobody
     removed = carried(STATE, propose(ProposalAction.REMOVE, "dora"))
     assert refusal(removed, "alba", double_vote(DORA)) == nobody
-    assert refusal(struck(STATE), "alba", double_vote(CIMA)) == ("public_key", "struck already")
+    assert refusal(struck(STATE), "alba", double_vote(CIMA)) == ("public_key", "the member has already been ejected")
     cleared = STATE.changed({("member", "cima"): MemberEntry(100, 7)})
     assert refusal(cleared, "alba", double_vote(CIMA, 7))[0] == "evidence"
     assert apply(cleared, "alba", double_vote(CIMA, 8)).struck
@@ -474,7 +477,7 @@ def test_evidence_that_does_not_fit() -> None:
 
 def test_whoever_is_no_member_changes_nothing() -> None:
     for payload in (KeyChanges([add()]), Delegations([]), admit(), Approval(bytes(32)), double_vote(CIMA)):
-        assert refusal(STATE, "edda", payload) == ("envelope.member_id", "no member")
+        assert refusal(STATE, "edda", payload) == ("envelope.member_id", "unknown member")
 
 
 def test_what_does_not_fit_changes_nothing() -> None:

@@ -163,13 +163,13 @@ def test_the_answer_to_another_question_is_refused(bench: Bench) -> None:
 
 
 def test_another_genesis_refuses_it(bench: Bench) -> None:
-    with pytest.raises(InvalidProof, match="of another chain"):
+    with pytest.raises(InvalidProof, match="a different chain"):
         verify_state_answer(ask(bench, WHO), Bench(5).world.genesis, WHO, is_valid=is_stand_in_signature)
 
 
 def test_whatever_is_no_answer(bench: Bench) -> None:
     for nonsense in (None, [], "x", 5, {}, {"final": None}):
-        with pytest.raises(InvalidProof, match="not the answer of a node"):
+        with pytest.raises(InvalidProof, match="invalid response from the node"):
             check(bench, nonsense)
 
 
