@@ -427,8 +427,8 @@ class _NodeCollector(Collector):
         )
         yield _gauge(
             "ledgerd_call_connections",
-            "Peers that tell this node of calls directly. If some are missing, they lack the option "
-            "`calls_api`, or a firewall blocks the port. 0 without that option. See "
+            "Peers that tell this node of calls directly. If some are missing, `calls_api` is not set "
+            "on them, or a firewall blocks the port. 0 without that option. See "
             'docs/operate/network.md, "Ports to open".',
             figures.direct,
         )
