@@ -30,9 +30,9 @@ def parse_period(period: str, where: str = "PERIOD") -> tuple[date, date]:
     try:
         first, last = _parse_dates(period)
     except (ValueError, OverflowError):
-        raise ConfigError("no such period", where=where, expected=_EXAMPLES, actual=period) from None
+        raise ConfigError("invalid period", where=where, expected=_EXAMPLES, actual=period) from None
     if not 0 <= (last - first).days < DAYS_MAX:
-        raise ConfigError("no such period", where=where, expected=f"1 to {DAYS_MAX} days", actual=period)
+        raise ConfigError("invalid period", where=where, expected=f"1 to {DAYS_MAX} days", actual=period)
     return first, last
 
 

@@ -91,7 +91,7 @@ class CallFile:
 
     def _missing(self, what: str, field: str) -> ConfigError:
         columns = ", ".join(self.sheet.names)[:400]
-        return ConfigError(what, where=self.sheet.name, actual=columns, hint=f"Name it: --columns {field}=NAME")
+        return ConfigError(what, where=self.sheet.name, actual=columns, hint=f"Specify it with --columns {field}=NAME")
 
     def _check_columns(self, named_called: Sequence[Column]) -> None:
         """Raise ConfigError if the called number or the time is missing, or a column that the user named is unfit."""
@@ -101,7 +101,7 @@ class CallFile:
                 where=f"{self.sheet.name}, column {named_called[0].name}",
                 expected="+442079460101",
                 actual=next(iter(named_called[0].filled), "nothing"),
-                hint="Name the right one: --columns called=NAME",
+                hint="Specify the correct one with --columns called=NAME",
             )
         if "called" not in self.columns:
             raise self._missing("no column with called numbers", "called")

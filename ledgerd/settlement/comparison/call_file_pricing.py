@@ -93,7 +93,9 @@ class PricedFiles:
                 self._load_and_price(files, price_list)
         except duckdb.OutOfMemoryException as error:
             self.close()
-            raise ConfigError("not enough memory", where="--memory-mib", actual=error, hint="Allow more") from None
+            raise ConfigError(
+                "not enough memory", where="--memory-mib", actual=error, hint="Raise the memory limit"
+            ) from None
         except duckdb.IOException as error:
             self.close()
             raise ConfigError(

@@ -53,7 +53,7 @@ class StatementPeriod(Wire, frozen=True):
     first_day: Day
     """Calls belong to the day on which they start, in UTC."""
     last_day: Day
-    currency: Annotated[str, Meta(pattern=r"^[A-Z]{3}\Z", max_length=3, description="a currency as EUR")]
+    currency: Annotated[str, Meta(pattern=r"^[A-Z]{3}\Z", max_length=3, description="a currency such as EUR")]
 
 
 class Charge(Wire, frozen=True):
@@ -113,7 +113,7 @@ def new_period(
     """
     first, last = days
     if not first <= last < first + DAYS_MAX:
-        raise FieldError("not a period of a statement", where="last_day", expected=f"1 to {DAYS_MAX} days", actual=last)
+        raise FieldError("invalid statement period", where="last_day", expected=f"1 to {DAYS_MAX} days", actual=last)
     pair = pair_of(made_by, partner)
     return StatementPeriod(chain_id, list(pair), agreement, 0 if pair[0] == made_by else 1, first, last, currency)
 
@@ -180,7 +180,7 @@ def prove_calls(
 def verify_call_proof(proof: CallProof, statement: Statement) -> None:
     """Check a proof that a call is part of the total of a statement. Raises InvalidProof."""
     if proof.first_seconds > proof.seconds or proof.first_amount > proof.amount:
-        raise InvalidProof("a part of the call is more than the call", where="first_seconds, first_amount")
+        raise InvalidProof("part of a call exceeds the whole call", where="first_seconds, first_amount")
     total = statement.charges[proof.charged_by].total
     content = proof.salt, proof.tx_id, proof.index, proof.destination
     leaves = make_leaves(content, (proof.seconds, proof.amount), (proof.first_seconds, proof.first_amount))

@@ -112,7 +112,7 @@ class Terms(Wire, frozen=True):
     """2: the agreement also has ``BillingTerms``. Release 1.0.0 cannot read such an offer, and so cannot accept it."""
     salt: Bytes32
     """Random; in version 2 the digest of the billing terms."""
-    currency: Annotated[str, Meta(pattern=r"^[A-Z]{3}\Z", max_length=3, description="a currency as EUR")]
+    currency: Annotated[str, Meta(pattern=r"^[A-Z]{3}\Z", max_length=3, description="a currency such as EUR")]
     decks: Annotated[list[PriceListDigest | None], Meta(min_length=2, max_length=2)]
     """Price lists of both carriers, in the order of their names; null for a carrier that accepts no calls."""
     talk_tolerance_ms: Annotated[int, Meta(ge=0, le=60_000)]
@@ -172,7 +172,7 @@ def price_rows_for_terms(db: DuckDBPyConnection, where: str, *, has_conditions: 
                 where=where,
                 expected=f"at most {PREFIX_DIGITS_MAX} digits",
                 actual=f"{row[0][:4]}... with {len(row[0])}",
-                hint="Take it out: numbers of people have no place in what is sent",
+                hint="Remove it: rate decks sent to a partner must not contain subscribers' numbers",
             )
     _check_blocked_prefixes(db, where)
     for *_, condition in found if has_conditions else ():
@@ -204,8 +204,10 @@ def _check_blocked_prefixes(db: DuckDBPyConnection, where: str) -> None:
             "an agreement cannot block a part of a prefix that has a price",
             where=where,
             actual=f"{blocked} is blocked, and {priced} has a price",
-            hint=f"Take out {blocked}, and such calls cost as much as others to {priced}; or replace {priced} by the "
-            "longer prefixes that you have prices for",
+            hint=(
+                f"Remove {blocked}, so that these calls are charged at the rate for {priced}, or replace "
+                f"{priced} with the longer prefixes that you have rates for"
+            ),
         )
 
 

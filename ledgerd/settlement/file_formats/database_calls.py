@@ -86,7 +86,7 @@ class _SkippedRows:
 
     def notes(self) -> list[str]:
         found = [f"{self.unreadable:,} rows cannot be read. The first one: {self.reason}"] if self.unreadable else []
-        return found + ([f"{self.half_calls:,} calls lack the row of their begin or end"] if self.half_calls else [])
+        return found + ([f"{self.half_calls:,} calls have no start row or no end row"] if self.half_calls else [])
 
 
 def _read_pages(reader: TableReader, table: CallTable, days: tuple[date, date]) -> Iterator[list[KeyedRow]]:

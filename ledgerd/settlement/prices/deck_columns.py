@@ -76,7 +76,7 @@ class DeckColumns:
         self._choose_rate()
         for fields, what in ((("prefix",), "prefixes"), (("rate", *_CONDITION_FIELDS), "prices")):
             if self.candidates.keys().isdisjoint(fields):
-                hint = f"Name it: --columns {fields[0]}=NAME"
+                hint = f"Specify it with --columns {fields[0]}=NAME"
                 actual = ", ".join(filter(None, names))
                 raise ConfigError(f"no column with {what}", where=where, actual=actual, hint=hint)
         self._choose_country_code()

@@ -185,7 +185,7 @@ def _load_deck(
     sample = db.execute(f"FROM {sheet.rows_sql()} LIMIT {SAMPLE_ROWS}").fetchall()
     rows = [[(cell or "").strip() for cell in row] for row in sample if any(row)]
     if not rows:
-        raise ConfigError("no prices in it", where=sheet.name, expected="rows with a prefix and a price")
+        raise ConfigError("the rate deck has no rates", where=sheet.name, expected="rows with a prefix and a price")
     # Notes say nothing about the column in which they stand.
     rows = [row for row in rows if sum(map(bool, row)) > 1] or rows
     # Terms apply whether they stand above the table or below it.
@@ -243,7 +243,7 @@ def _notes_on_unused_columns(sheet: TableFile, rows: Sequence[Sequence[str]], us
         cells = [row[place] for row in rows if row[place] and not _NOTHING.fullmatch(row[place])]
         if cells and (_TERMS.search(split_column_name(sheet.names[place])) or all(map(_AMOUNT.fullmatch, cells))):
             found.append(sheet.names[place])
-    hint = "if one is a price or a term of it, name it, as --price-columns fee=NAME"
+    hint = "if one is a rate or a billing term, specify it, e.g. --price-columns fee=NAME"
     return (f"the price list has columns that are not used ({', '.join(found)}): {hint}",) if found else ()
 
 
@@ -285,10 +285,10 @@ def _check_prices(db: DuckDBPyConnection, sheets: Sequence[TableFile]) -> None:
         WHERE rate IS NULL AND rate_text <> '' AND NOT is_blocked OR rate < 0 ORDER BY part, line LIMIT 1""").fetchone()
     if bad is not None:
         where = f"{sheets[bad[2]].name}, line {bad[0]}"
-        raise ConfigError("not a price", where=where, expected="0.0042", actual=bad[1])
+        raise ConfigError("invalid price", where=where, expected="0.0042", actual=bad[1])
     db.execute("DELETE FROM price_list_row WHERE rate IS NULL AND NOT is_blocked OR until_ms <= from_ms")
     if db.execute("SELECT count(*) FROM price_list_row").fetchone() == (0,):
-        raise ConfigError("no prices in it", where=sheets[0].name, expected="rows with a prefix and a price")
+        raise ConfigError("the rate deck has no rates", where=sheets[0].name, expected="rows with a prefix and a price")
     if _is_unique(db, "prefix, from_ms, condition"):
         return
     twice = db.execute("""
@@ -299,10 +299,10 @@ def _check_prices(db: DuckDBPyConnection, sheets: Sequence[TableFile]) -> None:
     if twice is not None:
         lines = ", ".join(map(str, twice[1][:ROWS_NAMED_MAX]))
         raise ConfigError(
-            f"prefix {twice[0]} has two prices from the same moment",
+            f"prefix {twice[0]} has two prices with the same effective date",
             where=f"{sheets[twice[3]].name}, lines {lines}",
             actual=" and ".join(map(str, twice[2][:ROWS_NAMED_MAX])),
-            hint="Take one out, or give the newer one its date",
+            hint="Remove one, or add an effective date to the newer one",
         )
 
 

@@ -59,11 +59,11 @@ def _are_single_prefixes(
         return True
     example = next(cell for cell in cells if cell not in no_lists)
     raise ConfigError(
-        "a prefix that can be read in two ways",
+        "ambiguous prefix",
         where=where,
         expected=f"{example.replace(separator, '')}, or {example.replace(separator, ';')}",
         actual=example,
-        hint="Format the column as text, without marks between thousands; write semicolons between several prefixes",
+        hint="Format the column as text without thousands separators, and separate prefixes with semicolons",
     )
 
 

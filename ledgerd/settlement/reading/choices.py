@@ -150,7 +150,7 @@ def parse_holiday(text: str) -> str:
     try:
         return date.fromisoformat(text).isoformat()
     except ValueError:
-        raise ConfigError("not a day", where="--holiday", expected="2026-12-25", actual=text) from None
+        raise ConfigError("invalid date", where="--holiday", expected="2026-12-25", actual=text) from None
 
 
 def _parse_country(text: str) -> str:

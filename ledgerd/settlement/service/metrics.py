@@ -90,7 +90,7 @@ class SettlementMetrics(Collector):
         )
         due = GaugeMetricFamily(
             "ledger_settle_answer_due_seconds",
-            "Time until the first waiting dispute is decided by silence; absent if there is none.",
+            "Time until the first unanswered dispute is decided by default; absent if there is none.",
         )
         if progress.answer_due_s is not None:
             due.add_metric([], progress.answer_due_s)

@@ -104,7 +104,7 @@ class InvoiceColumns:
         self._choose_prefix()
         self.minutes = self._choose_figures()
         if "amount" not in self.chosen:
-            hint = "Name it: --invoice-columns amount=NAME"
+            hint = "Specify it with --invoice-columns amount=NAME"
             raise ConfigError("no column with amounts", where=where, actual=", ".join(filter(None, names)), hint=hint)
         self._add_band_amounts()
         self.labels = self._free(_has_words)

@@ -138,8 +138,8 @@ class LineCheck:
         day = day_sql("answer_ms", self.zone)
         self.days: tuple[date, date] = files.first_row(f"SELECT min({day}), max({day}) FROM ours")
         if self.days[0] is None:
-            hint = "If the invoice is for another time, name it: --period 2026-12"
-            raise ConfigError("no calls from the time of the invoice", our_file, period, span_of(hours), hint)
+            hint = "If the invoice is for another period, specify it, e.g. --period 2026-12"
+            raise ConfigError("no calls in the invoice period", our_file, period, span_of(hours), hint)
         calls, self._listed = sum_calls(files, lines, self.zone, document.name), self._read_listed_prices()
         self._groups = group_lines(lines, calls, filter(None, self._listed))
         if self._drop_unlikely_counts() | self._choose_minutes(calls):

@@ -63,8 +63,8 @@ def choose_period(
         else _choose_stated(texts, lines, hours, choices.dates)
     )
     if period is not None and period.overlap(span_of(hours)) < timedelta():
-        hint = "If the invoice is for another time, name it: --period 2026-12"
-        raise ConfigError("no calls from the time of the invoice", expected=period, actual=span_of(hours), hint=hint)
+        hint = "If the invoice is for another period, specify it, e.g. --period 2026-12"
+        raise ConfigError("no calls in the invoice period", expected=period, actual=span_of(hours), hint=hint)
     if period is not None and not given_zone and not stated_zone:
         guesses += _guess_zone(period, lines, hours)
     return PeriodChoice(period, zone, guesses)

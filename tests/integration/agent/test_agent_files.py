@@ -94,7 +94,7 @@ async def test_a_spool_is_fed_while_no_agent_runs(tmp_path: Path) -> None:
         status, _, errors = await feed(data, "asterisk", "--spool", spool)
     assert (status, "has this spool open" in errors) == (1, True)
     status, _, errors = await feed(data, "asterisks", "--spool", spool)
-    assert (status, "no such platform" in errors) == (1, True)
+    assert (status, "unknown platform" in errors) == (1, True)
 
 
 async def test_killed_while_it_reads_files_it_misses_none(tmp_path: Path) -> None:

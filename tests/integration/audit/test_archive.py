@@ -79,7 +79,7 @@ async def test_files_are_made_once_and_prove_themselves(served, tmp_path):
     assert [*path.parent.iterdir()] == [path]
     before = path.stat()
     again = await served.archive("calls")
-    assert (again.stdout, "0 new, 1 in all" in again.stderr, path.stat()) == ("", True, before)
+    assert (again.stdout, "0 new, 1 in total" in again.stderr, path.stat()) == ("", True, before)
     (tmp_path / "cut").mkdir()
     (tmp_path / "cut" / path.name).write_bytes(path.read_bytes()[:-9])
     cut = (await served.archive("cut")).exception
@@ -89,8 +89,8 @@ async def test_files_are_made_once_and_prove_themselves(served, tmp_path):
     for damaged in (good[:-9], good[:300] + bytes([good[300] ^ 1]) + good[301:]):
         (tmp_path / "cut" / path.name).write_bytes(damaged)
         done = await served.archive("cut", "--check")
-        assert (done.exit_code, "replaced: " in done.stderr, "1 new, 1 in all" in done.stderr) == (0, True, True)
-        assert (await served.archive("cut", "--check")).stderr.startswith("cut: 0 new, 1 in all")
+        assert (done.exit_code, "replaced: " in done.stderr, "1 new, 1 in total" in done.stderr) == (0, True, True)
+        assert (await served.archive("cut", "--check")).stderr.startswith("cut: 0 new, 1 in total")
     _verify_alone(path, served.node, tmp_path)
     await _compare_places(served, path)
 

@@ -162,4 +162,4 @@ def test_an_audit_that_goes_on(original: Parts, genesis_file: Path, tmp_path: Pa
         check=False,
     )
     assert (done.returncode, done.stdout) == first
-    assert f"resuming after height 14 from {state} earlier blocks are not checked again" in done.stderr
+    assert f"resuming after height 14 from {state}; earlier blocks are not checked again" in done.stderr

@@ -188,7 +188,7 @@ def test_what_is_proved_and_what_is_proved_absent(chain: Chain, walked: list[str
     delegates = chain.ctl("members", "dev")["delegates"]
     assert chain.ctl("prove", "delegation", "dev", "dev", *genesis)["value"] == delegates["dev"]
     other = ROOT / "genesis.json"
-    assert "does not prove it" in chain.refused("prove", "member", "dev", "--genesis", other)
+    assert "returned an invalid proof" in chain.refused("prove", "member", "dev", "--genesis", other)
     assert "invalid state entry" in chain.refused("prove", "crown", *genesis)
 
 

@@ -186,7 +186,7 @@ def rotate(cluster: Cluster, nodes: list[LocalNode], beta: LocalNode) -> LocalNo
     beta.wait_ready()
     wait_until("beta is in step", lambda: sync_state(beta) == "in-step", CHANGE_SECONDS)
     told = ctl("key", "rotate", old, home / "next.pub", *signing(beta))
-    assert "The old key is in office" in told["effect"][1]
+    assert "The old key is still in use" in told["effect"][1]
     wait_until("the new key votes", lambda: votes(nodes[0]).get("beta") == new, CHANGE_SECONDS)
     keys = {key["key_id"]: key for key in ctl("key", "list", "beta", "--url", nodes[0].place.url)["keys"]}
     assert (keys[old]["standing"], keys[new]["standing"]) == ("revoked", "active")

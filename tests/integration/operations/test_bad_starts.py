@@ -309,7 +309,7 @@ def test_a_submit_key_that_may_not(
 
 def test_a_log_key_that_is_none(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     done = start(*alone(place, tmp_path), "--checkpoint-key", place.home / "node.pem")
-    assert_refused(done, "node.pem: not a log key", "an unencrypted PEM key on Ed25519", "ledgerctl keygen --log")
+    assert_refused(done, "node.pem: invalid log key", "an unencrypted PEM key on Ed25519", "ledgerctl keygen --log")
     done = start(*alone(place, tmp_path), "--checkpoint-key", tmp_path / "missing.pem")
     assert_refused(done, "the log key cannot be read", "ledgerctl keygen --log")
 

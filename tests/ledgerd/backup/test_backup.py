@@ -196,7 +196,7 @@ def test_a_name_that_leads_elsewhere_is_refused(backup: bytes, tmp_path: Path, n
             new.addfile(info, old.extractfile(info))
             if info.name == "backup.json":
                 new.addfile(tarfile.TarInfo(name))
-    with pytest.raises(LedgerError, match="belongs into no backup"):
+    with pytest.raises(LedgerError, match="unexpected entry"):
         restored(forged.getvalue(), tmp_path / "new")
     assert [path.name for path in tmp_path.rglob("*")] == ["new"]
 

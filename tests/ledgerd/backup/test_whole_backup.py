@@ -119,6 +119,6 @@ def test_a_backup_with_an_added_file_restores_nothing(home, tmp_path, name):
             if info.name == "end.json":
                 new.addfile(tarfile.TarInfo(name), io.BytesIO())
             new.addfile(info, old.extractfile(info))
-    with pytest.raises(LedgerError, match=r"belongs into no backup|was altered"):
+    with pytest.raises(LedgerError, match=r"unexpected entry|has been modified"):
         restore(str(tmp_path / "forged"), tmp_path / "new")
     assert list((tmp_path / "new").iterdir()) == []

@@ -72,7 +72,7 @@ def test_keygen_never_overwrites(ctl, tmp_path: Path) -> None:
     before = path.read_bytes()
     run = ctl("keygen", path)
     assert (run.status, run.out, path.read_bytes()) == (1, "", before)
-    assert run.err.splitlines()[:2] == ["error: already exists", f"  where: {path}"]
+    assert run.err.splitlines()[:2] == ["error: the file already exists", f"  where: {path}"]
 
 
 def test_keygen_on_a_full_disk_leaves_no_empty_key(ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -84,7 +84,7 @@ def test_keygen_on_a_full_disk_leaves_no_empty_key(ctl, tmp_path: Path, monkeypa
         patch.setattr(os, "fdopen", no_room)
         done = ctl("keygen", tmp_path / "node.pem")
     assert done.status == 1
-    assert "cannot be written: No space left on device" in done.err
+    assert "cannot write the file: No space left on device" in done.err
     assert str(tmp_path / "node.pem") in done.err
     assert ctl("keygen", tmp_path / "node.pem").status == 0
 
@@ -117,7 +117,7 @@ def test_keygen_of_a_log_key(ctl, tmp_path: Path) -> None:
     assert ctl("keygen", path, "--log").status == 1
     other = tmp_path / "node.pem"
     assert ctl("keygen", other).status == 0
-    with pytest.raises(ConfigError, match=r"node\.pem: not a log key"):
+    with pytest.raises(ConfigError, match=r"node\.pem: invalid log key"):
         read_transparency_log_key(other)
 
 
@@ -416,7 +416,7 @@ def test_a_fault_of_the_program_is_no_traceback(ctl, monkeypatch: pytest.MonkeyP
 
     monkeypatch.setattr("ledgerd.remote.Client.get", fail)
     run = ctl("show", "head")
-    assert (run.status, run.err.splitlines()[0]) == (1, "error: this program failed: ZeroDivisionError: oops")
+    assert (run.status, run.err.splitlines()[0]) == (1, "error: internal error: ZeroDivisionError: oops")
     assert "Traceback" not in run.err
 
 

@@ -529,13 +529,13 @@ def test_too_few_peers_are_bad_and_one_that_is_not_there_is_a_warning() -> None:
 
 def test_a_connection_that_only_one_side_has_is_told() -> None:
     nodes = [node("alpha"), with_peers("beta", "gamma", "delta"), node("gamma"), node("delta")]
-    found = [(each.about, each.what) for each in told(Answers(nodes)) if "which does not have it" in each.what]
-    assert found == [("alpha http://alpha:8080", "it has beta as a peer, but not the other way round")]
+    found = [(each.about, each.what) for each in told(Answers(nodes)) if "but not the other way round" in each.what]
+    assert found == [("alpha http://alpha:8080", "it lists beta as a peer, but not the other way round")]
 
 
 def test_of_two_nodes_of_one_member_nobody_says_which_is_meant() -> None:
     nodes = [node("alpha"), with_peers("beta", "gamma", "delta"), with_peers("beta", "alpha", "gamma", "delta")]
-    found = [each.what for each in told(Answers(nodes)) if "which does not have it" in each.what]
+    found = [each.what for each in told(Answers(nodes)) if "but not the other way round" in each.what]
     assert found == []
 
 
@@ -565,7 +565,7 @@ def test_a_proposal_about_to_expire_is_told_a_day_before() -> None:
     assert told(Answers(proposals(86_400_000))) == []
     (found,) = told(Answers(proposals(86_399_999)))
     assert (found.level, found.about) == (Level.WARN, "proposal 3f21c000")
-    assert found.what == "by alpha, lacks weight 67, ends in 23 h 59 min"
+    assert found.what == "by alpha, lacks weight 67, expires in 23 h 59 min"
 
 
 @pytest.mark.parametrize(
@@ -834,7 +834,8 @@ def test_lines_are_for_people(doctor: Doctor) -> None:
     _, out = doctor(Answers(everywhere(votes_of(delta=HEIGHT - 4))), "--quiet")
     assert out.splitlines() == [
         "BAD   votes       delta: has not voted since block 997; the chain tolerates no further failure",
-        "      -> Ask the member to check that its node is up, connected and able to sign. Meanwhile, do not stop any other producer",
+        "      -> Ask the member to check that its node is up, connected and able to sign. Meanwhile, do not stop "
+        "any other producer",
         summarize_findings(examine(Answers(everywhere(votes_of(delta=HEIGHT - 4)))), is_proven=False),
     ]
     assert out.splitlines()[-1].startswith("1 bad, 0 warnings, ")

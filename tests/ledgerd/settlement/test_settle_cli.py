@@ -114,7 +114,7 @@ def test_several_files_of_a_side_and_a_list_that_amends_another(tmp_path: Path) 
     found = json.loads((tmp_path / "out.json").read_text())
     assert (found["matched"], found["amount_ours"]) == (2, "0.11")
     assert "holidays: 2026-12-10" in found["notes"][0]
-    assert "not a day" in run(*files, "--holiday", "2026-02-30").stderr
+    assert "invalid date" in run(*files, "--holiday", "2026-02-30").stderr
 
 
 @pytest.mark.slow

@@ -74,7 +74,7 @@ async def test_whoever_approves_hears_who_cannot_follow(
     assert "Warning" not in (await member.run("upgrade", "approve", decision_id[:8], is_signing=True))[1]
     monkeypatch.setattr(api.node.engine.rule_changes, "supporters", lambda _decision: [])
     said = (await member.run("upgrade", "approve", decision_id[:8], is_signing=True))[1]
-    assert f"Warning: these members' nodes may not support this decision {MEMBER}" in said
+    assert f"Warning: these members' nodes may not support this decision: {MEMBER}" in said
     assert "or are not connected" in said
 
 

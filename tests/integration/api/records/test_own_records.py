@@ -96,7 +96,7 @@ async def test_what_is_left_is_compared_with_the_chain(api):
     api.vault.erasure.erase_party(CALLER, reason="letter 5", now_ms=NOW_MS)
     assert await ask() == vault_verify.VerificationResult(good=["chain: it matches the remaining fields of 6 records"])
     api.vault._db.execute("UPDATE record SET leaves = zeroblob(224) WHERE number = 2")
-    wrong = ["chain: it does not match the remaining fields of 1 record is not what it has committed to"]
+    wrong = ["chain: it does not match the remaining fields of 1 record"]
     assert await ask() == vault_verify.VerificationResult(wrong=wrong)
 
 

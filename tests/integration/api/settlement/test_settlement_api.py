@@ -114,7 +114,7 @@ async def test_what_takes_long_to_sign_is_waited_for_again(
     [
         ("/v1/settlement?after=first", 400, "invalid record position"),
         ("/v1/settlement/differences?limit=2001", 400, "invalid number"),
-        ("/v1/settlement?period=2026-13", 400, "no such period"),
+        ("/v1/settlement?period=2026-13", 400, "invalid period"),
         ("/v1/settlement?partner=Bravo%20Ltd", 400, "no such partner"),
         ("/v1/settlement?partner=brawo", 409, "no such partner"),
         ("/v1/settlement/statements?digest=xyz", 400, "invalid digest"),
@@ -135,7 +135,7 @@ async def test_questions_without_an_answer(tmp_path: Path, folder: Path, path: s
     ("path", "body", "said"),
     [
         ("disputes", {"partner": "Bravo", "period": "2026-12", "reason": "duration"}, "no such partner"),
-        ("disputes", {"partner": "bravo", "period": "December", "reason": "duration"}, "no such period"),
+        ("disputes", {"partner": "bravo", "period": "December", "reason": "duration"}, "invalid period"),
         ("disputes", {"partner": "bravo", "period": "2026-12"}, "reason"),
         ("disputes", {"partner": "bravo", "period": "2026-12", "reason": "rate", "sum": 1}, "sum"),
         ("notes", {"partner": "bravo", "period": "2026-12", "kind": "gift", "amount": "1", "words": ""}, "gift"),

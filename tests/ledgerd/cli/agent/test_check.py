@@ -206,7 +206,7 @@ def test_a_table_of_nobody_known_shows_its_columns(run, table):
 def test_what_is_wrong_with_all_of_it_is_an_error(run, table, tmp_path):
     (tmp_path / "renamed.csv").write_text(TABLE.replace("Seconds", "Length"))
     assert "expected: Seconds" in run(tmp_path / "renamed.csv", "--source", table / "our-pbx.toml")[2]
-    assert "no such platform" in run(table / "calls.csv", "--source", "nobody")[2]
+    assert "unknown platform" in run(table / "calls.csv", "--source", "nobody")[2]
     assert "cannot be read" in run(table / "none.csv")[2]
 
 

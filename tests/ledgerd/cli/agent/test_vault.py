@@ -155,7 +155,7 @@ def test_fields_are_added_to_a_receipt_and_verified_with_it(commands: Commands, 
     before = file.read_bytes()
     assert isinstance(commands.refused(*disclose("callee")), FieldError)
     assert isinstance(commands.refused(*disclose("number")), FieldError)
-    assert "of another record" in str(commands.refused(*disclose("caller", key(1))))
+    assert "for a different record" in str(commands.refused(*disclose("caller", key(1))))
     assert file.read_bytes() == before
     file.write_bytes(world.receipt())
     assert commands.said(*disclose("all")).endswith("shows caller\n")
@@ -167,8 +167,10 @@ def test_fields_are_added_to_a_receipt_and_verified_with_it(commands: Commands, 
 def test_a_subject_is_found_and_forgotten_however_it_is_written(commands: Commands) -> None:
     for spelling in (ANNA, "tel:+44-20-7183-8750", "sip:+442071838750@any.test"):
         assert key(1).hex() in commands.said("find", "--subject", spelling)
-    assert "give --region" in commands.said("find", "--subject", "020 7183 8750")
-    assert "give --region" in str(commands.refused("shred", "--subject", "020 7183 8750", "--reason", "letter 9"))
+    assert "their country with --region" in commands.said("find", "--subject", "020 7183 8750")
+    assert "their country with --region" in str(
+        commands.refused("shred", "--subject", "020 7183 8750", "--reason", "letter 9")
+    )
     assert commands.said("log") == "nothing was shredded\n"
     found = json.loads(commands.said("show", key(1).hex(), "--json"))
     assert (found["caller"], found["call_id"], found["held"]) == (ANNA, "call-1", False)
@@ -183,9 +185,9 @@ def test_a_subject_is_found_and_forgotten_however_it_is_written(commands: Comman
     assert (done["kind"], done["records"], done["reason"], done["is_done"]) == ("subject", 2, "letter 9", True)
     assert json.loads(commands.said("disclose", key(1).hex(), "--field", "callee"))["value"] == BEN
     assert isinstance(commands.refused("disclose", key(1).hex(), "--field", "caller"), FieldError)
-    assert commands.said("find", "--subject", ANNA).startswith("no record of this subject")
+    assert commands.said("find", "--subject", ANNA).startswith("no records found for this subject")
     again = commands.refused("shred", "--subject", ANNA, "--reason", "letter 9")
-    assert "whose data was deleted before" in str(again.hint)
+    assert "data was deleted earlier" in str(again.hint)
 
 
 def test_a_number_stored_in_national_form_is_found_and_forgotten(commands: Commands) -> None:
@@ -205,11 +207,11 @@ def test_a_number_stored_in_national_form_is_found_and_forgotten(commands: Comma
     said = commands.said("shred", "--subject", ANNA, "--region", "GB", "--reason", "letter 9")
     assert said.startswith("4 records of this subject forgotten\n")
     assert json.loads(commands.said("show", key(6).hex(), "--json"))["caller"] == national[6]
-    assert commands.said("find", "--subject", ANNA, "--region", "GB").startswith("no record of this subject")
+    assert commands.said("find", "--subject", ANNA, "--region", "GB").startswith("no records found for this subject")
 
 
 def test_holds_and_retention(commands: Commands) -> None:
-    assert commands.said("holds") == "no hold\n"
+    assert commands.said("holds") == "no holds\n"
     commands.said("hold", "--record", key(1).hex(), "--subject", ANNA, "--reason", "dispute 17", "--by", "billing")
     assert json.loads(commands.said("show", key(2).hex(), "--json"))["held"] is True
     assert "in force" in commands.said("holds")
@@ -318,7 +320,7 @@ def test_what_waits_in_the_spool_is_told(agents: Commands, tmp_path: Path) -> No
     spool.close()
     said = agents.said("shred", "--subject", ANNA, "--region", "GB", "--reason", "letter 9")
     # With the one before it in its segment, of which a record was made.
-    assert said.splitlines()[-1].startswith("3 in the spool, not records yet: start the agent")
+    assert said.splitlines()[-1].startswith("3 in the spool, not yet built into records: start the agent")
 
 
 def test_a_subject_of_dead_letters_alone_can_be_forgotten(agents: Commands, tmp_path: Path) -> None:

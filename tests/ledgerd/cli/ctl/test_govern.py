@@ -241,7 +241,7 @@ def test_what_cannot_be_signed(ctl: Ctl, tmp_path: Path, arguments: list[object]
 
 def test_without_a_node_the_member_must_be_named(ctl: Ctl, tmp_path: Path) -> None:
     options = ["--key", KEY, "--genesis", ROOT / "genesis.json", "--out", tmp_path / "tx"]
-    assert "the member must be named" in ctl("delegate", "--none", *options)[2]
+    assert "--member is required" in ctl("delegate", "--none", *options)[2]
 
 
 def test_a_file_that_is_no_transaction(ctl: Ctl, tmp_path: Path) -> None:

@@ -41,7 +41,7 @@ def test_in_words(rule: str, words: str) -> None:
     ("rule", "what", "place"),
     [
         ('service == "vioce"', "must be one of: voice", 13),
-        ('codec == "opus"', "codec is a number", 11),
+        ('codec == "opus"', "codec must be compared with a number", 11),
         ("end_ms", "must be a condition", 1),
     ],
 )
@@ -84,4 +84,4 @@ def test_calls_that_nobody_answered_are_not_forgotten(ctl: Any, rule: str, is_no
     """They would seem to have lasted since 1970."""
     done = ctl("rule", "check", rule)
     assert done.status == 0
-    assert ("answer_ms is 0 for a call that nobody answered" in done.err) == is_noted
+    assert ("answer_ms is 0 for unanswered calls" in done.err) == is_noted

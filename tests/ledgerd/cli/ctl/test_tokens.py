@@ -41,10 +41,10 @@ def test_the_list_says_who_has_one_for_what_and_until_when(ctl, file: Path) -> N
 
 def test_an_end_is_given_changed_and_taken_back(ctl, file: Path) -> None:
     assert ctl("token", "until", "kamailio-1", f"{LATER}T12:00", "--file", file).out == (
-        f"kamailio-1 ends {LATER} 12:00:00 UTC\n"
+        f"kamailio-1 expires {LATER} 12:00:00 UTC\n"
     )
     assert read_tokens(file)[0].ends_ms - read_tokens(file)[1].ends_ms == 12 * 3_600_000
-    assert ctl("token", "until", "kamailio-1", "never", "--file", file).out == "kamailio-1 does not end\n"
+    assert ctl("token", "until", "kamailio-1", "never", "--file", file).out == "kamailio-1 never expires\n"
     assert read_tokens(file)[0].ends_ms == 0
 
 
@@ -59,7 +59,7 @@ def test_a_token_that_is_revoked_is_gone(ctl, file: Path) -> None:
     ("arguments", "message"),
     [
         (["revoke", "biling"], "error: no such token\n  where: FILE: biling\n  expected: billing\n"),
-        (["until", "billing", "soon"], "error: not a time\n  where: WHEN\n  expected: 2027-"),
+        (["until", "billing", "soon"], "error: invalid time\n  where: WHEN\n  expected: 2027-"),
         (
             ["until", "billing", "2020-01-01"],
             "error: the time is in the past\n  where: WHEN\n  found: 2020-01-01\n  hint: To",

@@ -38,7 +38,7 @@ def test_a_node_of_another_chain_is_no_liar(monkeypatch: pytest.MonkeyPatch) -> 
     other = chain_id_of(make_genesis()).hex()
     monkeypatch.setattr(auditor_files, "_fetch_chain_id", {"http://silent": "", "http://other": other}.get)
     trusted_genesis(None, ["http://silent"])
-    with pytest.raises(ConfigError, match="this node is of another chain") as caught:
+    with pytest.raises(ConfigError, match="this node is on a different chain") as caught:
         trusted_genesis(None, ["http://silent", "http://other"])
     assert (caught.value.where, caught.value.actual) == ("http://other", other)
     assert "--genesis FILE" in caught.value.hint
@@ -54,11 +54,13 @@ def test_a_receipt_or_note_of_another_chain_is_not_false(begin: str) -> None:
     target.write_text(begin % own)
     load_genesis(None, "target", None)
     target.write_text(begin % ("5a" * 32))
-    with pytest.raises(ConfigError, match=r"no genesis file was specified, and .*genesis\.json is of another chain"):
+    with pytest.raises(
+        ConfigError, match=r"no genesis file was specified, and .*genesis\.json belongs to a different chain"
+    ):
         load_genesis(None, "target", None)
     load_genesis(None, "target", Path("genesis.json"))
 
 
 def test_without_a_file_there_is_nothing_to_trust() -> None:
-    with pytest.raises(ConfigError, match="no genesis file"):
+    with pytest.raises(ConfigError, match="a genesis file is required"):
         trusted_genesis(None)

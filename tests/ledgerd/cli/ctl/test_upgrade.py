@@ -249,7 +249,7 @@ def test_whoever_signs_sees_what_becomes_of_each_rule() -> None:
         f"table {pin.tables[1].table_id}: removed",
     ]
     added_table = replace(table, table_id="a-later-one")
-    assert changes(rules=replace(pin, tables=[*pin.tables, added_table])) == ["table a-later-one: it is new"]
+    assert changes(rules=replace(pin, tables=[*pin.tables, added_table])) == ["table a-later-one: added"]
 
 
 def test_a_token_file_that_is_named_goes_before_the_environment(tmp_path: Path, monkeypatch: Any) -> None:

@@ -43,8 +43,8 @@ def test_only_levels_that_there_are_can_be_logged(tmp_path: Path, monkeypatch: p
     ("options", "said"),
     [
         (["--webhook-file", "{hook}"], "invalid webhook URL"),
-        (["--alert-over", "much"], "not an amount"),
-        (["--metrics", "everywhere"], "not an address"),
+        (["--alert-over", "much"], "invalid amount"),
+        (["--metrics", "everywhere"], "invalid address"),
     ],
 )
 def test_what_is_said_of_alerts_has_to_make_sense(

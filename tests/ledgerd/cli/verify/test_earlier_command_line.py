@@ -45,14 +45,17 @@ def test_the_subcommand_is_recognised(
     [
         ("EXPORT EXPORT", "only one target is allowed"),
         ("EXPORT --compare", "nothing to compare"),
-        ("EXPORT --key x", "--key: a chain has no log signature"),
-        ("EXPORT --reference --resume state", "--resume: the second implementation cannot resume"),
-        ("EXPORT --reference --since 1:00", "takes and leaves no checkpoint"),
-        ("EXPORT --reference --save-checkpoint far.json", "takes and leaves no checkpoint"),
-        ("RECEIPT --since 1:00", "--since: a receipt has no chain"),
-        ("RECEIPT --save-checkpoint far", "--save-checkpoint: a receipt has no chain"),
-        ("http://a http://b --compare --since 1:00", "--since: --compare begins at genesis"),
-        ("http://127.0.0.1:1 --since 1:00 --resume state", "--resume: proofs are asked for, not blocks"),
+        ("EXPORT --key x", "--key: this option has no effect: a chain has no log signature"),
+        (
+            "EXPORT --reference --resume state",
+            "--resume: this option has no effect: the second implementation cannot resume",
+        ),
+        ("EXPORT --reference --since 1:00", "does not use checkpoints"),
+        ("EXPORT --reference --save-checkpoint far.json", "does not use checkpoints"),
+        ("RECEIPT --since 1:00", "--since: this option has no effect: a receipt has no chain"),
+        ("RECEIPT --save-checkpoint far", "--save-checkpoint: this option has no effect: a receipt has no chain"),
+        ("http://a http://b --compare --since 1:00", "--since: this option has no effect: --compare begins at genesis"),
+        ("http://127.0.0.1:1 --since 1:00 --resume state", "--resume: this option has no effect: only proofs"),
     ],
 )
 def test_options_that_mean_nothing_together_are_refused(

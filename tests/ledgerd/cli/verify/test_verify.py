@@ -100,7 +100,7 @@ def test_a_receipt(run: Run, receipt: Path, genesis_file: Path, tmp_path: Path) 
     record = json.loads(report.read_bytes())["record"]
     talk_ms = record["end_ms"] - record["answer_ms"]
     assert f"the call: {record['leg']} leg, set up 2026-" in err
-    assert f" UTC, {talk_ms / 1000:.3f} s of talk, SIP {record['sip_code']}\n" in err
+    assert f" UTC, duration {talk_ms / 1000:.3f} s, SIP {record['sip_code']}\n" in err
 
 
 def test_a_receipt_of_another_chain(run: Run, receipt: Path, genesis: Genesis, tmp_path: Path) -> None:
@@ -356,7 +356,7 @@ def test_a_running_nodes_directory(run: Run, data_dir: Path, genesis_file: Path,
 def test_a_bug_is_said_in_one_line(run: Run, export: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.cli.verify.subcommands.run_audit", lambda *_a, **_k: 1 / 0)
     status, _, err = run("chain", export)
-    assert (status, "an error of the program itself" in err) == (2, True)
+    assert (status, "internal error" in err) == (2, True)
 
 
 def test_progress_in_plain_lines(run: Run, export: Path, monkeypatch: pytest.MonkeyPatch, ok: str) -> None:
@@ -391,7 +391,7 @@ def test_an_audit_is_gone_on_with(run: Run, export: Path, genesis_file: Path, tm
     for _ in range(2):
         status, out, err = run("chain", export, "--genesis", genesis_file, "--resume", state)
         assert (status, out) == (0, ok)
-    assert f"resuming after height 14, as {state} earlier blocks are not checked again" in err
+    assert f"resuming after height 14 from {state}; earlier blocks are not checked again" in err
     state.write_bytes(b"no state")
     status, _, err = run("chain", export, "--genesis", genesis_file, "--resume", state)
     assert (status, err.splitlines()[-1].startswith(f"ledger-verify: {state}: invalid resume file")) == (2, True)

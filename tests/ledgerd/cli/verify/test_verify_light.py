@@ -180,8 +180,8 @@ def test_another_history_than_the_one_seen(
     report = json.loads(Path("verdict").read_bytes())
     assert (status, report["ok"], out.startswith("NOT OK: http://a: height ")) == (1, False, True)
     what = {
-        "checkpoint": "height 44, field history_root: block 41 is not shown to be in its history",
-        "plain note": "it is not shown to extend the history up to block 44",
+        "checkpoint": "height 44, field history_root: its history does not include block 41",
+        "plain note": "the history does not extend the one seen at block 44",
     }.get(seen, "the final block differs from the one seen earlier")
     assert what in out
 
@@ -236,7 +236,7 @@ def test_a_lie_and_no_answer(run: Run, sources: dict[str, PeerSource]) -> None:
     Path("note").write_bytes(make_note(sources[A].final(), LogKey.generate()).to_bytes())
     sources[A].forge = lambda question, answer: [*answer, bytes(32)] if question == "consistency" else answer
     status, out, _ = run("consistency", A, "--since", "note")
-    assert (status, "is not shown to extend the history up to block 59: the path is too long" in out) == (1, True)
+    assert (status, "does not extend the one seen at block 59" in out) == (1, True)
 
 
 @pytest.mark.parametrize("change", ["other chain", "damaged", "cut", "no receipt", "other log"])
@@ -256,13 +256,13 @@ def test_what_was_not_seen_of_this_chain(change: str, run: Run, sources: dict[st
     }[change]
     Path("seen").write_text(text)
     status, out, err = run("consistency", A, "--since", "seen")
-    assert (status, out, "seen: not something seen of this chain" in err) == (2, "", True)
+    assert (status, out, "seen: invalid reference to this chain" in err) == (2, "", True)
 
 
 @given(st.binary(max_size=300) | st.builds("".join, st.lists(st.sampled_from(SCRAPS), max_size=9)).map(str.encode))
 def test_anything_else_was_not_seen(data: bytes) -> None:
     genesis = make_genesis(name="governed", members=FIVE, seats=4)
-    with pytest.raises(ConfigError, match="not something seen of this chain") as caught:
+    with pytest.raises(ConfigError, match="invalid reference to this chain") as caught:
         read_seen_state(data, genesis, where="seen")
     assert caught.value.where == "seen"
 
@@ -333,7 +333,7 @@ def test_a_node_that_will_not_show_where_it_parted(
     sources[B] = PeerSource(forked.peers[0], genesis, name=B)
     sources[B].forge = lambda question, answer: [] if question == "headers" else answer
     status, out, _ = run("compare", A, B)
-    assert (status, "two different blocks are final at the same height" in out, "part at height" in out) == (
+    assert (status, "two different blocks are final at the same height" in out, "diverge at height" in out) == (
         1,
         True,
         False,

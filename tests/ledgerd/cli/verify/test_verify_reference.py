@@ -66,7 +66,7 @@ def test_a_difference(run: Run, parts: Parts, genesis_file: Path, tmp_path: Path
     status, out, _ = run("reference", path, "--genesis", genesis_file, "--json", report)
     assert (status, out) == (
         1,
-        f"NOT OK: height {H}, field tx_count: the value does not match the chain: expected 2, found 7\n",
+        f"NOT OK: height {H}, field tx_count: does not match the chain: expected 2, found 7\n",
     )
     found = json.loads(report.read_bytes())
     assert (found["ok"], found["implementation"], found["height"], found["where"]) == (
@@ -87,7 +87,7 @@ def test_another_genesis(run: Run, export: Path, tmp_path: Path, genesis: Genesi
     status, out, _ = run("reference", export, "--genesis", path)
     assert (status, out) == (
         1,
-        "NOT OK: height 0, field genesis: the embedded genesis differs from the one specified\n",
+        "NOT OK: height 0, field genesis: the export's genesis differs from the given one\n",
     )
 
 

@@ -264,5 +264,5 @@ def test_sums_cannot_run_over() -> None:
 
 def test_a_period_has_at_most_31_days() -> None:
     for wrong in ((DAY, DAY - 1), (DAY, DAY + 31)):
-        with pytest.raises(FieldError, match="not a period"):
+        with pytest.raises(FieldError, match="invalid statement period"):
             new_period(CHAIN_ID, "bora", "alba", agreement=1, days=wrong, currency="EUR")

@@ -178,7 +178,7 @@ def test_what_happens_next_is_said_in_words() -> None:
     assert describe_dispute(summarize_dispute("bravo", case))[-1].endswith("the claim is accepted.")
     assert describe_dispute(summarize_dispute("alfa", case))[-1].startswith(f"You may withdraw. {until}")
     over = case._replace(state=replace(STATE, stage=DisputeStage.WITHDRAWN, due_ms=None))
-    assert describe_dispute(summarize_dispute("alfa", over))[-1] == "It is over (withdrawn): alfa is credited 0.00 EUR."
+    assert describe_dispute(summarize_dispute("alfa", over))[-1] == "Closed (withdrawn): alfa is credited 0.00 EUR."
     assert 'alfa claims 0.0215 EUR: "look at your traces"' in describe_dispute(summarize_dispute("alfa", over))[2]
 
 
@@ -208,7 +208,7 @@ def test_amounts_as_people_write_them(text: str, units: int) -> None:
 
 def test_what_cannot_be_meant_is_refused() -> None:
     for text in ("", "-1", "0.00001", "NaN", "1e99", "twelve", "9" * 30):
-        with pytest.raises(ConfigError, match="not an amount"):
+        with pytest.raises(ConfigError, match="invalid amount"):
             parse_amount(text)
     assert parse_reason(" Double Count") is parse_reason("double_count") is DisputeReason.DOUBLE_COUNT
     with pytest.raises(ConfigError, match="unknown reason"):

@@ -101,7 +101,7 @@ def test_periods() -> None:
         assert format_period(parse_period_days(name)) == name
     too_long = ("2027-01-05..2027-01-04", "2027-01-01..2027-02-01")
     for wrong in ("2027-13", "2027", "January", "2027-02-30", "2027-W53", "2027-01-H3", "20270104", *too_long):
-        with pytest.raises(ConfigError, match="no such period"):
+        with pytest.raises(ConfigError, match="invalid period"):
             parse_period(wrong)
 
 

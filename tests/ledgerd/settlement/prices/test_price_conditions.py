@@ -175,7 +175,7 @@ def test_a_later_list_amends_an_earlier_one(tmp_path: Path) -> None:
 
 
 def test_a_date_that_may_be_two_is_asked_about_only_if_it_matters(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="can be read in two ways"):
+    with pytest.raises(ConfigError, match="ambiguous prefix"):
         compare(tmp_path, ["prefix,rate,effective\n49,0.02,11/12/2026\n"], [at(UK, GERMANY)])
 
 
@@ -189,7 +189,7 @@ def test_a_column_that_the_user_names_means_nothing_else(tmp_path: Path) -> None
 def test_a_list_whose_prices_are_words_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="no column with prices") as caught:
         compare(tmp_path, ["prefix,day,evening\n49,cheap,cheaper\n"], [at(UK, GERMANY)])
-    assert caught.value.hint == "Name it: --price-columns rate=NAME"
+    assert caught.value.hint == "Specify it with --price-columns rate=NAME"
 
 
 def test_a_caller_who_is_elsewhere_for_the_other_carrier(tmp_path: Path) -> None:

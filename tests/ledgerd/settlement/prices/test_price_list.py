@@ -131,7 +131,7 @@ def test_marks_within_a_prefix_and_between_two(cells: list[str], prefixes: set[s
 
 @pytest.mark.parametrize("cells", [["351,353", "44"], ["351,353", "4,477", "4478"]])
 def test_a_prefix_that_may_be_two_is_asked_about(cells: list[str], tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="two ways") as caught:
+    with pytest.raises(ConfigError, match="ambiguous prefix") as caught:
         load(tmp_path, "prefix;rate\n" + "".join(f"{cell};0.01\n" for cell in cells))
     assert caught.value.expected == "351353, or 351;353"
 
@@ -166,13 +166,13 @@ def test_two_prices_of_one_prefix_and_moment_are_refused_by_line(tmp_path: Path)
 
 @pytest.mark.parametrize("cell", ["free", "-0.01"])
 def test_a_price_that_is_none_is_named_by_line(cell: str, tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="not a price") as caught:
+    with pytest.raises(ConfigError, match="invalid price") as caught:
         load(tmp_path, f"prefix,rate\n44,0.01\n33,{cell}\n")
     assert (caught.value.where[-6:], caught.value.actual) == ("line 3", cell)
 
 
 def test_a_date_that_is_none_is_named_by_line(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="not a date") as caught:
+    with pytest.raises(ConfigError, match="invalid date") as caught:
         load(tmp_path, "prefix,rate,effective\n44,0.01,2026-12-01\n33,0.02,soon\n")
     assert (caught.value.where[-6:], caught.value.actual) == ("line 3", "soon")
 

@@ -219,7 +219,7 @@ def test_what_cannot_be_compared_is_refused(folder: Path) -> None:
         check_of(folder, dollars)
     november = {"period": "2026-11"}
     plain = write(folder / "plain.csv", [["Destination", "Minutes", "Amount"], ["Germany", 15, "4.50"]])
-    with pytest.raises(ConfigError, match="no calls from the time of the invoice"):
+    with pytest.raises(ConfigError, match="no calls in the invoice period"):
         check_of(folder, plain, **november)
 
 
