@@ -8,6 +8,7 @@ from enum import Enum
 from typing import Any
 
 import msgspec
+from msgspec.structs import asdict
 
 from consensus.rows import ASK_ELSEWHERE, below_snapshot_error, read_block, read_dropped_blocks, read_joined_snapshot
 from consensus.tree import BlockNode
@@ -23,6 +24,7 @@ from ledger.transaction import Kind, Transaction
 from ledgerd.api.backend import Backend
 from ledgerd.http.errors import NotFound
 from ledgerd.node.monitoring.node_status import NodeStatus
+from ledgerd.schemas import chain as schemas
 
 
 def to_json_value(value: Any) -> Any:
@@ -40,14 +42,14 @@ def to_json_value(value: Any) -> Any:
     return value
 
 
-def block_position_view(node: Backend, point: BlockNode) -> dict[str, Any]:
+def block_position_view(node: Backend, point: BlockNode) -> schemas.Point:
     """Return height, slot, time and id of a block."""
-    return {
-        "height": point.height,
-        "slot": point.slot,
-        "time_ms": block_time_ms(node.genesis, max(point.slot, 0)),
-        "block_id": point.block_id.hex(),
-    }
+    return schemas.Point(
+        height=point.height,
+        slot=point.slot,
+        time_ms=block_time_ms(node.genesis, max(point.slot, 0)),
+        block_id=point.block_id.hex(),
+    )
 
 
 def head_time_ms(node: Backend) -> int:
@@ -61,31 +63,31 @@ def head_time_ms(node: Backend) -> int:
 def health_of(status: NodeStatus) -> tuple[str, str]:
     """Return ``ok`` and an empty text, or the name of the node's problem and a sentence about it."""
     if status.is_store_damaged:
-        return "damaged", "bytes on its disk are not those that were written: its log names the file"
+        return "damaged", "stored data is corrupt; the node's log names the file"
     if status.is_disk_full:
-        return "disk-full", "the disk has no room: nothing can be stored"
+        return "disk-full", "the disk is full; nothing can be stored"
     sync = status.sync
     reasons = {
         "in-step": "",
         "syncing": f"{sync.behind_blocks} blocks behind, at {status.head.height} of {sync.target_height}",
-        "joining": "the node's key is no member's yet, as far as the chain is known here: it waits to be admitted"
+        "joining": "the node's key does not belong to a member yet; it is waiting to be admitted"
         if status.member_id is None
-        else "the node's key has ended: ledgerctl key list shows the member's keys",
-        "alone": "too few producers are connected to make anything final",
-        "stalled": f"records wait, and nothing has become final for {status.final_age_ms} ms",
+        else "the node's key is no longer valid; ledgerctl key list shows the member's keys",
+        "alone": "too few producers are connected to finalise blocks",
+        "stalled": f"records are waiting, and no block has become final for {status.final_age_ms} ms",
     }
     reason = reasons.get(sync.state, f"the node is {sync.state}")
     return sync.state if reason else "ok", reason
 
 
-def head_view(node: Backend) -> dict[str, Any]:
+def head_view(node: Backend) -> schemas.Head:
     """Return height, time and id of the newest block and of the last final block."""
     engine = node.engine
-    return {
-        "chain_id": node.chain_id.hex(),
-        "head": block_position_view(node, engine.head),
-        "final": block_position_view(node, engine.final),
-    }
+    return schemas.Head(
+        chain_id=node.chain_id.hex(),
+        head=block_position_view(node, engine.head),
+        final=block_position_view(node, engine.final),
+    )
 
 
 def block_of(node: Backend, block_id: bytes) -> Block | None:
@@ -99,19 +101,21 @@ def find_block(node: Backend, name: str) -> Block:
     if name.isascii() and name.isdigit() and len(name) < 20:
         height = int(name)
         if height == 0:
-            hint = "Height 0 is the genesis: it has no header, see /v1/genesis"
-            raise NotFound("no block", where="height", actual=0, hint=hint)
+            hint = "Height 0 is the genesis, which has no header; see /v1/genesis"
+            raise NotFound("block not found", where="height", actual=0, hint=hint)
         joined = read_joined_snapshot(node.store)
         if joined is not None and height < joined.height:
             raise below_snapshot_error(joined, height)
         block_id = engine.block_id_at(height)
         if block_id is None:
-            raise NotFound("no block yet", where="height", expected=f"1 to {engine.head.height}", actual=name)
+            raise NotFound(
+                "no block at this height yet", where="height", expected=f"1 to {engine.head.height}", actual=name
+            )
     else:
         block_id = parse_hex(name, 32, "block")
     block = block_of(node, block_id)
     if block is None:
-        raise NotFound("no such block here", where="block_id", actual=block_id, hint=missing_data_hint(node))
+        raise NotFound("block not found on this node", where="block_id", actual=block_id, hint=missing_data_hint(node))
     return block
 
 
@@ -121,50 +125,52 @@ def missing_data_hint(node: Backend) -> str:
     The hint is empty if this node did not join by a snapshot: then it does not lack old blocks.
     """
     joined = read_joined_snapshot(node.store)
-    return f"This node joined by a snapshot of block {joined.height}. {ASK_ELSEWHERE}" if joined is not None else ""
+    return f"This node joined from a snapshot of block {joined.height}. {ASK_ELSEWHERE}" if joined is not None else ""
 
 
-def block_view(node: Backend, block: Block) -> dict[str, Any]:
+def block_view(node: Backend, block: Block) -> schemas.Block:
     """Return the JSON of a block, and whether it is final and on the best chain."""
     header = block.sealed.header
     block_id = block_id_of(header)
     is_on_chain = node.engine.block_id_at(header.height) == block_id
-    return {
-        "block_id": block_id.hex(),
-        "time_ms": block_time_ms(node.genesis, header.slot),
-        "is_on_best_chain": is_on_chain,
-        "is_final": is_on_chain and header.height <= node.engine.final.height,
-        "header": to_readable(header),
-        "signature": block.sealed.signature.hex(),
-        "certificate": to_readable(block.sealed.certificate),
-        "transactions": [{"tx_id": item.tx_id.hex(), "void": bitmap_indexes(item.void_bitmap)} for item in block.body],
-    }
+    return schemas.Block(
+        block_id=block_id.hex(),
+        time_ms=block_time_ms(node.genesis, header.slot),
+        is_on_best_chain=is_on_chain,
+        is_final=is_on_chain and header.height <= node.engine.final.height,
+        header=to_readable(header),
+        signature=block.sealed.signature.hex(),
+        certificate=to_readable(block.sealed.certificate),
+        transactions=[
+            schemas.BlockItem(tx_id=item.tx_id.hex(), void=bitmap_indexes(item.void_bitmap)) for item in block.body
+        ],
+    )
 
 
 def find_transaction(node: Backend, tx_id: bytes) -> tuple[bytes, Transaction]:
     """Return a transaction, encoded and decoded. Raises NotFound, or StoreDamaged for invalid bytes."""
     raw = node.store.body(tx_id)
     if raw is None:
-        raise NotFound("no such transaction here", where="tx_id", actual=tx_id, hint=missing_data_hint(node))
+        raise NotFound("transaction not found on this node", where="tx_id", actual=tx_id, hint=missing_data_hint(node))
     try:
         return raw, decode(raw, Transaction)
     except EncodingError as error:
         raise StoreDamaged(str(error), where=f"transaction {tx_id.hex()}") from None
 
 
-def transaction_status_view(node: Backend, tx_id: bytes, index: int | None = None) -> dict[str, Any]:
+def transaction_status_view(node: Backend, tx_id: bytes, index: int | None = None) -> schemas.Promise:
     """Return the status of a transaction, or of one of its records.
 
     A record's status is ``void`` if it is a duplicate.
     """
     promise = node.transaction_status(tx_id)
     if promise is None:
-        return {"state": "unknown", "height": None, "block_id": None}
+        return schemas.Promise(state="unknown", height=None, block_id=None)
     block_id = node.engine.block_id_at(promise.height) if promise.height is not None else None
     state = promise.state
     if index is not None and is_void(_void_bitmap(node, tx_id, block_id), index):
         state = "void"
-    return {"state": state, "height": promise.height, "block_id": block_id.hex() if block_id else None}
+    return schemas.Promise(state=state, height=promise.height, block_id=(block_id.hex() if block_id else None))
 
 
 def archived_block_ids(node: Backend, tx_ids: Iterable[bytes]) -> set[bytes]:
@@ -191,7 +197,7 @@ def _void_bitmaps(block: Block | None) -> dict[bytes, bytes]:
 
 def transaction_statuses_view(
     node: Backend, tx_ids: Sequence[bytes], now_ms: int, bitmaps: dict[bytes, dict[bytes, bytes]]
-) -> dict[str, Any]:
+) -> schemas.Promises:
     """Return the status of several transactions, in order, with the newest block and the last final block.
 
     bitmaps: which records in archived blocks are duplicates, from ``read_void_bitmaps``.
@@ -208,8 +214,8 @@ def transaction_statuses_view(
                 bitmaps[block_id] = _void_bitmaps(block_of(node, block_id))
             void = bitmap_indexes(bitmaps[block_id].get(tx_id, b""))
         state = promise.state if promise else "unknown"
-        promises.append({"tx_id": tx_id.hex(), "state": state, "height": height, "void": void})
-    return {**head_view(node), "now_ms": now_ms, "promises": promises}
+        promises.append(schemas.TransactionState(tx_id=tx_id.hex(), state=state, height=height, void=void))
+    return schemas.Promises(**asdict(head_view(node)), now_ms=now_ms, promises=promises)
 
 
 def _void_bitmap(node: Backend, tx_id: bytes, block_id: bytes | None) -> bytes:
@@ -217,24 +223,24 @@ def _void_bitmap(node: Backend, tx_id: bytes, block_id: bytes | None) -> bytes:
     return _void_bitmaps(block_of(node, block_id)).get(tx_id, b"") if block_id is not None else b""
 
 
-def transaction_view(node: Backend, tx_id: bytes, transaction: Transaction) -> dict[str, Any]:
+def transaction_view(node: Backend, tx_id: bytes, transaction: Transaction) -> schemas.Transaction:
     """Return the JSON of a transaction, with its records and which are duplicates, or with its governance payload."""
     promise = transaction_status_view(node, tx_id)
-    block_id = bytes.fromhex(promise["block_id"]) if promise["block_id"] else None
-    view = {
-        "tx_id": tx_id.hex(),
-        "promise": promise,
-        "void": bitmap_indexes(_void_bitmap(node, tx_id, block_id)),
-        "envelope": to_readable(transaction.envelope),
-        "signature": transaction.signature.hex(),
-        "records": [],
-        "payload": None,
-    }
+    block_id = bytes.fromhex(promise.block_id) if promise.block_id else None
+    view = schemas.Transaction(
+        tx_id=tx_id.hex(),
+        promise=promise,
+        void=bitmap_indexes(_void_bitmap(node, tx_id, block_id)),
+        envelope=to_readable(transaction.envelope),
+        signature=transaction.signature.hex(),
+        records=[],
+        payload=None,
+    )
     kind = transaction.envelope.kind
     if kind is Kind.RECORDS:
-        view["records"] = [to_readable(record) for record in read_records(transaction.items)]
+        view.records = [to_readable(record) for record in read_records(transaction.items)]
     else:
-        view["payload"] = to_readable(decode(transaction.items[0], payload_type(kind)))
+        view.payload = to_readable(decode(transaction.items[0], payload_type(kind)))
     return view
 
 
@@ -243,7 +249,7 @@ def encoded_record(transaction: Transaction, index: int) -> bytes:
     count = len(transaction.items)
     if transaction.envelope.kind is not Kind.RECORDS:
         kind = transaction.envelope.kind.name.lower()
-        raise NotFound("this transaction holds no records", where="tx_id", expected="records", actual=kind)
+        raise NotFound("this transaction contains no records", where="tx_id", expected="records", actual=kind)
     if index >= count:
         raise NotFound("no such record in the transaction", where="index", expected=f"0 to {count - 1}", actual=index)
     return transaction.items[index]
@@ -256,5 +262,5 @@ def parse_hex(text: str, length: int, where: str) -> bytes:
     except ValueError:
         data = b""
     if len(data) != length or data.hex() != text:
-        raise NotFound("not such an address", where=where, expected=f"{length} bytes in lower-case hex", actual=text)
+        raise NotFound("invalid path", where=where, expected=f"{length} bytes in lower-case hex", actual=text)
     return data

@@ -292,7 +292,7 @@ def test_a_final_block_that_is_not_ours():
     bench = Bench(Chain(ours, unfinal=0), A)
     bench.hear(theirs, A)
     assert bench.sends() == [(A, GetHeaders(4, limits.HEADERS_MAX))]
-    with pytest.raises(PeerError, match="a final block that is not ours"):
+    with pytest.raises(PeerError, match="the peer's final block conflicts with ours"):
         bench.receive(headers_of(theirs[3:]), A)
 
 
@@ -424,7 +424,7 @@ def test_a_refused_block_is_not_fetched_again():
     bench.timer(later)
     (other, request), *_ = bench.sends()
     assert request == GetHeaders(1, limits.HEADERS_MAX)
-    with pytest.raises(PeerError, match="refused before"):
+    with pytest.raises(PeerError, match="rejected earlier"):
         bench.receive(headers_of(blocks), other, later)
 
 

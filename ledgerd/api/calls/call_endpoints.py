@@ -16,17 +16,17 @@ import re
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from email.utils import formatdate
-from typing import Annotated, Any, Final, Literal, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
 from aiohttp import web
-from msgspec import Meta
 
 from ledger.errors import EncodingError, LedgerError
 from ledgerd.api.context import CONTEXT
-from ledgerd.api.query_parameters import number_in, parameters_of_routes
+from ledgerd.api.query_parameters import number_in
+from ledgerd.calls import numbering
+from ledgerd.calls.alarms import Alarm
 from ledgerd.calls.announcements import ID_BYTES, IncomingCall
-from ledgerd.calls.numbering import CallWarning
 from ledgerd.calls.numbers import is_number_withheld, restore_plus
 from ledgerd.calls.registrations import UserLocation
 from ledgerd.calls.service.call_results import VERDICT_NAMES, VerdictResult
@@ -36,17 +36,31 @@ from ledgerd.calls.service.proxy_monitor import ProxyMonitor
 from ledgerd.http.access import read_body
 from ledgerd.http.errors import Internal, MethodNotAllowed, NotFound, problem_of
 from ledgerd.http.form_fields import FORM_TYPE, parse_form
-from ledgerd.http.json_responses import PROBLEM_TYPE, json_response, raw_response
+from ledgerd.http.json_responses import PROBLEM_TYPE, raw_response
 from ledgerd.http.messages import Head, Reply, TokenCheck
 from ledgerd.http.request_log import log_request
 from ledgerd.runtime.keyfile import Token
 from ledgerd.runtime.logs import format_traceback, get_log, is_debugging, log_refusal
+from ledgerd.schemas import numbers
+from ledgerd.schemas.calls import (
+    SIP_CODE_MAX,
+    AnnounceRequest,
+    AnnounceResponse,
+    CallWarning,
+    EventRequest,
+    EventResponse,
+    KeepAliveResponse,
+    Response,
+    VerdictRequest,
+    VerdictResponse,
+)
+
+T = TypeVar("T")
 
 ROLE: Final = "calls"
 """The role that a proxy's token needs."""
 ROOT: Final = "/v1/calls"
 BODY_BYTES_MAX: Final = 16 * 1024
-SIP_CODE_MAX: Final = 699
 ALARMS_MAX: Final = 100
 LATENESS_SAMPLES: Final = 8
 """Number of samples over which the lateness of this process is averaged."""
@@ -56,93 +70,24 @@ ID_DIGITS: Final = 2 * ID_BYTES
 _PROXY: Final = re.compile(r"[A-Za-z0-9._-]{1,64}", re.ASCII)
 
 
-class AnnounceRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """A proxy's request to announce a call, which means to report it to the called carrier before it arrives."""
-
-    caller: str
-    callee: str
-    call_id: str = ""
-    route: str = ""
-    id: str = ""
-    """For a forwarded call: the announcement id with which another carrier sent it; otherwise empty."""
-    privacy: str = ""
-    """The value of the INVITE's header ``Privacy``."""
-    identity: str = ""
-    """The headers ``Identity`` of the INVITE, separated by commas."""
-    locate: bool = False
-    """The response shall also have the SIP address at which the called user is registered."""
-    to: str = ""
-    """The URI in the INVITE's header ``To``, if its number is not the callee's."""
+_FIELDS: Final[dict[type, frozenset[str]]] = {
+    kind: frozenset(kind.__struct_fields__) for kind in (AnnounceRequest, VerdictRequest, EventRequest)
+}
+QUERY_FIELDS: Final = {
+    "announce": _FIELDS[AnnounceRequest] - {"locate"},
+    "verdict": _FIELDS[VerdictRequest],
+    "answered": frozenset[str](),
+    "ended": _FIELDS[EventRequest] - {"event"},
+}
+"""The query parameters of GET requests, by the last part of the path."""
 
 
-class VerdictRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """A proxy's request to verify the caller of a call that has arrived."""
+class CallAlarms(msgspec.Struct):
+    """The latest alarms about calls, newest first."""
 
-    caller: str
-    callee: str
-    call_id: str = ""
-    id: str = ""
-    """The announcement id in the INVITE, by which the caller's carrier identifies the call; may be empty."""
-    privacy: str = ""
-    """The header ``Privacy`` of the INVITE."""
-    asserted: str = ""
-    """The number in ``P-Asserted-Identity``, if the phone shows another one."""
-    identity: str = ""
-    """The values of the INVITE's headers ``Identity``, separated by commas."""
-
-
-class EventRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """A proxy's report that a call was answered or has ended."""
-
-    event: Literal["answered", "ended"]
-    sip_code: Annotated[int, Meta(ge=0, le=SIP_CODE_MAX)] = 0
-
-
-_FIELDS: Final = {kind: frozenset(kind.__struct_fields__) for kind in (AnnounceRequest, VerdictRequest, EventRequest)}
-
-
-class Response(msgspec.Struct, gc=False):
-    """The JSON of a successful response."""
-
-
-class AnnounceResponse(Response, gc=False):
-    """The response to an AnnounceRequest: to which carrier the call was announced, or why to none, with warnings."""
-
-    id: str | None
-    call: str | None
-    told: str | None
-    why: str
-    warnings: list[dict[str, Any]]
-    refused: bool
-    identity: str | msgspec.UnsetType = msgspec.UNSET
-    user: dict[str, Any] | msgspec.UnsetType | None = msgspec.UNSET
-    own: bool | msgspec.UnsetType = msgspec.UNSET
-    date: str | msgspec.UnsetType = msgspec.UNSET
-
-
-class VerdictResponse(Response, gc=False):
-    """The response to a VerdictRequest: whether the caller is genuine, with warnings about the call."""
-
-    verdict: str
-    id: str | None
-    member_id: str | None = msgspec.field(name="from")
-    warnings: list[dict[str, Any]]
-    refused: bool
-    why: str
-    again_ms: int
-
-
-class EventResponse(Response, gc=False):
-    """Confirms that the answer or end of a call was reported."""
-
-    id: str
-
-
-class KeepAliveResponse(Response, gc=False):
-    """Confirms the keep-alive request of a SIP proxy."""
-
-    name: str
-    revoked: str | msgspec.UnsetType = msgspec.UNSET
+    alarms: list[Alarm]
+    counts: dict[str, int]
+    """Number of alarms since the node started, by kind."""
 
 
 class ApiReply(NamedTuple):
@@ -176,12 +121,6 @@ class CallEndpoints:
         self._verification = verification
         self._find_user = find_user
         self._token_check = TokenCheck(tokens, ROLE)
-        self._parameters = {
-            path.rpartition("/")[2]: frozenset(parameters.names)
-            for (method, path), parameters in parameters_of_routes().items()
-            if method == "GET" and path.startswith(f"{ROOT}/")
-        }
-        """Query parameters by the last part of a path."""
         self._tasks: set[asyncio.Task[None]] = set()
 
     @classmethod
@@ -238,8 +177,8 @@ class CallEndpoints:
         """Return the response for an error, and log the error."""
         log_refusal("calls", "request refused", error)
         document = problem_of(error)
-        headers = [(b"WWW-Authenticate", b'Bearer realm="ledgerd"')] if document["status"] == 401 else []
-        return Reply(document["status"], msgspec.json.encode(document), PROBLEM_TYPE.encode(), headers)
+        headers = [(b"WWW-Authenticate", b'Bearer realm="ledgerd"')] if document.status == 401 else []
+        return Reply(document.status, msgspec.json.encode(document), PROBLEM_TYPE.encode(), headers)
 
     async def _finish(self, response: Coroutine[Any, Any, Response], answer: Callable[[Reply], None]) -> None:
         try:
@@ -252,7 +191,7 @@ class CallEndpoints:
         if isinstance(error, LedgerError):
             return self.reply_to(error)
         get_log("calls").error("request failed", traceback=format_traceback(error))
-        return self.reply_to(Internal("this program failed", hint="The log of the node has the details"))
+        return self.reply_to(Internal("internal error", hint="See the node's log for details"))
 
     # -- endpoints -----------------------------------------------------------------------------------------------------
 
@@ -266,7 +205,7 @@ class CallEndpoints:
                 return self._announce(_decode_body(body, AnnounceRequest))
             return self._event(path, _decode_body(body, EventRequest))
         if head.method != "GET":
-            raise MethodNotAllowed("this address takes another method", where="method", expected="GET, POST")
+            raise MethodNotAllowed("method not allowed", where="method", expected="GET, POST")
         if path == "verdict":
             query = self._query(head, "verdict")
             texts = (restore_plus(query.get(name, "")) for name in ("call_id", "id", "privacy", "asserted", "identity"))
@@ -279,7 +218,7 @@ class CallEndpoints:
         if name == "proxies":
             return self._keep_alive(event)
         if event not in {"answered", "ended"}:
-            raise NotFound("there is nothing under this address", where="path", hint="Ask the node's API")
+            raise NotFound("no such route", where="path", hint="Use the node's main API port")
         return self._event(name, EventRequest(event, _parse_sip_code(self._query(head, event))))  # type: ignore[arg-type]
 
     def _announce(self, call: AnnounceRequest) -> Answer:
@@ -290,7 +229,7 @@ class CallEndpoints:
         digits = self._verification.numbers.digits(call.callee)
         user = await self._find_user(digits, LOCATE_S) if digits and self._find_user else None
         response = self._announce_now(call if user is None else msgspec.structs.replace(call, route=user.address))
-        response.user = None if user is None else user._asdict()
+        response.user = None if user is None else numbers.UserLocation(*user)
         response.own = bool(digits) and self._verification.serves(digits or "")
         return response
 
@@ -341,26 +280,26 @@ class CallEndpoints:
     def _event(self, text: str, request: EventRequest) -> Response:
         announcement_id = _parse_announcement_id(text)
         if not announcement_id or len(text) != ID_DIGITS:
-            raise EncodingError("not the id of an announcement", where="id", expected="32 hex digits", actual=text)
+            raise EncodingError("invalid announcement id", where="id", expected="32 hex digits", actual=text)
         if request.event == "answered":
             is_known = self._verification.on_call_answered(announcement_id)
         else:
             is_known = self._verification.on_call_ended(announcement_id, request.sip_code)
         if not is_known:
-            hint = "Tell the node that announced the call, or gave the verdict"
-            raise NotFound("no such call is under way here", where="id", hint=hint)
+            hint = "Report to the node that announced the call or gave the verdict"
+            raise NotFound("no such call is in progress on this node", where="id", hint=hint)
         return EventResponse(text.lower())
 
     def _keep_alive(self, name: str) -> Response:
         if not _PROXY.fullmatch(name):
             expected = "1 to 64 letters, digits, . _ -"
-            raise EncodingError("not the name of a proxy", where="name", expected=expected, actual=name)
+            raise EncodingError("invalid proxy name", where="name", expected=expected, actual=name)
         self.proxies.add_keep_alive(name)
         return KeepAliveResponse(name, self._revoked_links() or msgspec.UNSET)
 
     def _query(self, head: Head, endpoint: str) -> dict[str, str]:
         """Return the query parameters of a request. Raises FieldError for unknown and repeated ones."""
-        return parse_form(head.query, self._parameters[endpoint]) if head.query else {}
+        return parse_form(head.query, QUERY_FIELDS[endpoint]) if head.query else {}
 
 
 def _verdict_response(result: VerdictResult) -> VerdictResponse:
@@ -376,15 +315,14 @@ def _verdict_response(result: VerdictResult) -> VerdictResponse:
     )
 
 
-def _warning_view(call_warning: CallWarning) -> dict[str, Any]:
-    return {
-        "about": call_warning.about,
-        **call_warning.warning._asdict(),
-        "reason": call_warning.warning.reason.name.lower(),
-    }
+def _warning_view(call_warning: numbering.CallWarning) -> CallWarning:
+    warning = call_warning.warning
+    return CallWarning(
+        call_warning.about, warning.member_id, warning.prefix, warning.reason.name.lower(), warning.until_ms
+    )
 
 
-def _decode_body(body: bytes, kind: Any) -> Any:
+def _decode_body(body: bytes, kind: type[T]) -> T:
     """Decode a JSON or form body as a ``kind``. Raises EncodingError or FieldError.
 
     A body that begins with a brace is JSON, even if the client calls it a form, as curl does by default.
@@ -396,23 +334,23 @@ def _decode_body(body: bytes, kind: Any) -> Any:
     try:
         return msgspec.convert(fields, kind, strict=False)
     except msgspec.ValidationError as error:
-        raise EncodingError(f"not what this address takes: {error}", where="body") from None
+        raise EncodingError(f"invalid request: {error}", where="body") from None
 
 
-def _decode_json(body: bytes, kind: Any) -> Any:
+def _decode_json(body: bytes, kind: type[T]) -> T:
     """Decode a JSON body as a ``kind``. Raises EncodingError."""
     try:
         return msgspec.json.decode(body, type=kind)
     except (msgspec.DecodeError, RecursionError) as error:
-        raise EncodingError(f"not what this address takes: {error}", where="body") from None
+        raise EncodingError(f"invalid request: {error}", where="body") from None
 
 
 def _parse_numbers(query: Mapping[str, str]) -> tuple[str, str]:
     """Return caller and callee. Raises EncodingError."""
     for name in ("caller", "callee"):
         if name not in query:
-            expected = "a number or SIP URI, escaped; empty if withheld"
-            raise EncodingError("is missing", where=name, expected=expected)
+            expected = "a URL-encoded number or SIP URI; empty if withheld"
+            raise EncodingError("is required", where=name, expected=expected)
     return restore_plus(query["caller"]), restore_plus(query["callee"])
 
 
@@ -420,7 +358,7 @@ def _parse_sip_code(query: Mapping[str, str]) -> int:
     """Return the SIP response code, 0 if it is missing. Raises EncodingError."""
     text = query.get("sip_code", "0")
     if not (text.isascii() and text.isdigit() and len(text) < 19 and int(text) <= SIP_CODE_MAX):
-        raise EncodingError("not a SIP response", where="sip_code", expected=f"0 to {SIP_CODE_MAX}", actual=text)
+        raise EncodingError("invalid SIP response code", where="sip_code", expected=f"0 to {SIP_CODE_MAX}", actual=text)
     return int(text)
 
 
@@ -461,7 +399,7 @@ def _route_of(path: str) -> str:
 # -- at the node's API -----------------------------------------------------------------------------------------------
 
 
-async def read_json_body(request: web.Request, kind: Any) -> Any:
+async def read_json_body(request: web.Request, kind: type[T]) -> T:
     """Return the JSON body of a request as a ``kind``. Raises EncodingError."""
     return _decode_json(await read_body(request, content_type="application/json", bytes_max=BODY_BYTES_MAX), kind)
 
@@ -479,11 +417,11 @@ async def forward(request: web.Request) -> web.Response:
     return raw_response(reply.body, status=reply.status, content_type=reply.content_type)
 
 
-async def get_alarms(request: web.Request) -> web.Response:
+async def get_alarms(request: web.Request) -> CallAlarms:
     """Return the latest alarms about calls, the newest first. They contain phone numbers."""
     context = request.app[CONTEXT]
     context.tokens.require(request, "private")
     count = min(number_in(request, "count", ALARMS_MAX, least=1), ALARMS_MAX)
     alarms = context.node.calls.actions.alarms
     newest = [alarm for _, alarm in zip(range(count), alarms.newest, strict=False)]
-    return json_response({"alarms": newest, "counts": alarms.counts})
+    return CallAlarms(alarms=newest, counts=alarms.counts)

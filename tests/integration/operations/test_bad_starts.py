@@ -149,10 +149,10 @@ def test_a_wrong_command_line_is_status_2() -> None:
         ('chain = "x"', ("node.toml: chain: unknown option", "expected one of genesis, data")),
         ('log_lvl = "x"', ("node.toml: log_lvl: unknown option", "expected log_level")),
         ("data = 5", ("node.toml: data: not text", "found 5")),
-        ('data = "~nobody-here/x"', ("node.toml: data: there is no such home directory", "found ~nobody-here/x")),
-        ("data = ", ("node.toml: not valid TOML: Invalid value",)),
+        ('data = "~nobody-here/x"', ("node.toml: data: home directory not found", "found ~nobody-here/x")),
+        ("data = ", ("node.toml: invalid TOML: Invalid value",)),
         ('peers = ["http://127.0.0.1:1"]', ("node.toml: peers: not a peer address", "ws://HOST:PORT")),
-        ("dev = 1.5", ("node.toml: dev: neither true nor false", "found 1.5")),
+        ("dev = 1.5", ("node.toml: dev: invalid boolean", "found 1.5")),
     ],
 )
 def test_the_configuration_file(start: Start, tmp_path: Path, text: str, parts: tuple[str, ...]) -> None:
@@ -171,7 +171,7 @@ def test_no_configuration_file(start: Start, tmp_path: Path) -> None:
     [
         ("LEDGERD_API", "8080", ("LEDGERD_API: not an address", "expected HOST:PORT", "found 8080")),
         ("LEDGERD_LOG_LEVEL", "loud", ("LEDGERD_LOG_LEVEL: not a choice", "debug | info | warning | error")),
-        ("LEDGERD_DEV", "perhaps", ("LEDGERD_DEV: neither true nor false", "found perhaps")),
+        ("LEDGERD_DEV", "perhaps", ("LEDGERD_DEV: invalid boolean", "found perhaps")),
         ("LEDGERD_ENDPOINT", "here:1", ("LEDGERD_ENDPOINT: not a peer address", "wss://HOST:PORT", "found here:1")),
     ],
 )
@@ -218,11 +218,11 @@ def _as_text(change: Callable[[dict], None]) -> Callable[[dict], str]:
         (
             _as_text(lambda d: d["members"][0].update(weight=101)),
             (
-                "genesis.json: chain_id: the chain_id written in the file is not that of its contents",
+                "genesis.json: chain_id: the chain_id in the file does not match its contents",
                 "The file was edited after it was made",
             ),
         ),
-        (_as_text(lambda d: d["members"].reverse()), ("genesis.json: members: members must be ascending and unique",)),
+        (_as_text(lambda d: d["members"].reverse()), ("genesis.json: members: members must be sorted and unique",)),
     ],
     ids=["no JSON", "nested", "float", "unknown field", "missing field", "edited", "disordered"],
 )
@@ -270,13 +270,13 @@ def test_a_key_of_another_kind(start: Start, place: ClusterNode, tmp_path: Path)
         )
     )
     done = start(*alone(place, tmp_path), "--key", key)
-    assert_refused(done, f"{key}: not a private key this program can use", "P-256", "ledgerctl keygen")
+    assert_refused(done, f"{key}: unsupported private key", "P-256", "ledgerctl keygen")
 
 
 def test_the_worlds_development_key(start: Start, tmp_path: Path) -> None:
     key = ROOT / "scripts" / "devnet" / "alpha-node.pem"
     done = start("--genesis", ROOT / "genesis.json", "--key", key, "--data", tmp_path / "data")
-    assert_refused(done, f"{key}: a development key, known to everybody, is refused outside --dev", "ledgerctl keygen")
+    assert_refused(done, f"{key}: development keys are public and can be used only with --dev", "ledgerctl keygen")
 
 
 def test_a_strangers_key(start: Start, place: ClusterNode, tmp_path: Path) -> None:
@@ -285,11 +285,11 @@ def test_a_strangers_key(start: Start, place: ClusterNode, tmp_path: Path) -> No
     done = start(*alone(place, tmp_path), "--key", tmp_path / "stranger.pem")
     assert_refused(
         done,
-        "--key: the node key belongs to no member of this chain",
+        "--key: the node key does not belong to a member of this chain",
         "expected a node key of a member",
         stranger.key_id.hex(),
-        "Start with the member's own key",
-        "One that came to the chain later needs --await-admission",
+        "Start with the member's node key",
+        "A member that joined after genesis needs --await-admission",
     )
 
 
@@ -300,7 +300,10 @@ def test_a_submit_key_that_may_not(
     keys = {"another member's": network.nodes[1].home / "submit.pem", "without the role": place.home / "node.pem"}
     done = start(*alone(place, tmp_path), "--submit-key", keys[name])
     assert_refused(
-        done, "--submit-key: not a submit key of this node's member", "a key of alpha with the submit role", "found "
+        done,
+        "--submit-key: the submit key does not belong to this node's member",
+        "a key of alpha with the submit role",
+        "found ",
     )
 
 
@@ -313,7 +316,7 @@ def test_a_log_key_that_is_none(start: Start, place: ClusterNode, tmp_path: Path
 
 def test_a_witness_that_is_none(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     done = start(*alone(place, tmp_path), "--witnesses", "witness.example+1+x")
-    assert_refused(done, "--witnesses: not the verifier key of a witness", "Ed25519 of type 4")
+    assert_refused(done, "--witnesses: invalid witness verifier key", "Ed25519 of type 4")
 
 
 @pytest.mark.parametrize("text", ["", "00" * 31, "zz" * 32, "\u00e9" * 32])
@@ -321,18 +324,18 @@ def test_a_malformed_secret(start: Start, place: ClusterNode, tmp_path: Path, te
     secret = tmp_path / "secret"
     secret.write_text(text)
     done = start(*alone(place, tmp_path), "--member-secret", secret)
-    assert_refused(done, f"{secret}: not a member secret", "expected 32 bytes in hex")
+    assert_refused(done, f"{secret}: invalid member secret", "expected 32 bytes in hex")
 
 
 @pytest.mark.parametrize(
     ("text", "parts"),
     [
-        ("[", ("not a tokens file",)),
-        ('{"a": 1}', ("not a tokens file", "array")),
+        ("[", ("invalid tokens file",)),
+        ('{"a": 1}', ("invalid tokens file", "array")),
         ('[{"name": "a", "sha256": "00", "roles": []}]', (": a: ", "64 hex digits")),
         ('[{"name": "a", "sha256": "%s", "roles": []}]' % ("g" * 64), (": a: ", "64 hex digits")),
         ('[{"name": "a", "sha256": "%s", "roles": ["root"]}]' % ("0" * 64), (": a: ", "settle, submit", "root")),
-        ("[" * 100_000, ("not a tokens file",)),
+        ("[" * 100_000, ("invalid tokens file",)),
     ],
     ids=["cut", "object", "short hash", "no hex", "role", "nested"],
 )
@@ -354,13 +357,13 @@ def test_a_port_in_use(start: Start, place: ClusterNode, tmp_path: Path, option:
         taken.listen()
         address = f"127.0.0.1:{taken.getsockname()[1]}"
         done = start(*alone(place, tmp_path), option, address)
-    assert_refused(done, f"{option} {address}: the port is in use", "Choose another port, or 0 for a free one")
+    assert_refused(done, f"{option} {address}: the port is in use", "or choose another port")
 
 
 @pytest.mark.parametrize("option", ["--api", "--listen"])
 def test_an_address_that_is_not_ours(start: Start, place: ClusterNode, tmp_path: Path, option: str) -> None:
     done = start(*alone(place, tmp_path), option, "192.0.2.1:1234")
-    assert_refused(done, f"{option} 192.0.2.1:1234: cannot listen", "an address of this machine")
+    assert_refused(done, f"{option} 192.0.2.1:1234: cannot listen", "one of this machine's addresses")
 
 
 @pytest.mark.parametrize(
@@ -373,7 +376,7 @@ def test_a_bad_peer_address(start: Start, place: ClusterNode, tmp_path: Path, ur
 
 def test_plaintext_beyond_loopback(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     done = start(*alone(place, tmp_path), "--peers", "ws://192.0.2.1:9090")
-    assert_refused(done, "peers: peering without TLS is for loopback only", "ws://192.0.2.1:9090", "Use wss://")
+    assert_refused(done, "peers: peering without TLS is allowed only on loopback", "ws://192.0.2.1:9090", "Use wss://")
 
 
 # --- The data directory ---------------------------------------------------------------------------------------
@@ -383,13 +386,13 @@ def test_a_data_directory_that_cannot_be_written(start: Start, place: ClusterNod
     (tmp_path / "file").write_text("x")
     for data in (tmp_path / "file", tmp_path / "file" / "below", Path("/proc/ledgerd")):
         done = start(*alone(place, tmp_path), "--data", data)
-        assert_refused(done, f"{data}: the directory cannot be made", "Choose a directory that this user may write")
+        assert_refused(done, f"{data}: the directory cannot be made", "Choose a directory that this user can write to")
 
 
 def test_a_read_only_disk(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     with small_disk(tmp_path / "data", mib=1, read_only=True) as data:
         done = start(*alone(place, tmp_path))
-    assert_refused(done, f"{data}: the directory cannot be written", "Choose a directory that this user may write")
+    assert_refused(done, f"{data}: the directory is not writable", "Choose a directory that this user can write to")
 
 
 def test_a_directory_of_other_things(start: Start, place: ClusterNode, tmp_path: Path) -> None:
@@ -405,12 +408,14 @@ def test_a_directory_of_other_things(start: Start, place: ClusterNode, tmp_path:
 def test_a_disk_without_room(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     with small_disk(tmp_path / "data", mib=1) as data:
         done = start(*alone(place, tmp_path))
-    assert_refused(done, data, "the disk is full", "bytes free", "free some room")
+    assert_refused(done, data, "the disk is full", "bytes free", "Free some disk space")
 
 
 def test_a_development_chain_that_cannot_be_written(start: Start, tmp_path: Path) -> None:
     done = start("--dev", "--data", "/proc/ledgerd", "--api", "127.0.0.1:0", "--listen", "127.0.0.1:0")
-    assert_refused(done, "/proc/ledgerd: the directory cannot be made", "Choose a directory that this user may write")
+    assert_refused(
+        done, "/proc/ledgerd: the directory cannot be made", "Choose a directory that this user can write to"
+    )
 
 
 @pytest.fixture(scope="module")
@@ -445,10 +450,10 @@ def test_another_chains_directory(start: Start, used: Cluster, network: Cluster,
     done = start(*alone(network.nodes[0], tmp_path))
     assert_refused(
         done,
-        "--data: the data directory belongs to another chain",
+        "--data: the data directory belongs to a different chain",
         f"expected chain {chain_id_of(network.genesis).hex()}",
         f"found chain {chain_id_of(used.genesis).hex()}",
-        "Use the genesis file it was started with, or another directory",
+        "Use the genesis file that it was created with, or a different directory",
     )
 
 
@@ -476,16 +481,16 @@ def test_a_store_of_another_version(start: Start, used: Cluster, tmp_path: Path)
     done = start(*alone(place, tmp_path))
     assert_refused(
         done,
-        f"{data}: the store is of another format version",
+        f"{data}: unsupported store format version",
         f"expected {FORMAT_VERSION}, found {FORMAT_VERSION + 1}",
-        "Run the newer program",
+        "Run the newer release",
     )
 
 
 def test_a_format_line_that_is_none(start: Start, used: Cluster, tmp_path: Path) -> None:
     place, data = copied(used, tmp_path)
     (data / "FORMAT").write_bytes(b"\xff\x00 hello")
-    assert_refused(start(*alone(place, tmp_path)), data / "FORMAT", "this is no format line", "Restore it")
+    assert_refused(start(*alone(place, tmp_path)), data / "FORMAT", "invalid FORMAT file", "Restore it")
 
 
 FOOTER = 48
@@ -508,7 +513,11 @@ def test_flipped_bytes_in_a_table(start: Start, used: Cluster, tmp_path: Path, d
         table.write_bytes(content)
     done = start(*alone(place, tmp_path))
     assert_refused(
-        done, data / "db", "LevelDB finds damage", cause, "or move everything but the folders vault and archive out"
+        done,
+        data / "db",
+        "LevelDB detected corruption",
+        cause,
+        "or move everything except the vault and archive directories out",
     )
 
 
@@ -518,7 +527,9 @@ def test_a_flipped_byte_in_the_log(start: Start, used: Cluster, tmp_path: Path) 
     content = bytearray(log.read_bytes())
     content[len(content) // 2] ^= 1
     log.write_bytes(content)
-    assert_refused(start(*alone(place, tmp_path)), data / "db", "LevelDB finds damage", "Restore it from a backup")
+    assert_refused(
+        start(*alone(place, tmp_path)), data / "db", "LevelDB detected corruption", "Restore it from a backup"
+    )
 
 
 def test_a_segment_cut_short(start: Start, used: Cluster, tmp_path: Path) -> None:
@@ -527,7 +538,7 @@ def test_a_segment_cut_short(start: Start, used: Cluster, tmp_path: Path) -> Non
     size = segment.stat().st_size
     os.truncate(segment, size - 1)
     done = start(*alone(place, tmp_path))
-    assert_refused(done, segment, "a segment ends too early", f"expected {size} bytes, found {size - 1} bytes")
+    assert_refused(done, segment, "a segment is truncated", f"expected {size} bytes, found {size - 1} bytes")
 
 
 def test_a_segment_gone(start: Start, used: Cluster, tmp_path: Path) -> None:

@@ -166,8 +166,8 @@ async def keep(place: Place, *some: DecisionConsents) -> bool:
 @pytest.mark.parametrize(
     ("decision", "told"),
     [
-        (replace(FIRST, number=2), "not the next decision"),
-        (replace(FIRST, first_epoch=0, last_epoch=0), "the time of this decision is over"),
+        (replace(FIRST, number=2), "wrong decision number"),
+        (replace(FIRST, first_epoch=0, last_epoch=0), "the decision has expired"),
     ],
 )
 async def test_who_hands_in_what_can_take_no_effect_is_told(decision: Decision, told: str) -> None:
@@ -186,9 +186,9 @@ async def test_who_hands_in_what_can_take_no_effect_is_told(decision: Decision, 
 
 async def test_a_consent_to_the_decision_of_another_chain_is_refused() -> None:
     consent = signed(govern_key(0), decision_id_of(bytes(32), FIRST))
-    with pytest.raises(BadSignature, match="does not verify") as caught:
+    with pytest.raises(BadSignature, match="invalid signature") as caught:
         await keep(Place(), DecisionConsents(FIRST, [consent], [], 0))
-    assert "another chain" in caught.value.hint
+    assert "a different decision or chain" in caught.value.hint
 
 
 async def test_one_decision_too_many_is_told_and_drives_out_no_other() -> None:
