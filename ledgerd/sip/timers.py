@@ -1,4 +1,7 @@
-"""How long a leg must be quiet before its record is written. Source: docs/connect/hep.md, "What becomes of a call"."""
+"""How long a leg must be quiet before its record is written.
+
+Source: docs/connect/hep.md, "How calls are reconstructed".
+"""
 
 from __future__ import annotations
 

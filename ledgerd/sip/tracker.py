@@ -3,7 +3,7 @@
 ``time_ms`` is the time at which a message was captured, and goes into records. ``now_ms`` is the receiver's clock,
 which is only used for timeouts; for a capture file, both are the same.
 
-Source: docs/connect/hep.md, "What becomes of a call".
+Source: docs/connect/hep.md, "How calls are reconstructed".
 """
 
 from __future__ import annotations

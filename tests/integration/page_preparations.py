@@ -242,13 +242,13 @@ PREPARE: dict[tuple[str, str], Callable[[Desk], None]] = {
     ("docs/connect/calls.md", "2. The node (10 minutes)"): without_numbers,
     ("docs/connect/calls.md", "5. Let others refuse forged calls"): with_numbers,
     ("docs/connect/calls.md", "Where to send a call"): with_folder("etc/kamailio"),
-    ("docs/connect/cucm.md", "Have the agent read the files"): files(
+    ("docs/connect/cucm.md", "Configure the agent"): files(
         "cucm/cdr_StandAloneCluster_01_202611211506_17 as cdr_Cluster1_01_202611211506_17"
     ),
     ("docs/settle/disputes.md", "1. Is their receipt good?"): with_receipt,
     ("docs/start/explorer.md", "A record of my own call"): with_receipt,
     ("docs/start/explorer.md", "Verify in the browser"): with_receipt,
-    ("docs/connect/freeswitch.md", "4. The folder of failed posts (10 minutes)"): with_failed_posts,
+    ("docs/connect/freeswitch.md", "4. Recover failed posts (10 minutes)"): with_failed_posts,
     ("docs/connect/kafka.md", "From a topic to final records"): without_letters,
     ("docs/connect/mapping.md", "Five minutes"): with_sample,
     ("docs/connect/mapping.md", "Try it"): with_sample,

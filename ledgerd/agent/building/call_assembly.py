@@ -2,7 +2,7 @@
 
 No I/O. Times are UTC milliseconds.
 
-Source: docs/connect/agent.md, "Calls told in parts".
+Source: docs/connect/agent.md, "Multi-part calls".
 """
 
 from __future__ import annotations

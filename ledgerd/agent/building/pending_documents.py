@@ -4,7 +4,7 @@ Three kinds of documents wait: parts of a call, until all have arrived; complete
 arrived, if the platform sends any; and calls that seem to end in the future. Documents of one call are found by a keyed
 hash. Finished documents keep their row for a while, without their body, so that duplicates are recognized.
 
-Source: docs/connect/agent.md, "Calls told in parts".
+Source: docs/connect/agent.md, "Multi-part calls".
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ goes on is read again until the call has ended. Rows that are later still are fo
 If the newest row is gone, or its number belongs to another row, the database was restored or the table emptied. Reading
 then continues after the last row that is unchanged.
 
-Source: docs/connect/databases.md, "What can happen".
+Source: docs/connect/databases.md, "Outages and late changes".
 """
 
 from __future__ import annotations

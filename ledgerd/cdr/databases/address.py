@@ -1,6 +1,6 @@
 """Parses the address of a database with calls, ``postgresql://USER@HOST/DATABASE`` or ``mysql://...``.
 
-Source: docs/connect/databases.md, "The address".
+Source: docs/connect/databases.md, "Database URL".
 """
 
 from __future__ import annotations

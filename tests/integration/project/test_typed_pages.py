@@ -47,7 +47,7 @@ ELSEWHERE = {
         "tests/integration/calls/test_own_number.py",
     ),
     ("docs/connect/own-number.md", "2. Listen"): (1, "tests/integration/calls/test_own_number.py"),
-    ("docs/connect/own-number.md", "3. A receipt of each call"): (1, "tests/integration/calls/test_own_number.py"),
+    ("docs/connect/own-number.md", "3. Keep receipts"): (1, "tests/integration/calls/test_own_number.py"),
     ("docs/connect/own-number.md", "A telephone in the browser"): (1, "tests/integration/calls/test_own_number.py"),
     ("docs/connect/own-number.md", "Revoke a link"): (1, "tests/integration/calls/test_own_number.py"),
     ("docs/operate/runbook.md", "Runbook"): (1, "tests/integration/operations/test_runbook.py"),
@@ -82,7 +82,7 @@ NOT_TYPED = {
 """Commands that are not typed here, and why."""
 OTHER_ANSWERS = {
     ("docs/audit/light-client.md", "Following a chain"): "of a chain whose voters change",
-    ("docs/audit/large-audits.md", "Interrupt and continue"): "after Ctrl-C",
+    ("docs/audit/large-audits.md", "Interrupt and resume"): "after Ctrl-C",
     ("docs/settle/disputes.md", "1. Is their receipt good?"): "of a partner's call",
     ("docs/operate/troubleshooting.md", "The node does not sign"): "of a node that lost its disk",
     ("docs/operate/privacy.md", "To forget"): "of other calls",
