@@ -310,7 +310,7 @@ def test_a_stolen_certificate_and_a_clock_that_is_off(node: DevNode, tmp_path: P
         read_certificate(anna._certificate, number, thief)
     ended = user(node, tmp_path, "+442071838752")
     ended._certificate = msgspec.json.encode(json.loads(ended._certificate) | {"until_ms": now_ms})  # type: ignore[arg-type]
-    with pytest.raises(WrongArgument, match="it has ended"):
+    with pytest.raises(WrongArgument, match="the certificate has expired"):
         ended.register()
 
     def said(key: UserKey, from_ms: int) -> str:
