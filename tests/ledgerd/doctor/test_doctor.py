@@ -427,7 +427,7 @@ def test_advice_is_about_the_cause() -> None:
     gone = {"sync": SyncState("joining", 0, 9)}
     removed = told(Answers(four(status=gone, peers=[])))[0]
     new = told(Answers([*map(node, NAMES[:3]), node(None, status=gone, peers=[])]))[0]  # type: ignore[arg-type]
-    assert ("key has ended" in removed.what, removed.todo.startswith("ledgerctl key list")) == (True, True)
+    assert ("key is no longer valid" in removed.what, "ledgerctl key list" in removed.todo) == (True, True)
     assert new.todo == "Have its key admitted: docs/start/join.md, Join a chain"
 
 

@@ -173,4 +173,7 @@ def test_a_partner_without_links_is_named_with_the_file(tmp_path: Path) -> None:
         write_reference_secrets(tmp_path / "links", SECRET, [])
         partner_references_of(config, SECRET)
     file = str(tmp_path / "links")
-    assert [(log["partners"], log["links"]) for log in logs] == [(["bravo"], f"{file} is not there"), (["bravo"], file)]
+    assert [(log["partners"], log["links"]) for log in logs] == [
+        (["bravo"], f"{file} does not exist"),
+        (["bravo"], file),
+    ]

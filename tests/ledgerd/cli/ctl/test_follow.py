@@ -149,7 +149,7 @@ def test_two_histories_are_told_with_their_proof(
     run("http://b", "--once", "--checkpoint", file)
     status, lines, _ = run("http://a", "--once", "--checkpoint", file)
     assert (status, lines[-1][:1]) == (1, "}")
-    assert any(line.startswith("NOT OK: http://a: height 15: two blocks are final") for line in lines)
+    assert any(line.startswith("NOT OK: http://a: height 15: two different blocks are final") for line in lines)
 
 
 def test_a_node_behind_the_checkpoint(

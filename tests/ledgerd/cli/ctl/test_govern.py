@@ -226,11 +226,14 @@ def test_its_lifetime_is_as_asked_for(ctl: Ctl, tmp_path: Path) -> None:
         (["delegate", "a=0"], "invalid delegation"),
         (["delegate", "a=1", "a=2"], "invalid delegation"),
         (["delegate", "A=1"], "parts[0].candidate_id"),
-        (["key", "add", "02" + "ff" * 32, "--role", "node"], "invalid public key"),
+        (["key", "add", "02" + "ff" * 32, "--role", "node"], "invalid P-256 public key"),
         (["key", "add", NEW, "--role", "boss"], "unknown role"),
         (["candidate", "stand", "--node-key", NODE, "--zone", "Mars"], "grid_zone"),
         (["propose", "admit", "a_b", "--weight", "1", "--node-key", NEW], "member_id"),
-        (["propose", "admit", "eps", "--weight", "1", "--node-key", NEW, "--submit-key", "x"], "be read"),
+        (
+            ["propose", "admit", "eps", "--weight", "1", "--node-key", NEW, "--submit-key", "x"],
+            "cannot read the public key",
+        ),
     ],
 )
 def test_what_cannot_be_signed(ctl: Ctl, tmp_path: Path, arguments: list[object], words: str) -> None:
@@ -298,7 +301,7 @@ def test_a_proposal_is_found_by_its_beginning() -> None:
     signer = TransactionSubmitter([client], PrivateKey.from_seed(b"x"))
     assert find_proposal(signer, "ab") == bytes.fromhex(ids[0])
     assert find_proposal(signer, "ff" * 32) == b"\xff" * 32
-    for text, words in (("a", "more than one"), ("x", "no such open proposal"), ("", "no such open proposal")):
+    for text, words in (("a", "ambiguous proposal id"), ("x", "no such open proposal"), ("", "no such open proposal")):
         with pytest.raises(LedgerError, match=words):
             find_proposal(signer, text)
 

@@ -61,7 +61,7 @@ def test_a_mistake_and_its_place(ctl: Any, rule: str, what: str, place: int) -> 
         ("service == 'voice'", "Write \" instead of '"),
         ('servise == "voice" and end_ms >= 1', "Write service instead of servise"),
         ("answer_ms > 0 AND sip_code != 200", "Write and instead of AND"),
-        ('service == "a = b"', 'docs/spec/rules.md, "Written rules"'),
+        ('service == "a = b"', 'For the syntax and fields, see docs/spec/rules.md, "Written rules"'),
     ],
 )
 def test_what_to_do_about_a_mistake(ctl: Any, rule: str, advice: str) -> None:

@@ -245,7 +245,7 @@ def test_whoever_signs_sees_what_becomes_of_each_rule() -> None:
     assert changes(rules=wanted) == [
         f"module {module.module}: version 9 with packet_slack 5 instead of version {module.version}",
         f"module {pin.modules[1].module}: none instead of version {pin.modules[1].version}",
-        f"table {table.table_id}: other contents",
+        f"table {table.table_id}: changed",
         f"table {pin.tables[1].table_id}: removed",
     ]
     added_table = replace(table, table_id="a-later-one")

@@ -167,7 +167,7 @@ def test_a_cut_export(run: Run, export: Path) -> None:
     for size, begin in ((len(data) // 2, "NOT OK: damaged store at height "), (40, "NOT OK: damaged: ")):
         export.write_bytes(data[:size])
         status, out, _ = run("chain", export)
-        assert (status, out.startswith(begin), "ends too early" in out) == (1, True, True)
+        assert (status, out.startswith(begin), "is truncated" in out) == (1, True, True)
 
 
 def test_another_genesis(run: Run, export: Path, genesis: Genesis, tmp_path: Path) -> None:
@@ -259,23 +259,23 @@ def test_the_genesis_file_beside_the_target_is_found(
         (["chain", "ARCHIVED"], "these are archive files. Name one"),
         (["chain", "TEXT"], "unrecognised audit target"),
         (["chain", "RECEIPT"], "Use ledger-verify receipt"),
-        (["chain", "BACKUP"], "It is a backup: put it into a new directory with ledgerctl restore"),
-        (["chain", "DATA"], "no genesis file"),
+        (["chain", "BACKUP"], "This is a backup: restore it to a new directory with ledgerctl restore"),
+        (["chain", "DATA"], "a genesis file is required"),
         (["chain", "DATA", "--genesis", "missing.json"], "missing.json: cannot be read"),
         (["chain", "DATA", "--genesis", "TEXT"], "invalid JSON"),
         (
             ["chain", "EXPORT", "--since", "12"],
-            "--since: not a file or a block reference (expected HEIGHT:ID or FILE, found 12). --save-checkpoint FILE",
+            "--since: not a file or a block reference (expected HEIGHT:ID or FILE, found 12). Create one with",
         ),
-        (["chain", "EXPORT", "--since", "12:zz"], "--since: not a block"),
-        (["chain", "EXPORT", "--since", f"-1:{'00' * 32}"], "--since: not a block"),
-        (["chain", "EXPORT", "--since", "TEXT"], "not something seen of this chain"),
-        (["chain", "EXPORT", "--dask", "tcp://127.0.0.1:1", "--jobs", "2"], "--jobs: a cluster has as many workers"),
+        (["chain", "EXPORT", "--since", "12:zz"], "--since: invalid block reference"),
+        (["chain", "EXPORT", "--since", f"-1:{'00' * 32}"], "--since: invalid block reference"),
+        (["chain", "EXPORT", "--since", "TEXT"], "invalid reference to this chain"),
+        (["chain", "EXPORT", "--dask", "tcp://127.0.0.1:1", "--jobs", "2"], "--jobs: this option has no effect"),
         (["chain", "EXPORT", "--json", "missing/report.json"], "cannot be written"),
         (["chain", "VERSION"], "another format version"),
         (["chain", "http://127.0.0.1:1"], "cannot connect to the node"),
-        (["chain", "http://"], "not an address"),
-        (["chain", "http://[bad"], "not an address"),
+        (["chain", "http://"], "invalid API URL"),
+        (["chain", "http://[bad"], "invalid API URL"),
         (["chain", "EXPORT", "--nonsense"], "No such option"),
         (["receipt", "missing"], "cannot be read: No such file"),
         (["receipt", "EXPORT"], "not a receipt. Use ledger-verify chain"),
@@ -285,7 +285,7 @@ def test_the_genesis_file_beside_the_target_is_found(
         (["compare", "EXPORT", "EXPORT"], "invalid API URL"),
         (["compare", "http://127.0.0.1:1", "http://127.0.0.1:2", "--genesis", "GENESIS"], "the node does not answer"),
         (["consistency", "http://127.0.0.1:1"], "--since is required"),
-        (["consistency", "http://127.0.0.1:1", "--since", f"1:{'00' * 32}"], "no genesis file"),
+        (["consistency", "http://127.0.0.1:1", "--since", f"1:{'00' * 32}"], "a genesis file is required"),
         (
             ["consistency", "http://127.0.0.1:1", "--since", f"1:{'00' * 32}", "--genesis", "GENESIS"],
             "the node does not answer",
@@ -322,7 +322,7 @@ def test_what_cannot_be_said_is_status_2(
         "GENESIS": genesis_file,
     }
     status, _, err = run(*(names.get(argument, argument) for argument in arguments))
-    assert (status, said in " ".join(err.split())) == (2, True)
+    assert (status, said in " ".join(err.split())) == (2, True), err
 
 
 def test_a_genesis_file_that_may_not_be_read(

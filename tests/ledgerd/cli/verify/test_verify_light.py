@@ -321,9 +321,12 @@ def test_a_node_of_another_chain(run: Run, sources: dict[str, PeerSource]) -> No
     govern(other, slots=5)
     sources[B] = PeerSource(other.peers[0], other.genesis, name=B)
     status, out, _ = run("compare", A, B)
-    assert (status, out.startswith("NOT OK: http://b: height 4, field header.chain_id: of another chain")) == (1, True)
+    assert (
+        status,
+        out.startswith("NOT OK: http://b: height 4, field header.chain_id: the proof is for a different chain"),
+    ) == (1, True)
     status, out, _ = run("consistency", B, "--since", block_at(sources[A], 3))
-    assert (status, "field header.chain_id: of another chain" in out) == (1, True)
+    assert (status, "field header.chain_id: the proof is for a different chain" in out) == (1, True)
 
 
 def test_a_node_that_will_not_show_where_it_parted(
@@ -415,7 +418,7 @@ def test_a_note_by_its_certificate_and_by_keys(
     keys = [log.note_key(origin).to_text(), witness.note_key("witness.example/w1", COSIGNATURE).to_text()]
     # Voting set 4: it is known by whoever kept a checkpoint of it.
     status, _, err = run("note", "note")
-    assert (status, "its certificate is of voting set 4, which is not known here" in err) == (2, True)
+    assert (status, "its certificate is from unknown voting set 4" in err) == (2, True)
     assert run("consistency", A, "--since", block_at(sources[A], 5), "--save-checkpoint", "far")[0] == 0
     status, out, _ = run("note", "note", "--since", "far", "--key", keys[0], "--key", keys[1], "--json", "report")
     root = sources[A].peer.engine.final.block.sealed.header.history_root.hex()
@@ -443,7 +446,7 @@ def test_a_note_of_another_block_than_the_one_seen(run: Run, sources: dict[str, 
     text = TreeHead(origin, 59, bytes(32)).to_text()
     Path("note").write_bytes(Note(text, (log.sign(text, origin),)).to_bytes())
     status, out, _ = run("note", "note", "--since", "far", "--key", log.note_key(origin).to_text())
-    assert (status, out.startswith("NOT OK: height 59, field history_root: another history")) == (1, True)
+    assert (status, out.startswith("NOT OK: height 59, field history_root: the history differs")) == (1, True)
     seen, note = (SeenState("", 59, block_id, bytes(32)) for block_id in (b"1" * 32, b"2" * 32))
     with pytest.raises(InvalidProof, match="height 59, field block_id"):
         check_same_block(note, [seen])
