@@ -834,8 +834,10 @@ def test_lines_are_for_people(doctor: Doctor) -> None:
     _, out = doctor(Answers(everywhere(votes_of(delta=HEIGHT - 4))), "--quiet")
     assert out.splitlines() == [
         "BAD   votes       delta: has not voted since block 997; the chain tolerates no further failure",
-        "      -> Ask the member to check that its node is up, connected and able to sign. Meanwhile, do not stop "
-        "any other producer",
+        (
+            "      -> Ask the member to check that its node is up, connected and able to sign. Meanwhile, do not stop "
+            "any other producer"
+        ),
         summarize_findings(examine(Answers(everywhere(votes_of(delta=HEIGHT - 4)))), is_proven=False),
     ]
     assert out.splitlines()[-1].startswith("1 bad, 0 warnings, ")

@@ -272,7 +272,7 @@ def test_the_genesis_file_beside_the_target_is_found(
         (["chain", "EXPORT", "--since", "TEXT"], "invalid reference to this chain"),
         (["chain", "EXPORT", "--dask", "tcp://127.0.0.1:1", "--jobs", "2"], "--jobs: this option has no effect"),
         (["chain", "EXPORT", "--json", "missing/report.json"], "cannot be written"),
-        (["chain", "VERSION"], "another format version"),
+        (["chain", "VERSION"], "unsupported export format version"),
         (["chain", "http://127.0.0.1:1"], "cannot connect to the node"),
         (["chain", "http://"], "invalid API URL"),
         (["chain", "http://[bad"], "invalid API URL"),
