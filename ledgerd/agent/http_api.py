@@ -59,8 +59,8 @@ GZIP_TYPES: Final = frozenset({"application/gzip", "application/x-gzip"})
 """Content-Types of gzip files, which every ingest route accepts. The agent decompresses them."""
 
 _HINTS: Final[Mapping[str, str]] = {
-    "multipart/form-data": "Send the file itself, not a form with it: curl --data-binary @FILE",
-    "application/zip": "Unpack it first",
+    "multipart/form-data": "Send the file as the request body, not as a form: curl --data-binary @FILE",
+    "application/zip": "Decompress it first",
     "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet": "Save the sheet as CSV",
 }
 
@@ -76,7 +76,7 @@ def _not_found(what: str, *, where: str, expected: str) -> ApiError:
 
 def _wrong_method(head: Head, expected: str) -> ApiError:
     """Return the error for a path that does not support the request's method."""
-    error = ApiError("another method is needed", where="method", expected=expected, actual=head.method)
+    error = ApiError("method not allowed", where="method", expected=expected, actual=head.method)
     error.status = HTTPStatus.METHOD_NOT_ALLOWED
     return error
 
@@ -119,12 +119,12 @@ class AgentHttpApi:
             check_content_type(self._types[head.path], head.headers)
         elif head.path not in self._pages:
             paths = ", ".join(path.decode() for path in [*self._adapters, *self._pages])
-            raise _not_found("nothing here", where="path", expected=paths)
+            raise _not_found("not found", where="path", expected=paths)
         elif head.method not in {"GET", "HEAD"}:
             raise _wrong_method(head, "GET")
         elif head.headers.get(b"content-length", b"0") != b"0" or b"transfer-encoding" in head.headers:
             # These paths need no token, and must not take memory that is needed for CDRs.
-            raise TooLarge("this address takes no body", where="body", expected="0 bytes")
+            raise TooLarge("this endpoint does not accept a body", where="body", expected="0 bytes")
 
     def handle(self, head: Head, body: bytes, answer: Callable[[Reply], None]) -> None:
         """Answer a request whose head passed ``check_head``."""
@@ -247,30 +247,34 @@ class Metrics:
         )
         counts = (
             ("spooled", "CDRs written to disk.", agent.intake.counters.spooled),
-            ("built", "Records made and signed.", agent.build_counters.built),
+            ("built", "Records built and signed.", agent.build_counters.built),
             (
                 "warned",
                 (
-                    "Records made without a value that contradicted others in the CDR, such as a MOS above what its "
-                    'codec can reach; `log_level = "debug"` shows which.'
+                    "Records built with a value omitted because it contradicted others in the CDR, such "
+                    'as a MOS above the codec\'s maximum; `log_level = "debug"` shows which value.'
                 ),
                 agent.build_counters.warned,
             ),
-            ("known", "CDRs that arrived again after their record was made.", agent.build_counters.known),
-            ("stored", "Records that a node has on its disk.", agent.delivery_counters.stored),
+            ("known", "Duplicate CDRs received after their record was built.", agent.build_counters.known),
+            ("stored", "Records that a node has stored on disk.", agent.delivery_counters.stored),
             ("final", "Records that are final on the chain.", agent.delivery_counters.final),
             (
                 "void",
-                "Records that are final but do not count, because the chain already had the call.",
+                "Records that are final but void, because the chain already had the call.",
                 agent.delivery_counters.void,
             ),
             (
                 "resigned",
-                "Records signed again, because their transaction expired or contained a refused record.",
+                "Records signed again because their transaction expired or contained a rejected record.",
                 agent.delivery_counters.resigned,
             ),
-            ("refused", "CDRs refused because of the disk; the sender keeps them.", agent.intake.counters.refused),
-            ("retried", "Dead letters put back into the spool.", counters.retried),
+            (
+                "refused",
+                "CDRs rejected because the disk was full or too slow; the sender keeps them.",
+                agent.intake.counters.refused,
+            ),
+            ("retried", "Dead letters returned to the spool for a retry.", counters.retried),
         )
         for name, text, count in counts:
             yield CounterMetricFamily(f"ledger_agent_{name}_records", text, value=count)
@@ -284,7 +288,7 @@ class Metrics:
         yield dead
         flagged = CounterMetricFamily(
             "ledger_agent_flagged_records",
-            'Records that look suspicious, by `flag`, see docs/spec/rules.md, "Flags".',
+            'Suspicious records, by `flag`. See docs/spec/rules.md, "Flags".',
             labels=["flag"],
         )
         for flag, count in agent.build_counters.flagged.items():
@@ -298,7 +302,7 @@ class Metrics:
             ("backlog_records", "Documents and records that are not final yet.", agent.backlog),
             (
                 "waiting_documents",
-                "Documents in the backlog that wait for the rest of their call.",
+                "Documents in the backlog that are waiting for the rest of their call.",
                 agent.unjoined_document_count,
             ),
             (
@@ -306,9 +310,9 @@ class Metrics:
                 "Age of the oldest document or record that is not final.",
                 agent.oldest_age_ms / 1000,
             ),
-            ("dead_letters", "Dead letters that need a person.", agent.dead_letter_count),
-            ("disk_free_bytes", "Free space on the disk of the spool.", agent.disk_free_bytes),
-            ("has_room", "0 while the disk is nearly full and CDRs are refused.", int(agent.has_room)),
+            ("dead_letters", "Dead letters that need operator action.", agent.dead_letter_count),
+            ("disk_free_bytes", "Free space on the spool's disk, in bytes.", agent.disk_free_bytes),
+            ("has_room", "0 while the disk is nearly full and CDRs are rejected, otherwise 1.", int(agent.has_room)),
             (
                 "sources_in_doubt",
                 (
@@ -320,24 +324,24 @@ class Metrics:
             (
                 "vault_damaged",
                 (
-                    "Places in its vault that cannot be read any more; see "
-                    'docs/operate/troubleshooting.md, "The store is damaged".'
+                    "Unreadable entries in the agent's vault. See docs/operate/troubleshooting.md, \"The "
+                    'store is damaged".'
                 ),
                 agent.vault_damaged(),
             ),
         )
         for name, text, value in gauges:
             yield GaugeMetricFamily(f"ledger_agent_{name}", text, value=value)
-        failing = GaugeMetricFamily(
-            "ledger_agent_node_failures", "Consecutive failures of each `node`.", labels=["node"]
-        )
+        failing = GaugeMetricFamily("ledger_agent_node_failures", "Consecutive failures, by `node`.", labels=["node"])
         for node, failures in agent.failure_counts.items():
             failing.add_metric([node], failures)
         yield failing
         yield HistogramMetricFamily(
             "ledger_agent_ingest_duration_seconds",
-            "Time from a complete post to its answer, including the sync to disk; without posts refused for "
-            "their token, type or path. Buckets from 1 ms to 5 s.",
+            (
+                "Time from receiving a complete POST to responding, including the sync to disk. Excludes "
+                "requests rejected for their token, content type or path. Buckets from 1 ms to 5 s."
+            ),
             buckets=self._answer_s.buckets(),
             sum_value=self._answer_s.sum,
         )
@@ -347,9 +351,11 @@ class Metrics:
     def _watch_metrics(self) -> Iterator[Metric]:
         files = CounterMetricFamily(
             "ledger_agent_watch_files",
-            "Files that are finished, by `watch` and `outcome`: `done`, `failed`. For a followed file, "
-            "`failed` counts rotations that removed unread rows; for a topic, how often a partition lost "
-            "unread messages.",
+            (
+                "Files processed, by `watch` and `outcome`: `done`, `failed`. For a followed file, `failed` "
+                "counts rotations that removed unread rows; for a topic, it counts the times a partition "
+                "lost unread messages."
+            ),
             labels=["watch", "outcome"],
         )
         documents = CounterMetricFamily(
@@ -360,31 +366,25 @@ class Metrics:
         waiting = {
             unit: GaugeMetricFamily(f"ledger_agent_watch_waiting_{unit}", text, labels=["watch"])
             for unit, text in (
-                ("files", "Files in a folder, `watch`, that still have to be read."),
-                ("bytes", "Bytes of a followed file, `watch`, that still have to be read."),
+                ("files", "Unread files in a watched directory, by `watch`."),
+                ("bytes", "Unread bytes in a followed file, by `watch`."),
                 (
                     "messages",
-                    (
-                        "Messages of a topic, `watch`, that still have to be read, in the partitions of this agent. "
-                        "See docs/connect/kafka.md."
-                    ),
+                    ("Unread messages in this agent's partitions of a topic, by `watch`. See docs/connect/kafka.md."),
                 ),
                 (
                     "rows",
-                    (
-                        "Rows of a database, `watch`, that still have to be read, counted to 100,000. See "
-                        "docs/connect/databases.md."
-                    ),
+                    ("Unread database rows, by `watch`, capped at 100,000. See docs/connect/databases.md."),
                 ),
-                ("calls", "Calls in progress in mirrored traffic, `watch`. See docs/connect/hep.md."),
+                ("calls", "Calls in progress in mirrored traffic, by `watch`. See docs/connect/hep.md."),
             )
         }
         partitions = GaugeMetricFamily(
-            "ledger_agent_watch_partitions", "Partitions of a topic, `watch`, that this agent reads.", labels=["watch"]
+            "ledger_agent_watch_partitions", "Topic partitions assigned to this agent, by `watch`.", labels=["watch"]
         )
         failing = GaugeMetricFamily(
             "ledger_agent_watch_failing",
-            "1 while nothing can be read from a `watch`; the log says why.",
+            "1 while a `watch` cannot be read; the log gives the reason.",
             labels=["watch"],
         )
         packets = CounterMetricFamily(
@@ -418,15 +418,17 @@ def check_content_type(types: frozenset[str], headers: Mapping[bytes, bytes]) ->
     if not is_known or charset not in CHARSETS:
         expected = "charset=utf-8" if is_known else " | ".join(sorted(types - ANY_TYPES))
         raise UnsupportedMediaType(
-            "another type is needed",
+            "unsupported content type",
             where="Content-Type",
             expected=expected,
             actual=content_type.decode("latin-1"),
             hint=_HINTS.get(media_type, ""),
         )
     if headers.get(b"content-encoding", b"identity").lower() != b"identity":
-        hint = "Send the file itself, packed or not, without this header"
-        raise UnsupportedMediaType("bodies come as they are", where="Content-Encoding", expected="identity", hint=hint)
+        hint = "Send the file as it is, compressed or not, without this header"
+        raise UnsupportedMediaType(
+            "content encodings are not supported", where="Content-Encoding", expected="identity", hint=hint
+        )
 
 
 @lru_cache(256)
@@ -459,10 +461,10 @@ def reply_to_post(result: IntakeResult) -> Reply:
     if result.is_stopped:
         error = too_many_invalid_error(TooLarge, valid=result.kept, invalid=result.refused)
     elif count > 1:
-        others = "the others are on disk" if result.kept else "nothing else was in it"
+        others = "the rest were stored" if result.kept else "none were stored"
         error = SomeRecordsRefused(
-            f"{result.refused:,} of {count:,} were refused and are dead letters, {others}",
-            hint="See ledger-agent dead list; all may be handed in again, none counts twice",
+            f"{result.refused:,} of {count:,} were rejected and became dead letters; {others}",
+            hint="See ledger-agent dead list. It is safe to resend everything: no call is counted twice",
         )
     return problem_reply(error, **_result_counts(result))
 
@@ -530,4 +532,4 @@ def internal_error_reply(error: Exception) -> Reply:
     fault_id = secrets.token_hex(8)
     structlog.get_logger().error("request failed", part="agent", fault_id=fault_id, exc_info=error)
     hint = f"The agent's log has the details under fault_id {fault_id}"
-    return problem_reply(Internal("this program failed", hint=hint), fault_id=fault_id)
+    return problem_reply(Internal("internal error", hint=hint), fault_id=fault_id)

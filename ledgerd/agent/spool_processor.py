@@ -61,7 +61,7 @@ CURSOR_LAG_DOCUMENTS_MAX: Final = 50_000
 WARNINGS_SHOWN_MAX: Final = 3
 
 OTHER_CONTENT: Final = "HTTP 409: a record of this call and leg was already submitted with different content"
-LATE_LOG: Final = "HTTP 409: a log of this session came after it was recorded: set join_wait_s of sources.cmcd higher"
+LATE_LOG: Final = "HTTP 409: a log line arrived after its session was recorded: increase join_wait_s in sources.cmcd"
 """Replaces OTHER_CONTENT for a streaming session, of which each server's log has a part."""
 
 
@@ -291,7 +291,7 @@ class SpoolProcessor:
         self.counters.warned += len(contradictions)
         if len(contradictions) < len(results.warnings):
             if not self.counters.unread_numbers:
-                hint = "Set region to the platform's country, such as GB: these calls are hard to find, and to erase"
+                hint = "Set region to the platform's country, e.g. GB. Otherwise these calls are hard to find and erase"
                 self._log.warning("numbers in national form: no region is set", hint=hint)
             self.counters.unread_numbers += len(results.warnings) - len(contradictions)
         for flag in results.flags:

@@ -17,9 +17,7 @@ from ledger.errors import EncodingError, FieldError
 from ledgerd.calls.numbers import CALLEE_TAGS
 from ledgerd.calls.registrations import ADDRESS_CHARACTERS_MAX, KeptRegistration, Registration
 
-Digits = Annotated[
-    str, Meta(pattern=r"^(?:[1-9][0-9]{2,14})?\Z", max_length=15, description="digits of E.164, or none")
-]
+Digits = Annotated[str, Meta(pattern=r"^(?:[1-9][0-9]{2,14})?\Z", max_length=15, description="E.164 digits, or empty")]
 """A telephone number without its plus sign; empty where the caller withholds it."""
 SipCode = Annotated[int, Meta(ge=0, le=699)]
 
@@ -294,9 +292,9 @@ def encode_call_message(message: CallMessage) -> bytes:
 def decode_call_message(data: bytes) -> CallMessage:
     """Return the message in decrypted bytes. Raises only EncodingError, whatever the bytes are."""
     if not data:
-        raise EncodingError("an empty message", where="call", expected="a type byte and a body")
+        raise EncodingError("empty message", where="call", expected="a type byte and a body")
     kind = _KINDS.get(data[0])
     if kind is None:
-        raise FieldError("an unknown type of message", where="call.type", actual=data[0])
+        raise FieldError("unknown message type", where="call.type", actual=data[0])
     message: CallMessage = decode(data[1:], kind)
     return message

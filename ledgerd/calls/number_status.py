@@ -42,10 +42,10 @@ def parse_status(status: str, member: str, *, where: str) -> NumberStatus:
     """Parse a status as files, databases and HTTP services write it. Raises ConfigError."""
     word, name = status.strip().lower(), member.strip().lower()
     if word not in STATUSES:
-        raise ConfigError("not a status", where=where, expected=", ".join(STATUSES), actual=status)
+        raise ConfigError("invalid status", where=where, expected=", ".join(STATUSES), actual=status)
     if not _MEMBER.fullmatch(name) or (name and word == EXCLUSIVE):
-        expected = "no member" if word == EXCLUSIVE else "the name of a member, or nothing"
-        raise ConfigError("not the other carrier of the number", where=where, expected=expected, actual=member)
+        expected = "no member" if word == EXCLUSIVE else "a member name, or empty"
+        raise ConfigError("invalid member for this status", where=where, expected=expected, actual=member)
     return NumberStatus(word == EXCLUSIVE, frozenset({name} if name else ()))
 
 
@@ -59,7 +59,7 @@ def read_statuses(lines: Iterable[str], *, where: str) -> StatusLookup:
     delimiter = ";" if ";" in heading else ","
     names = [name.strip().lower() for name in next(csv.reader([heading], delimiter=delimiter), [])]
     if not {"number", "status"} <= set(names) <= set(COLUMNS) or len(set(names)) != len(names):
-        raise ConfigError("not the heading of this file", where=where, expected=",".join(COLUMNS))
+        raise ConfigError("invalid header row", where=where, expected=",".join(COLUMNS))
     found: dict[str, NumberStatus] = {}
     for line, row in enumerate(csv.reader(text, delimiter=delimiter), 2):
         if not any(map(str.strip, row)):

@@ -34,13 +34,13 @@ FindService = Callable[[str], str | None]
 def read_placement_service_list(path: Path) -> FindService:
     """Return a function that finds the CPS for a called number in a JSON file. Raises ConfigError."""
     try:
-        listed = msgspec.json.decode(read_small_file(path, "list of CPS", bytes_max=BYTES_MAX), type=dict[str, str])
+        listed = msgspec.json.decode(read_small_file(path, "CPS list", bytes_max=BYTES_MAX), type=dict[str, str])
     except (msgspec.DecodeError, RecursionError) as error:
-        raise ConfigError(f"not a list of CPS: {error}", where=str(path), expected=_EXPECTED) from None
+        raise ConfigError(f"invalid CPS list: {error}", where=str(path), expected=_EXPECTED) from None
     services: dict[str, str] = {}
     for name, url in listed.items():
         if urlsplit(url).scheme != "https" or not urlsplit(url).hostname:
-            raise ConfigError("not the address of a CPS", where=f"{path}: {name}", expected="https://...", actual=url)
+            raise ConfigError("invalid CPS URL", where=f"{path}: {name}", expected="https://...", actual=url)
         services |= dict.fromkeys(_prefixes_of(name, f"{path}: {name}"), url.rstrip("/"))
     return longest_prefix_lookup(services)
 
@@ -54,14 +54,14 @@ def _prefixes_of(name: str, where: str) -> Iterator[str]:
     start, _, count = rest.partition("-")
     if kind == _CODE:
         raise ConfigError(
-            "nobody knows which numbers have this service provider code",
+            "a service provider code cannot be resolved to numbers",
             where=where,
-            hint="Name its numbers or ranges, as in 2-15714341000 and 1-15714341000-99",
+            hint="List its numbers or ranges instead, e.g. 2-15714341000 and 1-15714341000-99",
         )
     is_written_right = (kind == _NUMBER and not count) or (kind == _RANGE and count.isdecimal())
     is_read = len(rest) <= REST_MAX and rest.isascii() and start.isdecimal() and start[0] != "0"
     if not (is_written_right and is_read):
-        raise ConfigError("neither a number nor a range", where=where, expected=_EXPECTED)
+        raise ConfigError("invalid number or range", where=where, expected=_EXPECTED)
     first, end = int(start), int(start) + int(count or 1)
     while first < end:
         size = 1

@@ -20,7 +20,7 @@ TEXT_MAX: Final = 512
 _WRITTEN: Final = re.compile(r"(?:tel:)?(?:\+|00)?([1-9][0-9]{0,14})[x*]*", re.ASCII | re.IGNORECASE)
 _SPACING: Final = frozenset({"Zs", "Pd", "Cf", "Cc"})
 """Blanks, dashes and marks without a width, by their Unicode categories."""
-_EXPECTED: Final = "digits with the country code, as +44 20"
+_EXPECTED: Final = "digits with the country code, e.g. +44 20"
 
 
 def parse_digits(text: str, *, where: str = "number") -> str:
@@ -40,8 +40,8 @@ def parse_digits(text: str, *, where: str = "number") -> str:
     if found is not None:
         return found[1]
     if plain.startswith("0") and plain.isdigit():
-        raise EncodingError("without a country code nobody knows where this is", where=where, expected=_EXPECTED)
-    raise EncodingError("not a telephone number, nor the beginning of one", where=where, expected=_EXPECTED)
+        raise EncodingError("missing country code", where=where, expected=_EXPECTED)
+    raise EncodingError("invalid telephone number or prefix", where=where, expected=_EXPECTED)
 
 
 def parse_prefix(text: str, *, where: str = "prefix") -> str:
@@ -51,10 +51,10 @@ def parse_prefix(text: str, *, where: str = "prefix") -> str:
     digits = parse_digits(text, where=where)
     if len(digits) > PREFIX_DIGITS_MAX or _is_complete_number(digits):
         raise EncodingError(
-            "this may be somebody's whole number, which must never be on the chain",
+            "this may be a complete telephone number, which must never be stored on the chain",
             where=where,
-            expected=f"the beginning of at least ten numbers, {PREFIX_DIGITS_MAX} digits at most",
-            hint="A single user can be registered instead: see docs/develop/api.md, /v1/registrations",
+            expected=f"a prefix that covers at least ten numbers, with at most {PREFIX_DIGITS_MAX} digits",
+            hint="To register a single user instead, see /v1/registrations in docs/develop/api.md",
         )
     return digits
 

@@ -125,7 +125,7 @@ def make_registration(
     """
     if not _ADDRESS.fullmatch(address):
         expected = f"a SIP address of at most {ADDRESS_CHARACTERS_MAX} printable ASCII characters"
-        raise FieldError("not an address", where="address", expected=expected, actual=address)
+        raise FieldError("invalid address", where="address", expected=expected, actual=address)
     place = nonce + AESGCM(_address_key(chain_id, digits)).encrypt(nonce, address.encode(), None)
     bare = Registration(number_hash(chain_id, digits), place, from_ms, until_ms, certificate, None)
     return bare if key is None else replace(bare, signature=key.sign(_registration_digest(chain_id, bare, member_id)))
@@ -157,11 +157,14 @@ def check_times(registration: Registration, *, now_ms: int) -> None:
     """Raise FieldError for a registration that is not valid now, or is valid for more than an hour."""
     if not now_ms < registration.until_ms <= registration.from_ms + LIFE_MS_MAX:
         raise FieldError(
-            "not for the next hour", where="until_ms", expected=f"> {now_ms}", actual=registration.until_ms
+            "the registration must expire within the next hour",
+            where="until_ms",
+            expected=f"> {now_ms}",
+            actual=registration.until_ms,
         )
     if registration.from_ms > now_ms + AHEAD_MS:
         raise FieldError(
-            "from a clock that is ahead", where="from_ms", expected=f"<= {now_ms}", actual=registration.from_ms
+            "the start time is in the future", where="from_ms", expected=f"<= {now_ms}", actual=registration.from_ms
         )
 
 
@@ -205,14 +208,16 @@ class Registrations:
         check_times(registration, now_ms=now_ms)
         certificate = registration.card
         if certificate is None:
-            hint = "The carrier that serves the number signs one: ledgerctl numbers certificate"
-            raise FieldError("no number certificate", where="card", expected="that of the user's key", hint=hint)
+            hint = "The carrier that serves the number can issue one with: ledgerctl numbers certificate"
+            raise FieldError(
+                "a number certificate is required", where="card", expected="a certificate for the user's key", hint=hint
+            )
         carrier = self._verified_certificate_issuer(certificate, registration.number, now_ms)
         # Without a member's name it is valid only at the carrier itself, or others could pass it on as their own.
         if not self._is_signed(registration, certificate, member_id) and not (
             member_id == carrier and self._is_signed(registration, certificate, None)
         ):
-            expected = f"a signature of the user's key for {member_id}"
+            expected = f"a signature by the user's key for {member_id}"
             raise BadSignature("not signed by the user's key", where="signature", expected=expected)
         return carrier
 
@@ -225,15 +230,21 @@ class Registrations:
     def _verified_certificate_issuer(self, certificate: NumberCertificate, number: bytes, now_ms: int) -> str:
         """Check a number certificate; return the carrier that signed it. Raises FieldError or BadSignature."""
         if certificate.number != number:
-            raise FieldError("a certificate for another number", where="card.number")
+            raise FieldError("the certificate is for a different number", where="card.number")
         if not now_ms < certificate.until_ms <= now_ms + CERTIFICATE_LIFE_MS_MAX:
-            raise FieldError("the certificate has ended", where="card.until_ms", expected=f"> {now_ms}")
+            raise FieldError(
+                "the certificate has expired or its lifetime exceeds the limit",
+                where="card.until_ms",
+                expected=f"> {now_ms}",
+            )
         key = self._certificate_key(certificate.key_id)
         if key is None or not is_valid_signature(
             key.public_key, _certificate_digest(self.chain_id, certificate), certificate.signature
         ):
-            hint = "The carrier names these keys in the option certificate_keys of its nodes"
-            raise BadSignature("not signed by a key for number certificates", where="card.signature", hint=hint)
+            hint = "The carrier lists these keys in the certificate_keys option of its nodes"
+            raise BadSignature(
+                "not signed by a key authorised to issue number certificates", where="card.signature", hint=hint
+            )
         if self._is_revoked(certificate):
             raise FieldError("the certificate has been revoked", where="card", hint="Ask your carrier for a new one")
         return key.member_id

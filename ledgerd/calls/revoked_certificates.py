@@ -72,7 +72,7 @@ class RevokedCertificates:
 
 def read_revocations(path: Path) -> list[Revocation]:
     """Return the lines of the file; ``#`` starts a comment. Raises ConfigError."""
-    hint = "Create an empty file, and name it in the option revoked_certificates of each node"
+    hint = "Create an empty file and set the revoked_certificates option of each node to its path"
     data = read_small_file(
         path, "list of revoked certificates", hint, "Remove lines for expired certificates", bytes_max=FILE_BYTES_MAX
     )

@@ -179,7 +179,7 @@ def _find_issuer_problem(issuer: x509.Certificate, path: Sequence[x509.Certifica
         return f"{name} has name constraints, which are not supported"
     intermediates = sum(each.subject != each.issuer for each in path[1:])
     if constraints.path_length is not None and intermediates > constraints.path_length:
-        return f"{name} does not allow so many intermediate authorities"
+        return f"{name} does not allow this many intermediate authorities"
     return ""
 
 

@@ -58,8 +58,10 @@ class Challenges:
         is_ours = len(challenge) == CHALLENGE_BYTES and hmac.compare_digest(mac, self._mac(begin))
         is_fresh = is_ours and now_ms < int.from_bytes(begin[:_TIME_BYTES]) + CHALLENGE_MS
         if not is_fresh or self._used.get(challenge) is not None:
-            expected = f"one that this node gave within {CHALLENGE_MS // 1000} s, not used yet"
-            raise FieldError("no fresh challenge", where="challenge", expected=expected, hint="Ask for another one")
+            expected = f"an unused challenge issued by this node in the last {CHALLENGE_MS // 1000} s"
+            raise FieldError(
+                "invalid or expired challenge", where="challenge", expected=expected, hint="Request a new challenge"
+            )
 
     def invalidate(self, challenge: bytes, *, now_ms: int) -> None:
         """Mark a challenge as used, so that ``check`` refuses it from now on."""

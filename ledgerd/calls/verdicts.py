@@ -45,18 +45,18 @@ def assess(call: IncomingCall, announcements: Announcements, numbering: Numberin
         has_moved = numbering.served_recently(match.member_id, match.caller)
         return _assess_announced(match, holder, has_moved=has_moved, may_be_denied=may_be_denied)
     if match is not None and not match.is_altered:
-        why = f"announced by {match.member_id} without the number that the phone shows"
+        why = f"announced by {match.member_id} without the displayed number"
         return Assessment(Verdict.UNKNOWN, match, why, member_id, may_be_denied)
     if call.asserted:
         asserted = announcements.find(replace(call, caller=call.asserted), now_ms=now_ms, may_confirm=may_confirm)
         if asserted is not None and not asserted.is_altered:
-            why = f"announced by {asserted.member_id} with another number than the phone shows"
+            why = f"announced by {asserted.member_id} with a number other than the displayed one"
             if member_id == asserted.member_id:
                 # A company's line and its main number, for example: its carrier knows of this call.
                 return Assessment(Verdict.UNKNOWN, asserted, why)
             return Assessment(Verdict.UNKNOWN, asserted, why, member_id, may_be_denied)
     if match is not None:
-        why = "announced with another caller or callee"
+        why = "announced with a different caller or callee"
         return Assessment(Verdict.ALTERED, match, why, member_id or match.member_id, may_be_denied)
     if holder is None:
         return Assessment(Verdict.UNKNOWN, why="no member serves the caller's number")

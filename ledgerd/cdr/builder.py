@@ -218,7 +218,9 @@ def _order_times(call: SourceCall, warnings: list[str]) -> SourceCall:
         end_ms = begun_ms
     if answer_ms == call.answer_ms and end_ms == call.end_ms:
         return call
-    warnings.append(f"times in steps of {step_ms} ms were out of order: the later ones were moved to the earlier")
+    warnings.append(
+        f"times rounded to {step_ms} ms were out of order: the later events were moved to match the earlier ones"
+    )
     return replace(call, answer_ms=answer_ms, end_ms=end_ms)
 
 
@@ -242,11 +244,11 @@ def _possible_counters(
 ) -> tuple[int | None, int | None]:
     """Return packets and octets of one side, None for each that is impossible; ``most``: the most packets possible."""
     if packets and packets > most:
-        warnings.append(f"packets of the {side} left out: expected at most {most} in a call of this length")
+        warnings.append(f"{side} packet count left out: expected at most {most} for a call of this duration")
         packets = None
     most_octets = PACKET_OCTETS_MAX * (packets or most)
     if octets and octets > min(most_octets, OCTETS_MAX):
-        warnings.append(f"octets of the {side} left out: expected at most {most_octets}, as its packets hold")
+        warnings.append(f"{side} octet count left out: expected at most {most_octets} for this number of packets")
         octets = None
     return packets, octets
 
@@ -313,7 +315,7 @@ def choose_codec(call: SourceCall, leg: Leg, warnings: list[str]) -> int:
     streams = (1, 1) if call.topology is None else count_streams_in(Conference(call.topology, call.participants))
     excess = _excess_media(chosen, call.end_ms - call.setup_ms, _sent_and_received(call, leg), streams)
     if excess:
-        warnings.append(f"{excess} in the call's time: codec recorded as unknown")
+        warnings.append(f"{excess} in a call of this duration: codec recorded as unknown")
         return 0
     return chosen.row
 
@@ -325,9 +327,9 @@ def _excess_media(codec: Codec, duration_ms: int, sides: Sequence[tuple[int, int
     """
     for (packets, octets), count in zip(sides, streams, strict=True):
         if codec.packet_us and packets > count * packets_possible(codec, duration_ms):
-            return f"{packets} packets are more than {codec.name} sends"
+            return f"{packets} packets are more than {codec.name} can send"
         if octets > media_max(codec.row, duration_ms, count)[1]:
-            return f"{octets} octets are more than {codec.name} makes"
+            return f"{octets} octets are more than {codec.name} can produce"
     return ""
 
 

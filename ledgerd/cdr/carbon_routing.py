@@ -53,7 +53,7 @@ class TypicalCall:
             ("duration_s", self.duration_s, DURATION_S_MAX),
         ):
             if not 0 < value <= most:
-                raise ConfigError("out of bounds", where=name, expected=f"1 to {most}", actual=value)
+                raise ConfigError("out of range", where=name, expected=f"1 to {most}", actual=value)
         _ = self.octets
 
     @property
@@ -71,7 +71,7 @@ def payload_octets(codec: str, duration_s: int) -> int:
     rows = [row for row in named if row.packet_us and row.payload_octets]
     if not rows:
         known = sorted({row.name for row in CODECS.values() if row.packet_us and row.payload_octets})
-        raise ConfigError("not a codec of constant rate", where="codec", expected=", ".join(known), actual=codec)
+        raise ConfigError("not a constant-bitrate codec", where="codec", expected=", ".join(known), actual=codec)
     row = min(rows, key=lambda row: (row.packet_us != 20_000, row.row))
     return 2 * row.payload_octets * (duration_s * 1_000_000 // row.packet_us)
 
@@ -137,7 +137,7 @@ def parse_pop(text: str) -> Pop:
     )
     if problem:
         expected = "NAME=ZONE[,PUE[,SIP-URI]], PUE 1.0 to 3.0: london=GB,1.3,sip:198.51.100.7:5060"
-        raise ConfigError("not a point of presence", where="pop", expected=expected, actual=text)
+        raise ConfigError("invalid point of presence", where="pop", expected=expected, actual=text)
     return Pop(name, zone, pue_milli, uri)
 
 
@@ -148,10 +148,12 @@ def rank_pops(pops: Sequence[Pop], call: TypicalCall, carbon_basis: str) -> list
     list, or more than POPS_MAX points of presence.
     """
     if not 1 <= len(pops) <= POPS_MAX:
-        raise ConfigError("wrong number of places", where="pop", expected=f"1 to {POPS_MAX}", actual=len(pops))
+        raise ConfigError(
+            "wrong number of points of presence", where="pop", expected=f"1 to {POPS_MAX}", actual=len(pops)
+        )
     by_name = {pop.name: pop for pop in pops}
     if len(by_name) != len(pops):
-        raise ConfigError("a name comes twice", where="pop", expected="each place once")
+        raise ConfigError("duplicate name", where="pop", expected="a unique name for each point of presence")
     tables = {pop.name: carbon_table_of(pop.grid_zone, carbon_basis) for pop in pops}
     network_mj = energy.network_mj(
         EnergyMethod.POWER_MARGINAL, EnergyBoundary.CORE, call.octets, call.duration_s * 1000
@@ -185,7 +187,7 @@ def dispatcher_list(ranked: Sequence[RankedPop], set_id: int) -> str:
     lines = [f"# setid destination flags priority attrs; least carbon ({basis}) first, {len(ranked)} places"]
     for pop in ranked:
         if not pop.uri:
-            raise ConfigError("no SIP URI to send to", where=f"pop {pop.name}", expected="NAME=ZONE,PUE,SIP-URI")
+            raise ConfigError("a SIP URI is required", where=f"pop {pop.name}", expected="NAME=ZONE,PUE,SIP-URI")
         attributes = f"pop={pop.name};zone={pop.grid_zone};co2_ug={pop.co2_ug}"
         lines.append(f"{set_id} {pop.uri} 0 {len(ranked) - pop.rank} {attributes}")
     return "\n".join(lines) + "\n"

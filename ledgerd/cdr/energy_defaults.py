@@ -50,9 +50,9 @@ DEVICES: Final[Mapping[DeviceClass, DeviceDefault]] = {
 PHONE_CLASSES: Final = (DeviceClass.PHONE, DeviceClass.CONFERENCE)
 PHONE_FEATURES: Final[Mapping[str, tuple[int, str]]] = {
     "gigabit": (1_000, "a Gigabit Ethernet port"),
-    "handset": (300, "another handset; name it once for each"),
+    "handset": (300, "an additional handset; repeat for each one"),
     "proxy": (300, "a network proxy, which answers for the phone while it sleeps"),
-    "proxy-wake": (500, "a network proxy that can also wake the phone; instead of proxy"),
+    "proxy-wake": (500, "a network proxy that can also wake the phone; replaces proxy"),
 }
 """Additional power that ENERGY STAR telephony 3.0 allows for features: milliwatts, and a description."""
 
@@ -62,15 +62,17 @@ def phone_power_mw(device_class: DeviceClass, features: Sequence[str]) -> int:
     if device_class not in PHONE_CLASSES:
         expected = " or ".join(each.name.lower() for each in PHONE_CLASSES)
         actual = device_class.name.lower()
-        raise ConfigError("only telephones have features", where="device_class", expected=expected, actual=actual)
+        raise ConfigError("features apply only to telephones", where="device_class", expected=expected, actual=actual)
     for feature in features:
         if feature not in PHONE_FEATURES:
             expected = ", ".join(PHONE_FEATURES)
-            raise ConfigError("no such feature", where="device_features", expected=expected, actual=feature)
+            raise ConfigError("unknown feature", where="device_features", expected=expected, actual=feature)
         if feature != "handset" and features.count(feature) > 1:
-            raise ConfigError("a feature comes twice", where="device_features", actual=feature)
+            raise ConfigError("duplicate feature", where="device_features", actual=feature)
     if {"proxy", "proxy-wake"} <= set(features):
-        raise ConfigError("two proxies", where="device_features", expected="proxy or proxy-wake")
+        raise ConfigError(
+            "proxy and proxy-wake are mutually exclusive", where="device_features", expected="proxy or proxy-wake"
+        )
     return DEVICES[device_class].power_mw + sum(PHONE_FEATURES[feature][0] for feature in features)
 
 

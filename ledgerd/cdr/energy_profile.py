@@ -32,21 +32,31 @@ class EnergyProfile:
         if not least_mw <= self.device_mw <= most_mw:
             expected = f"{least_mw} to {most_mw} mW for {self.device_class.name}"
             raise ConfigError(
-                "power outside the device class", where="device_mw", expected=expected, actual=self.device_mw
+                "power is out of range for the device class",
+                where="device_mw",
+                expected=expected,
+                actual=self.device_mw,
             )
         if (self.network_method, self.boundary) not in NETWORK_FACTORS:
             known = ", ".join(f"{method.name} {boundary.name}" for method, boundary in NETWORK_FACTORS)
             actual = f"{self.network_method.name} {self.boundary.name}"
-            raise ConfigError("no factor for this method and boundary", where="boundary", expected=known, actual=actual)
+            raise ConfigError(
+                "no network energy factor for this method and boundary", where="boundary", expected=known, actual=actual
+            )
         if self.server_mw < 0:
-            raise ConfigError("negative power", where="server_mw", expected="at least 0 mW", actual=self.server_mw)
+            raise ConfigError(
+                "power must not be negative", where="server_mw", expected="at least 0 mW", actual=self.server_mw
+            )
         if not energy.PUE_MILLI_MIN <= self.pue_milli <= energy.PUE_MILLI_MAX:
             expected = f"{energy.PUE_MILLI_MIN} to {energy.PUE_MILLI_MAX}"
-            raise ConfigError("no such PUE", where="pue_milli", expected=expected, actual=self.pue_milli)
+            raise ConfigError("PUE is out of range", where="pue_milli", expected=expected, actual=self.pue_milli)
         if carbon.intensity_mg_per_kwh(self.intensity_table, self.grid_zone) is None:
             where = f"{self.intensity_table} {self.grid_zone}"
             raise ConfigError(
-                "no intensity for this zone", where="grid_zone", expected="a zone of the table", actual=where
+                "no carbon intensity for this zone",
+                where="grid_zone",
+                expected="a zone listed in the table",
+                actual=where,
             )
 
     def energy_of(
@@ -66,7 +76,7 @@ class EnergyProfile:
         """
         if self.server_mw > energy.SERVER_MW_MAX:
             warnings.append(
-                f"energy left out: {self.server_mw} mW are more than a whole server uses, expected a call's share"
+                f"energy left out: {self.server_mw} mW is more than a whole server uses, expected one call's share"
             )
             return None
         boundary = self.boundary if boundary is None else boundary
@@ -78,7 +88,7 @@ class EnergyProfile:
         most_mj = max(device_mj, network_mj, server_mj)
         if most_mj > ENERGY_MJ_MAX or co2_ug > CO2_UG_MAX:
             # Only calls of weeks or years reach these limits: their end was never noticed.
-            warnings.append(f"energy left out: {most_mj} mJ and {co2_ug} ug of CO2 are more than a record can hold")
+            warnings.append(f"energy left out: {most_mj} mJ and {co2_ug} ug of CO2 exceed the limits of a record")
             return None
         return Energy(
             method=self.network_method,

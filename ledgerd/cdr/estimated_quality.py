@@ -50,18 +50,18 @@ def estimate_by_counters(found: SourceQuality, record: CallRecord) -> SourceQual
     model = _MODEL_OF.get(record.codec)
     if model is None:
         name = CODECS[record.codec].name if record.codec in CODECS else str(record.codec)
-        return BrokenRule(f"no MOS was reported, and codec {name} has no confirmed values to compute one with")
+        return BrokenRule(f"no MOS was reported, and codec {name} has no confirmed parameters for computing one")
     lost, expected, one_way_us = found.packets_lost, found.packets_expected, found.one_way_us
     talked_ms = talk_ms(record)
     if one_way_us is not None and (0 < expected < RATABLE_PACKETS or talked_ms < RATABLE_MS):
         return BrokenRule(
-            f"no MOS was reported, and {expected} packets in {talked_ms} ms of talk are too few to compute one from "
-            f"(at least {RATABLE_PACKETS} in {RATABLE_MS} ms)"
+            f"no MOS was reported, and {expected} packets in {talked_ms} ms of talk time are too few to "
+            f"compute one (minimum: {RATABLE_PACKETS} in {RATABLE_MS} ms)"
         )
     if one_way_us is None or not expected:
         return BrokenRule(
-            "no MOS was reported, and without packets expected and one-way delay none can be computed; round trip, "
-            "jitter and loss would do, too"
+            "no MOS was reported, and computing one requires either the expected packet count and "
+            "one-way delay, or round-trip time, jitter and loss"
         )
     rating = model.rate(
         *model.impairments[record.codec],
@@ -134,7 +134,7 @@ def _loss_ppm(found: SourceQuality) -> int | None:
 
 def _too_short_error(talked_ms: int) -> BrokenRule:
     """Return the reason why a call gets no calculated MOS: it is too short."""
-    why = f"{talked_ms} ms of talk are too few to compute one (at least {RATABLE_MS} ms)"
+    why = f"{talked_ms} ms of talk time is too short to compute one (minimum: {RATABLE_MS} ms)"
     return BrokenRule(f"no MOS was reported, and {why}")
 
 

@@ -35,7 +35,7 @@ from ledgerd.cdr.platforms.parsed_calls import (
     qualities_for,
 )
 
-RAW_LEFT_OUT: Final = "not all documents of the call fit into its raw record: the longest reports were left out"
+RAW_LEFT_OUT: Final = "the call's documents exceed the size limit of a raw record: the longest reports were left out"
 
 ANSWERED_CSEQ: Final = 2 << 32
 """Added to the CSeq of an answered call whose own identity a failed attempt has taken. A real CSeq has 32 bits."""
@@ -93,10 +93,14 @@ def merge_call(begin: SourcePart, end: SourcePart) -> SourceCall:
         begin, end = end, begin
     if begin.role is not PartRole.BEGIN or end.role is not PartRole.END:
         roles = f"{begin.role.name} and {end.role.name}"
-        raise FieldError("not the two parts of a call", where="role", expected="BEGIN and END", actual=roles)
+        raise FieldError(
+            "the documents are not the start and end of a call", where="role", expected="BEGIN and END", actual=roles
+        )
     _check_same_key(begin.join, end.join)
     if begin.call is None or end.call is None:
-        raise FieldError("nothing of a call in it", where="call", expected="a call in both parts", actual="none")
+        raise FieldError(
+            "a document contains no call data", where="call", expected="a call in both parts", actual="none"
+        )
     first, last = begin.call, _align_parties(begin.call, end.call)
     merged: dict[str, object] = {
         name: _merge_field(name, getattr(first, name), getattr(last, name))
@@ -235,10 +239,10 @@ def add_quality_reports(call: SourceCall, parts: Sequence[SourcePart]) -> Source
     media = [_media_of(call)]
     for part in parts:
         if part.role is not PartRole.QUALITY:
-            raise FieldError("not a report", where="role", expected="QUALITY", actual=part.role.name)
+            raise FieldError("not a quality report", where="role", expected="QUALITY", actual=part.role.name)
         _check_same_key(merge_key(call), part.join)
         if part.of_leg and part.of_leg not in call.legs:
-            raise FieldError("of another leg", where="of_leg", expected="a leg of the call")
+            raise FieldError("the report belongs to another leg", where="of_leg", expected="a leg of the call")
         turned = part.call and _align_parties(call, part.call)
         qualities += qualities_for(call, part) if turned is None else _align_observers(turned, part)
         if turned is not None:
@@ -362,7 +366,11 @@ def _align_parties(call: SourceCall, part: SourceCall) -> SourceCall:
     straight = _count_equal_tags((call.from_tag, part.from_tag), (call.to_tag, part.to_tag))
     crossed = _count_equal_tags((call.from_tag, part.to_tag), (call.to_tag, part.from_tag))
     if straight is None and crossed is None:
-        raise FieldError("another dialog of this Call-ID", where="from_tag, to_tag", expected="the tags of the call")
+        raise FieldError(
+            "the document belongs to another dialog with the same Call-ID",
+            where="from_tag, to_tag",
+            expected="the tags of the call",
+        )
     if crossed is not None and (straight is None or crossed > straight):
         return replace(
             part,
@@ -409,7 +417,9 @@ def _merge_field(name: str, first: object, last: object) -> object:
     if first in _UNKNOWN:
         return last
     # The error contains no values, because they may be private, and errors are logged.
-    raise FieldError("the parts of the call contradict each other", where=name, expected="the same in both")
+    raise FieldError(
+        "the start and end of the call contradict each other", where=name, expected="the same value in both"
+    )
 
 
 def _require_ordered_times(call: SourceCall) -> SourceCall:
@@ -417,10 +427,15 @@ def _require_ordered_times(call: SourceCall) -> SourceCall:
     since_ms = call.answer_ms or call.setup_ms
     if call.answer_ms and call.answer_ms < call.setup_ms:
         raise FieldError(
-            "before the call began", where="answer_ms", expected=f"at least {call.setup_ms}", actual=call.answer_ms
+            "earlier than the start of the call",
+            where="answer_ms",
+            expected=f"at least {call.setup_ms}",
+            actual=call.answer_ms,
         )
     if call.end_ms < since_ms:
-        raise FieldError("before the call began", where="end_ms", expected=f"at least {since_ms}", actual=call.end_ms)
+        raise FieldError(
+            "earlier than the start of the call", where="end_ms", expected=f"at least {since_ms}", actual=call.end_ms
+        )
     return call
 
 
@@ -430,7 +445,7 @@ def _check_same_key(expected: tuple[str, ...], actual: tuple[str, ...]) -> None:
     The message contains neither key, because a Call-ID is private.
     """
     if expected != actual:
-        raise FieldError("of another call", where="join", expected="the key of the call")
+        raise FieldError("the document belongs to another call", where="join", expected="the key of the call")
 
 
 def _to_raw_json(text: str) -> msgspec.Raw:

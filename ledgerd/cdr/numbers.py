@@ -81,8 +81,8 @@ def check_region(region: str) -> None:
     from phonenumbers import SUPPORTED_REGIONS
 
     if region and region not in SUPPORTED_REGIONS:
-        expected = "two capital letters of a country, as GB"
-        raise ConfigError("no such region", where="region", expected=expected, actual=region)
+        expected = "a two-letter country code in upper case, e.g. GB"
+        raise ConfigError("unknown region", where="region", expected=expected, actual=region)
 
 
 def is_national_number(party: bytes) -> bool:

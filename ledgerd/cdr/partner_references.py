@@ -99,13 +99,15 @@ def parse_partners(tables: Mapping[str, Mapping[str, Any]]) -> tuple[Partner, ..
 
 def _parse_partner(name: str, table: Mapping[str, Any], where: str) -> Partner:
     if not _MEMBER.fullmatch(name):
-        raise ConfigError("not the name of a member", where=where, expected="as the chain has it: ledgerctl members")
+        raise ConfigError("invalid member name", where=where, expected="a name listed by ledgerctl members")
     networks, found = [], []
     for way, value in table.items():
         if way in {INCOMING, OUTGOING} and isinstance(value, Mapping):
             if ADDRESS_FIELD in value:
                 hint = f"Move it to [{where}]: the CDR shows which end an address is at"
-                raise ConfigError("an address has no direction", where=f"{where}.{way}.{ADDRESS_FIELD}", hint=hint)
+                raise ConfigError(
+                    "an address cannot be limited to one direction", where=f"{where}.{way}.{ADDRESS_FIELD}", hint=hint
+                )
             for key, patterns in value.items():
                 found += _parse_fields(key, patterns, way, f"{where}.{way}.{key}")
             continue
@@ -119,9 +121,7 @@ def _parse_partner(name: str, table: Mapping[str, Any], where: str) -> Partner:
                 expected = "e.g. 203.0.113.7 or 203.0.113.0/24"
                 raise ConfigError("invalid address", where=f"{where}.{way}", expected=expected, actual=text) from None
     if not networks and not found:
-        raise ConfigError(
-            "nothing by which its calls are recognised", where=where, expected="address, or a CDR's field"
-        )
+        raise ConfigError("no rule identifies this partner's calls", where=where, expected="address or a CDR field")
     return Partner(name, tuple(networks), tuple(found))
 
 

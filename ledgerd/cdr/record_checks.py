@@ -19,6 +19,8 @@ from ledger.state.daily_record_digests import AHEAD_SLOTS, CALL_MS_MAX, SINCE_VE
 from ledger.state.validation import Rules
 from ledger.time_units import MINUTE_MS
 from ledger.transaction import ITEMS_MAX
+from ledgerd.cdr.platforms.base import TIME_MS_MAX
+from ledgerd.runtime.clock import format_time
 
 WINDOW_MARGIN_MS: Final = 600_000
 """The last part of the chain's record window, in which records are already refused, because the window may be over
@@ -108,25 +110,25 @@ def check_valid(record: CallRecord, *, rules: Rules, parameters: Parameters, now
         raise TooLate(
             "the call ended before the chain's record window",
             where="record.end_ms",
-            expected=f">= {oldest_ms}",
-            actual=record.end_ms,
+            expected=f"{format_time(oldest_ms)} or later",
+            actual=format_time(record.end_ms),
         )
     first_ms = max(_earliest_setup_ms(rules, oldest_ms), horizon_ms)
     if record.setup_ms < first_ms:
         raise TooLate(
-            "the call was set up before the days of which the chain still knows the records",
+            "the call was set up before the period for which the chain keeps records",
             where="record.setup_ms",
-            expected=f">= {first_ms}",
-            actual=record.setup_ms,
+            expected=f"{format_time(first_ms)} or later",
+            actual=format_time(record.setup_ms),
         )
     if record.end_ms > newest_ms:
         is_near = record.end_ms <= newest_ms + EARLY_MS_MAX
         error: UnusableTransaction = (EndsInFuture if is_near else OutsideWindow)(
             "the call ends in the future",
             where="record.end_ms",
-            expected=f"<= {newest_ms}",
-            actual=record.end_ms,
-            hint="Compare the clocks of the platform and of the ledger",
+            expected=f"{format_time(newest_ms)} or earlier",
+            actual=format_time(record.end_ms) if record.end_ms <= TIME_MS_MAX else "a time after the year 2099",
+            hint="Check the clocks of the platform and the ledger nodes",
         )
         if isinstance(error, EndsInFuture):
             error.due_ms = record.end_ms - AHEAD_SLOTS * parameters.slot_ms

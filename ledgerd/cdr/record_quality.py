@@ -242,7 +242,7 @@ def _exceeded_bound(value: Quality | Levels) -> BrokenRule | None:
     except EncodingError as error:
         return BrokenRule(str(error), error.where.partition(".")[0])
     except OverflowError:
-        return BrokenRule("a figure is longer than 64 bits")
+        return BrokenRule("a value exceeds 64 bits")
     return None
 
 

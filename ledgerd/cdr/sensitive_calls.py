@@ -101,7 +101,7 @@ class SensitiveCallDetector:
             return self.remove_parties(replace(source, levels=None), marks_call=marks_call)
         except (ValueError, OverflowError):
             # The call contains invalid Unicode, or a number of more than 64 bits.
-            raise EncodingError("a value that cannot be kept", where="cdr") from None
+            raise EncodingError("the CDR contains a value that cannot be stored", where="cdr") from None
         return cast("S", found)
 
     def _without_parties(self, call: SourceCall) -> SourceCall:
@@ -166,13 +166,18 @@ def parse_sensitive(
     """
     for name in table:
         if name != "numbers":
-            raise ConfigError("no such option", where=f"sensitive.{name}", expected="numbers")
+            raise ConfigError("unknown option", where=f"sensitive.{name}", expected="numbers")
     numbers, place = table.get("numbers", []), "sensitive.numbers"
     if not isinstance(numbers, list) or not all(isinstance(one, str) for one in numbers):
-        raise ConfigError("not a list of texts", where=place, expected='["+442079460101", "+44800*"]')
+        raise ConfigError("must be a list of strings", where=place, expected='["+442079460101", "+44800*"]')
     if numbers and not region:
-        hint = "CDRs may have national numbers, which would not be recognised"
-        raise ConfigError("needed for sensitive numbers", where="region", expected="a country, as GB", hint=hint)
+        hint = "Without it, numbers in national format would not be recognised"
+        raise ConfigError(
+            "required when sensitive numbers are configured",
+            where="region",
+            expected="a country code, e.g. GB",
+            hint=hint,
+        )
     parties, prefixes = set[str](), list[str]()
     for text in numbers:
         begin = re.sub(r"[ ()./-]", "", text.removesuffix("*"))
@@ -182,8 +187,8 @@ def parse_sensitive(
         elif not text.endswith("*") and party.startswith(("+", "tel:", "sip:")):
             parties.add(party)
         else:
-            expected = "a number as +442079460101, first digits as +44800*, or an address as sip:help@clinic.example"
-            raise ConfigError("not a caller or callee", where=place, expected=expected, actual=text)
+            expected = "a number (+442079460101), a prefix (+44800*) or an address (sip:help@clinic.example)"
+            raise ConfigError("invalid number or address", where=place, expected=expected, actual=text)
     return SensitiveCallDetector(frozenset(parties), tuple(prefixes), region, linking)
 
 
@@ -205,7 +210,7 @@ def read_reduced(document: bytes) -> Source:
     found = decode_or_none(document, _ReducedDocument)
     source = None if found is None else found.sensitive_call or found.part
     if source is None:
-        raise EncodingError("not what is kept of a sensitive call", where="cdr")
+        raise EncodingError("invalid stored form of a sensitive call", where="cdr")
     return replace(source, raw=document.decode())
 
 

@@ -106,14 +106,14 @@ def drop_contradictory(figures: Stream, watched_ms: int, warnings: list[str]) ->
     """
     stalls, dropped = figures.stalls, figures.frames_dropped
     if stalls and (stalls.total_ms > watched_ms or (stalls.total_ms and not stalls.count)):
-        warnings.append(f"stalls left out: expected at most {watched_ms} ms, as long as the session lasted")
+        warnings.append(f"stalls left out: expected at most {watched_ms} ms, the duration of the session")
         stalls = None
     if stalls and not _is_longest_plausible(stalls):
         stalls = replace(stalls, longest_ms=None)
     played_ms = min(figures.played_ms, watched_ms - (stalls.total_ms if stalls else 0))
     video = limit_played_time(figures.video, played_ms)
     if dropped is not None and dropped > (figures.frames or 0):
-        warnings.append("dropped frames left out: expected at most as many as there were")
+        warnings.append("dropped frames left out: expected at most the total number of frames")
         dropped = None
     is_counted = figures.switches is not None and figures.switches >= len(video) - 1
     return replace(

@@ -57,7 +57,7 @@ _SAVED_UNIQUE_ID: Final = re.compile(r"([1-9])([.,']?)([0-9]{3})\2([0-9]{3})\2([
 """Asterisk's unique id after a spreadsheet has saved it as a number, with separators that depend on the country:
 ``1.795.524.000,10``."""
 
-_HINT: Final = "Export it anew, or make the column text before the spreadsheet reads it"
+_HINT: Final = "Export the file again, or format the column as text before opening it in a spreadsheet"
 
 
 def mask_text(text: str) -> str:
@@ -154,7 +154,7 @@ def parse_number(text: str, *, comma: bool = False, thousands: str = "") -> str 
 def check_spreadsheet_error(text: str, field: str) -> None:
     """Raise FieldError if a cell has an error of a spreadsheet, such as ``#NAME?``."""
     if _FAILED.fullmatch(text):
-        what, expected = "a spreadsheet put an error in its place", "what was there before"
+        what, expected = "a spreadsheet replaced the value with an error", "the original value"
         raise FieldError(what, where=field, expected=expected, hint=_HINT)
 
 
@@ -186,8 +186,8 @@ def _expand_exponent(text: str, field: str) -> str | None:
         # Digits far after the decimal point are rounding errors of binary fractions: 4.4207946010100002E11.
         if places <= len(fraction) and not fraction[places : places + 3].strip("0"):
             return f"{sign}{digits or short}{fraction[:places]}"
-        expected = "every digit, not 4.42E+11"
-        raise FieldError("a spreadsheet left digits of it out", where=field, expected=expected, hint=_HINT)
+        expected = "all digits, not e.g. 4.42E+11"
+        raise FieldError("a spreadsheet has dropped digits from this value", where=field, expected=expected, hint=_HINT)
     check_spreadsheet_error(text, field)
     return None
 

@@ -122,11 +122,11 @@ def find_columns(
     plain = [normalize_column_name(name) for name in names]
     for fact, name in user_columns.items():
         if fact not in vocabulary.names:
-            raise ConfigError("no such fact", where=where, expected=", ".join(vocabulary.names), actual=fact)
+            raise ConfigError("unknown field name", where=where, expected=", ".join(vocabulary.names), actual=fact)
         if normalize_column_name(name) not in plain:
             expected = ", ".join(name for name in names if name)
-            hint = "Each file's columns can be named by themselves: --ours-columns, --theirs-columns"
-            raise ConfigError("no such column", where=where, expected=expected, actual=name, hint=hint)
+            hint = "To name the columns of each file separately, use --ours-columns and --theirs-columns"
+            raise ConfigError("unknown column", where=where, expected=expected, actual=name, hint=hint)
         found[fact] = [plain.index(normalize_column_name(name))]
     # A column that the user names means nothing else.
     named = {found[fact][0] for fact in user_columns}
@@ -137,10 +137,10 @@ def find_columns(
     for group in vocabulary.needed:
         if not any(fact in found for fact in group):
             raise ConfigError(
-                f"{vocabulary.what} without {' or '.join(group)}",
+                f"no column found for {' or '.join(group)} in {vocabulary.what}",
                 where=where,
-                expected=f"a column for it, as {', '.join(vocabulary.names[group[0]][:4])}",
+                expected=f"a column named e.g. {', '.join(vocabulary.names[group[0]][:4])}",
                 actual=", ".join(name for name in names if name)[:400],
-                hint=f"Name yours: --columns {group[0]}=NAME",
+                hint=f"Specify the column with --columns {group[0]}=NAME",
             )
     return found

@@ -37,8 +37,8 @@ csv.field_size_limit(ROW_BYTES_MAX)
 class QuoteFault(Enum):
     """A fault in the quotes of a text, because of which the text does not begin with a complete row."""
 
-    OPEN = "its quotes do not end"
-    BROKEN = "something stands behind the end of its quotes"
+    OPEN = "unclosed quote"
+    BROKEN = "unexpected text after a closing quote"
 
 
 class QuoteStyle(Enum):

@@ -236,7 +236,7 @@ def _parse_common(text: str, field: str, order: DateOrder, mark: str, other: Dat
         time = datetime(year, month, day, hour, int(parts["minute"]), int(second or 0), microsecond, tzinfo=zone)
     except (ValueError, OverflowError) as error:
         raise FieldError(
-            f"no such date: {error}", where=field, expected="1970 to 2099", actual=mask_text(text)
+            f"invalid date: {error}", where=field, expected="1970 to 2099", actual=mask_text(text)
         ) from None
     return ParsedTime(time, MINUTE_MS if second is None else 1 if fraction else 1000)
 
@@ -272,14 +272,14 @@ def _day_and_month(first: int, following: int, mark: str, order: DateOrder, text
     """Return day and month of a date that ends with the year. Raises FieldError if it is ambiguous."""
     by_value: DateOrder = "mdy" if following > 12 >= first else "dmy" if first > 12 else ""
     if by_value and order and by_value != order:
-        what, expected = "day and month are the other way round", f"{order[0]}{mark}{order[1]}, as in the mapping"
+        what, expected = "day and month are swapped", f"{order[0]}{mark}{order[1]}, as in the mapping"
     else:
         # In dates with points, the day always comes first.
         chosen = by_value or order or ("dmy" if first == following or mark == "." else "")
         if chosen:
             return (first, following) if chosen == "dmy" else (following, first)
-        what, expected = "may be of two months", "a known order of day and month"
-    hint = "Say in the mapping how the file has them, or save the column as 2026-11-24 11:00:00"
+        what, expected = "ambiguous date", "a known order of day and month"
+    hint = "Specify the order in the mapping, or format the column as 2026-11-24 11:00:00"
     raise FieldError(what, where=field, expected=expected, actual=mask_text(text), hint=hint)
 
 

@@ -25,14 +25,18 @@ SAMPLE_BYTES: Final = 1024
 
 _MARKS: Final = ((BYTE_ORDER_MARK, "utf-8"), (b"\xff\xfe", "utf-16-le"), (b"\xfe\xff", "utf-16-be"))
 _OTHER_FORMATS: Final = (
-    (b"PK\x03\x04", "an Excel workbook, or another zip archive", "Save the sheet as CSV, or take the file out of it"),
-    (b"\xd0\xcf\x11\xe0", "a workbook of an old Excel", "Save the sheet as CSV"),
-    (b"\x1f\x8b", "packed with gzip", "Unpack it: gunzip -c FILE"),
-    (b"BZh", "packed with bzip2", "Unpack it: bunzip2 -c FILE"),
-    (b"\xfd7zXZ", "packed with xz", "Unpack it: xz -dc FILE"),
-    (b"\x28\xb5\x2f\xfd", "packed with zstd", "Unpack it: zstd -dc FILE"),
+    (
+        b"PK\x03\x04",
+        "an Excel workbook or another zip archive",
+        "Save the sheet as CSV, or extract the file from the archive",
+    ),
+    (b"\xd0\xcf\x11\xe0", "a legacy Excel workbook", "Save the sheet as CSV"),
+    (b"\x1f\x8b", "compressed with gzip", "Decompress it: gunzip -c FILE"),
+    (b"BZh", "compressed with bzip2", "Decompress it: bunzip2 -c FILE"),
+    (b"\xfd7zXZ", "compressed with xz", "Decompress it: xz -dc FILE"),
+    (b"\x28\xb5\x2f\xfd", "compressed with zstd", "Decompress it: zstd -dc FILE"),
     (b"%PDF", "a PDF", "Export the calls as CSV or JSON"),
-    (b"SQLite format 3", "a database of SQLite", "Export its table of calls as CSV"),
+    (b"SQLite format 3", "an SQLite database", "Export its call table as CSV"),
 )
 """First bytes of files that are not text, with the name of the format and a hint."""
 _HTML_PAGE: Final = re.compile(rb"\s*(?:<!doctype html|<html|<table|<head|<body)", re.IGNORECASE)
@@ -73,12 +77,14 @@ def detect_encoding(begin: bytes) -> Encoding:
         if begin.startswith(magic):
             raise EncodingError(f"this is {what}", where="line 1", expected="text", hint=hint)
     if _WORKBOOK.match(begin):
-        raise EncodingError("this is an Excel workbook as XML", where="line 1", expected="text", hint="Save it as CSV")
+        raise EncodingError(
+            "this is an Excel workbook in XML format", where="line 1", expected="text", hint="Save it as CSV"
+        )
     name, mark_bytes = next(((name, len(mark)) for mark, name in _MARKS if begin.startswith(mark)), ("", 0))
     encoding = Encoding(name or _guess_utf16(begin), mark_bytes)
     text, _ = encoding.to_utf8(begin[mark_bytes:])
     if _HTML_PAGE.match(text):
-        hint = "Is it an error, or a table that calls itself .xls? Open it in a browser, or save it as CSV"
+        hint = "It may be an error page, or an HTML table named .xls. Open it in a browser to check, or save it as CSV"
         raise EncodingError("this is a web page", where="line 1", expected="calls", hint=hint)
     return encoding._replace(has_returns=b"\r" in text and b"\n" not in text)
 

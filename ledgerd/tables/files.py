@@ -60,8 +60,8 @@ def extract_tables(file: Path, folder: Path) -> list[tuple[str, Path]]:
     try:
         return [(title, _to_utf8(path, folder)) for title, path in _unpack(file, folder)]
     except (EOFError, zlib.error, zipfile.BadZipFile) as error:
-        hint = "Is it damaged, or was it cut off on the way? Ask for it again"
-        raise ConfigError("cannot be unpacked", where=str(file), actual=error, hint=hint) from None
+        hint = "The file may be damaged or truncated. Request a new copy"
+        raise ConfigError("cannot be decompressed", where=str(file), actual=error, hint=hint) from None
     except EncodingError as error:
         raise ConfigError(error.what, where=str(file), expected=error.expected, hint=error.hint) from None
     except OSError as error:
@@ -73,10 +73,13 @@ def access_error(error: OSError, file: Path, folder: Path) -> ConfigError:
     if error.errno not in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EROFS}:
         return ConfigError("cannot be read", where=str(file), actual=error.strerror or error)
     return ConfigError(
-        "no room for temporary files",
+        "not enough space for temporary files",
         where=str(folder),
         actual=os.strerror(error.errno),
-        hint=f"{file.name} is unpacked or converted there. Free some room, or set TMPDIR to a folder on a larger disk",
+        hint=(
+            f"{file.name} is decompressed or converted there. Free some space, or set TMPDIR to a directory "
+            "on a larger disk"
+        ),
     )
 
 
@@ -91,9 +94,9 @@ def _write_unpacked(packed: IO[bytes], path: Path, file: Path) -> None:
         for chunk in read_chunks(packed):
             size += len(chunk)
             if size > UNPACKED_BYTES_MAX:
-                hint = "Is it what it should be? If so, unpack it yourself, and hand it in in parts"
+                hint = "If this is the right file, decompress it yourself and submit it in parts"
                 expected = f"at most {UNPACKED_BYTES_MAX} bytes"
-                raise ConfigError("too large once it is unpacked", where=str(file), expected=expected, hint=hint)
+                raise ConfigError("too large when decompressed", where=str(file), expected=expected, hint=hint)
             if shutil.disk_usage(path.parent).free < RESERVE_BYTES:
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
             out.write(chunk)
@@ -101,9 +104,7 @@ def _write_unpacked(packed: IO[bytes], path: Path, file: Path) -> None:
 
 def _unpack(file: Path, folder: Path, level: int = 0) -> list[tuple[str, Path]]:
     if level > NESTED_ARCHIVES_MAX:
-        raise ConfigError(
-            "too many archives within each other", where=str(file), expected=f"at most {NESTED_ARCHIVES_MAX}"
-        )
+        raise ConfigError("too many nested archives", where=str(file), expected=f"at most {NESTED_ARCHIVES_MAX}")
     with file.open("rb") as stream:
         begin = stream.read(8)
     if begin.startswith(_GZIP):
@@ -132,7 +133,7 @@ def _unpack(file: Path, folder: Path, level: int = 0) -> list[tuple[str, Path]]:
                 (name if one == path else f"{name}, {title}", one) for title, one in _unpack(path, inner, level + 1)
             ]
     if not tables:
-        raise ConfigError("no table in it", where=str(file), actual=", ".join(names)[:200])
+        raise ConfigError("contains no table", where=str(file), actual=", ".join(names)[:200])
     return tables
 
 
@@ -154,7 +155,7 @@ def _read_spreadsheet(file: Path, folder: Path) -> list[tuple[str, Path]]:
     except CalamineError as error:
         raise ConfigError("cannot be read as a spreadsheet", where=str(file), actual=error) from None
     if not tables:
-        raise ConfigError("an empty spreadsheet", where=str(file))
+        raise ConfigError("the spreadsheet is empty", where=str(file))
     return tables
 
 

@@ -174,10 +174,10 @@ def _compact_sheet(stream: IO[bytes], out: IO[bytes], blanks: set[int], cells_ma
             out.write(text[text.rindex(b"</") :])
         if (last - closed) * width > cells_max:
             raise ConfigError(
-                "a spreadsheet with something far away from its table",
+                "the spreadsheet has content far outside its table",
                 where=where,
                 actual=f"cell {far}",
-                hint="Delete what stands beside the table, or save the table alone as CSV",
+                hint="Delete the content outside the table, or save only the table as CSV",
             )
     out.write(_EMPTY_ROW.sub(b"", rest))
 

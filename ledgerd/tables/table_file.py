@@ -127,7 +127,7 @@ def refuse_long_lines() -> Iterator[None]:
         line, most, path = found.groups()
         where = f"{Path(path).resolve().name}, line {line}"
         hint = "Correct or delete this line"
-        raise ConfigError("too long for a row", where=where, expected=f"at most {most} bytes", hint=hint) from None
+        raise ConfigError("the row is too long", where=where, expected=f"at most {most} bytes", hint=hint) from None
 
 
 def _read_csv_sql(sheet: TableFile) -> str:
@@ -152,11 +152,11 @@ def open_table(
     for other in others:
         if not _has_same_columns(first, other):
             raise ConfigError(
-                "files with different columns",
+                "the files have different columns",
                 where=other.name,
                 expected=", ".join(first.names)[:200],
                 actual=", ".join(other.names)[:200],
-                hint="Compare each of them by itself",
+                hint="Compare each file separately",
             )
     joined = [part for sheet in others for part in (sheet, *sheet.others)]
     left_out = [title for sheet in (first, *others) for title in sheet.left_out]
@@ -276,9 +276,9 @@ def _find_header(
         if layout.header is None and (names or vocabulary.by_content):
             return layout.delimiter, HeadRow(first, first, list(names) or [""] * max(map(len, rows)))
     raise ConfigError(
-        f"no names of columns found for {vocabulary.what}",
+        f"no header row found for {vocabulary.what}",
         where=str(file),
         expected="a table with " + ", ".join(group[0] for group in vocabulary.needed),
         actual=next((line.strip() for line in lines if line.strip()), "nothing")[:200],
-        hint="Write the names of the columns above the first row, or name yours, as --columns FACT=COLUMN",
+        hint="Add a header row, or specify the columns with --columns FACT=COLUMN",
     )

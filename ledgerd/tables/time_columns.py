@@ -82,7 +82,7 @@ class AmbiguousDateError(ConfigError):
 
     def __init__(self, where: str, example: str, days: dict[str, list[date]]) -> None:
         hint = "Use " + " or ".join(f"--dates {order}" for order in days)
-        super().__init__("a date that can be read in two ways", where=where, actual=example, hint=hint)
+        super().__init__("ambiguous date", where=where, actual=example, hint=hint)
         self._days = days
 
     def find_date_order(self, first: date, last: date) -> str:

@@ -69,7 +69,7 @@ def check_text(adapter: Adapter, data: bytes) -> None:
 def check_message(data: bytes) -> None:
     """Read a message of a Kafka topic. What this program fails at it says in the reason."""
     for found in MessageReader(KAMAILIO).read(data, PLACE):
-        assert found.fault is None or "this program failed" not in found.fault.sentence()
+        assert found.fault is None or "internal error" not in found.fault.sentence()
 
 
 def check_radius(data: bytes) -> None:

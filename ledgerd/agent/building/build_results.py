@@ -11,7 +11,7 @@ from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.numbers import is_national_number
 from ledgerd.vault.record_rows import EncodedEntry
 
-UNREAD_NUMBER: Final = "a number in national form, and no region is set"
+UNREAD_NUMBER: Final = "a number is in national format, but no region is set"
 """The warning for a record with a national number of an unknown country. A search finds such a record only by the
 number as the platform wrote it."""
 

@@ -145,7 +145,7 @@ class RecordBuilder:
             return RejectedDocument(error.sentence())
         except (ArithmeticError, LookupError, TypeError, ValueError) as error:
             # An error of an adapter must only affect one document, and not those after it.
-            return RejectedDocument(f"a fault of this program: {type(error).__name__} in adapter {adapter.name}")
+            return RejectedDocument(f"internal error: {type(error).__name__} in adapter {adapter.name}")
 
     def _read_call(self, frame: Frame) -> SourceCall | RejectedDocument | PostponedDocument:
         """Parse a document; return its call, or why it is rejected or postponed."""

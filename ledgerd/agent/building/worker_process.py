@@ -108,7 +108,7 @@ def main() -> None:
     except (EOFError, OSError):
         pass
     except Exception as error:  # noqa: BLE001 - a traceback might quote a document; this line is what to report
-        print(f"ledger-agent: a worker: {type(error).__name__}", file=sys.stderr, flush=True)  # noqa: T201
+        print(f"ledger-agent: worker failed: {type(error).__name__}", file=sys.stderr, flush=True)  # noqa: T201
         status = 1
     os._exit(status)
 

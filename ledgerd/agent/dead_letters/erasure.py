@@ -38,13 +38,13 @@ CANDIDATES_MAX: Final = 2_000
 """The most texts in an unreadable document that are compared with the callers and callees under a dispute hold. If more
 texts could be a party, any hold on a party or record protects the document."""
 
-AS_PARTY: Final = "it is caller or callee"
-AS_TEXT: Final = "its digits or its name occur in it"
-BY_CALL: Final = "its call was then"
-BY_ARRIVAL: Final = "it came in then; the time of its call cannot be read"
-PERHAPS_SHORT: Final = "something occurs in it that is too short to tell"
-PERHAPS_NO_TEXT: Final = "it is no text and cannot be read"
-PERHAPS_BEFORE: Final = "it came in later; the time of its call cannot be read"
+AS_PARTY: Final = "the subject is the caller or callee"
+AS_TEXT: Final = "the document contains the subject's number or name"
+BY_CALL: Final = "the call was made in that period"
+BY_ARRIVAL: Final = "received in that period; the call's time is unreadable"
+PERHAPS_SHORT: Final = "possible match, too short to be certain"
+PERHAPS_NO_TEXT: Final = "the document is not text and cannot be searched"
+PERHAPS_BEFORE: Final = "received after that period; the call's time is unreadable"
 
 _ESCAPED: Final = re.compile(rb"\\u00([0-9a-fA-F]{2})")
 _BETWEEN_DIGITS: Final = re.compile(rb"(?<=[0-9])[ .()/-]+(?=[0-9])")

@@ -75,5 +75,5 @@ def _reason_of(error: Exception) -> str:
     if isinstance(cause, OSError) and not isinstance(cause, ssl.SSLError) and (cause.errno or 0) > 0:
         return os.strerror(cause.errno or 0).lower()
     if isinstance(error, TimeoutError) and not str(error):
-        return f"no answer within {ANSWER_S:.0f} s"
+        return f"no response within {ANSWER_S:.0f} s"
     return str(cause) or type(cause).__name__

@@ -23,7 +23,8 @@ LOOK_S: Final = 60.0
 FIRST_S: Final = 1.0
 """The interval at which nodes are asked about the key until one has answered; then it is LOOK_S."""
 HINT: Final = (
-    "Add one with the role submit (ledgerctl key add), or give the agent the right one; records wait meanwhile"
+    "Add a key with the submit role (ledgerctl key add), or configure the agent with the correct key. "
+    "Records are queued until then"
 )
 
 
@@ -70,7 +71,7 @@ def key_fault_if_known(answer: NodeAnswer, key_id: bytes) -> str | None:
         keys = {key["key_id"]: key for key in msgspec.json.decode(answer.body)["keys"]}
         key = keys.get(key_id.hex())
         if key is None:
-            return "the chain does not know the submit key as one of this member"
+            return "the submit key is not registered for this member on the chain"
         if "submit" not in key["roles"]:
             return f"the submit key may not sign records: it has the role {' and '.join(key['roles'])}"
         return "" if key["standing"] == "active" else f"the submit key may not sign records: it is {key['standing']}"

@@ -25,7 +25,7 @@ ODBC_CONFIG: Final = Path("/etc/odbc.ini")
 
 _SECTION: Final = re.compile(r"\[([^\]]+)\]")
 _COLUMN: Final = re.compile(r"(?:\$\{CSV_QUOTE\()?\$\{CDR\((\w+)(?:,\w*)?\)\}(?:\)\})?")
-_UNIQUE_ID_NOTE: Final = "Set loguniqueid = yes under [csv] of cdr.conf: it tells calls apart"
+_UNIQUE_ID_NOTE: Final = "Set loguniqueid = yes under [csv] in cdr.conf so that each call has a unique ID"
 
 Sections = dict[str, dict[str, str]]
 
@@ -38,13 +38,17 @@ def read_asterisk_config(path: Path, timezone: str) -> CallSource:
     folder, names = (path, CONFIG_FILES) if path.is_dir() else (path.parent, (path.name,))
     general = _read_sections(folder / "cdr.conf")
     if general.get("general", {}).get("enable", "yes").lower() in {"no", "false", "0", "off"}:
-        raise ConfigError("Asterisk writes no calls", where=str(folder / "cdr.conf"), expected="enable = yes")
+        raise ConfigError(
+            "CDR logging is disabled in Asterisk", where=str(folder / "cdr.conf"), expected="enable = yes"
+        )
     for name in names:
         found = _READERS[name](folder, general, timezone) if name in _READERS else None
         if found is not None:
             return found
-    hint = "Add the section [csv] to cdr.conf, as docs/connect/asterisk.md has it, and run: asterisk -rx 'core reload'"
-    raise ConfigError("no calls are written where an agent could read them", where=str(path), hint=hint)
+    hint = (
+        "Add a [csv] section to cdr.conf as described in docs/connect/asterisk.md, then run: asterisk -rx 'core reload'"
+    )
+    raise ConfigError("Asterisk does not write CDRs anywhere the agent can read them", where=str(path), hint=hint)
 
 
 def _read_sections(path: Path) -> Sections:
@@ -149,7 +153,7 @@ def _make_database_source(
 ) -> CallSource:
     at = f"{host or 'localhost'}{':' + port if port else ''}"
     address = f"{kind}://{quote(user, safe='')}@{at}/{quote(name, safe='')}?table={quote(table, safe='')}"
-    return database_source(f"Asterisk writes the table {table} of the database {name}", address, password)
+    return database_source(f"Asterisk writes to table {table} in database {name}", address, password)
 
 
 _READERS: Final[dict[str, Callable[[Path, Sections, str], CallSource | None]]] = {

@@ -46,8 +46,8 @@ def read_freeswitch_config(path: Path) -> CallSource:
             source, pattern = CDR_MODULES[file.name]
             watch = {source: {"source": source, "directory": str(directory), "pattern": pattern}}
             return CallSource(f"FreeSWITCH writes its calls to {directory}", watch)
-    hint = "Give mod_json_cdr a log-dir, or the agent's address as docs/connect/freeswitch.md has it"
-    raise ConfigError("FreeSWITCH writes no calls to a folder", where=str(path), hint=hint)
+    hint = "Set log-dir for mod_json_cdr, or point it at the agent as described in docs/connect/freeswitch.md"
+    raise ConfigError("FreeSWITCH does not write CDRs to a directory", where=str(path), hint=hint)
 
 
 def _find_call_folder(params: dict[str, str], file: str) -> Path | None:

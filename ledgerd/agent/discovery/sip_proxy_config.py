@@ -58,11 +58,10 @@ def read_sip_proxy_config(path: Path, timezone: str) -> CallSource:
         watch = {"hep": {"hep": f"{mirror[1]}:{mirror[2]}"}}
         return CallSource(f"{name} sends its SIP traffic to {mirror[1]}:{mirror[2]}", watch)
     hint = (
-        f"The quickest way is a copy of its SIP traffic: add the lines for {name} of "
-        "docs/connect/hep.md, restart it, and run: "
-        "ledger-agent connect hep://127.0.0.1:9060"
+        f"The quickest way is to mirror its SIP traffic: add the {name} configuration from "
+        "docs/connect/hep.md, restart it, and run: ledger-agent connect hep://127.0.0.1:9060"
     )
-    raise ConfigError(f"{name} keeps no calls yet", where=str(path), hint=hint)
+    raise ConfigError(f"{name} is not configured to write CDRs", where=str(path), hint=hint)
 
 
 def _posted_calls_source(defines: dict[str, str], *, is_acc: bool) -> CallSource:
@@ -72,7 +71,7 @@ def _posted_calls_source(defines: dict[str, str], *, is_acc: bool) -> CallSource
     """
     unsent, url = (defines.get(name, "").strip('"') for name in ("UNSENT_FILE", "INGEST_URL"))
     table = {"source": "kamailio-acc" if is_acc else "kamailio", "follow": unsent}
-    notes = (f"INGEST_URL and INGEST_TOKEN must be those of this agent (now {url})",)
+    notes = (f"INGEST_URL and INGEST_TOKEN must match this agent (the URL is currently {url})",)
     return CallSource("Kamailio posts its calls", {"kamailio-unsent": table} if unsent else {}, notes=notes)
 
 

@@ -45,10 +45,10 @@ def find_call_source(location: str, timezone: str) -> CallSource:
         return CallSource(f"the topic {location}", {"calls": {"topic": location}})
     scheme, _, address = location.partition("://")
     if scheme in LISTENING_SCHEMES:
-        return CallSource(f"what arrives at {address}", {scheme: {scheme: address}})
+        return CallSource(f"the traffic received on {address}", {scheme: {scheme: address}})
     path = Path(location).expanduser().absolute()
     if not path.exists():
-        raise ConfigError("nothing is there", where=location, expected="a file, a folder or an address")
+        raise ConfigError("no such file or directory", where=location, expected="a file, a directory or a URL")
     return _find_in_folder(path, timezone) if path.is_dir() else _find_in_file(path, timezone)
 
 
@@ -76,8 +76,12 @@ def _find_in_file(path: Path, timezone: str) -> CallSource:
             return read_sip_proxy_config(path, timezone)
         if "bootstrap.servers" in text:
             hint = "ledger-agent connect kafka://HOST:PORT/TOPIC --kafka-config " + str(path)
-            raise ConfigError("a cluster of Kafka has many topics", where=str(path), expected="the topic", hint=hint)
-        raise ConfigError("this configuration is not known", where=str(path), expected="see docs/connect/connect.md")
+            raise ConfigError(
+                "a Kafka topic is required", where=str(path), expected="a URL that includes the topic", hint=hint
+            )
+        raise ConfigError(
+            "unrecognised configuration file", where=str(path), expected="one listed in docs/connect/connect.md"
+        )
     return CallSource(f"the calls in {path}", {"calls": {"follow": str(path)}})
 
 

@@ -72,9 +72,9 @@ def adapter_for_mapping(source: str, by_name: Mapping[str, Adapter], *, where: s
     adapter = by_name.get(source)
     if not isinstance(adapter, MappedAdapter):
         expected = ", ".join(sorted(name for name, each in by_name.items() if isinstance(each, MappedAdapter)))
-        hint = "The tables of known platforms need no source: docs/connect/databases.md"
+        hint = "Tables of known platforms do not need a source: see docs/connect/databases.md"
         raise ConfigError(
-            "no mapping of that name",
+            "unknown mapping",
             where=where,
             expected=expected or "[sources.mapped.NAME]",
             actual=source,

@@ -89,7 +89,7 @@ def _json_lines(adapter: Adapter, encoding: Encoding) -> TextFormat:
 def check_supports_growing_files(adapter: Adapter) -> None:
     """Raise EncodingError if an adapter cannot read files to which the platform appends row by row."""
     if adapter.table is None and not adapter.has_json:
-        raise EncodingError("not a platform whose files grow", where="source", actual=adapter.name)
+        raise EncodingError("files of this platform cannot be followed", where="source", actual=adapter.name)
 
 
 def detect_growing_format(adapter: Adapter, begin: bytes) -> TextFormat:
@@ -117,7 +117,7 @@ def _read_capture(adapter: Adapter, begin: bytes, read: Read) -> Iterator[Docume
     from ledgerd.cdr.captures.captured_calls import CaptureReader
 
     if adapter.kind is not DocumentKind.HEP:
-        raise EncodingError("this is a packet capture", where="file", hint="Read it with the source pcap")
+        raise EncodingError("the file is a packet capture", where="file", hint="Use the pcap source to read it")
     pieces = chain([begin], iter(lambda: read(CAPTURE_READ_BYTES), b""))
     capture, count = CaptureReader(lambda _size: next(pieces, b"")), 0
     try:
@@ -168,8 +168,8 @@ def _read_whole(adapter: Adapter, data: bytes, read: Read) -> Iterator[DocumentC
     """Yield the documents of a text that is a single document or an array."""
     data += read_up_to(read, WHOLE_BYTES_MAX + 1 - len(data))
     if len(data) > WHOLE_BYTES_MAX:
-        expected = f"at most {WHOLE_BYTES_MAX} bytes, or one record in each line"
-        raise EncodingError("too long to be read whole", where="file", expected=expected)
+        expected = f"at most {WHOLE_BYTES_MAX} bytes, or one record per line"
+        raise EncodingError("too large to read as a single document", where="file", expected=expected)
     encoding = detect_encoding(data)
     text, _ = encoding.to_utf8(data[encoding.mark_bytes :])
     if adapter.has_json and text.lstrip()[:1] in {b"{", b"["}:
@@ -233,13 +233,13 @@ def gunzip_reader(read: Read, bytes_max: int = FILE_BYTES_MAX) -> Read:
         try:
             data = packed.read(size)
         except (gzip.BadGzipFile, EOFError, zlib.error):
-            hint = "Copy it again, and hand in all of it: nothing counts twice"
-            raise EncodingError("packed with gzip, and damaged or cut off", where="file", hint=hint) from None
+            hint = "Copy it again and resubmit the whole file: no call is counted twice"
+            raise EncodingError("the gzip data is damaged or truncated", where="file", hint=hint) from None
         left -= len(data)
         if left < 0:
-            hint = "Unpack it yourself (gunzip), and hand it in in parts if need be: nothing counts twice"
+            hint = "Decompress it with gunzip and submit it, in parts if necessary: no call is counted twice"
             expected = f"at most {bytes_max:,} bytes"
-            raise EncodingError("too long when it is unpacked", where="file", expected=expected, hint=hint)
+            raise EncodingError("too large when decompressed", where="file", expected=expected, hint=hint)
         return data
 
     return give

@@ -194,10 +194,10 @@ class HttpSink:
             if answered.status not in LATER or not answered.is_trusted:
                 break
             if self._steady_s() >= patient_until_s:
-                raise StoreError(f"the agent cannot take them now: {_answer_text(answered)}")
+                raise StoreError(f"the agent is temporarily unable to accept records: {_answer_text(answered)}")
             self._pause(PAUSE_S)
         if answered.status not in {202, 400, 413, 422}:
-            raise StoreError(f"the agent does not take them: {_answer_text(answered)}")
+            raise StoreError(f"the agent rejected the request: {_answer_text(answered)}")
         refused = _refusal_reasons(answered, chunk)
         outcome.kept += len(chunk.found) - len(refused)
         for reason in refused:
@@ -242,7 +242,7 @@ class AgentConnection:
         try:
             self._url = base_url(url)
         except WrongArgument as error:
-            raise ConfigError("not an agent's address", where="--url", expected=error.expected, actual=url) from None
+            raise ConfigError("invalid agent URL", where="--url", expected=error.expected, actual=url) from None
         self._path = f"/v1/ingest/{source}"
         self._http = BlockingHttp(token, timeout_s=ANSWER_S)
 
@@ -273,12 +273,12 @@ def feed_error(outcome: FeedResult) -> IncompleteFeed | None:
     count = outcome.kept + outcome.dead + outcome.left
     parts = []
     if outcome.dead:
-        parts.append(f"{outcome.dead:,} cannot be read and are dead letters")
+        parts.append(f"{outcome.dead:,} are invalid and became dead letters")
     if outcome.left or outcome.failure:
-        left = f"{outcome.left:,} are" if outcome.left else "the rest is"
-        parts.append(f"{left} still with you, for {outcome.failure}")
+        left = f"{outcome.left:,} were" if outcome.left else "the rest were"
+        parts.append(f"{left} not submitted: {outcome.failure}")
     is_over = not (outcome.left or outcome.failure)
-    hint = "See ledger-agent dead list" if is_over else "Feed the whole file again: nothing counts twice"
+    hint = "See ledger-agent dead list" if is_over else "Feed the whole file again: no call is counted twice"
     return IncompleteFeed(
-        f"of {count:,} records {outcome.kept:,} are on disk; {'; '.join(parts)}", where="standard input", hint=hint
+        f"{outcome.kept:,} of {count:,} records were stored; {'; '.join(parts)}", where="standard input", hint=hint
     )

@@ -38,10 +38,13 @@ def parse_hep_settings(name: str, table: Mapping[str, Any]) -> HepSettings:
     if not senders and not key:
         if not address.is_loopback:
             raise ConfigError(
-                "who may send?",
+                "a list of allowed senders or a key is required",
                 where=f"{where}.{HEP_OPTION}",
-                expected="senders, the addresses of your SIP servers, or key_file",
-                hint="With --hep: --hep-senders 192.0.2.10,192.0.2.11. Whoever can send there can make records",
+                expected="senders with the addresses of your SIP servers, or key_file",
+                hint=(
+                    "With --hep, add e.g. --hep-senders 192.0.2.10,192.0.2.11. Anyone who can send to this "
+                    "port can create records"
+                ),
             )
         senders = parse_networks("127.0.0.0/8,::1", where=where)
     legs = parse_choice("all", "received", "sent")(table.get("legs", "all"), where=f"{where}.legs")

@@ -69,7 +69,7 @@ def parse_packet(data: bytes) -> HepPacket:
     try:
         return _parse_chunks(data) if data.startswith(MAGIC) else _parse_hep_1_or_2(data)
     except (struct.error, zlib.error, IndexError) as error:
-        raise EncodingError("not a HEP packet", where="hep", expected="whole chunks", actual=error) from None
+        raise EncodingError("invalid HEP packet", where="hep", expected="complete chunks", actual=error) from None
 
 
 def _parse_chunks(data: bytes) -> HepPacket:
@@ -80,7 +80,7 @@ def _parse_chunks(data: bytes) -> HepPacket:
         kind, length = _chunk(data, at)
         end = at + length
         if length < _HEAD or end > size:
-            raise EncodingError("not a HEP packet", where="hep", expected="whole chunks", actual=f"{size} bytes")
+            raise EncodingError("invalid HEP packet", where="hep", expected="complete chunks", actual=f"{size} bytes")
         found[kind] = data[at + _HEAD : end]
         at = end
     get = found.get
@@ -104,7 +104,7 @@ def _parse_hep_1_or_2(data: bytes) -> HepPacket:
     """Return the message in a packet of HEP 1 or 2."""
     version, _, family, transport, source_port, destination_port = _old_header(data)
     if version not in {1, 2} or family not in {AF_INET, AF_INET6}:
-        raise EncodingError("not a HEP packet", where="hep", expected="HEP 1, 2 or 3", actual=f"{len(data)} bytes")
+        raise EncodingError("invalid HEP packet", where="hep", expected="HEP 1, 2 or 3", actual=f"{len(data)} bytes")
     size = 4 if family == AF_INET else 16
     middle = _OLD_HEADER_BYTES + size
     end = middle + size
@@ -132,7 +132,7 @@ def split_stream(data: bytes, handle: Callable[[bytes], None]) -> int:
         elif data[at] in {1, 2}:
             size = _size_of_hep_1_or_2(data, at)
         else:
-            raise EncodingError("not a HEP packet", where="hep", expected="HEP 1, 2 or 3")
+            raise EncodingError("invalid HEP packet", where="hep", expected="HEP 1, 2 or 3")
         if not size or at + size > len(data):
             break
         handle(data[at : at + size])

@@ -41,7 +41,7 @@ REFUSALS_MAX: Final = 1000
 """The most rejected documents that the answer to a post lists. All of them are stored as dead letters."""
 WARNINGS_MAX: Final = 10
 """The most warnings in the answer to a post: if a platform is configured wrongly, all its CDRs have the same one."""
-CORRECTION: Final = "a corrected CDR of this call replaces it if it comes within five minutes"
+CORRECTION: Final = "a corrected CDR for this call will replace it if it arrives within five minutes"
 DEAD_BODY_BYTES_MAX: Final = 4 * 1024 * 1024
 """The longest invalid body that is stored as a dead letter. Longer ones are only rejected."""
 
@@ -390,12 +390,12 @@ def check_post_without_cdrs(body: bytes) -> None:
     """
     text = decode_file(body).strip()
     if not text:
-        raise EncodingError("no CDR in it", where="body", expected="at least one")
+        raise EncodingError("contains no CDR", where="body", expected="at least one")
     if text[:1] in {b"[", b"{"}:
         try:
             msgspec.json.decode(text, type=msgspec.Raw)
         except (msgspec.DecodeError, RecursionError):
-            raise EncodingError("the body is not JSON", where="body", expected="a CDR or an array") from None
+            raise EncodingError("the body is not valid JSON", where="body", expected="a CDR or an array") from None
 
 
 def _encode_parsed_documents(found: Sequence[FoundDocument]) -> Sequence[bytes]:

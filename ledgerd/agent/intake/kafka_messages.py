@@ -25,7 +25,7 @@ from ledgerd.tables.encodings import decode_file
 
 SCHEMA_BYTES: Final = 5
 """Length of the prefix that serializers with a schema registry write: a zero byte, and a schema id of 4 bytes."""
-NO_JSON: Final = "Avro or Protobuf behind the number of a schema, which is not supported"
+NO_JSON: Final = "Avro or Protobuf with a schema registry prefix is not supported"
 BLANKS: Final = b" \t\r\n\0"
 """The characters that may surround the only line of a message. In UTF-16, there are zeros between them."""
 
@@ -40,7 +40,9 @@ class MessageReader:
         table = adapter.table
         if columns and (table is None or not table.has_names):
             raise ConfigError(
-                "of no use with this source", where=where, expected="one whose tables begin with column names"
+                "this option does not apply to this source",
+                where=where,
+                expected="a source whose files have a header row",
             )
         self._head = f"{columns.strip()}\n".encode() if columns else b""
 
@@ -73,7 +75,7 @@ class MessageReader:
             # The message, or the rest of it, does not have the platform's format. A large one is kept compressed.
             yield FoundDocument(message if len(value) > PLAIN_BYTES_MAX else value, _add_place(error, place))
         except Exception as error:  # noqa: BLE001 - a fault of this program must not stop all that comes after it
-            yield FoundDocument(value, EncodingError(f"this program failed at it: {type(error).__name__}", where=place))
+            yield FoundDocument(value, EncodingError(f"internal error: {type(error).__name__}", where=place))
 
     def _read_text(self, value: bytes, place: str) -> Iterator[FoundDocument]:
         """Yield the documents of a message in any format. Raises EncodingError."""

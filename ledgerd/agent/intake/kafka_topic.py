@@ -81,7 +81,7 @@ def parse_topic_settings(name: str, table: Mapping[str, Any]) -> TopicSettings:
     where = f"watch.{name}"
     check_options(table, _OPTIONS, where)
     if "source" not in table:
-        raise ConfigError("missing option", where=f"{where}.source", expected="the name of a platform")
+        raise ConfigError("missing option", where=f"{where}.source", expected="a platform name")
     address = parse_topic_address(table["topic"], where=f"{where}.topic")
     return TopicSettings(name, table["source"], address, table.get("group", ""), table.get("columns", ""))
 
@@ -179,8 +179,10 @@ class KafkaTopicReader:
     async def _join(self) -> Consumer:
         """Join the consumer group; return the consumer. Raises StoreError while the disk has no room for messages."""
         if time.monotonic() < self._away_until_s or not self._has_room():
-            hint = "Free some space; it joins again by itself"
-            raise StoreError("this agent cannot store CDRs, and stays out of its group", where=self._group, hint=hint)
+            hint = "Free some disk space; the agent then rejoins automatically"
+            raise StoreError(
+                "the agent cannot store CDRs and is staying out of its consumer group", where=self._group, hint=hint
+            )
         consumer = self._open_consumer()
         try:
             await wait_for_answer(consumer.start())
@@ -272,11 +274,11 @@ class KafkaTopicReader:
             which = (
                 "cannot connect to any broker"
                 if len(silent) == len(ours)
-                else "the brokers of some partitions do not answer"
+                else "the brokers of some partitions are not responding"
             )
             numbers = ", ".join(map(str, silent))
             raise KafkaRequestFailed(
-                which, where=str(self._address), hint=f"Messages wait there in partition {numbers}"
+                which, where=str(self._address), hint=f"Messages are waiting in partition {numbers}"
             )
 
     async def _check_topic_exists(self, consumer: Consumer) -> None:
@@ -356,7 +358,7 @@ class KafkaTopicReader:
         """Skip the next message of a partition, which is damaged, and store a dead letter that names its offset."""
         offset = await wait_for_answer(consumer.position(partition))
         place = place_of(partition, offset)
-        hint = "Have the brokers restore it from a replica, or hand in the CDRs that are missing"
+        hint = "Restore it from a replica, or resubmit the missing CDRs"
         fault = EncodingError("the message is damaged on the brokers' disk", where=place, hint=hint)
         await self._store([FoundDocument(place.encode(), fault)])
         consumer.seek(partition, offset + 1)

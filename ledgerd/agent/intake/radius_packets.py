@@ -47,8 +47,8 @@ class RadiusClients:
 
 def read_clients(path: Path) -> RadiusClients:
     """Read a file with an address or network and its secret on each line. Raises ConfigError."""
-    hint = "Write a line for each device that sends accounting: its address, a blank, and the secret that you gave it"
-    text = read_small_file(path, "file of RADIUS clients", hint).decode("utf-8", "surrogateescape")
+    hint = "Add one line for each device that sends accounting requests: its address, a space and its shared secret"
+    text = read_small_file(path, "RADIUS clients file", hint).decode("utf-8", "surrogateescape")
     found: dict[IPv4Network | IPv6Network, bytes] = {}
     for number, line in enumerate(text.splitlines(), 1):
         address, _, secret = line.strip().replace("\t", " ").partition(" ")
@@ -58,15 +58,15 @@ def read_clients(path: Path) -> RadiusClients:
         try:
             network = ip_network(address)
         except ValueError:
-            expected = "an address or network, as 192.0.2.7 or 192.0.2.0/24"
-            raise ConfigError("not an address", where=where, expected=expected) from None
+            expected = "an address or network, e.g. 192.0.2.7 or 192.0.2.0/24"
+            raise ConfigError("invalid address", where=where, expected=expected) from None
         if not secret.strip():
-            raise ConfigError("no secret", where=where, expected="the secret behind the address")
+            raise ConfigError("missing shared secret", where=where, expected="the secret after the address")
         if network in found:
-            raise ConfigError("this address stands twice", where=where, expected="one secret for each")
+            raise ConfigError("duplicate address", where=where, expected="one secret per address")
         found[network] = secret.strip().encode("utf-8", "surrogateescape")
     if not found:
-        raise ConfigError("nobody may send accounting", where=str(path), expected="a device", hint=hint)
+        raise ConfigError("the file lists no RADIUS clients", where=str(path), expected="a device", hint=hint)
     return RadiusClients(found)
 
 
@@ -79,12 +79,12 @@ def read_dictionary(own: Path | None = None) -> Dictionary:
         from pyrad.dictionary import Dictionary, ParseError
     except ImportError:
         raise ConfigError(
-            "the library pyrad is not installed", where="--radius", hint="pip install 'ledgerd[radius]'"
+            "the pyrad library is not installed", where="--radius", hint="pip install 'ledgerd[radius]'"
         ) from None
     try:
         return Dictionary(str(DICTIONARY), *([str(own)] if own else []))
     except (OSError, ParseError, ValueError) as error:
-        raise ConfigError(f"not a RADIUS dictionary: {error}", where=str(own)) from None
+        raise ConfigError(f"invalid RADIUS dictionary: {error}", where=str(own)) from None
 
 
 class AccountingRequest(NamedTuple):
@@ -108,11 +108,13 @@ def parse_request(data: bytes, secret: bytes, names: Dictionary, arrival_s: int)
         is_signed = packet.verify_message_authenticator() if packet.message_authenticator else True
         is_genuine = is_signed and packet.VerifyAcctRequest()
     except (protocol.PacketError, ValueError, struct.error, IndexError) as error:
-        raise EncodingError("damaged request", where="radius", expected="RFC 2866", actual=error) from None
+        raise EncodingError("malformed request", where="radius", expected="RFC 2866", actual=error) from None
     if packet.code not in {protocol.AccountingRequest, protocol.StatusServer}:
-        raise EncodingError("no accounting request", where="radius", expected="Accounting-Request", actual=packet.code)
+        raise EncodingError(
+            "not an accounting request", where="radius", expected="Accounting-Request", actual=packet.code
+        )
     if not is_genuine:
-        raise EncodingError("another shared secret", where="radius", expected="the one in the file of clients")
+        raise EncodingError("wrong shared secret", where="radius", expected="the secret in the clients file")
     attributes = _attributes_of(packet, names)
     same = {name: value for name, value in attributes.items() if name != "Acct-Delay-Time"}
     digest = hashlib.blake2b(msgspec.json.encode(same), digest_size=16).digest()

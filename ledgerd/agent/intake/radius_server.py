@@ -66,11 +66,11 @@ def parse_radius_settings(name: str, table: Mapping[str, Any]) -> RadiusSettings
     check_options(table, _OPTIONS, where)
     host, _, port = table["radius"].rpartition(":")
     if not host or not port.isdecimal() or not 0 <= int(port) <= 65_535:
-        expected = "ADDRESS:PORT, as 0.0.0.0:1813"
-        raise ConfigError("not an address", where=f"{where}.radius", expected=expected, actual=table["radius"])
+        expected = "ADDRESS:PORT, e.g. 0.0.0.0:1813"
+        raise ConfigError("invalid address", where=f"{where}.radius", expected=expected, actual=table["radius"])
     if "clients" not in table:
-        expected = "a file with the address and the secret of each device"
-        raise ConfigError("who may send accounting?", where="--radius-clients", expected=expected)
+        expected = "a file with the address and shared secret of each device"
+        raise ConfigError("a RADIUS clients file is required", where="--radius-clients", expected=expected)
     own = Path(table["dictionary"]) if "dictionary" in table else None
     return RadiusSettings(name, host.strip("[]"), int(port), Path(table["clients"]), own)
 
@@ -138,7 +138,7 @@ class RadiusServer:
         secret = self._clients.secret_of(datagram.host)
         if secret is None:
             self._packets.refused += 1
-            self._warn_once(datagram.host, "its address is not in the file of clients")
+            self._warn_once(datagram.host, "the sender's address is not in the clients file")
         elif self._waiting.full():
             self._packets.lost += 1
         else:

@@ -105,7 +105,7 @@ class DatabaseWatch:
             raise
         except sqlite3.Error as error:
             await self.close()
-            raise StoreError("what was read cannot be noted", where=str(self._directory), actual=error) from error
+            raise StoreError("cannot save the read position", where=str(self._directory), actual=error) from error
         except (LedgerError, OSError):
             await self.close()
             raise

@@ -79,22 +79,24 @@ def parse_file_watch_settings(name: str, table: Mapping[str, Any]) -> FolderSett
     where = f"watch.{name}"
     if not isinstance(table, Mapping):
         raise ConfigError(
-            "not a table", where=where, expected="a table with directory, follow, topic, database, hep or radius"
+            "must be a table", where=where, expected="a table with directory, follow, topic, database, hep or radius"
         )
     check_name(name)
     is_follow = "follow" in table
     if is_follow == ("directory" in table):
         raise ConfigError(
-            "which files?", where=where, expected="one of directory, follow, topic, database, hep and radius"
+            "exactly one input is required",
+            where=where,
+            expected="one of directory, follow, topic, database, hep or radius",
         )
     known = _FOLLOW_OPTIONS if is_follow else _FOLDER_OPTIONS
     check_options({name: value for name, value in table.items() if name != "settle_s"}, known, where)
     if "source" not in table:
-        raise ConfigError("missing option", where=f"{where}.source", expected="the name of a platform")
+        raise ConfigError("missing option", where=f"{where}.source", expected="a platform name")
     settle_s = table.get("settle_s", SETTLE_S)
     if isinstance(settle_s, bool) or not isinstance(settle_s, int) or not 0 <= settle_s <= SETTLE_S_MAX:
-        expected = f"seconds, 0 to {SETTLE_S_MAX}"
-        raise ConfigError("not a time", where=f"{where}.settle_s", expected=expected, actual=settle_s)
+        expected = f"0 to {SETTLE_S_MAX} seconds"
+        raise ConfigError("invalid duration", where=f"{where}.settle_s", expected=expected, actual=settle_s)
     if is_follow:
         is_from_end = _option_choice(table, where, "begin", "start", "end") == "end"
         return FollowedFileSettings(name, table["source"], Path(table["follow"]), settle_s, is_from_end)
@@ -108,7 +110,7 @@ def _option_choice(table: Mapping[str, Any], where: str, option: str, *choices: 
     value = table.get(option, choices[0])
     if value not in choices:
         expected = " | ".join(choices)
-        raise ConfigError("not a choice", where=f"{where}.{option}", expected=expected, actual=value)
+        raise ConfigError("invalid value", where=f"{where}.{option}", expected=expected, actual=value)
     return str(value)
 
 
@@ -184,11 +186,13 @@ class WatchedFolder:
         """Return the regular files in the folder that match the pattern."""
         directory = self._settings.directory
         if not directory.is_dir():
-            what = "this is no folder" if directory.exists() else "there is no such folder"
+            what = "not a directory" if directory.exists() else "no such directory"
             raise StoreError(what, where=str(directory), hint=f"Create it, or correct watch.{self.name}.directory")
         # This is checked before any file is read, because a file that cannot be moved would be read again and again.
         if not os.access(directory, os.W_OK | os.X_OK):
-            raise StoreError("files cannot be moved from here", where=str(directory), expected="the right to write")
+            raise StoreError(
+                "cannot move files out of this directory", where=str(directory), expected="write permission"
+            )
         for name in (FAILED,) if self._settings.is_deleted else (DONE, FAILED):
             (directory / name).mkdir(mode=0o700, exist_ok=True)
         found = {}
@@ -284,8 +288,8 @@ class WatchedFolder:
         except EncodingError as error:
             return [error.sentence()]
         if refused:
-            rest = f", {documents - refused} are on their way to the ledger" if documents > refused else ""
-            faults.insert(0, f"{refused} of {documents} records cannot be read and are dead letters{rest}:")
+            rest = f"; {documents - refused} were accepted" if documents > refused else ""
+            faults.insert(0, f"{refused} of {documents} records are invalid and became dead letters{rest}:")
         return faults
 
     async def _next_chunk(self, pieces: Iterator[DocumentChunk]) -> DocumentChunk | None:

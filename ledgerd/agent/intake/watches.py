@@ -180,10 +180,10 @@ def check_options(table: Mapping[str, Any], known: Collection[str], where: str) 
         if option not in known:
             raise ConfigError("unknown option", where=f"{where}.{option}", expected=", ".join(sorted(known)))
         if not isinstance(value, str) or not value:
-            raise ConfigError("not text", where=f"{where}.{option}", actual=value)
+            raise ConfigError("must be a non-empty string", where=f"{where}.{option}", actual=value)
 
 
 def check_name(name: str) -> None:
     """Raise ConfigError if a watch's name is invalid: files and metrics are named after it."""
     if not name.replace("-", "").replace("_", "").isalnum() or not name.isascii():
-        raise ConfigError("not a name", where=f"watch.{name}", expected="letters, digits, - and _")
+        raise ConfigError("invalid name", where=f"watch.{name}", expected="letters, digits, - and _")

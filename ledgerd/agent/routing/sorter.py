@@ -157,4 +157,4 @@ class CallSorter:
             return error.sentence()
         except (ArithmeticError, LookupError, TypeError, ValueError) as error:
             # An adapter's error must not affect the documents that follow.
-            return f"a fault of this program: {type(error).__name__} in adapter {adapter.name}"
+            return f"internal error: {type(error).__name__} in adapter {adapter.name}"

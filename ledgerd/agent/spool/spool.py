@@ -96,7 +96,7 @@ RESERVE_BYTES: Final = 64 * 1024 * 1024
 READ_BYTES: Final = FRAME_BYTES_MAX + 512 * 1024
 """The size of one read: at least one whole frame, and about a batch of ordinary documents."""
 
-FREE_ROOM: Final = "Free room on this disk; what was refused is still with whoever sent it"
+FREE_ROOM: Final = "Free some space on this disk; senders still have the CDRs that were rejected"
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,8 +194,8 @@ class Spool:
         """
         size = sum(len(document) + HEADER_BYTES for _, document in documents)
         if size > GROUP_BYTES_MAX or any(len(document) > DOCUMENT_BYTES_MAX for _, document in documents):
-            expected = f"at most {DOCUMENT_BYTES_MAX} bytes each and {GROUP_BYTES_MAX} together"
-            raise EncodingError("too long for the spool", where="documents", expected=expected, actual=size)
+            expected = f"at most {DOCUMENT_BYTES_MAX} bytes each and {GROUP_BYTES_MAX} bytes in total"
+            raise EncodingError("too large for the spool", where="documents", expected=expected, actual=size)
         self._check_room(size)
         end = self._position_for_group(size)
         data, after = encode_frames(documents, end, time_ms)
@@ -331,7 +331,7 @@ class Spool:
             if header is not None
             else self._segment_after(position, limit)
         )
-        damage = StoreDamaged(f"{skipped} bytes are not what was written", where=f"{path} at {position.offset}")
+        damage = StoreDamaged(f"{skipped} bytes are corrupt", where=f"{path} at {position.offset}")
         damages.append(DamagedBytes(damage, data[:skipped], after.sequence - position.sequence))
         return after
 
@@ -399,7 +399,7 @@ class Spool:
             first = segments[0] if segments else 1
             cursor = SpoolPosition(first, 0, first)
             if segments:
-                self.notices.append("no cursor that can be read: everything in the spool is delivered once more")
+                self.notices.append("no readable cursor: everything in the spool will be delivered again")
             write_cursor(self._directory, cursor)
         for segment in [segment for segment in segments if segment < cursor.segment]:
             self._path(segment).unlink()
@@ -408,7 +408,9 @@ class Spool:
         if segments:
             end = self._recover_tail(segments[-1], cursor)
         if end.sequence < cursor.sequence:
-            self.notices.append(f"records {end.sequence} to {cursor.sequence - 1} are gone, but were delivered")
+            self.notices.append(
+                f"records {end.sequence} to {cursor.sequence - 1} are missing, but had already been delivered"
+            )
             end = SpoolPosition(cursor.sequence, 0, cursor.sequence)
         if end.segment not in segments:
             segments.append(end.segment)
@@ -440,10 +442,10 @@ class Spool:
             position = SpoolPosition(segment, begin + index, header.sequence + 1)
         rest = data[position.offset - begin :]
         if rest and not is_interrupted_write(rest, position.offset):
-            self.notices.append(f"{path} at {position.offset}: {len(rest)} bytes are not what was written")
+            self.notices.append(f"{path} at {position.offset}: {len(rest)} bytes are corrupt")
             return SpoolPosition(position.sequence + 1, 0, position.sequence + 1)
         if rest:
-            self.notices.append(f"{path} at {position.offset}: {len(rest)} bytes of an unfinished write cut off")
+            self.notices.append(f"{path} at {position.offset}: removed {len(rest)} bytes of an incomplete write")
         return position
 
 

@@ -84,7 +84,7 @@ class SpoolWriter:
         for _, document in documents:
             size += len(document)
         if self._waiting_bytes + size > WAITING_BYTES_MAX:
-            raise StoreError("the disk is too slow for what comes in", hint="Send it again in some seconds")
+            raise StoreError("the disk cannot keep up with incoming CDRs", hint="Retry in a few seconds")
         self._waiting.append(_WaitingRequest(documents, size, done, readings))
         self._waiting_bytes += size
         if not self._is_busy:

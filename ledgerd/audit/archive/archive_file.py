@@ -216,10 +216,10 @@ class ArchiveReader(FrameReader):
             blocks = self._unpack(self._read_frame(FrameType.BLOCKS), list[ArchivedBlock])
             height += len(blocks)
             if not blocks or height > self.span.last_height + 1:
-                raise self.damage_error("it has another number of blocks than it says")
+                raise self.damage_error("the number of blocks does not match the archive's header")
             yield from blocks
         if stated != actual or self.offset != parts.proof:
-            raise self.damage_error("it does not say where its blocks are")
+            raise self.damage_error("the block index is invalid")
 
     def verify_checksums(self) -> Iterator[int]:
         """Verify all checksums without decoding any block. Raises StoreDamaged.
@@ -230,13 +230,13 @@ class ArchiveReader(FrameReader):
         offset = self._first_chunk_offset
         for chunk in chunks:
             if chunk.offset != offset:
-                raise self.damage_error("it does not say where its blocks are", offset)
+                raise self.damage_error("the block index is invalid", offset)
             self._read_frame_at(FrameType.BLOCKS, offset)
             yield self.offset - offset
             offset = self.offset
         self._read_frame_at(FrameType.PROOF, offset)
         if offset != parts.proof or self.offset != parts.chunk_index:
-            raise self.damage_error("it does not say where its parts are", offset)
+            raise self.damage_error("the section offsets are invalid", offset)
         yield self.offset - offset
 
     def proof(self) -> ArchiveProof:
@@ -261,7 +261,7 @@ class ArchiveReader(FrameReader):
             blocks = self._unpack(self._read_frame_at(FrameType.BLOCKS, chunk.offset), list[ArchivedBlock])
             if height - chunk.first_height < len(blocks):
                 return chunk.first_height, blocks
-        raise self.damage_error("it does not say where its blocks are")
+        raise self.damage_error("the block index is invalid")
 
     def chunk_heights(self, height: int) -> range:
         """Return the heights of the blocks that are compressed together with the one at ``height``.
@@ -272,7 +272,7 @@ class ArchiveReader(FrameReader):
         for first, next_first in pairwise(first_heights):
             if first <= height < next_first:
                 return range(first, next_first)
-        raise self.damage_error("it does not say where its blocks are")
+        raise self.damage_error("the block index is invalid")
 
     def _read_index(self) -> tuple[PartOffsets, list[ChunkOffset]]:
         """Return where the file's proof and its index of blocks begin, and the entries of that index.
@@ -285,14 +285,14 @@ class ArchiveReader(FrameReader):
             try:
                 end = self._read_frame(FrameType.END)
             except StoreDamaged:
-                hint = "Copy or fetch it again: it was cut"
-                raise StoreDamaged("the archive ends too early", where=f"{self.name} at {size}", hint=hint) from None
+                hint = "The file is truncated. Copy or download it again"
+                raise StoreDamaged("unexpected end of archive", where=f"{self.name} at {size}", hint=hint) from None
             if len(end.payload) != _PART_OFFSETS.size:
-                raise self.damage_error("it does not end as an archive does")
+                raise self.damage_error("the archive's trailer is invalid")
             parts = PartOffsets(*_PART_OFFSETS.unpack(end.payload))
             chunks = self._decode(self._read_frame_at(FrameType.INDEX, parts.chunk_index), list[ChunkOffset])
             if self.offset != end.offset:
-                raise self.damage_error("it does not end as an archive does")
+                raise self.damage_error("the archive's trailer is invalid")
             self._offsets = parts, chunks
         return self._offsets
 
@@ -300,14 +300,14 @@ class ArchiveReader(FrameReader):
         try:
             self.offset = self._file.seek(offset)
         except OverflowError:
-            raise self.damage_error("it does not say where its parts are") from None
+            raise self.damage_error("the section offsets are invalid") from None
         return self._read_frame(kind)
 
     def _read_frame(self, kind: FrameType) -> Frame:
         """Return the next frame, a section of the file. Raises StoreDamaged if it is not of ``kind``."""
         frame = self.next_frame()
         if frame.kind != kind:
-            raise self.damage_error("something else is where this is due", at=frame.offset, expected=kind.name)
+            raise self.damage_error("unexpected frame type", at=frame.offset, expected=kind.name)
         return frame
 
     def _unpack(self, frame: Frame, kind: type[T]) -> T:
@@ -316,9 +316,9 @@ class ArchiveReader(FrameReader):
         try:
             data = unpacker.decompress(frame.payload, CHUNK_BYTES_MAX)
         except zstd.ZstdError as error:
-            raise self.damage_error(f"it cannot be unpacked: {error}", frame.offset) from None
+            raise self.damage_error(f"decompression failed: {error}", frame.offset) from None
         if not unpacker.eof or unpacker.unused_data:
-            raise self.damage_error("it cannot be unpacked: too long, or not whole", frame.offset)
+            raise self.damage_error("decompression failed: the data is too large or incomplete", frame.offset)
         return self._decode(Frame(frame.kind, data, frame.offset), kind)
 
     def _decode(self, frame: Frame, kind: type[T]) -> T:

@@ -76,7 +76,7 @@ class ArchiveStorage(ABC):
         self._publish_draft(draft, name)
         with self.open_file(name) as stored:
             if sha256_of(stored) != digest:
-                raise StoreDamaged("what is read back is not what was written", where=self.location_of(name))
+                raise StoreDamaged("the data read back differs from the data written", where=self.location_of(name))
         draft.unlink(missing_ok=True)
 
     def location_of(self, name: str) -> str:
@@ -120,7 +120,7 @@ class FolderStorage(ArchiveStorage):
         try:
             file = path.open("rb")
         except FileNotFoundError:
-            raise StoreError("the archive file is not there", where=str(path)) from None
+            raise StoreError("archive file not found", where=str(path)) from None
         except OSError as error:
             raise store_error_of(error, path) from error
         with file:
@@ -168,14 +168,16 @@ class RemoteStorage(ArchiveStorage):
         try:
             import fsspec
         except ImportError:
-            hint = "pip install fsspec, and what it needs for this kind of store: s3fs, gcsfs, adlfs"
-            raise ConfigError("this needs fsspec", where=target, hint=hint) from None
+            hint = "Run pip install fsspec, and install the package for your storage service: s3fs, gcsfs or adlfs"
+            raise ConfigError("remote storage requires fsspec", where=target, hint=hint) from None
         try:
             self._store, path = fsspec.core.url_to_fs(target)
         except ImportError as error:
-            raise ConfigError("this kind of store needs another package", where=target, hint=str(error)) from None
+            raise ConfigError(
+                "this storage service requires an additional package", where=target, hint=str(error)
+            ) from None
         except ValueError as error:
-            raise ConfigError(f"no store is known by this address: {error}", where=target) from None
+            raise ConfigError(f"unsupported storage URL: {error}", where=target) from None
         self._root = path.rstrip("/")
         self._retry_at_s = 0.0
 
@@ -205,7 +207,7 @@ class RemoteStorage(ArchiveStorage):
         """Open a remote file for reading in any order. Raises StoreError if it does not exist."""
         path = f"{self._root}/{name}"
         if not self.exists(name):
-            raise StoreError("the archive file is not there", where=self.location_of(name))
+            raise StoreError("archive file not found", where=self.location_of(name))
         file = self._request(lambda: self._store.open(path, "rb"))
         try:
             yield _RemoteFile(file, self._request)
@@ -228,8 +230,8 @@ class RemoteStorage(ArchiveStorage):
 
         size: number of bytes to upload, for the time limit.
         """
-        hint = "Look at the address, and at the way there; the same is tried again next time"
-        silence = StoreError("the store does not answer", where=self.name, hint=hint)
+        hint = "Check the URL and the network connection. The operation will be retried on the next run"
+        silence = StoreError("the storage service is not responding", where=self.name, hint=hint)
         if time.monotonic() < self._retry_at_s:
             raise silence
         try:
@@ -239,8 +241,10 @@ class RemoteStorage(ArchiveStorage):
             raise silence from None
         except Exception as error:  # noqa: BLE001 - each kind of store has errors of its own
             reason = str(error).partition("\n")[0] or type(error).__name__
-            hint = "Look at the address, the rights and the room there; the same is tried again next time"
-            raise StoreError(f"the store refuses: {reason}", where=self.name, hint=hint) from None
+            hint = "Check the URL, permissions and free space. The operation will be retried on the next run"
+            raise StoreError(
+                f"the storage service rejected the request: {reason}", where=self.name, hint=hint
+            ) from None
 
 
 class _StoreTimeout(Exception):
@@ -291,18 +295,18 @@ def check_chain_id(archive: ArchiveReader, chain_id: bytes) -> None:
     """Raise ConfigError if an existing archive file belongs to another chain, so that it is not overwritten."""
     if archive.span.chain_id != chain_id:
         raise ConfigError(
-            "the archive there is of another chain",
+            "the archive belongs to a different chain",
             where=archive.name,
             expected=chain_id,
             actual=archive.span.chain_id,
-            hint="Give each chain a place of its own",
+            hint="Use a separate location for each chain",
         )
 
 
 def check_storage_has_files(storage: ArchiveStorage, name: str) -> None:
     """Raise StoreError if there are no files, although ``name`` was stored earlier: perhaps a disk is not mounted."""
     if not storage.exists(name) and not storage.names():
-        raise StoreError("the archive has no files", where=storage.name, hint="Is its disk mounted?")
+        raise StoreError("the archive has no files", where=storage.name, hint="Check that its disk is mounted")
 
 
 def open_storage(target: str) -> ArchiveStorage:
@@ -311,7 +315,7 @@ def open_storage(target: str) -> ArchiveStorage:
         return RemoteStorage(target)
     path = Path(target)
     if path.exists() and not path.is_dir():
-        raise ConfigError("is no folder", where=target)
+        raise ConfigError("not a directory", where=target)
     return FolderStorage(path)
 
 

@@ -108,11 +108,11 @@ def verify_archive(
     # [REJECT] It is of this chain
     if span.chain_id != chain_id:
         raise InvalidProof(
-            "the archive is of another chain than the genesis file",
+            "the archive and the genesis file belong to different chains",
             where="chain_id",
             expected=chain_id,
             actual=span.chain_id,
-            hint="Give the genesis file of its chain, from somebody whom you trust",
+            hint="Use the genesis file of the archive's chain, from a source you trust",
         )
     _check_span(span)
     proof = reader.proof()
@@ -134,7 +134,7 @@ def _check_span(span: Span) -> None:
     leaves = span.leaf_count
     if span.first_height < 1 or leaves < 1 or leaves & (leaves - 1) or span.first_leaf % leaves:
         actual = f"{span.first_height} to {span.last_height}"
-        raise InvalidProof("these blocks are no whole part of the history", where="span", actual=actual)
+        raise InvalidProof("these blocks do not form a complete subtree of the history", where="span", actual=actual)
 
 
 def _check_final(proof: ArchiveProof, genesis: Genesis, chain_id: bytes) -> VotingSet:
@@ -229,7 +229,7 @@ class _BlockVerifier:
         try:
             merkle.verify_inclusion(self._leaves[-1], index, final.height, path, final.history_root)
         except InvalidProof as error:
-            what = f"these blocks are not in the history of the final one: {error.what}"
+            what = f"these blocks are not in the history of the final block: {error.what}"
             raise InvalidProof(what, where="path", expected=error.expected, actual=error.actual) from None
 
     def _check_header(self, sealed: SealedHeader) -> None:
@@ -243,7 +243,7 @@ class _BlockVerifier:
         _check_equal("qc_hash", certificate_hash(sealed.certificate), header.qc_hash)
         producer = self._keys.get(header.producer_key_id)
         if producer is None or not is_valid_signature(producer.public_key, block_id_of(header), sealed.signature):
-            raise InvalidProof("the producer's signature does not verify", where="signature", actual=sealed.signature)
+            raise InvalidProof("invalid producer signature", where="signature", actual=sealed.signature)
 
     def _check_transaction(self, where: str, item: BodyItem, raw: bytes, header: Header) -> Totals:
         """Check a transaction; return the totals of its records.
@@ -273,7 +273,7 @@ class _BlockVerifier:
         _check_equal("tx_id", item.tx_id, tx_id_of(envelope))
         key = self._keys.get(envelope.key_id)
         if key is None or not is_valid_signature(key.public_key, item.tx_id, transaction.signature):
-            raise InvalidProof("the signature does not verify", where="signature", actual=transaction.signature)
+            raise InvalidProof("invalid signature", where="signature", actual=transaction.signature)
         return EMPTY_TOTALS
 
 
@@ -292,4 +292,4 @@ def _record_totals(tx: CheckedTransaction, bitmap: bytes, raw: bytes) -> Totals:
 
 def _check_equal(name: str, expected: object, actual: object) -> None:
     if expected != actual:
-        raise InvalidProof("does not follow from the rest", where=name, expected=expected, actual=actual)
+        raise InvalidProof("does not match the computed value", where=name, expected=expected, actual=actual)

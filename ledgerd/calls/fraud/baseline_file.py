@@ -70,12 +70,17 @@ def decode_baselines(data: bytes, home: str) -> Baselines:
             kind = TABLES[number]
             tables[number] |= {name: msgspec.msgpack.decode(entry, type=kind) for name, entry in entries.items()}
     except (msgspec.DecodeError, IndexError) as error:
-        raise EncodingError(f"not what was learned of usual calls: {error}", where="usual calls") from None
+        raise EncodingError(f"invalid baseline file: {error}", where="fraud baseline") from None
     if (header.version, header.home) != (VERSION, home):
         expected, actual = f"version {VERSION}, country {home}", f"version {header.version}, country {header.home}"
-        raise EncodingError("learned elsewhere", where="usual calls", expected=expected, actual=actual)
+        raise EncodingError(
+            "created by another version or for another country",
+            where="fraud baseline",
+            expected=expected,
+            actual=actual,
+        )
     if header.week.began_ms < EARLIEST_MS:
-        raise EncodingError("learned by a clock that was not set", where="usual calls", actual=header.week.began_ms)
+        raise EncodingError("created while the clock was not set", where="fraud baseline", actual=header.week.began_ms)
     return Baselines(home, header.week, tables)
 
 
@@ -90,5 +95,5 @@ def _split_parts(data: bytes) -> Iterator[bytes]:
         begin = end + 4
         end = begin + int.from_bytes(data[end:begin], "big")
         if end > len(data):
-            raise EncodingError("cut short", where="usual calls", expected=end, actual=len(data))
+            raise EncodingError("the file is truncated", where="fraud baseline", expected=end, actual=len(data))
         yield data[begin:end]

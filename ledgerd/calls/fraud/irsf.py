@@ -89,7 +89,7 @@ class IrsfDetector:
         if talk_ms < TALK_MS_MIN + 4 * expected_ms or pair.votes.value_at(now_ms, HOUR_MS) <= 0:
             return ()
         hours, usual = round(talk_ms / HOUR_MS), expected_ms / HOUR_MS
-        return (Finding(LONG_CALLS, call.caller, pair.block, hours, usual, "hours of talk in a day", pair.latest),)
+        return (Finding(LONG_CALLS, call.caller, pair.block, hours, usual, "hours of talk time in a day", pair.latest),)
 
     @staticmethod
     def _update_main_block(pair: CustomerCountryCallStatistics, block: str, now_ms: int) -> None:

@@ -63,5 +63,5 @@ class RobocallDetector:
         are_robocalls = answered <= ANSWERED_SHARE_MAX * count and talk_ms <= TALK_MS_MAX * answered
         if not are_robocalls or surprise(count, expected) < SURPRISE_MIN:
             return ()
-        what = "calls in half an hour, most of them not answered or over at once"
+        what = "calls in half an hour, most of them unanswered or very short"
         return (Finding(COLD_CALLS, call.caller, "", round(count), expected, what, line.latest),)

@@ -135,7 +135,7 @@ class CallClient:
             async with asyncio.timeout(TIMEOUT_S):
                 return await self.service.request(method, *args)
         except TimeoutError:
-            raise ServiceDown("the process for calls does not answer", hint="The node's log may say why") from None
+            raise ServiceDown("the call service process is not responding", hint="Check the node's log") from None
 
     async def subscribe(self, digits: str, public_key: bytes, is_screening: bool) -> CallSubscription:
         """Begin to notify the user of a phone number of calls to and from it. Raises LedgerError.

@@ -185,9 +185,9 @@ class CallMessenger:
         if len(raw) > limits.NOTICE_BYTES_MAX:
             raise FieldError("too long", where="raw", expected=f"<= {limits.NOTICE_BYTES_MAX} bytes", actual=len(raw))
         if not time_ms < until_ms <= time_ms + limits.NOTICE_LIFE_MS_MAX:
-            raise FieldError("not within the next hour", where="until_ms", expected=f"> {time_ms}", actual=until_ms)
+            raise FieldError("must be within the next hour", where="until_ms", expected=f"> {time_ms}", actual=until_ms)
         if name is not None and len(name) != NAME_BYTES:
-            raise FieldError("not a name", where="name", expected=f"{NAME_BYTES} bytes", actual=len(name))
+            raise FieldError("invalid name", where="name", expected=f"{NAME_BYTES} bytes", actual=len(name))
         name, member_id = name or sha256(raw).digest()[:NAME_BYTES], self._member_of(key.key_id)
         known = self._notices.find(member_id, name)
         from_ms = time_ms if known is None else max(time_ms, known.from_ms + 1)

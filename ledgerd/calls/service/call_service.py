@@ -142,7 +142,7 @@ class CallService:
         saving = [run_in_background(file.keep_saving(users.registrations))]
         region = calls.numbers.region
         if not region and options.calls_api is not None:
-            hint = "set the option region to your country, as GB"
+            hint = "set the region option to your country, e.g. GB"
             get_log("calls").warning("fraud detection disabled: national numbers cannot be read", hint=hint)
         if region and region_country_code(region):
             calls.fraud = fraud = FraudMonitor(secret, region, self._raise_alarm)

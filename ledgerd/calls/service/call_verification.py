@@ -177,7 +177,7 @@ class CallVerification:
         if not to or not member_id:
             # It is kept all the same: it may come to a member, forwarded or with its number written in another way.
             self.sent.on_announcement_failed(name)
-            unread = "the callee is no international number: is the node's option region set?"
+            unread = "the callee is not an international number: check the node's region option"
             return replace(result, why="no member serves the callee's number" if to else unread)
         # Even if it is to be refused: a proxy that sends it all the same does not send a forged call.
         message = CallAnnouncement(name, by or WITHHELD, to, call_id_hash, now_ms())
@@ -319,14 +319,14 @@ class CallVerification:
             if decisions.is_notified_elsewhere(one):
                 self._send_to_own_nodes(CallArrival(one, found.verdict, now_ms()))
             if self.subscriptions.on_call_arrived(one, call.callee, found.verdict, is_refused=is_refused):
-                is_refused, found = True, replace(found, why="the user refuses the call")
+                is_refused, found = True, replace(found, why="the user rejected the call")
             elif decisions.may_refuse(one) and self.arrived.is_ringing(one):
                 again_ms = again_ms or USER_AGAIN_MS
         return VerdictResult(found, is_refused, warnings, again_ms)
 
     def _assess(self, call: IncomingCall) -> Assessment:
         if call.is_emergency:
-            return Assessment(Verdict.UNKNOWN, why="emergency calls are not asked about")
+            return Assessment(Verdict.UNKNOWN, why="emergency calls are not verified")
         return assess(call, self.announcements, self.numbering(), now_ms=steady_ms())
 
     def serves(self, digits: str) -> bool:

@@ -53,19 +53,19 @@ Chain = Sequence[x509.Certificate]
 def read_signer(key: Path, certificate_url: str) -> IdentitySigner:
     """Return a signer for this carrier's calls. key: the file with its private key. Raises ConfigError."""
     if urlsplit(certificate_url).scheme != "https":
-        raise ConfigError("not the address of the certificate", where="stir_certificate", expected="https://...")
+        raise ConfigError("invalid certificate URL", where="stir_certificate", expected="https://...")
     try:
-        found = load_pem_private_key(read_small_file(key, "key for signing calls"), None)
+        found = load_pem_private_key(read_small_file(key, "call signing key"), None)
     except (ValueError, TypeError, UnsupportedAlgorithm):
         found = None
     if not isinstance(found, ec.EllipticCurvePrivateKey) or found.curve.name != "secp256r1":
-        raise ConfigError("not a key for signing calls", where=str(key), expected="P-256 in PEM, without a password")
+        raise ConfigError("invalid call signing key", where=str(key), expected="an unencrypted P-256 key in PEM format")
     return IdentitySigner(found, certificate_url, str(uuid4()))
 
 
 def read_authorities(roots: Path) -> dict[bytes, x509.Certificate]:
     """Return the certificates in ``roots`` by their DER encoding; log and skip unreadable ones. Raises ConfigError."""
-    data = read_small_file(roots, "file of STIR authorities", bytes_max=CHAIN_BYTES_MAX * 16)
+    data = read_small_file(roots, "STIR root certificates file", bytes_max=CHAIN_BYTES_MAX * 16)
     authorities = {}
     for number, der in enumerate(split_certificates(data), 1):
         try:
@@ -158,7 +158,7 @@ class IdentityVerifier:
 
 def _log_rejected_certificate(url: str, error: Exception) -> None:
     # The sender of a call chooses both texts, so they are not the fields by which the log tells repetitions apart.
-    detail = (str(error) or "no answer in time")[:LOGGED_CHARACTERS_MAX]
+    detail = (str(error) or "timed out")[:LOGGED_CHARACTERS_MAX]
     reason = "not trusted" if isinstance(error, UntrustedCertificate) else "not available"
     get_log("calls").warning("STIR certificate rejected", reason=reason, host=_host_of(url), detail=detail)
 
@@ -169,5 +169,5 @@ def _host_of(url: str) -> str:
 
 
 def _log_missing_list(url: str, error: Exception) -> None:
-    reason = str(error) or "no answer in time"
+    reason = str(error) or "timed out"
     get_log("calls").warning("revocation list not available, certificates accepted", address=url, reason=reason)

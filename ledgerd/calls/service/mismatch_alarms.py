@@ -103,7 +103,7 @@ class MismatchAlarms:
             if time_ms < self._silent_ms.get(member_id, -SILENT_MS) + SILENT_MS:
                 return
             self._silent_ms[member_id] = time_ms
-            why = f"{member_id} has never told of a call's arrival: do its proxies ask for verdicts?"
+            why = f"{member_id} has never reported an incoming call: check that its proxies request verdicts"
             alarm = replace(alarm, why=why)
         self._log_and_raise(alarm)
 

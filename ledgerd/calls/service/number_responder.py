@@ -129,7 +129,7 @@ class NumberResponder:
             or self.limits.count_lookup(sender, number, now_ms=time_ms)
         ):
             return True
-        hint = "it is listing your numbers, or it receives many forged calls with them"
+        hint = "the member is either enumerating your numbers or receiving many calls that spoof them"
         get_log("calls").warning("number status: limit reached", member_id=sender, hint=hint)
         return False
 

@@ -130,11 +130,13 @@ class NumberStatusDatabase:
             with closing(self._connect()) as database:
                 (others,) = database.execute(_OTHER_FORM).fetchone()
         except sqlite3.Error as error:
-            expected = "a table numbers with the columns number, status, member"
-            raise ConfigError(f"not usable: {error}", where=str(path), expected=expected) from None
+            expected = "a table named numbers with the columns number, status and member"
+            raise ConfigError(f"cannot use the database: {error}", where=str(path), expected=expected) from None
         if others:
-            expected = "digits with the country code, as +442079460101"
-            raise ConfigError(f"numbers in another form: {others}", where=f"{path}: table numbers", expected=expected)
+            expected = "digits with the country code, e.g. +442079460101"
+            raise ConfigError(
+                f"numbers in an invalid format: {others}", where=f"{path}: table numbers", expected=expected
+            )
 
     def _connect(self) -> sqlite3.Connection:
         return sqlite3.connect(self._url, uri=True, timeout=LOOKUP_S)
@@ -187,7 +189,7 @@ class NumberStatusService:
             async with asyncio.timeout(LOOKUP_S), self._free:
                 status = await self._request(digits)
         except (TimeoutError, aiohttp.ClientError, msgspec.DecodeError, ConfigError) as error:
-            reason = str(error) or "no answer in time"
+            reason = str(error) or "timed out"
             get_log("calls").warning("number status: lookup failed, call not denied", reason=reason)
             return None
         self._kept.put(key, (status,), self._clock() + KEPT_MS)
@@ -200,7 +202,7 @@ class NumberStatusService:
             if response.status == 404:
                 return None
             if response.status != 200:
-                raise ConfigError(f"answered with HTTP {response.status}", where="number_status")
+                raise ConfigError(f"returned HTTP {response.status}", where="number_status")
             answer = msgspec.json.decode(await response.read(), type=_ServiceAnswer)
         if answer.status is None:
             return None

@@ -114,13 +114,13 @@ class PendingVerdicts:
         member_id, waited_ms = found.pending_member, steady_ms() - inquiry.began_ms
         if inquiry.statement is None:
             expected_ms = self._expected_ms(member_id) if waited_ms < OPEN_MS else 0
-            found = replace(found, why=f"{member_id} has not answered in time whether it sent this call")
+            found = replace(found, why=f"{member_id} did not confirm in time whether it sent this call")
             # The longer it takes, the less often a proxy asks.
             return found, expected_ms and min(max(expected_ms, waited_ms, AGAIN_MS_MIN), AGAIN_MS_MAX)
         if inquiry.statement is ConfirmationStatus.DENIED and self._is_denial_credible(
             call, inquiry.began_ms, member_id
         ):
-            why = f"{member_id} did not send this call, and says that the number can only call through it"
+            why = f"{member_id} did not send this call, and states that it is the number's only carrier"
             return Assessment(Verdict.CONTRADICTED, found.match, why, member_id), 0
         return found, 0
 

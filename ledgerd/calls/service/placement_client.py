@@ -40,7 +40,7 @@ def make_client_tls(own: Path) -> ssl.SSLContext:
         context.load_cert_chain(own)
     except (OSError, ValueError) as error:
         hint = "Append the certificate to the file: cat certificate.pem >> key.pem"
-        raise ConfigError(f"has no certificate for this key: {error}", where=str(own), hint=hint) from None
+        raise ConfigError(f"contains no certificate for this key: {error}", where=str(own), hint=hint) from None
     return context
 
 
@@ -106,7 +106,7 @@ class PlacementClient:
             while part := await response.content.read(ANSWER_BYTES_MAX):
                 data += part
                 if len(data) > ANSWER_BYTES_MAX:
-                    raise ValueError("too long an answer")
+                    raise ValueError("the response is too large")
             return data
 
     def _log_failure(self, service: str, error: Exception) -> None:

@@ -96,7 +96,7 @@ class PlacementService:
         body = await read_body(request, content_type=CONTENT_TYPE, bytes_max=TOKEN_BYTES_MAX)
         passports = parse_passports(body.decode("ascii", "replace"))
         if not passports or callee not in passports[0].callees or abs(now_s - passports[0].signed_s) > FRESH_S:
-            raise EncodingError("not a fresh PASSporT of a call to this number", where="body")
+            raise EncodingError("not a recent PASSporT for a call to this number", where="body")
         name = self.placed.add(callee, passports, now_s)
         run_in_background(self._remove_if_forged(callee, name, passports))
         return web.Response(status=201, headers={"Location": f"/cps/{callee}/ppts/{name}"})
@@ -114,13 +114,13 @@ class PlacementService:
     async def _get_passport(self, request: web.Request) -> web.Response:
         found = self.placed.find(await self._authorized_number(request)).get(request.match_info["name"])
         if found is None:
-            raise NotFound("no such PASSporT is here", where="path")
+            raise NotFound("PASSporT not found", where="path")
         return web.Response(body=found[0].token.encode(), content_type=CONTENT_TYPE)
 
     async def _authorized_number(self, request: web.Request) -> str:
         """Return the number in a request of this carrier. Raises Forbidden for requests of other carriers."""
         if await self._carrier_of(request) != self._own_code:
-            raise Forbidden("only the carrier of this service gets signatures", where="certificate")
+            raise Forbidden("only the carrier that runs this service may retrieve signatures", where="certificate")
         self.placed.expire(time.time())
         return _digits_in(request)
 
@@ -130,7 +130,7 @@ class PlacementService:
         certificate = load_certificate(request.transport.get_extra_info("ssl_object").getpeercert(binary_form=True))
         code = carrier_code(certificate)
         if not code or await self._verifier.is_revoked([certificate]):
-            raise Forbidden("not the valid certificate of a carrier", where="certificate")
+            raise Forbidden("not a valid carrier certificate", where="certificate")
         return code
 
 
@@ -141,5 +141,5 @@ def _digits_in(request: web.Request) -> str:
     """
     digits = request.match_info["number"].lstrip("+").replace(".", "").replace("-", "")
     if not (digits.isascii() and digits.isdecimal() and len(digits) <= 15):
-        raise EncodingError("not a telephone number", where="path", expected="digits with the country code")
+        raise EncodingError("invalid telephone number", where="path", expected="digits with the country code")
     return digits

@@ -198,7 +198,7 @@ class RemoteObjects(FrameConnection):
 
 
 def _service_down_error() -> ServiceDown:
-    return ServiceDown("the process for calls is not running", hint="It is being started: try again in some seconds")
+    return ServiceDown("the call service process is not running", hint="It is starting. Retry in a few seconds")
 
 
 @cache

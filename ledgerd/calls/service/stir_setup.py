@@ -49,7 +49,7 @@ async def set_up_stir_service(
         def use_list(_find: object) -> None:
             services.find_service = file.value
 
-        stack.callback(run_in_background(watch_file(file, "list of CPS", use_list)).cancel)
+        stack.callback(run_in_background(watch_file(file, "CPS list", use_list)).cancel)
     if options.stir_cps_listen is not None:
         if signatures.verifier is None:
             _raise_missing_option("stir_cps_listen", "stir_roots")
@@ -76,7 +76,7 @@ async def _keep_reloading_certificate(tls: ssl.SSLContext, certificate: Path, ke
 
 
 def _raise_missing_option(option: str, needed: str) -> NoReturn:
-    raise ConfigError(f"the option {option} needs {needed}", where=option)
+    raise ConfigError(f"the {option} option requires {needed}", where=option)
 
 
 def _own_provider_code(key: Path | None) -> str:
@@ -84,6 +84,6 @@ def _own_provider_code(key: Path | None) -> str:
     if key is None:
         return ""
     try:
-        return carrier_code(load_certificates(read_small_file(key, "key for signing calls"))[0])
+        return carrier_code(load_certificates(read_small_file(key, "call signing key"))[0])
     except FAULTS:
         return ""

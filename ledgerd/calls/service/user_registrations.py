@@ -154,7 +154,9 @@ class UserRegistrations:
         carrier, member_id, from_ms = self._carrier_of(digits), self._member_id(), now_ms()
         if not member_id or carrier != member_id:
             actual = carrier or "nobody"
-            raise FieldError("not a number of this carrier", where="number", expected=member_id, actual=actual)
+            raise FieldError(
+                "this carrier does not serve the number", where="number", expected=member_id, actual=actual
+            )
         nonce, until_ms = secrets.token_bytes(NONCE_BYTES), from_ms + life_ms
         chain_id = self.registrations.chain_id
         registration = make_registration(chain_id, digits, address, nonce=nonce, from_ms=from_ms, until_ms=until_ms)
@@ -171,10 +173,10 @@ class UserRegistrations:
             return None
         carrier = self.registrations.verified_carrier(registration, member_id, now_ms=now_ms())
         if carrier != member_id and not await self._register_at(carrier, registration):
-            hint = "The carrier takes no certificate by this key, or knows a later registration"
-            raise FieldError("refused by the number's carrier", where="card", actual=carrier, hint=hint)
+            hint = "The carrier does not accept certificates signed by this key, or already has a newer registration"
+            raise FieldError("rejected by the number's carrier", where="card", actual=carrier, hint=hint)
         if not self._add(KeptRegistration(registration, carrier, member_id, registration.from_ms)):
-            raise FieldError("a later registration is known", where="from_ms", hint="Use the time of the node's clock")
+            raise FieldError("a newer registration exists", where="from_ms", hint="Use the node's current time")
         return registration.until_ms
 
     async def _register_at(self, carrier: str, registration: Registration) -> bool:
@@ -191,7 +193,7 @@ class UserRegistrations:
         finally:
             del self._registering[carrier, request_id]
         hint = f"Register at a node of {carrier}, or try again later"
-        raise ServiceDown("the number's carrier does not answer", where="card", actual=carrier, hint=hint)
+        raise ServiceDown("the number's carrier is not responding", where="card", actual=carrier, hint=hint)
 
     def _add(self, kept: KeptRegistration) -> bool:
         """Add a registration here and at this member's other nodes; return False if a later one is known."""
@@ -240,7 +242,7 @@ class UserRegistrations:
         """Count the lookup of a number; log it and return False if the member has reached its limit."""
         if self.limits.count_lookup(member_id, number, now_ms=steady_ms()):
             return True
-        hint = "it asks about numbers that it does not call"
+        hint = "the member is looking up numbers that it does not call"
         get_log("calls").warning("user lookups: limit reached", member_id=member_id, hint=hint)
         return False
 

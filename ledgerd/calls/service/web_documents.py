@@ -47,7 +47,7 @@ class _Resolver(ThreadedResolver):
     async def resolve(self, host: str, port: int = 0, family: Any = socket.AF_INET) -> list[Any]:
         found = [one for one in await super().resolve(host, port, family) if self._may_ask(one["host"])]
         if not found:
-            raise OSError("no public address")
+            raise OSError("the host has no public address")
         return found
 
 
@@ -70,18 +70,18 @@ class WebFetcher:
         host = parts.hostname or ""
         if parts.scheme not in schemes or not host or host[-1:].isdigit() or ":" in host:
             # An IP address is connected to without the resolver.
-            raise ValueError("not an address on the web")
+            raise ValueError("invalid or unsupported URL")
         if self._session is None:
             connector = aiohttp.TCPConnector(resolver=_Resolver(self._may_ask), ssl=self._tls or True)
             self._session = aiohttp.ClientSession(connector=connector)
         async with self._session.get(url, allow_redirects=False) as response:
             if response.status != 200:
-                raise ValueError("no document")
+                raise ValueError("the server did not return the document")
             data = bytearray()
             async for part in response.content.iter_any():
                 data += part
                 if len(data) > bytes_max:
-                    raise ValueError("the document is too long")
+                    raise ValueError("the document is too large")
             return bytes(data)
 
 

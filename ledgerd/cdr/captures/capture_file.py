@@ -118,7 +118,7 @@ class CaptureFile:
                 interfaces.append(self._interface(order, size))
             elif kind == _SIMPLE_PACKET:
                 raise EncodingError(
-                    "the capture's packets have no times", where="file", expected="enhanced packet blocks"
+                    "the packets in the capture have no timestamps", where="file", expected="enhanced packet blocks"
                 )
             self._at += size
 

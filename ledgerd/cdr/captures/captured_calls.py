@@ -67,7 +67,7 @@ class CaptureReader:
         problems = (
             (counts.unmatched + counts.late + counts.flooded, "SIP messages that match no call in the capture"),
             (counts.invalid, "invalid SIP messages"),
-            (self._truncated, "SIP messages ignored because the snapshot length cut them short (use tcpdump -s 0)"),
+            (self._truncated, "SIP messages ignored because the snapshot length truncated them (use tcpdump -s 0)"),
             (self._decoder.incomplete_packets, "packets with missing IP fragments (a filter by port drops them)"),
             (self._tcp.gaps, "gaps in TCP streams"),
             *((count, f"packets of the unsupported link type {link}") for link, count in links.items()),

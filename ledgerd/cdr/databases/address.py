@@ -74,24 +74,24 @@ def is_database_address(value: object) -> bool:
 def parse_database_address(value: object, *, where: str) -> DatabaseAddress:
     """Return the address of a database. Raises ConfigError, which never shows a password."""
     if not is_database_address(value):
-        raise ConfigError("not the address of a database", where=where, expected=FORM)
+        raise ConfigError("invalid database URL", where=where, expected=FORM)
     try:
         parts = urlsplit(str(value).strip())
         host, port = parts.hostname or "", parts.port or 0
         options = dict(parse_qsl(parts.query, keep_blank_values=True, strict_parsing=bool(parts.query)))
     except ValueError:
-        raise ConfigError("not the address of a database", where=where, expected=FORM) from None
+        raise ConfigError("invalid database URL", where=where, expected=FORM) from None
     if parts.password is not None or "password" in options:
-        expected = "password_file=FILE in the address, or a password file of the database's own"
+        expected = "password_file=FILE in the URL, or the database client's own password file"
         raise ConfigError(
-            "a password in an address", where=where, expected=expected, hint="See docs/connect/databases.md"
+            "the URL must not contain a password", where=where, expected=expected, hint="See docs/connect/databases.md"
         )
     unknown = sorted(options.keys() - set(OPTIONS))
     if unknown:
         raise ConfigError("unknown option", where=where, expected=", ".join(OPTIONS), actual=unknown[0])
     database = unquote(parts.path.removeprefix("/"))
     if not database or "/" in database:
-        raise ConfigError("it names no database", where=where, expected=FORM)
+        raise ConfigError("the URL has no database name", where=where, expected=FORM)
     _check_options(options, where)
     tls = options.pop("tls", "")
     kind = SCHEMES[parts.scheme.lower()]
@@ -103,7 +103,7 @@ def parse_database_address(value: object, *, where: str) -> DatabaseAddress:
 def _check_options(options: dict[str, str], where: str) -> None:
     """Raise ConfigError for an option of the address with an invalid value."""
     if options.get("tls", "on") not in {"on", "off"}:
-        raise ConfigError("not a choice", where=f"{where}: tls", expected="on or off", actual=options["tls"])
+        raise ConfigError("invalid value", where=f"{where}: tls", expected="on or off", actual=options["tls"])
     if options.get("timezone"):
         parse_zone(options["timezone"], f"{where}: timezone")
     for name in ("password_file", "ca_file"):
@@ -114,5 +114,5 @@ def _check_options(options: dict[str, str], where: str) -> None:
         try:
             date.fromisoformat(begin)
         except ValueError:
-            expected = "a day, as 2026-12-01, or start or end"
-            raise ConfigError("not a day", where=f"{where}: begin", expected=expected, actual=begin) from None
+            expected = "a date such as 2026-12-01, start or end"
+            raise ConfigError("invalid date", where=f"{where}: begin", expected=expected, actual=begin) from None

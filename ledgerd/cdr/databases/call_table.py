@@ -96,10 +96,18 @@ def find_table(session: Session, mapping: CdrMapping | None = None, *, is_any: b
     if not found:
         raise _unknown_table_error(session)
     if len(found) > 1:
-        raise ConfigError("which table?", where=str(address), expected=" or ".join(f"table={name}" for name in found))
+        raise ConfigError(
+            "the database has several call tables",
+            where=str(address),
+            expected=" or ".join(f"table={name}" for name in found),
+        )
     ((name, columns),) = found.items()
     if mapping is not None and address.timezone:
-        raise ConfigError("two time zones", where=str(address), expected="timezone in the mapping alone")
+        raise ConfigError(
+            "the time zone is set in both the URL and the mapping",
+            where=str(address),
+            expected="timezone in the mapping only",
+        )
     table = None if mapping is not None else known[name]
     if table is not None:
         _require_time_zone(session, table, columns)
@@ -192,11 +200,11 @@ def _unknown_table_error(session: Session) -> ConfigError:
         f"SELECT table_name FROM information_schema.tables WHERE table_schema = {here}"  # noqa: S608 - fixed text
         f" ORDER BY table_name LIMIT {TABLES_NAMED_MAX}"
     )
-    names = ", ".join(name or "" for (name,) in rows) or "none that this user may read"
+    names = ", ".join(name or "" for (name,) in rows) or "no tables that this user can read"
     expected = f"a table={session.address.table}" if session.address.table else ", ".join(known_table_names())
     hint = "Grant SELECT on it, or name a table of your own with table= and its mapping: docs/connect/databases.md"
     return ConfigError(
-        "no known table of calls", where=str(session.address), expected=expected, actual=names, hint=hint
+        "no known call table found", where=str(session.address), expected=expected, actual=names, hint=hint
     )
 
 
@@ -211,10 +219,10 @@ def _require_time_zone(session: Session, table: KnownTable, columns: Columns) ->
             else "SELECT reset_val FROM pg_settings WHERE name = 'TimeZone'"
         )
         raise ConfigError(
-            f"in which time zone does {table.platform} write its times?",
+            f"the time zone of the {table.platform} timestamps is required",
             where=str(session.address),
-            expected="timezone=Europe/Vienna in the address, or UTC",
-            hint=f"The database server is in {zone}",
+            expected="timezone=Europe/Vienna or timezone=UTC in the URL",
+            hint=f"The database server's time zone is {zone}",
         )
 
 
@@ -226,7 +234,7 @@ def _choose_key(session: Session, name: str, times: Sequence[str]) -> KeyColumn:
         return found[0]
     column = next(iter(times), "TIME")
     raise ConfigError(
-        "rows are neither numbered, nor is there an index of their times",
+        "the table has neither a sequential ID column nor an index on its time column",
         where=f"{session.address}: {name}",
         hint=f"Make one: CREATE INDEX ledger_agent ON {name} ({column})",
     )

@@ -110,7 +110,7 @@ class Session:
         except Exception as error:
             words = " ".join(str(error.args[-1] if error.args else type(error).__name__).split())
             raise DatabaseFailed(
-                "the database does not answer as it should",
+                "the database query failed",
                 where=str(self.address),
                 actual=words,
                 hint=incomplete_certificate_hint(words, "ca_file"),
@@ -196,4 +196,4 @@ def _password(address: DatabaseAddress) -> str:
 
 def _missing_library_error(library: str, address: DatabaseAddress) -> ConfigError:
     hint = "Install it: pip install 'ledgerd[databases]'"
-    return ConfigError(f"the library {library} is not installed", where=str(address), hint=hint)
+    return ConfigError(f"the {library} library is not installed", where=str(address), hint=hint)

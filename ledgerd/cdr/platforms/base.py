@@ -240,7 +240,9 @@ def split_json(body: bytes) -> tuple[list[bytes], bool]:
             return [bytes(msgspec.json.decode(body, type=msgspec.Raw))], False
         documents = [bytes(raw) for raw in msgspec.json.decode(body, type=list[msgspec.Raw])]
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise EncodingError("the body is not JSON", where="body", expected="a CDR or an array", actual=error) from None
+        raise EncodingError(
+            "the body is not valid JSON", where="body", expected="a CDR or an array", actual=error
+        ) from None
     check_document_count(len(documents))
     return documents, True
 
@@ -273,7 +275,7 @@ def decode_json(document: bytes, decoder: msgspec.json.Decoder[Any] = _PLAIN) ->
     try:
         return decoder.decode(document)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, ValueError) as error:
-        raise EncodingError("not JSON", where="cdr", expected="a JSON object", actual=error) from None
+        raise EncodingError("invalid JSON", where="cdr", expected="a JSON object", actual=error) from None
 
 
 def decode_if_json(value: object, decoder: msgspec.json.Decoder[Any] = _PLAIN) -> object:
@@ -300,10 +302,12 @@ def decimal_seconds_to_ms(text: str, field: str) -> int:
     digits = seconds + fraction
     is_number = digits.isdecimal() and digits.isascii() and bool(fraction) == bool(point)
     if not is_number or not 1 <= len(seconds) <= _SECONDS_DIGITS_MAX or len(fraction) > _FRACTION_DIGITS_MAX:
-        raise FieldError("not a time", where=field, expected="seconds since 1970, 1795231128.494", actual=text)
+        raise FieldError("invalid time", where=field, expected="seconds since 1970, e.g. 1795231128.494", actual=text)
     time_ms = int(seconds + (fraction + "000")[:3])
     if time_ms > TIME_MS_MAX:
-        raise FieldError("beyond the year 2099", where=field, expected=f"at most {TIME_MS_MAX} ms", actual=text)
+        raise FieldError(
+            "the time is after the year 2099", where=field, expected=f"at most {TIME_MS_MAX} ms", actual=text
+        )
     return time_ms
 
 

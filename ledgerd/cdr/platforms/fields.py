@@ -181,11 +181,11 @@ class Values:
         for name in names:
             value = self.exact_text(name)
             if self.raw_text(name) is None or not (value.isascii() or can_encode_utf8(value)):
-                raise FieldError("not text", where=self.path(name), expected="text in UTF-8")
+                raise FieldError("invalid text", where=self.path(name), expected="UTF-8 text")
             if value:
                 return value
         actual = "no such field" if names[0] not in self._values else "an empty string"
-        raise FieldError("missing", where=self.path(names[0]), expected="text that is not empty", actual=actual)
+        raise FieldError("missing", where=self.path(names[0]), expected="a non-empty string", actual=actual)
 
     def integer(self, name: str, most: int, least: int = 0) -> int | None:
         """Return an integer, written ``12`` or ``12.0``; None if it is not set. Raises FieldError."""
@@ -198,7 +198,7 @@ class Values:
         whole = value.removesuffix(".0")
         if not _INTEGER.fullmatch(whole) or not least <= int(whole) <= most:
             expected = f"{least} to {most}"
-            raise FieldError("not such a number", where=self.path(name), expected=expected, actual=value)
+            raise FieldError("invalid number", where=self.path(name), expected=expected, actual=value)
         return int(whole)
 
 
@@ -213,7 +213,7 @@ class Fields(Values):
         """
         if not isinstance(value, Mapping):
             raise FieldError(
-                "not an object", where=path or "document", expected="a JSON object", actual=type(value).__name__
+                "must be an object", where=path or "document", expected="a JSON object", actual=type(value).__name__
             )
         super().__init__(value, [] if notes is None else notes, f"{path}." if path else "")
 
@@ -346,7 +346,7 @@ def decode_text(document: bytes) -> str:
     try:
         return document.decode()
     except UnicodeDecodeError as error:
-        raise EncodingError("not UTF-8", where="document", expected="UTF-8 text", actual=error.reason) from None
+        raise EncodingError("invalid UTF-8", where="document", expected="UTF-8 text", actual=error.reason) from None
 
 
 def choose_option(name: str, options: Mapping[str, Any], option: str, choices: Mapping[Any, T]) -> T:
@@ -357,7 +357,7 @@ def choose_option(name: str, options: Mapping[str, Any], option: str, choices: M
     value = options.get(option, next(iter(choices)))
     if not isinstance(value, str | int) or isinstance(value, bool) or value not in choices:
         expected = " or ".join(map(str, choices))
-        raise ConfigError("no such choice", where=f"sources.{name}.{option}", expected=expected, actual=value)
+        raise ConfigError("invalid value", where=f"sources.{name}.{option}", expected=expected, actual=value)
     return choices[value]
 
 

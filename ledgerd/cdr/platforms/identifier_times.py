@@ -32,7 +32,7 @@ FAR_MS: Final = 27 * 3_600_000
 contain a time."""
 
 OTHER_ZONE: Final = (
-    "the identifier of the call tells that its times are of another time zone than configured: that one taken"
+    "the call ID shows that the times are not in the configured time zone: the zone implied by the ID was used"
 )
 
 _SECONDS: Final = re.compile(r"(?:.*[^0-9.])?([1-3][0-9]{9})(?:\.[0-9]+)?", re.DOTALL | re.ASCII)
@@ -117,8 +117,8 @@ def find_start(time: datetime, zone: tzinfo, field: str, id_ms: int | None, step
         offset = timedelta(minutes=offset_min)
         return CallStart((as_utc_ms - offset_min * 60_000,), timezone(offset), is_other=True, is_skipped=False)
     if not later:
-        expected = "a time after it: the time zone that is configured is not the file's"
-        raise FieldError("before the call's own identifier", where=field, expected=expected)
+        expected = "a later time; check that the configured time zone matches the file"
+        raise FieldError("earlier than the timestamp in the call ID", where=field, expected=expected)
     return CallStart(later, zone, is_other=False, is_skipped=is_skipped)
 
 

@@ -76,7 +76,7 @@ class JsonDocumentReader:
                 # None of them can be read, but they are the calls, so their errors are reported.
                 chosen = inner
         return (
-            [NonCallRow(element.line, "a list without calls")]
+            [NonCallRow(element.line, "the list contains no calls")]
             if chosen is found and is_empty_response(element)
             else chosen
         )
@@ -108,7 +108,7 @@ class JsonDocumentReader:
         try:
             self._adapter.validate_or_parse(one.document)
         except LedgerError as error:
-            return error.what.startswith(("missing", "no such member"))
+            return error.what.startswith("missing")
         return False
 
     def _with_parsed_call(self, one: FoundDocument | NonCallRow) -> FoundDocument | NonCallRow | None:

@@ -50,6 +50,6 @@ def parse_trunks(options: Mapping[str, Any], source: str) -> CarrierTrunks:
     names = options.get(OPTION, [])
     is_list = isinstance(names, Sequence) and not isinstance(names, str)
     if not is_list or not all(isinstance(name, str) and name for name in names) or len(names) > TRUNKS_MAX:
-        expected = f"up to {TRUNKS_MAX} names, in which * stands for anything"
-        raise ConfigError("not names of trunks", where=f"sources.{source}.{OPTION}", expected=expected, actual=names)
+        expected = f"a list of up to {TRUNKS_MAX} names, with * as a wildcard"
+        raise ConfigError("invalid trunk list", where=f"sources.{source}.{OPTION}", expected=expected, actual=names)
     return CarrierTrunks(names)

@@ -62,8 +62,8 @@ def parse_zone(name: object, where: str) -> tzinfo:
     try:
         return ZoneInfo(name)  # type: ignore[arg-type]
     except (OSError, ValueError, TypeError, AttributeError, LookupError):
-        expected = "an IANA name, Europe/Vienna"
-        raise ConfigError("no such time zone", where=where, expected=expected, actual=name) from None
+        expected = "an IANA name, e.g. Europe/Vienna"
+        raise ConfigError("unknown time zone", where=where, expected=expected, actual=name) from None
 
 
 @lru_cache(TIMES_REMEMBERED)
@@ -81,7 +81,7 @@ def parse_time(text: str, field: str, order: DateOrder = "") -> ParsedTime:
     written = parse_date(text, field, order)
     if written is None:
         expected = "2026-11-21 12:30:05 or seconds since 1970"
-        raise FieldError("not a time", where=field, expected=expected, actual=mask_text(text))
+        raise FieldError("invalid time", where=field, expected=expected, actual=mask_text(text))
     return written
 
 
@@ -109,10 +109,12 @@ def parse_time_in_format(text: str, form: str, field: str, zone: tzinfo = UTC, o
         return _apply_zone_name(parse_time_in_format(named[0], form, field, zone, order), named[1], zone, field)
     if written is None and _DAY_ALONE.fullmatch(text):
         # Otherwise, all calls of a day would begin at midnight.
-        raise FieldError("a day without its time", where=field, expected="2026-11-24 10:00:00", actual=mask_text(text))
+        raise FieldError(
+            "the date has no time of day", where=field, expected="2026-11-24 10:00:00", actual=mask_text(text)
+        )
     if written is None:
         expected = "ISO 8601" if form == "iso" else form
-        raise FieldError("not a time of that form", where=field, expected=expected, actual=mask_text(text))
+        raise FieldError("the time does not match the format", where=field, expected=expected, actual=mask_text(text))
     return written
 
 
@@ -127,8 +129,8 @@ def _apply_zone_name(written: ParsedTime, name: str, zone: tzinfo, field: str) -
         local = written.time.replace(tzinfo=own, fold=fold)
         if local.tzname() == name.replace("GMT", "UTC"):
             return ParsedTime(local, written.step_ms)
-    hint = "Its timezone in the mapping is another one"
-    raise FieldError(f"a time in {name}", where=field, expected=f"one of {zone}", hint=hint)
+    hint = "Correct the timezone in the mapping"
+    raise FieldError(f"unexpected time zone {name}", where=field, expected=f"a time in {zone}", hint=hint)
 
 
 def _parse_in_exact_format(text: str, form: str, zone: tzinfo, field: str) -> datetime:
@@ -139,9 +141,9 @@ def _parse_in_exact_format(text: str, form: str, zone: tzinfo, field: str) -> da
     if form == "iso":
         if len(text) <= DAY_CHARACTERS_MAX or text.isdecimal():
             # In a text of only digits, Python would take one digit for the separator between day and time.
-            raise ValueError("no day and time")
+            raise ValueError("not a date and time")
         if _HOUR_24.match(text):
-            raise ValueError("no hour of a day")
+            raise ValueError("invalid hour")
         return datetime.fromisoformat(text)
     mark = _USUAL_FORMS.get(form)
     if mark is not None and text.count(mark) == 2 and _USUAL.fullmatch(usual := text.replace(mark, "-")):
@@ -152,7 +154,7 @@ def _parse_in_exact_format(text: str, form: str, zone: tzinfo, field: str) -> da
             with suppress(ValueError):
                 local = datetime.strptime(text, _ZONE_NAME.sub(name, form))  # noqa: DTZ007 - the zone follows
                 return _apply_zone_name(ParsedTime(local, 1), name, zone, field).time
-        raise ValueError("no such zone")
+        raise ValueError("unknown time zone")
     return datetime.strptime(text, form)  # noqa: DTZ007 - the zone comes from the mapping
 
 
@@ -168,7 +170,7 @@ def possible_times(time: datetime, zone: tzinfo, field: str, *, next_day: bool =
     try:
         return [_to_epoch_ms(day, field) for day in ((time, time + _DAY) if next_day else (time,))], False
     except OverflowError:
-        raise FieldError("no such time", where=field, expected="1970 to 2099", actual=time) from None
+        raise FieldError("time out of range", where=field, expected="1970 to 2099", actual=time) from None
 
 
 @lru_cache(TIMES_REMEMBERED)
@@ -191,14 +193,14 @@ def _possible_local_times(time: datetime, zone: tzinfo, field: str, next_day: bo
             else:
                 found.add(_to_epoch_ms(second, field))
     except OverflowError:
-        raise FieldError("no such time", where=field, expected="1970 to 2099", actual=time) from None
+        raise FieldError("time out of range", where=field, expected="1970 to 2099", actual=time) from None
     return tuple(sorted(found)), skipped
 
 
 def _to_epoch_ms(time: datetime, field: str) -> int:
     time_ms = (time - EPOCH) // _MILLISECOND
     if not 0 <= time_ms < TIME_MS_MAX:
-        raise FieldError("no such time", where=field, expected="1970 to 2099", actual=time)
+        raise FieldError("time out of range", where=field, expected="1970 to 2099", actual=time)
     return time_ms
 
 
@@ -234,7 +236,7 @@ def choose_times(
         named = (("setup", setup), ("answer", answer), ("end", end))
         shown = (f"{name} {times_ms[0]}" for name, times_ms in named if times_ms)
         actual = f"{', '.join(shown)} ms"
-        raise FieldError("out of order", where=where, expected="setup, then answer, then end", actual=actual)
+        raise FieldError("times are out of order", where=where, expected="setup, then answer, then end", actual=actual)
     best, *others = sorted(found, key=lambda times: found[times])
     return best, any(found[other][0] == found[best][0] for other in others)
 

@@ -20,7 +20,7 @@ _OWN_WORDS: Final = re.compile(
     | [0-9]{1,5}(?:\.[0-9]{1,3})?\ s
     | [0-9]{1,4}\ columns\ for\ [0-9]{1,4}\ names (?::\ several\ calls\ in\ one\ line)?
     | no\ such\ field | no\ hex\ or\ base64 | type\ [0-9]+,\ length\ [0-9]+ | a\ warning
-    | none | nothing | neither | null | true | false | empty | an\ empty\ string | one\ that\ does\ not | simplified
+    | none | nothing | neither | null | true | false | empty | an\ empty\ string | simplified
     | str | int | float | bool | list | dict | None | NoneType
     | ['"A-Za-z :,(){}\[\]-]* (?:\((?:byte|char)\ [0-9]+\)|:\ line\ [0-9]+,\ column\ [0-9]+)
     | Input\ data\ was\ truncated | Invalid\ UTF-8\ encoded\ string

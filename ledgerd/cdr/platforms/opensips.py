@@ -61,7 +61,7 @@ def read_event(method: QualityMethod, document: bytes) -> SourceCall:
     event, values = _event_parameters(decode_object(document), notes)
     sip_code = int(parse_sip_status(values.exact_text("sip_code")) or values.integer("sip_code", 699) or 0)
     if 0 < sip_code < 100:
-        raise FieldError("not a SIP status", where=values.path("sip_code"), expected="100 to 699", actual=sip_code)
+        raise FieldError("invalid SIP status", where=values.path("sip_code"), expected="100 to 699", actual=sip_code)
     from_tag, to_tag, bye_from = values.required("from_tag"), values.text("to_tag"), values.text("bye_from")
     duration_ms = _duration_ms(values)
     # Up to release 2.4.6, a missed call has the duration of the previous one. It is recognized by its refusal without a
@@ -108,14 +108,14 @@ def _event_parameters(document: dict[str, Any], notes: list[str]) -> tuple[str, 
         return "", Values(document, notes)
     parameters = document.get("params")
     if not isinstance(parameters, dict):
-        expected = "an object: the event's parameters by name"
-        raise FieldError("no parameters", where="params", expected=expected, actual=type(parameters).__name__)
+        expected = "an object with the event's named parameters"
+        raise FieldError("invalid parameters", where="params", expected=expected, actual=type(parameters).__name__)
     # With event_stream's event_param, the event's name is among the parameters and ``method`` is a command's.
     names = (document.get("method"), *parameters.values())
     event = next((name for name in names if isinstance(name, str) and name in EVENTS), None)
     if event is None:
         expected = " or ".join(EVENTS)
-        raise FieldError("another event", where="method", expected=expected, actual=repr(document.get("method")))
+        raise FieldError("unsupported event", where="method", expected=expected, actual=repr(document.get("method")))
     return event, Values(parameters, notes, "params.")
 
 
@@ -124,7 +124,7 @@ def _unix_time_s(values: Values) -> int | None:
     time_s = values.integer("time", SECONDS_MAX)
     if time_s and time_s < SECONDS_MIN:
         expected = "seconds since 1970, not a duration"
-        raise FieldError("not the time of a call", where=values.path("time"), expected=expected, actual=time_s)
+        raise FieldError("implausible call time", where=values.path("time"), expected=expected, actual=time_s)
     return time_s or None
 
 
@@ -150,7 +150,7 @@ def _invite_time_s(values: Values, time_s: int | None) -> int | None:
     """Return the time of the INVITE, None if the event has none or it belongs to another call."""
     created_s = values.optional_number("created", SECONDS_MAX) or None
     if created_s is not None and created_s < (time_s - RINGING_S_MAX if time_s else SECONDS_MIN):
-        values.note_left_out("created", "the second in which the INVITE came")
+        values.note_left_out("created", "the time of the INVITE in seconds")
         return None
     return created_s
 
@@ -177,14 +177,18 @@ def _missed_times(values: Values, sip_code: int, duration_ms: int | None) -> Cal
     if sip_code < 300:
         expected = "ms_duration, in E_ACC_CDR, or a sip_code of 300 or more"
         found = values.raw_text("ms_duration") or values.raw_text("duration") or "none"
-        hint = "" if found != "none" else "Turn on the flag cdr of do_accounting: E_ACC_EVENT is not a whole call"
+        hint = (
+            ""
+            if found != "none"
+            else "Enable the cdr flag of do_accounting: E_ACC_EVENT does not describe a complete call"
+        )
         raise FieldError("missing", where=values.path("ms_duration"), expected=expected, actual=found, hint=hint)
     time_s = _unix_time_s(values)
     if duration_ms and time_s:
         # These values are left over from the previous call.
         for name in ("duration", "ms_duration", "created", "setuptime"):
             if values.raw_text(name):
-                values.note_left_out(name, "none of a call that nobody answered")
+                values.note_left_out(name, "no value for an unanswered call")
         return CallTimes(time_s * 1000, 0, time_s * 1000)
     setup_s = _invite_time_s(values, time_s) or time_s
     if setup_s is None:

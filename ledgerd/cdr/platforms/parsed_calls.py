@@ -133,7 +133,7 @@ class SourceCall(msgspec.Struct, array_like=True, gc=False, kw_only=True):
     """One quality for each observer with known figures; may be empty."""
     raw: str
     """The platform's own document, as JSON text."""
-    platform: str = "kamailio"
+    platform: str
     """Name of the adapter that read it."""
     leg: Leg | None = None
     """The leg that the platform reports; None: the carrier's profile decides."""

@@ -115,15 +115,15 @@ class RadiusAdapter(Adapter):
             return ""
         status = request.text("Acct-Status-Type")
         if status in _STATUSES:
-            return f"{_STATUSES[status]} ends no call"
+            return f"{_STATUSES[status]} does not end a call"
         if (status.isdecimal() and status not in OF_A_CALL) or (request.is_of_proxy and not request.method):
-            return "this request neither begins nor ends a call"
+            return "this request does not start or end a call"
         if request.is_of_proxy:
             return _ACC.skip_reason(request.to_json())
         if request.text("Acme-SIP-Status") in {"401", "407"} and request.text("Acct-Session-Time") in {"", "0"}:
             return "the INVITE is repeated with credentials"
         if request.text("Service-Type") == _FRAMED:
-            return "a session of packets is no call"
+            return "a data session is not a call"
         return "the other leg of a call" if request.text("h323-call-origin").lower() == self._other_leg else ""
 
 
@@ -177,7 +177,7 @@ def read_request(mapping: CdrMapping, document: bytes) -> Source:
     status = request.text("Acct-Status-Type")
     if status not in OF_A_CALL:
         raise FieldError(
-            "neither begins nor ends a call", where="Acct-Status-Type", expected="1, 2 or 15", actual=status
+            "this request does not start or end a call", where="Acct-Status-Type", expected="1, 2 or 15", actual=status
         )
     if request.is_of_proxy:
         return _mark_if_failed(_read_proxy(request, is_whole=status == STOP and request.method == "INVITE"))
@@ -205,7 +205,7 @@ def _call_id_and_time(request: _AccountingRequest) -> tuple[str, str]:
         return unique, ""
     own = request.text(*_OWN_IDS)
     if not own:
-        raise FieldError("missing", where="Acct-Session-Id", expected="what identifies the call", actual="none")
+        raise FieldError("missing", where="Acct-Session-Id", expected="a call identifier", actual="none")
     begun = request.text("h323-setup-time", "NET-Setup-Time", "Event-Timestamp")
     # If only the time of arrival is known, a repeated request may be a second later, but nearly always in the same
     # hour.
@@ -241,12 +241,17 @@ def _read_gateway(mapping: CdrMapping, request: _AccountingRequest, identity: Ma
     try:
         call = make_mapped_call(mapping, row, request.raw)
     except FieldError as error:
-        if error.what.startswith("a time in "):
-            hint = f"Set timezone in [sources.{NAME}] to the gateway's"
+        if error.what.startswith("unexpected time zone "):
+            hint = f"Set timezone in [sources.{NAME}] to the gateway's time zone"
             raise FieldError(error.what, where=error.where, expected=error.expected, hint=hint) from None
         raise
     if not (call.caller or call.callee):
-        raise FieldError("no call", where="Calling-Station-Id", expected="who called whom", actual="neither")
+        raise FieldError(
+            "the request does not describe a call",
+            where="Calling-Station-Id",
+            expected="a caller or callee",
+            actual="neither",
+        )
     cause, sip_code = _q850_cause(request), request.text("Acme-SIP-Status")
     code = int(sip_code) if sip_code.isdecimal() and 100 <= int(sip_code) <= 699 else 0
     if not call.answer_ms and not code and cause:

@@ -63,7 +63,7 @@ class Adapters:
         options = _without_join_wait(options)
         for name in options:
             if name not in MAKERS:
-                raise ConfigError("no such platform", where=f"sources.{name}", expected=", ".join(sorted(MAKERS)))
+                raise ConfigError("unknown platform", where=f"sources.{name}", expected=", ".join(sorted(MAKERS)))
         made = [make(options.get(name, {})) for name, make in MAKERS.items()]
         self.built_in: Mapping[str, Adapter] = {adapter.name: adapter for adapter in made}
         # Each mapping receives posts under its own name, but in the spool, their documents all have the same kind.

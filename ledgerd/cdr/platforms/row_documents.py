@@ -26,11 +26,11 @@ MISFIT: Final = "*"
 """The field with the reason why a row is invalid; no platform has a column of this name."""
 CELL_CHARACTERS_MAX: Final = 400
 """Unused cells are shortened to this length if a row is too long to keep: even a hundred of them fit."""
-LEFT_OUT: Final = "[skip] in the mapping leaves it out"
-TORN_QUOTES: Final = "a quote does not end, or ends too early"
-MEND: Final = f"Mend the row; in a dead letter take {MISFIT} out"
+LEFT_OUT: Final = "excluded by [skip] in the mapping"
+TORN_QUOTES: Final = "unclosed or misplaced quote"
+MEND: Final = f"Correct the row; in a dead letter, also remove {MISFIT}"
 SEVERAL_CALLS: Final = "several calls in one line"
-ONE_LINE: Final = "curl --data leaves line ends out, --data-binary keeps them"
+ONE_LINE: Final = "curl --data removes line breaks; use --data-binary"
 
 
 def split_json_lines(body: bytes) -> tuple[list[bytes], bool]:
@@ -58,9 +58,9 @@ def read_row(document: bytes) -> tuple[list[str], str]:
     try:
         rows = list(csv.reader((text,) if is_one_line else io.StringIO(text, newline=""), _STRICT))
     except csv.Error as error:
-        raise EncodingError("not a row of CSV", where="cdr", expected="values between commas", actual=error) from None
+        raise EncodingError("invalid CSV row", where="cdr", expected="comma-separated values", actual=error) from None
     if len(rows) != 1:
-        raise EncodingError("not one row of CSV", where="cdr", expected="one row", actual=len(rows))
+        raise EncodingError("wrong number of CSV rows", where="cdr", expected="one row", actual=len(rows))
     return rows[0], text
 
 
@@ -78,9 +78,9 @@ def check_width(row: object) -> None:
             hint = MEND
             raise FieldError(actual, where="cdr", expected='quotes as in "a ""b"" c"', hint=hint)
         raise FieldError(
-            "the row does not fit the names",
+            "the row does not match the header",
             where="cdr",
-            expected="as many columns as names",
+            expected="as many columns as the header",
             actual=actual,
             hint=ONE_LINE if actual.endswith(SEVERAL_CALLS) else MEND,
         )
@@ -90,7 +90,7 @@ def shorten(text: str) -> str:
     """Return a text cut to the length of a cell, with the number of characters that are missing."""
     if len(text) <= CELL_CHARACTERS_MAX:
         return text
-    return f"{text[:CELL_CHARACTERS_MAX]}... ({len(text) - CELL_CHARACTERS_MAX:,} characters more)"
+    return f"{text[:CELL_CHARACTERS_MAX]}... ({len(text) - CELL_CHARACTERS_MAX:,} more characters)"
 
 
 def encode_row(row: object) -> bytes:

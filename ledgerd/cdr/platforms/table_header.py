@@ -109,8 +109,8 @@ def _find_names(table: TableFormat, lines: Sequence[str], first: int, delimiters
         if found > best[0]:
             best = found, row, list(dict.fromkeys(name for names in missing for name in names))
     if lines and lines[first].lstrip()[:1] in ("{", "["):
-        hint = 'A mapping says so of it: format = "json"'
-        raise EncodingError("this is JSON", where=f"line {first + 1}", expected="a table", hint=hint)
+        hint = 'To read JSON, set format = "json" in the mapping'
+        raise EncodingError("the file contains JSON", where=f"line {first + 1}", expected="a table", hint=hint)
     raise _header_error(table, *best, is_one_line=not any(lines[first + 1 :]))
 
 
@@ -131,10 +131,12 @@ def _check_header(table: TableFormat, row: HeadRow) -> None:
     for name in row.cells:
         key = normalize_name(name)
         if key in seen and key in table.spelled:
-            raise EncodingError("two columns of one name", where=where, expected=f"{table.spelled[key]} once")
+            raise EncodingError("duplicate column name", where=where, expected=f"{table.spelled[key]} once")
         seen.add(key)
     if any(map(MOMENT.search, row.cells)):
-        raise EncodingError("names and calls in one line", where=where, expected="a line for each", hint=ONE_LINE)
+        raise EncodingError(
+            "the header and the calls are on the same line", where=where, expected="one line per row", hint=ONE_LINE
+        )
 
 
 def _header_error(
@@ -146,17 +148,17 @@ def _header_error(
     others. is_one_line: whether the whole file is one line.
     """
     where = f"line {row.begin + 1}"
-    hint = f"All of it is one line: {ONE_LINE}" if is_one_line else ""
+    hint = f"The whole file is a single line: {ONE_LINE}" if is_one_line else ""
     if 2 * found < len(table.needs) or found < 2:
         names = dict.fromkeys(name for need in table.needs for name in need.columns[:1])
         return EncodingError(
-            "not such a file", where=where, expected=f"a line of names with {', '.join(names)}", hint=hint
+            "unrecognised file format", where=where, expected=f"a header line with {', '.join(names)}", hint=hint
         )
     read = {normalize_name(name) for need in table.needs for name in need.columns}
     others = {key: name.strip() for name in row.cells if (key := normalize_name(name)) and key not in read}
     near = [key for name in missing for key in get_close_matches(normalize_name(name), others, NEAR_MAX, 0.5)]
     if near and not hint:
-        hint = f"It has {', '.join(others[key] for key in dict.fromkeys(near))} instead?"
+        hint = f"Similar columns in the file: {', '.join(others[key] for key in dict.fromkeys(near))}"
     return EncodingError("a column is missing", where=where, expected=", ".join(missing), hint=hint)
 
 

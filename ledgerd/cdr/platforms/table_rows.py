@@ -75,14 +75,14 @@ def why_not_a_call(text: str, delimiter: str, *, is_row: bool, is_whole: bool) -
     is_row: the line has as many cells as a row. is_whole: the line is complete, not cut off.
     """
     if _TOTAL.match(text) and not _OF_A_CALL.search(text):
-        return "a total is no call"
+        return "a totals row, not a call"
     has_cells = delimiter in text
     if text[:1] == "#" and (not has_cells or (not is_row and text[:2] == "# ")):
-        return "a comment is no call"
+        return "a comment, not a call"
     if is_row or has_cells:
         return ""
     words = text.strip()
-    return "a line of text is no call" if _COUNT.fullmatch(words) or (is_whole and _WORDS.fullmatch(words)) else ""
+    return "a line of text, not a call" if _COUNT.fullmatch(words) or (is_whole and _WORDS.fullmatch(words)) else ""
 
 
 FILLED_MAX: Final = 3
@@ -222,12 +222,12 @@ class TableRowReader:
         if self._is_header(cells, raw):
             return None
         if self._is_total(cells):
-            return NonCallRow(line, "a row without a time is no call")
+            return NonCallRow(line, "a row without a time, not a call")
         if len(raw) > PRIVATE_TEXT_MAX:
             raw, cells = b"", self._shorten_unused(cells)
         if self._table.is_raw:
             if self._table.is_no_call is not None and self._table.is_no_call(cells):
-                return NonCallRow(line, "another row is about the same call")
+                return NonCallRow(line, "another row describes the same call")
             return FoundDocument(self._normalize_csv(raw, text, cells), None, line)
         names = self._names or [str(index + 1) for index in range(len(cells))]
         row = named_row(names, cells)

@@ -62,7 +62,7 @@ DIRECT: Final = 2
 SURE_S: Final = 75.0
 """A node that lost something another one said is sure of it again after a minute."""
 SLOW: Final = (
-    f"{NAMES[0]} has not answered in time whether it sent this call",
+    f"{NAMES[0]} did not confirm in time whether it sent this call",
     f"{NAMES[0]} neither confirms nor denies this call",
 )
 """Why a node does not know whether a call is forged where the machine has too much else to do."""

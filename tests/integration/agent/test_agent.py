@@ -223,7 +223,7 @@ async def test_a_bad_cdr_is_named_and_kept_and_the_others_go_on(tmp_path: Path) 
         assert agent.dead_letter_count == 1
     (letter,) = dead_letters(config)
     assert (json.loads(letter["document"]), letter["stage"]) == (bad, "intake")
-    assert letter["reason"].startswith("end_time: not a time")
+    assert letter["reason"].startswith("end_time: invalid time")
 
 
 @pytest.mark.parametrize("body", [b"[]", b'{"cdr": []}', b"[ ]\n"])

@@ -72,7 +72,7 @@ async def test_files_end_on_the_ledger_once(tmp_path: Path) -> None:
         assert await feed(b"".join(calls[:7]), *at) == (0, "7 on disk\n", "")
         status, _, errors = await feed(calls[7] + b"{}\n", *at)
         assert status == 1
-        assert "of 2 records 1 are on disk; 1 cannot be read and are dead letters" in errors
+        assert "1 of 2 records were stored; 1 are invalid and became dead letters" in errors
         await until(lambda: agent.backlog == 0 and len(node.taken) == 8)
         async with aiohttp.ClientSession() as session, session.get(f"http://{listen}/metrics") as response:
             metrics = await response.text()
@@ -94,7 +94,7 @@ async def test_a_spool_is_fed_while_no_agent_runs(tmp_path: Path) -> None:
         status, _, errors = await feed(data, "asterisk", "--spool", spool)
     assert (status, "has this spool open" in errors) == (1, True)
     status, _, errors = await feed(data, "asterisks", "--spool", spool)
-    assert (status, "no such platform" in errors) == (1, True)
+    assert (status, "unknown platform" in errors) == (1, True)
 
 
 async def test_killed_while_it_reads_files_it_misses_none(tmp_path: Path) -> None:

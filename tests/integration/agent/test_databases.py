@@ -372,13 +372,13 @@ def test_what_cannot_be_read_is_named(kind: type[Server], servers: dict[str, Ser
             preview_database(address, OWN, source)
         return caught.value.sentence()
 
-    assert "which table? (expected table=acc or table=cdr" in fault()
-    assert "in which time zone does Kamailio write its times?" in fault(table="acc")
+    assert "the database has several call tables (expected table=acc or table=cdr" in fault()
+    assert "the time zone of the Kamailio timestamps is required" in fault(table="acc")
     assert "CREATE INDEX ledger_agent ON cdr (calldate)" in fault(table="cdr")
-    assert "no known table of calls" in fault(table="calls")
-    assert "no known table of calls" in fault("pbx", table="missing")
-    assert "no mapping of that name" in fault("other", table="calls")
-    assert "two time zones" in fault("pbx", table="calls", timezone="Europe/Vienna")
+    assert "no known call table found" in fault(table="calls")
+    assert "no known call table found" in fault("pbx", table="missing")
+    assert "unknown mapping" in fault("other", table="calls")
+    assert "set in both the URL and the mapping" in fault("pbx", table="calls", timezone="Europe/Vienna")
 
 
 @KINDS

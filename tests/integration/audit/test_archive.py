@@ -84,7 +84,7 @@ async def test_files_are_made_once_and_prove_themselves(served, tmp_path):
     (tmp_path / "cut" / path.name).write_bytes(path.read_bytes()[:-9])
     cut = (await served.archive("cut")).exception
     assert isinstance(cut, StoreDamaged)
-    assert ("the archive ends too early" in cut.what, "with --check" in cut.hint) == (True, True)
+    assert ("unexpected end of archive" in cut.what, "with --check" in cut.hint) == (True, True)
     good = path.read_bytes()
     for damaged in (good[:-9], good[:300] + bytes([good[300] ^ 1]) + good[301:]):
         (tmp_path / "cut" / path.name).write_bytes(damaged)
@@ -103,7 +103,7 @@ def _verify_alone(path: Path, node: ApiNode, tmp_path: Path) -> None:
     assert '"records": 20' in (tmp_path / "report.json").read_text()
     (tmp_path / "other.json").write_bytes(genesis_to_json(make_genesis()))
     other = verified(path, "--genesis", tmp_path / "other.json")
-    assert (other.exit_code, "of another chain than the genesis file" in other.stdout) == (1, True)
+    assert (other.exit_code, "the archive and the genesis file belong to different chains" in other.stdout) == (1, True)
     assert len(other.stdout.splitlines()) == 1
     # A genesis that only lies beside it says nothing about it.
     (tmp_path / "genesis.json").write_bytes(genesis_to_json(make_genesis()))
@@ -114,7 +114,7 @@ def _verify_alone(path: Path, node: ApiNode, tmp_path: Path) -> None:
     cut.write_bytes(path.read_bytes()[:-9])
     found = verified(cut, "--genesis", tmp_path / "chain.json")
     assert isinstance(found.exception, StoreDamaged)
-    assert "ends too early" in str(found.exception)
+    assert "unexpected end of archive" in str(found.exception)
 
 
 async def _compare_places(served: Served, path: Path) -> None:
@@ -133,7 +133,7 @@ async def _compare_places(served: Served, path: Path) -> None:
     _make_of_another_chain(path)
     refused = await served.archive("calls")
     assert isinstance(refused.exception, LedgerError)
-    assert "the archive there is of another chain" in str(refused.exception)
+    assert "the archive belongs to a different chain" in str(refused.exception)
 
 
 def _make_of_another_chain(path: Path) -> None:

@@ -72,7 +72,7 @@ async def test_a_database_with_numbers_that_would_never_be_found_is_refused(resp
         database.executemany("INSERT INTO numbers VALUES (?, 'exclusive', NULL)", [(number,), ("+4420",)])
         database.commit()
     async with AsyncExitStack() as stack:
-        with pytest.raises(ConfigError, match="numbers in another form: 1"):
+        with pytest.raises(ConfigError, match="numbers in an invalid format: 1"):
             use_number_status_source(stack, str(path), responder)
 
 

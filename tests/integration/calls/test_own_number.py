@@ -211,7 +211,7 @@ def test_nobody_else_hears_of_calls_or_answers_them(node: DevNode, tmp_path: Pat
     with anna._http.lines(node.url, request, 45) as lines:
         assert next(lines).startswith(b":")
         # Who saw the request cannot use it, and nobody opens the stream of somebody else's number.
-        assert "no fresh challenge" in told(bert, "/calls", json.loads(request.body or b""))
+        assert "invalid or expired challenge" in told(bert, "/calls", json.loads(request.body or b""))
         stolen = json.loads(bert._subscription_request(screens=False).body or b"") | {"number": NUMBER}
         assert "does not match the key" in told(bert, "/calls", stolen)
         call_id = call(node, FRIEND)
@@ -321,5 +321,5 @@ def test_a_stolen_certificate_and_a_clock_that_is_off(node: DevNode, tmp_path: P
         return told(anna, "", {"registration": made})
 
     assert "not signed by the user's key" in said(thief, now_ms)
-    assert "from a clock that is ahead" in said(anna.key, now_ms + 600_000)
-    assert "not for the next hour" in said(anna.key, now_ms - 7_200_000)
+    assert "the start time is in the future" in said(anna.key, now_ms + 600_000)
+    assert "the registration must expire within the next hour" in said(anna.key, now_ms - 7_200_000)

@@ -99,7 +99,7 @@ async def test_a_customer_is_found_and_nobody_else_speaks_for_the_number(members
     for member in members:
         status, problem = await member.register(THIEF, is_certified=False, ahead_ms=50_000)
         assert status == 400
-        assert problem["detail"].startswith("card: no number certificate")
+        assert problem["detail"].startswith("card: a number certificate is required")
     assert (await carrier.route())["user"] == user
     # The clock of the first registration was ahead, and the customer moves.
     assert (await carrier.register("sip:home.example"))[0] == 200

@@ -363,7 +363,11 @@ def forget_the_rest(folder: Path, vault: Vault) -> None:
     assert (spool, done["spooled_documents"]) == (str(home / "spool"), 0)
     # All that named the caller are gone with the caller: what is left is the element of an array.
     (held,) = letters["held"]
-    assert letters == {"shredded": {}, "held": {held: "its digits or its name occur in it"}, "undecided": {}}
+    assert letters == {
+        "shredded": {},
+        "held": {held: "the document contains the subject's number or name"},
+        "undecided": {},
+    }
     assert CALLEE.encode() in (home / "spool" / "dead" / "letters.jsonl").read_bytes()
     assert f"dead letter {held} forgotten" in vault.said("release", "1", "--by", "legal")
     files = files_in(home)

@@ -153,7 +153,7 @@ async def test_how_long_posts_take_is_counted_whatever_the_answer(monkeypatch: p
 async def test_who_needs_no_token_may_send_no_body(headers: dict[str, str]) -> None:
     """It would take the memory that CDRs need."""
     reply, problem = await Desk().ask(b"", "/healthz", method="GET", **headers)
-    assert (reply.status, problem["detail"]) == (413, "body: this address takes no body (expected 0 bytes)")
+    assert (reply.status, problem["detail"]) == (413, "body: this endpoint does not accept a body (expected 0 bytes)")
 
 
 async def test_a_parameter_that_means_nothing_is_told_and_costs_no_record() -> None:

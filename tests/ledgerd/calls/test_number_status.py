@@ -34,7 +34,7 @@ def test_a_number_may_be_shared_with_several():
     [
         (["+442079460101,exclusive"], "numbers.csv", "heading"),
         (["number,status", "02079460101,exclusive"], "numbers.csv: line 2", "country code"),
-        (["number,status", "", "4.42079E+11,exclusive"], "numbers.csv: line 3", "not a telephone number"),
+        (["number,status", "", "4.42079E+11,exclusive"], "numbers.csv: line 3", "invalid telephone number"),
         (["number,status", "+4420,exclusiv"], "numbers.csv: line 2", "not a status"),
         (["number,status,member", "+4420,ported,Beta Telecom"], "numbers.csv: line 2", "carrier"),
         (["number,status,member", "+4420,exclusive,beta"], "numbers.csv: line 2", "carrier"),

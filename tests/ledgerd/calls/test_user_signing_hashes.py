@@ -14,10 +14,10 @@ def test_a_challenge_is_good_once_and_for_a_moment():
     here = Challenges(b"secret of this node")
     made = here.make(b"\1" * 8, now_ms=NOW_MS)
     here.check(made, now_ms=NOW_MS + CHALLENGE_MS - 1)
-    with pytest.raises(FieldError, match="no fresh challenge"):
+    with pytest.raises(FieldError, match="invalid or expired challenge"):
         here.check(made, now_ms=NOW_MS + CHALLENGE_MS)
     here.invalidate(made, now_ms=NOW_MS)
-    with pytest.raises(FieldError, match="no fresh challenge"):
+    with pytest.raises(FieldError, match="invalid or expired challenge"):
         here.check(made, now_ms=NOW_MS)
     here.check(here.make(b"\2" * 8, now_ms=NOW_MS), now_ms=NOW_MS)
 
@@ -27,5 +27,5 @@ def test_a_challenge_of_another_node_or_a_changed_one_is_none():
     made = here.make(bytes(8), now_ms=NOW_MS)
     later = (NOW_MS + 1).to_bytes(8) + made[8:]
     for wrong in (there.make(bytes(8), now_ms=NOW_MS), later, made[:-1], made + b"\0", b""):
-        with pytest.raises(FieldError, match="no fresh challenge"):
+        with pytest.raises(FieldError, match="invalid or expired challenge"):
             here.check(wrong, now_ms=NOW_MS)

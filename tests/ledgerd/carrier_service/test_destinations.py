@@ -49,4 +49,6 @@ def test_a_chain_knows_only_its_own_partners_but_the_right_direction():
     assert club.find_partners("192.0.2.2", '{"trunk":"gamma"}') == CallPartners("gamma")
     assert not club.is_from_partner("gamma", "192.0.2.2", '{"trunk":"gamma"}')
     assert club.find_partners("192.0.2.4", '{"trunk":"gamma"}') == CallPartners("delta", "gamma")
-    assert club.partners_of(SourceCall(call_id="sensitive", raw="", partner="beta>gamma")) == CallPartners("gamma")
+    assert club.partners_of(
+        SourceCall(platform="kamailio", call_id="sensitive", raw="", partner="beta>gamma")
+    ) == CallPartners("gamma")

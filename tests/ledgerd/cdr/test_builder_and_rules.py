@@ -34,6 +34,7 @@ def calls(draw):
         counters[f"{side}_packets"] = draw(st.sampled_from([packets, packets, None]))
         counters[f"{side}_octets"] = draw(st.sampled_from([packets * size, packets * size, None]))
     return SourceCall(
+        platform="kamailio",
         call_id="c",
         raw="{}",
         setup_ms=SETUP_MS,
@@ -51,6 +52,7 @@ def calls(draw):
 def conference(topology, caller_streams, callee_streams):
     """Return a minute of a conference of four, with so many streams from each side."""
     return SourceCall(
+        platform="kamailio",
         call_id="c",
         raw="{}",
         setup_ms=SETUP_MS,

@@ -85,7 +85,7 @@ def test_a_clean_grid_beats_a_good_building_and_the_other_way_round() -> None:
     ],
 )
 def test_what_is_no_place(text: str) -> None:
-    with pytest.raises(ConfigError, match="not a point of presence"):
+    with pytest.raises(ConfigError, match="invalid point of presence"):
         parse_pop(text)
 
 

@@ -25,6 +25,7 @@ from ledgerd.cdr.platforms.parsed_calls import (
 
 JOIN = ("call-id", "c")
 NOTHING = SourceCall(
+    platform="kamailio",
     call_id="c",
     from_tag="f",
     to_tag="t",

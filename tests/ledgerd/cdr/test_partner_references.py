@@ -284,11 +284,11 @@ def test_a_field_within_the_document_and_one_that_is_a_number() -> None:
 @pytest.mark.parametrize(
     ("name", "table", "message"),
     [
-        ("Bora", {"address": "192.0.2.1"}, "not the name of a member"),
+        ("Bora", {"address": "192.0.2.1"}, "invalid member name"),
         ("bora", {"address": "sbc.example"}, "partners.bora.address: invalid address"),
         ("bora", {}, "nothing by which its calls"),
         ("bora", {"gateway": 5}, "partners.bora.gateway: must be a string"),
-        ("bora", {"incoming": {"address": "192.0.2.1"}}, "an address has no direction"),
+        ("bora", {"incoming": {"address": "192.0.2.1"}}, "an address cannot be limited to one direction"),
     ],
 )
 def test_a_table_that_says_nothing_is_refused(name: str, table: dict[str, Any], message: str) -> None:

@@ -159,7 +159,7 @@ def test_the_lowest_figures_of_freeswitch_are_on_the_scale():
             heard(QualityMethod.MEASURED, average=replace(MEAN, mos_milli=4_900)),
             "The mean MOS is 4.9, but the narrowband scale ends at 4.5",
         ),
-        (heard(QualityMethod.RFC3611, packets_lost=2**70), "a figure is longer than 64 bits"),
+        (heard(QualityMethod.RFC3611, packets_lost=2**70), "a value exceeds 64 bits"),
         (
             heard(QualityMethod.G107, packets_expected=290, one_way_us=0, r_milli=93_206),
             "The MOS is 4.2, but G.107 gives 4.409 for this codec",
@@ -391,7 +391,7 @@ def test_levels_are_taken_over():
         ),
         ({"gap_ms": 70_000}, {"gap_ms"}, "gap_ms left out: gap_ms: Expected int <= 65535"),
         ({"gap_ms": 65_535}, {"gap_ms"}, "gap_ms left out: The mean gap lasted 65535 ms, but the whole call"),
-        ({"signal_dbm0": 2**70}, set(LEVELS.__struct_fields__), "levels left out: a figure is longer than 64 bits"),
+        ({"signal_dbm0": 2**70}, set(LEVELS.__struct_fields__), "levels left out: a value exceeds 64 bits"),
     ],
 )
 def test_levels_that_contradict_others_are_left_out(changes, missing, warning):

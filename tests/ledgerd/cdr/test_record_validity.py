@@ -255,6 +255,7 @@ def source_calls(draw: st.DrawFn) -> SourceCall:
     rings_ms = draw(st.none() | spans)
     answer_ms = 0 if rings_ms is None else setup_ms + rings_ms
     return SourceCall(
+        platform="kamailio",
         call_id=draw(st.text(max_size=4)),
         from_tag="f",
         to_tag="t",
@@ -301,7 +302,7 @@ def energy_profiles(draw: st.DrawFn) -> EnergyProfile:
 def test_a_figure_that_is_left_out_of_several_readings_is_named_once() -> None:
     reading = SourceQualityReading(0, None, 4_294_967_295, None, None)
     quality = SourceQuality(Observer.CALLER, None, reading, None, reading, QualityMethod.G107)
-    call = SourceCall(call_id="a", from_tag="f", raw="{}", qualities=(quality,))
+    call = SourceCall(platform="kamailio", call_id="a", from_tag="f", raw="{}", qualities=(quality,))
     warnings = build_record(call, CarrierProfile(KEY), SALTS).warnings
     assert sum(text.startswith("jitter left out") for text in warnings) == 1
 

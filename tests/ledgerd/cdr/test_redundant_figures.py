@@ -54,7 +54,9 @@ def test_connect_warns_if_the_duration_lacks_the_ringing(duration: int, is_warne
 
 def test_the_agent_warns_once_and_recovers() -> None:
     def calls(count: int, *notes: str) -> list[FoundDocument]:
-        return [FoundDocument(b"", source=SourceCall(call_id="a", raw="", answer_ms=1, notes=notes))] * count
+        return [
+            FoundDocument(b"", source=SourceCall(platform="kamailio", call_id="a", raw="", answer_ms=1, notes=notes))
+        ] * count
 
     with capture_logs() as logs:
         monitor = FigureMonitor()

@@ -218,7 +218,7 @@ async def test_a_disk_that_is_not_mounted_is_no_damage(place: Place) -> None:
     """Nobody fetches a year of blocks into an empty folder."""
     for path in place.folder.iterdir():
         path.unlink()
-    with pytest.raises(StoreError, match="Is its disk mounted") as caught:
+    with pytest.raises(StoreError, match="Check that its disk is mounted") as caught:
         list(place.files.check_files())
     assert not isinstance(caught.value, StoreDamaged)
     assert place.files.damaged == {}

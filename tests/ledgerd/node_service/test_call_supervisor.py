@@ -74,7 +74,7 @@ async def test_it_is_restarted_if_it_ends_or_hangs(
         reply = await calls.request(CallEndpoints.request, *KEEP_ALIVE)
         assert (reply.status, reply.body) == (200, b'{"name":"sip-1"}')
         assert (await calls.request(CallEndpoints.request, "GET", "/v1/calls/none", b"", b"")).status == 404
-        with pytest.raises(FieldError, match="not a number of this carrier"):
+        with pytest.raises(FieldError, match="this carrier does not serve the number"):
             await calls.request(UserRegistrations.register, "442071838750", "sip:anna@192.0.2.7", 60_000)
         subscription = await calls.subscribe("442071838750", b"key", False)
         # One that nobody waits for any more.

@@ -278,8 +278,8 @@ def test_a_date_that_may_be_two_is_provisional_if_the_rate_depends_on_it(tmp_pat
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("", "no names of columns"),
-        ("who,when\nAnna,today\n", "no names of columns"),
+        ("", "no header row"),
+        ("who,when\nAnna,today\n", "no header row"),
         ("start,duration,called\n2026-12-10 10:00,60,Anna\n", "no telephone numbers"),
         ("start,duration\n2026-12-10 10:00,60\n", "no column with called numbers"),
         ("start,duration,called\n", "the file has no calls"),
@@ -298,7 +298,7 @@ def test_what_is_no_file_of_calls_is_refused_in_a_sentence(text: str, words: str
 @pytest.mark.parametrize(
     "data",
     [gzip.compress(PLAIN.encode())[:60], b"PK\x03\x04" + bytes(300), b"\xd0\xcf\x11\xe0" + bytes(300)],
-    ids=["gzip cut off", "zip", "old Excel"],
+    ids=["gzip cut off", "zip", "legacy Excel"],
 )
 def test_what_is_damaged_is_refused_in_a_sentence(data: bytes, tmp_path: Path) -> None:
     ours, theirs = tmp_path / "a.csv", tmp_path / "b.bin"
@@ -312,7 +312,7 @@ def test_what_is_damaged_is_refused_in_a_sentence(data: bytes, tmp_path: Path) -
 def test_a_line_that_is_too_long_is_named(tmp_path: Path) -> None:
     (tmp_path / "ours.csv").write_text(PLAIN)
     (tmp_path / "theirs.csv").write_text(PLAIN + "x" * 3_000_000 + "\n" + PLAIN)
-    with pytest.raises(ConfigError, match="too long for a row") as caught:
+    with pytest.raises(ConfigError, match="the row is too long") as caught:
         Comparison(tmp_path / "ours.csv", tmp_path / "theirs.csv")
     assert caught.value.where == "theirs.csv, line 6"
 

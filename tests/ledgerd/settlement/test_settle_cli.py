@@ -93,7 +93,7 @@ def test_what_is_wrong_is_said_in_four_lines(day: tuple[Path, dict[str, object]]
     assert "cannot be written" in target.stderr
     column = run("--ours", folder / "ours.csv", "--theirs", folder / "theirs.csv", "--columns", "called=Nobody")
     assert column.returncode == 1
-    assert "no such column" in column.stderr
+    assert "unknown column" in column.stderr
 
 
 @pytest.mark.slow

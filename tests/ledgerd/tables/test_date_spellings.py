@@ -61,7 +61,7 @@ def test_midnight_is_a_time_too():
 @pytest.mark.parametrize("text", ["2026-11-24", "20261124", "2026-W48-2", "24.11.2026"])
 def test_a_day_without_a_time_is_refused(text):
     """Every call of it would have begun at midnight."""
-    with pytest.raises(FieldError, match="a day without its time"):
+    with pytest.raises(FieldError, match="the date has no time of day"):
         parse_time_in_format(text, "iso", "start")
 
 

@@ -67,7 +67,7 @@ def test_zone_that_a_time_names():
 @pytest.mark.parametrize("text", ["05/11/2026 11:00", "5-11-2026 11:00", "05/11/26 11:00 PM"])
 def test_date_of_two_months_is_refused(text):
     """Of May or of November: only whoever knows the order can say."""
-    with pytest.raises(FieldError, match="may be of two months") as caught:
+    with pytest.raises(FieldError, match="ambiguous date") as caught:
         parse_date(text, "start (Begin)")
     assert caught.value.where == "start (Begin)"
     assert parse_date(text, "start", "dmy").time.month == 11
@@ -113,7 +113,7 @@ def test_format_of_a_mapping_and_the_same_column_saved_anew():
     form = "%d/%m/%Y %H:%M:%S"
     for text in ("05/11/2026 11:00:05", "05/11/2026 11:00", "2026-11-05 11:00:05", "05-Nov-26 11:00:05"):
         assert parse_time_in_format(text, form, "start").time.replace(second=5) == IN_NOVEMBER
-    with pytest.raises(FieldError, match="may be of two months"):
+    with pytest.raises(FieldError, match="ambiguous date"):
         parse_time_in_format("05-11-2026 11:00:05", form, "start")
     with pytest.raises(FieldError, match="the other way round"):
         parse_time_in_format("11/24/2026 11:00:05", form, "start")

@@ -61,7 +61,7 @@ def test_what_grows_without_bound_is_unpacked_up_to_a_bound(
     else:
         with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
             archive.writestr("calls.csv", bytes(1_000_000))
-    with pytest.raises(ConfigError, match="too large once it is unpacked") as caught:
+    with pytest.raises(ConfigError, match="too large when decompressed") as caught:
         extract_tables(file, folder)
     assert caught.value.where == str(file)
     assert sum(path.stat().st_size for path in folder.rglob("*") if path.is_file()) == 3_000
@@ -85,12 +85,12 @@ def test_full_folder_for_temporary_files_is_named(tmp_path: Path, monkeypatch: p
     folder.mkdir()
     file.write_bytes(gzip.compress(ROWS.encode()))
     (folder / "calls.csv.gz.unpacked").symlink_to("/dev/full")
-    with pytest.raises(ConfigError, match="no room for temporary files") as caught:
+    with pytest.raises(ConfigError, match="not enough space for temporary files") as caught:
         extract_tables(file, folder)
     assert caught.value.where == str(folder)
     (folder / "calls.csv.gz.unpacked").unlink()
     monkeypatch.setattr(files, "RESERVE_BYTES", 1 << 60)
-    with pytest.raises(ConfigError, match="no room for temporary files"):
+    with pytest.raises(ConfigError, match="not enough space for temporary files"):
         extract_tables(file, folder)
     assert (folder / "calls.csv.gz.unpacked").stat().st_size == 0
 

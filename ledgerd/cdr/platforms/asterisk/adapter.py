@@ -134,7 +134,7 @@ class _JsonAdapter(Adapter):
         """Return why a CDR is skipped: another CDR describes the same call. Empty if it is not skipped."""
         with contextlib.suppress(LedgerError):
             if b";2" in document and _is_inner_channel({_plain_name(k): v for k, v in decode_object(document).items()}):
-                return "the inner half of a Local channel"
+                return "internal leg of a Local channel"
         return ""
 
 
@@ -161,7 +161,7 @@ def read_csv_row(settings: AsteriskSettings, document: bytes) -> SourceCall:
     columns = settings.columns or asterisk_column_names(row)
     if len(row) != len(columns):
         expected = f"{len(columns)} columns, as configured"
-        raise FieldError("another number of columns", where="cdr", expected=expected, actual=len(row))
+        raise FieldError("wrong number of columns", where="cdr", expected=expected, actual=len(row))
     fields = dict(zip(columns, row, strict=True))
     # The raw record has column names, by which ledgerd.cdr.partner_references finds partners and announcements.
     return _make_call(fields, msgspec.json.encode(fields).decode(), NAME, settings)
@@ -179,18 +179,20 @@ def _settings(options: Mapping[str, Any], source: str, known: frozenset[str]) ->
     columns = options.get("columns", [])
     is_list = isinstance(columns, Sequence) and not isinstance(columns, str)
     if not is_list or not all(isinstance(name, str) and name for name in columns) or len(columns) > COLUMNS_MAX:
-        expected = f"up to {COLUMNS_MAX} names of columns"
-        raise ConfigError("not names of columns", where=f"{where}.columns", expected=expected, actual=columns)
+        expected = f"a list of up to {COLUMNS_MAX} column names"
+        raise ConfigError("invalid column list", where=f"{where}.columns", expected=expected, actual=columns)
     names = tuple(_plain_name(name) for name in columns)
     if names and ("start" not in names or "end" not in names or len(set(names)) != len(names)):
-        expected = "start, end and others, each once"
-        raise ConfigError("columns lack something", where=f"{where}.columns", expected=expected, actual=columns)
+        expected = "unique names, including start and end"
+        raise ConfigError(
+            "missing or duplicate column names", where=f"{where}.columns", expected=expected, actual=columns
+        )
     chosen = {}
     for option, default in (("call_id_column", "sip_call_id"), ("quality_column", "quality")):
         name = options.get(option, default)
         if not isinstance(name, str) or not name or (names and option in options and _plain_name(name) not in names):
-            expected = "the name of a column"
-            raise ConfigError("no such column", where=f"{where}.{option}", expected=expected, actual=name)
+            expected = "a column name"
+            raise ConfigError("unknown column", where=f"{where}.{option}", expected=expected, actual=name)
         chosen[option] = _plain_name(name)
     zone = parse_zone(options.get("timezone", "UTC"), f"{where}.timezone")
     return AsteriskSettings(zone, names, **chosen, trunks=parse_trunks(options, source))
@@ -204,8 +206,8 @@ def asterisk_column_names(row: Sequence[str]) -> tuple[str, ...]:
     """
     more = len(row) - len(COLUMNS)
     if not 0 <= more <= 5:
-        hint = "Name the columns of the file: option columns of sources.asterisk"
-        raise FieldError("no row of Master.csv", where="cdr", expected="16 to 21 columns", actual=len(row), hint=hint)
+        hint = "List the file's columns in the columns option of sources.asterisk"
+        raise FieldError("not a Master.csv row", where="cdr", expected="16 to 21 columns", actual=len(row), hint=hint)
     new = NEW_COLUMNS if more >= 3 else ()
     optional = more - len(new)
     if optional == 2:
@@ -293,7 +295,7 @@ def _times(values: Values, settings: AsteriskSettings, is_answered: bool) -> tup
     has_answer = _has_answer_time(values)
     answer = _read_time(values, "answer", order) if is_answered and has_answer else None
     if has_answer and not is_answered:
-        values.notes.append("an answer time, but the disposition says that nobody answered: left out")
+        values.notes.append("answer time left out: the disposition says the call was not answered")
     for name, written in (("answer", answer), ("end", end)):
         if written is not None:
             found[name], is_skipped = possible_later_times(
@@ -303,13 +305,13 @@ def _times(values: Values, settings: AsteriskSettings, is_answered: bool) -> tup
     spans = duration_ms, talk_ms if answer else None
     times, is_guess = choose_times(found["start"], found.get("answer", ()), found["end"], spans, 1, "end")
     if is_guess:
-        values.notes.append("the hour came twice as summer time ended, and the durations do not tell: the first taken")
+        values.notes.append("the local time is ambiguous because summer time ended: the first occurrence was used")
     step_ms = max(start.step_ms, end.step_ms, answer.step_ms if answer else 1)
     if is_answered and not answer:
         if talk_ms is None or talk_ms > times.end_ms - times.setup_ms:
             raise FieldError("missing", where="answer", expected="a time, or billsec within the call", actual="none")
         times = times._replace(answer_ms=times.end_ms - talk_ms)
-        values.notes.append("answered without an answer time: the talk time counted back from the end")
+        values.notes.append("the answered call has no answer time: it was calculated from the end time and talk time")
     times = refine_times(times, duration_ms, talk_ms, step_ms)
     values.notes.extend(compare_durations(times, talk_ms=talk_ms, duration_ms=duration_ms, step_ms=step_ms))
     return times, step_ms
@@ -346,8 +348,13 @@ def _start_time(start: ParsedTime, id_ms: int | None, values: Values, settings: 
 def _refuse_skipped_time(name: str, settings: AsteriskSettings, *, is_skipped: bool) -> None:
     """Raise FieldError for a local time that the configured zone skipped when its clocks were changed."""
     if is_skipped:
-        hint = "The option timezone is not the platform's"
-        raise FieldError("a time that clocks skip", where=name, expected=f"a time of {settings.zone}", hint=hint)
+        hint = "Set the timezone option to the platform's time zone"
+        raise FieldError(
+            "this local time does not exist because of a clock change",
+            where=name,
+            expected=f"a valid time in {settings.zone}",
+            hint=hint,
+        )
 
 
 def _duration_ms(values: Values, name: str) -> int | None:

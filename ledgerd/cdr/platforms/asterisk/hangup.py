@@ -55,7 +55,7 @@ def parse_disposition(values: Values) -> str:
     word = _OTHER_WORDS.get(word, word)
     if word not in SIP_AND_CAUSE:
         is_word = re.fullmatch(r"[A-Z][A-Z ]{0,30}", word, re.ASCII)
-        what = f'no disposition is "{text}"' if is_word else "no such disposition"
+        what = f'unknown disposition "{text}"' if is_word else "unknown disposition"
         actual = "" if is_word else text
         raise FieldError(what, where="disposition", expected=", ".join(SIP_AND_CAUSE), actual=actual)
     return word

@@ -68,7 +68,7 @@ class CucmRow(Values):
         values: dict[str, object] = {}
         for name, value in row.items():
             if name.lower() in values:
-                raise FieldError("stands twice", where=name, expected="each name once")
+                raise FieldError("duplicate column", where=name, expected="unique column names")
             values[name.lower()] = value
         super().__init__(values, [])
         self.raw = decode_utf8(document)
@@ -87,7 +87,7 @@ class CucmRow(Values):
         found = parse_number(text, thousands=",")
         whole, _, fraction = (found or "").partition(".")
         if not whole.isdecimal() or fraction.strip("0") or int(whole) > most:
-            raise FieldError("not such a number", where=name, expected=f"0 to {most}", actual=text)
+            raise FieldError("invalid number", where=name, expected=f"0 to {most}", actual=text)
         return int(whole)
 
     def identifier(self, name: str) -> str:
@@ -104,7 +104,7 @@ class CucmRow(Values):
         value = self.number("cdrRecordType") or wanted
         if value != wanted:
             expected = f"{wanted}, {kind}"
-            raise FieldError("another kind of record", where="cdrRecordType", expected=expected, actual=value)
+            raise FieldError("wrong record type", where="cdrRecordType", expected=expected, actual=value)
 
 
 MEDIA_TYPES: Final = frozenset({"text/csv", "text/plain"})
@@ -144,7 +144,7 @@ def _cluster_option(options: Mapping[str, Any], adapter: str) -> str:
     cluster = options.get("cluster", "")
     if not isinstance(cluster, str) or (not cluster and "cluster" in options):
         where = f"sources.{adapter}.cluster"
-        raise ConfigError("not text", where=where, expected="text that is not empty", actual=cluster)
+        raise ConfigError("must be a string", where=where, expected="a non-empty string", actual=cluster)
     return cluster
 
 
@@ -240,16 +240,25 @@ def _times(fields: CucmRow) -> tuple[int, int, int]:
     first_ms = answer_ms or end_ms
     if setup_ms > first_ms + CLOCKS_APART_MS:
         expected = f"at most {first_ms // 1000} s"
-        raise FieldError("after the call", where="dateTimeOrigination", expected=expected, actual=setup_ms // 1000)
+        raise FieldError(
+            "later than the answer or end of the call",
+            where="dateTimeOrigination",
+            expected=expected,
+            actual=setup_ms // 1000,
+        )
     if end_ms < answer_ms:
         expected = f"at least {answer_ms // 1000} s"
-        raise FieldError("before the answer", where="dateTimeDisconnect", expected=expected, actual=end_ms // 1000)
+        raise FieldError(
+            "earlier than the answer", where="dateTimeDisconnect", expected=expected, actual=end_ms // 1000
+        )
     duration_s = fields.optional_number("duration", U32_MAX) or 0
     if duration_s and not answer_ms:
         fields.notes.append("duration left out: the call was never connected")
     elif duration_s and abs(end_ms - answer_ms - duration_s * 1000) > CLOCKS_APART_MS:
         expected = f"{(end_ms - answer_ms) // 1000} s from connection to end"
-        raise FieldError("contradicts the times", where="duration", expected=expected, actual=duration_s)
+        raise FieldError(
+            "does not match the connect and disconnect times", where="duration", expected=expected, actual=duration_s
+        )
     return min(setup_ms, first_ms), answer_ms, end_ms
 
 
@@ -294,7 +303,9 @@ def _codec(fields: CucmRow) -> str:
         if number and not name:
             fields.notes.append(f"payload capability {number} has no RTP name: codec recorded as unknown")
     if all(names) and names[0] != names[1]:
-        fields.notes.append(f"the caller sent {names[0]}, the callee {names[1]}: the caller's is recorded")
+        fields.notes.append(
+            f"the caller sent {names[0]} and the callee sent {names[1]}: the caller's codec was recorded"
+        )
     return names[0] or names[1]
 
 

@@ -129,7 +129,7 @@ def _channel_of_json(document: bytes, notes: list[str]) -> Channel:
 def _channel_of_xml(document: bytes, notes: list[str]) -> Channel:
     cdr, is_broken_off = parse_xml(document)
     if is_broken_off:
-        notes.append("what follows <variables> left out: expected XML")
+        notes.append("content after <variables> left out: expected XML")
     return _make_channel(cdr, "call-stats", document, notes)
 
 
@@ -177,7 +177,7 @@ def _shorten_document(text: str, variables: Mapping[str, object], notes: list[st
     """Return the document's text, or only its short variables if the record cannot hold all of it."""
     if 4 * len(text) <= PRIVATE_TEXT_MAX or len(text.encode("utf-8", "replace")) <= PRIVATE_TEXT_MAX:
         return text
-    notes.append("the document is too long to keep: only its short variables are in the raw record")
+    notes.append("the document is too long to keep: the raw record contains only its short variables")
     decoded = {name: variables.get(name) for name in variables}
     short = {name: value for name, value in decoded.items() if len(str(value)) <= LONG_VALUE_CHARACTERS}
     raw = json.dumps({"variables": short}, sort_keys=True, separators=(",", ":"))
@@ -300,14 +300,16 @@ def _times(channel: Channel) -> tuple[int, int, int]:
         talk_ms = channel.variables.optional_number("billmsec", TIME_MS_MAX)
         answer_ms = end_ms - talk_ms if talk_ms else 0
     if answer_ms and setup_ms - CLOCK_SET_MS <= answer_ms < setup_ms:
-        channel.variables.notes.append("the clock was set back while it rang: the call begins with its answer")
+        channel.variables.notes.append(
+            "the clock was set back during ringing: the answer time was used as the start time"
+        )
         setup_ms = answer_ms
     elif (billed := channel.variables.text("billsec")).isdecimal() and len(billed) <= 10:
         channel.variables.notes.extend(compare_durations((setup_ms, answer_ms, end_ms), talk_ms=int(billed) * 1000))
     if not setup_ms <= (answer_ms or setup_ms) <= end_ms:
         actual = f"start {setup_ms}, answer {answer_ms}, end {end_ms} ms"
         where = channel.variables.path("end_uepoch")
-        raise FieldError("times out of order", where=where, expected="start, then answer, then end", actual=actual)
+        raise FieldError("times are out of order", where=where, expected="start, then answer, then end", actual=actual)
     if answer_ms and channel.variables.text("hangup_cause") == "MEDIA_TIMEOUT":
         # The BYE was lost: the call ended with its last packet, after which FreeSWITCH waited for ``media_timeout``.
         waited_ms = channel.variables.optional_number("media_timeout", TIME_MS_MAX) or 0

@@ -102,7 +102,7 @@ def _find_string_end(text: str, at: int) -> int:
         if text[end - 1] != "\\" and _STRING_ENDS.match(text, end + 1):
             return end
         at = end + 1
-    raise EncodingError("not JSON", where="cdr", expected="strings that end", actual="one that does not")
+    raise EncodingError("invalid JSON", where="cdr", expected="a closing quote", actual="none")
 
 
 def _to_json_string(body: str) -> str:
@@ -163,7 +163,7 @@ def parse_xml(document: bytes) -> tuple[dict[str, Any], bool]:
         found, path, error = _parse_elements(well_named)
     cdr = found.get("cdr") or {}
     if error is not None and (error.code in _CUT_OFF or "variables" not in cdr or path[:2] == ["cdr", "variables"]):
-        raise EncodingError("not XML", where="cdr", expected="one <cdr> element", actual=error)
+        raise EncodingError("invalid XML", where="cdr", expected="one <cdr> element", actual=error)
     if isinstance(variables := cdr.get("variables"), dict):
         cdr["variables"] = {name: url_decoded(text) for name, text in variables.items() if isinstance(text, str)}
     return cdr, error is not None
@@ -190,7 +190,7 @@ def _parse_elements(text: bytes) -> tuple[dict[str, Any], list[str], expat.Expat
         parts.clear()
 
     def refuse_document_type(*_: object) -> None:
-        raise EncodingError("has a document type", where="cdr", expected="XML without DOCTYPE")
+        raise EncodingError("document type declarations are not allowed", where="cdr", expected="XML without DOCTYPE")
 
     parser = expat.ParserCreate("utf-8")
     parser.buffer_text = True

@@ -60,10 +60,12 @@ class KamailioAccAdapter(Adapter):
         if line is None:
             return ""
         if line.method in OTHERS:
-            return f"{line.method} neither begins nor ends a call"
+            return f"{line.method} does not start or end a call"
         is_challenged = str(line.sip_code) in {str(code) for code in CHALLENGES}
         return (
-            f"{line.method} comes again with a password" if is_challenged and line.method in {"INVITE", "BYE"} else ""
+            f"{line.method} will be repeated with credentials"
+            if is_challenged and line.method in {"INVITE", "BYE"}
+            else ""
         )
 
     def validate_or_parse(self, document: bytes) -> Source:
@@ -73,7 +75,9 @@ class KamailioAccAdapter(Adapter):
         """
         source = self.parse(document)
         if isinstance(source, SourceCall) and source.sip_code in CHALLENGES:
-            raise FieldError("a challenge begins no call", where="sip_code", expected="no 401 or 407")
+            raise FieldError(
+                "an authentication challenge does not start a call", where="sip_code", expected="no 401 or 407"
+            )
         return source
 
 
@@ -97,12 +101,16 @@ def read_line(document: bytes) -> Source:
         return _read_invite(fields, code, raw)
     if method == "BYE":
         return _read_bye(fields, code, raw)
-    raise FieldError("neither begins nor ends a call", where="method", expected="INVITE or BYE", actual=method)
+    raise FieldError(
+        "this request does not start or end a call", where="method", expected="INVITE or BYE", actual=method
+    )
 
 
 def _read_invite(fields: Fields, code: int, raw: str) -> Source:
     if code < 200:
-        raise FieldError("not final", where="sip_code", expected="200 to 699", actual=code, hint="set early_media to 0")
+        raise FieldError(
+            "not a final response", where="sip_code", expected="200 to 699", actual=code, hint="Set early_media to 0"
+        )
     answered = code < 300
     if not answered and "setup_time" in fields.names() and fields.raw_text("setup_time") == "":
         return _read_refused_reinvite(fields, raw)
@@ -159,7 +167,7 @@ def _setup_ms(fields: Fields, time_ms: int) -> int:
         fields.note_left_out("setup_time", error.expected)
         return time_ms
     if setup_ms < time_ms - RINGING_MS_MAX:
-        fields.note_left_out("setup_time", "not a day before the answer")
+        fields.note_left_out("setup_time", "a time less than a day before the answer")
         return time_ms
     return min(setup_ms, time_ms)
 
@@ -171,11 +179,11 @@ def _read_bye(fields: Fields, code: int, raw: str) -> SourcePart:
     """
     if code in CHALLENGES:
         raise FieldError(
-            "a challenge ends no call",
+            "an authentication challenge does not end a call",
             where="sip_code",
             expected="no 401 or 407",
             actual=code,
-            hint="see failed_filter",
+            hint="Check failed_filter",
         )
     end_ms, step_ms = _time_and_precision(fields)
     call = SourceCall(
@@ -202,7 +210,10 @@ def _time_and_precision(fields: Fields) -> tuple[int, int]:
         found = "none" if value in (None, "") else type(value).__name__
         raise FieldError("missing", where="time", expected="seconds since 1970; acc_time_mode 0, 1 or 2", actual=found)
     if ":" in text:
-        expected, hint = "seconds since 1970", "Set acc_time_mode to 2: a date does not tell its time zone"
+        expected, hint = (
+            "seconds since 1970",
+            "Set acc_time_mode to 2, because formatted dates do not include a time zone",
+        )
         raise FieldError("a date", where="time", expected=expected, actual=text, hint=hint)
     return decimal_seconds_to_ms(text, "time"), 1 if "." in text else 1000
 

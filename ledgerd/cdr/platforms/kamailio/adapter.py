@@ -258,6 +258,7 @@ def _make_call(
     caller_packets, caller_octets = _counters(values, "packets_a", "octets_a")
     callee_packets, callee_octets = _counters(values, "packets_b", "octets_b")
     return SourceCall(
+        platform=NAME,
         call_id=_required(values, "call_id"),
         from_tag=from_tag,
         to_tag=to_tag,
@@ -303,7 +304,7 @@ def _required(values: Mapping[str, str], name: str) -> str:
     value = values.get(name, "")
     if not value:
         found = "an empty string" if name in values else "no such field"
-        raise FieldError("missing", where=name, expected="text that is not empty", actual=found)
+        raise FieldError("missing", where=name, expected="a non-empty string", actual=found)
     return value
 
 
@@ -331,8 +332,8 @@ def _time(values: Mapping[str, str], name: str) -> int:
     time_ms = decimal_seconds_to_ms(text, name)
     # acc_json always has the duration, and Kamailio 5.6 wrote it in place of both times for some days.
     if time_ms < TIME_MS_MIN and values.get("duration"):
-        expected = "seconds since 1970, 1795231128.494; neither a duration nor a clock that was never set"
-        raise FieldError("not the time of a call", where=name, expected=expected, actual=text)
+        expected = "seconds since 1970, e.g. 1795231128.494, not a duration or a time from an unset clock"
+        raise FieldError("implausible call time", where=name, expected=expected, actual=text)
     return time_ms
 
 
@@ -344,7 +345,7 @@ def _times(values: Mapping[str, str]) -> tuple[int, int, int, int]:
     start_ms, end_ms = _time(values, "start_time"), _time(values, "end_time")
     sip_code = _integer(values, "sip_code", 699) or 0
     if 0 < sip_code < 100:
-        raise FieldError("not a SIP status", where="sip_code", expected="100 to 699", actual=sip_code)
+        raise FieldError("invalid SIP status", where="sip_code", expected="100 to 699", actual=sip_code)
     answered = 200 <= sip_code <= 299 or (end_ms > start_ms and _was_answered(values, sip_code))
     if not answered and values.get("final_time"):
         end_ms = max(end_ms, _time(values, "final_time"))
@@ -353,7 +354,7 @@ def _times(values: Mapping[str, str]) -> tuple[int, int, int, int]:
         end_ms = max(start_ms, min(end_ms, _time(values, "final_time")))
     if end_ms < start_ms:
         raise FieldError(
-            "before start_time", where="end_time", expected=f"at least {start_ms} ms", actual=f"{end_ms} ms"
+            "earlier than start_time", where="end_time", expected=f"at least {start_ms} ms", actual=f"{end_ms} ms"
         )
     # The start of a failed dialog is its creation, which may be a millisecond before ``setup_time``.
     limit_ms = start_ms if answered else end_ms
@@ -361,8 +362,8 @@ def _times(values: Mapping[str, str]) -> tuple[int, int, int, int]:
     name = "setup_time" if values.get("setup_time") else "setup_ts"
     setup_ms = _time(values, name) if values.get(name) else start_ms
     if not limit_ms - RINGING_MS_MAX <= setup_ms <= limit_ms + 1000:
-        expected = f"at most {limit_ms} ms, and not a day before"
-        raise FieldError("not the beginning of this call", where=name, expected=expected, actual=f"{setup_ms} ms")
+        expected = f"within the day before {limit_ms} ms"
+        raise FieldError("implausible setup time for this call", where=name, expected=expected, actual=f"{setup_ms} ms")
     return min(setup_ms, limit_ms), start_ms if answered else 0, end_ms, sip_code
 
 
@@ -425,7 +426,7 @@ def _reading(values: Mapping[str, str], names: Sequence[str]) -> SourceQualityRe
     if not mos_milli:
         if mos_milli == 0:
             return None
-        raise FieldError("not a MOS", where=mos_name, expected="1.0 to 5.0", actual=mos)
+        raise FieldError("invalid MOS", where=mos_name, expected="1.0 to 5.0", actual=mos)
     try:
         loss_ppm, jitter_us = _LOSS_PPM[text(loss_name, "")], _JITTER_US[text(jitter_name, "")]
     except KeyError:
@@ -435,5 +436,5 @@ def _reading(values: Mapping[str, str], names: Sequence[str]) -> SourceQualityRe
     if moment := text(at_name):
         at_ms = parse_moment_ms(moment)
         if at_ms is None:
-            raise FieldError("not a moment", where=at_name, expected="minutes:seconds, 0:03", actual=moment)
+            raise FieldError("invalid time offset", where=at_name, expected="minutes:seconds, 0:03", actual=moment)
     return SourceQualityReading(mos_milli, _integer(values, rtt_name, U32_MAX), jitter_us, loss_ppm, at_ms)

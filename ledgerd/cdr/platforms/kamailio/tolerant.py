@@ -102,12 +102,12 @@ def read_tolerantly(document: Mapping[str, Any], *, core: frozenset[str], read: 
             continue
         if text is None:
             if name in core:
-                raise FieldError("not text", where=name, expected="a string", actual=type(value).__name__)
+                raise FieldError("must be a string", where=name, expected="a string", actual=type(value).__name__)
             # A caller or callee that cannot be read could not be found for erasure, so the raw record must not contain
             # it.
             del members[name]
         if text is None or (text == NOT_TEXT and name not in core):
-            notes.append(f"{name} left out: expected text")
+            notes.append(f"{name} left out: expected a string")
         else:
             values[name] = text
     kept, raw = _shorten(members, core, notes)
@@ -118,7 +118,7 @@ def describe_mistyped_fields(missing: Iterable[str], others: Collection[str]) ->
     """Return a note for each missing field whose name may be mistyped in the document: ``form`` for ``from``."""
     names = [name for name in others if _FIELD_NAME.fullmatch(name)]
     found = ((name, difflib.get_close_matches(name, names, 1, LIKENESS_MIN)) for name in missing)
-    return [f"no field {name}: is {alike[0]} a mistyped name?" for name, alike in found if alike]
+    return [f"no field {name}: {alike[0]} may be a misspelling of it" for name, alike in found if alike]
 
 
 def add_kamailio_cfg_names(values: Mapping[str, str]) -> dict[str, str]:

@@ -100,14 +100,14 @@ class MappedAdapter(Adapter):
         """Return the decoded row of a document, and its JSON text."""
         name, raw = decode_document(document)
         if name != self.name:
-            raise FieldError("of another mapping", where="mapping", expected=self.name, actual=name)
+            raise FieldError("the row belongs to another mapping", where="mapping", expected=self.name, actual=name)
         try:
             row = msgspec.json.decode(raw)
             text = raw.decode()
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, ValueError) as error:
-            raise EncodingError("not JSON", where="cdr", expected="a JSON object", actual=error) from None
+            raise EncodingError("invalid JSON", where="cdr", expected="a JSON object", actual=error) from None
         if not isinstance(row, dict):
-            raise FieldError("not a row", where="cdr", expected="a JSON object", actual=type(row).__name__)
+            raise FieldError("invalid row", where="cdr", expected="a JSON object", actual=type(row).__name__)
         check_width(row)
         check_raw_size(len(raw))
         return row, text
@@ -127,8 +127,8 @@ class MappingAdapters(Adapter):
         if "@" in name:
             return preset_adapter(name).read_row(document)
         if name not in self.mappings:
-            known = ", ".join(sorted(self.mappings)) or "a [sources.mapped.NAME] in the configuration"
-            raise FieldError("no such mapping", where="mapping", expected=known, actual=name)
+            known = ", ".join(sorted(self.mappings)) or "a [sources.mapped.NAME] table in the configuration"
+            raise FieldError("unknown mapping", where="mapping", expected=known, actual=name)
         return self.mappings[name].read_row(document)
 
 
@@ -142,7 +142,7 @@ def preset_adapter(name: str) -> MappedAdapter:
     try:
         return MappedAdapter(replace(read_mapping(preset, None, preset, timezone), name=name))
     except ConfigError as error:
-        raise FieldError("no such mapping", where="mapping", expected="PRESET@TIMEZONE", actual=error.actual) from None
+        raise FieldError("unknown mapping", where="mapping", expected="PRESET@TIMEZONE", actual=error.actual) from None
 
 
 def _split_mapped(body: bytes) -> tuple[list[bytes], bool]:
@@ -166,14 +166,14 @@ def make_mapped(options: Mapping[str, Any]) -> MappingAdapters:
     for name, table in options.items():
         where = f"sources.mapped.{name}"
         if not isinstance(table, Mapping):
-            raise ConfigError("not a table", where=where, expected=f"[{where}] with file or preset", actual=table)
+            raise ConfigError("must be a table", where=where, expected=f"[{where}] with file or preset", actual=table)
         for key, value in table.items():
             if key not in {"file", "preset", "timezone"}:
                 raise ConfigError("unknown option", where=f"{where}.{key}", expected="file, preset, timezone")
             if not isinstance(value, str):
-                raise ConfigError("not text", where=f"{where}.{key}", actual=value)
+                raise ConfigError("must be a string", where=f"{where}.{key}", actual=value)
         if ("file" in table) == ("preset" in table):
-            raise ConfigError("no mapping, or two", where=where, expected="either file or preset")
+            raise ConfigError("exactly one mapping is required", where=where, expected="either file or preset")
         made[name] = MappedAdapter(read_mapping(name, table.get("file"), table.get("preset"), table.get("timezone")))
     return MappingAdapters(made)
 
@@ -189,7 +189,9 @@ def read_mapping(name: str, file: str | None, preset: str | None, timezone: str 
         with Path(file).expanduser().open("rb") as stream:
             data = stream.read(MAPPING_BYTES_MAX + 1)
         if len(data) > MAPPING_BYTES_MAX:
-            raise ConfigError("too long for a mapping", where=file, expected=f"at most {MAPPING_BYTES_MAX} bytes")
+            raise ConfigError(
+                "the mapping file is too large", where=file, expected=f"at most {MAPPING_BYTES_MAX} bytes"
+            )
     except OSError as error:
         raise ConfigError("cannot be read", where=file, actual=error.strerror) from None
     return parse_mapping(name, toml_text(data, file), file, timezone)
@@ -205,7 +207,7 @@ def decode_document(document: bytes) -> tuple[str, bytes]:
         if row is not None:
             # The user only wrote the row, so an error in it is reported first.
             decode_json(row[1])
-        raise EncodingError("not a mapped row", where="cdr", expected='["mapping", {row}]', actual=error) from None
+        raise EncodingError("invalid mapped row", where="cdr", expected='["mapping", {row}]', actual=error) from None
     return name, bytes(raw)
 
 

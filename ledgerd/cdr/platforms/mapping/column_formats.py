@@ -170,5 +170,5 @@ def _date_order_of_numbers(first: int, following: int) -> DateOrder:
 
 def _date_order_error(where: str, own: DateOrder, mark: str) -> EncodingError:
     expected = mark.join(own)
-    hint = f"Mend its time in the mapping: %{'m' if own == 'dmy' else 'd'} stands first"
-    return EncodingError("day and month are the other way round", where=where, expected=expected, hint=hint)
+    hint = f"Correct the time format in the mapping: put %{'m' if own == 'dmy' else 'd'} first"
+    return EncodingError("day and month are swapped", where=where, expected=expected, hint=hint)

@@ -65,7 +65,7 @@ def make_mapped_call(mapping: CdrMapping, row: object, raw: str) -> SourceCall:
     call_id = values.identifier(sources["call_id"])
     from_tag = values.identifier(sources["from_tag"]) if "from_tag" in sources else ""
     if not call_id or (is_placeholder(call_id) and is_placeholder(from_tag)):
-        expected = "what tells this call from others"
+        expected = "a unique call identifier"
         raise FieldError("missing", where=sources["call_id"].name, expected=expected, actual=call_id)
     codec = _codec(mapping, values)
     return SourceCall(
@@ -116,9 +116,9 @@ def _check_parties_present(mapping: CdrMapping, values: RowValues) -> None:
     if len(missing) == len(("caller", "callee")):
         names = " and ".join(source.name for source in missing)
         if values.is_in_damaged_text(missing[0]):
-            raise FieldError("in text that is not JSON", where=names, expected="a whole object")
-        raise FieldError("no such members", where=names, expected="who called whom")
-    values.notes += [f"{source.name} left out: no such member" for source in missing]
+            raise FieldError("the enclosing text is not valid JSON", where=names, expected="a complete object")
+        raise FieldError("missing JSON fields", where=names, expected="a caller or callee")
+    values.notes += [f"{source.name} left out: missing JSON field" for source in missing]
 
 
 def is_skipped(mapping: CdrMapping, row: object) -> bool:
@@ -171,7 +171,7 @@ def _address(mapping: CdrMapping, values: RowValues) -> str:
         text = values.text(source)
         address = parse_ip_address(text)
         if address is None:
-            raise FieldError("not an address", where=source.name, expected="an IPv4 or IPv6 address")
+            raise FieldError("invalid address", where=source.name, expected="an IPv4 or IPv6 address")
         return address
 
     return values.read_optional(source, read) or ""
@@ -221,5 +221,5 @@ def _quantity_in_bounds(quantity: QuantitySource, values: RowValues, least: int,
     found = values.amount(quantity, most)
     if found and found < least:
         expected = f"{least * quantity.denominator // quantity.numerator} or more, or 0 for none"
-        raise FieldError("not such a number", where=quantity.source.name, expected=expected)
+        raise FieldError("invalid number", where=quantity.source.name, expected=expected)
     return found

@@ -31,10 +31,10 @@ from ledgerd.cdr.platforms.mapping.mapping_file import (
 from ledgerd.cdr.redundant_figures import compare_durations
 from ledgerd.tables.dates import DateOrder, ParsedTime, parse_date
 
-SKIPPED: Final = "a local time of it was skipped by its clock: read with the offset before the change"
-INEXACT: Final = "its times are not exact to the second: a spreadsheet has saved them so"
+SKIPPED: Final = "a local time does not exist because of a clock change: the offset before the change was used"
+INEXACT: Final = "the times are not accurate to the second because a spreadsheet has rounded them"
 
-NOT_TOLD: Final = "how long it rang is not told: recorded as over at once"
+NOT_TOLD: Final = "the ringing time is unknown: recorded as zero"
 SECOND_MS: Final = 1000
 
 _NOTHING: Final[frozenset[str]] = frozenset()
@@ -94,7 +94,7 @@ def find_times(mapping: CdrMapping, values: RowValues, order: DateOrder = "") ->
         durations = durations._replace(duration=0)
         values.notes.append(NOT_TOLD)
     if answered == "true" and not answer and durations.talk is None:
-        raise FieldError("missing", where="answer", expected="the time of the answer, or talk, for an answered call")
+        raise FieldError("missing", where="answer", expected="an answer time or talk time for an answered call")
     step_ms = max(mapping.time_step_ms, step_ms)
     if durations.duration and durations.talk and durations.duration < durations.talk <= durations.duration + SECOND_MS:
         # One of the durations was rounded down to whole seconds, the other one up.
@@ -125,8 +125,13 @@ def _check_talk_time(mapping: CdrMapping, durations: _Durations, step_ms: int) -
     """Raise FieldError if the talk time exceeds the call's duration: the column may have billed minutes instead."""
     if durations.talk is not None and durations.duration is not None and durations.talk >= durations.duration + step_ms:
         where = mapping.durations["talk"].source.name
-        expected = f"at most {durations.duration / 1000:g} s, the duration"
-        raise FieldError("more talk than call", where=where, expected=expected, actual=f"{durations.talk / 1000:g} s")
+        expected = f"at most {durations.duration / 1000:g} s"
+        raise FieldError(
+            "talk time exceeds the call's duration",
+            where=where,
+            expected=expected,
+            actual=f"{durations.talk / 1000:g} s",
+        )
 
 
 def _duration_ms(mapping: CdrMapping, name: str, values: RowValues, *, is_optional: bool) -> int | None:
@@ -152,7 +157,7 @@ def _answered_state(mapping: CdrMapping, values: RowValues) -> str:
     if source is not None:
         if mapping.is_json and not source.optional and not values.contains_column(source):
             # Otherwise, a call to a busy callee would count as answered.
-            raise FieldError("no such member", where=source.name, expected="whether the call was answered")
+            raise FieldError("missing JSON field", where=source.name, expected="the call's answer status")
         found = values.text(source)
         if found:
             return found
@@ -168,7 +173,7 @@ def _answered_state(mapping: CdrMapping, values: RowValues) -> str:
 def _require_setup_time(source: ColumnSource, values: RowValues) -> None:
     """Raise FieldError if a JSON row lacks its setup time: the call would seem to begin with the answer."""
     if not source.optional and not values.contains_column(source):
-        raise FieldError("no such member", where=source.name, expected="when the call began")
+        raise FieldError("missing JSON field", where=source.name, expected="the setup time")
 
 
 def _require_answer_time(mapping: CdrMapping, values: RowValues) -> None:
@@ -177,7 +182,7 @@ def _require_answer_time(mapping: CdrMapping, values: RowValues) -> None:
     if not mapping.is_json or clock is None or "talk" in mapping.durations or clock.source.optional:
         return
     if not values.contains_column(clock.source):
-        raise FieldError("no such member", where=clock.source.name, expected="when the call was answered")
+        raise FieldError("missing JSON field", where=clock.source.name, expected="the answer time")
 
 
 def _date_order_by_identifier(mapping: CdrMapping, values: RowValues) -> DateOrder:

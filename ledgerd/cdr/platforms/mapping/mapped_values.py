@@ -134,11 +134,13 @@ class RowValues:
             return None
         whole, _, fraction = found.partition(".")
         if fraction == "000" and _GROUPED.fullmatch(text) and most > SIP_CODE_MAX:
-            hint = 'If a point stands between thousands: thousands = "."'
-            raise FieldError("may be thousands", where=source.name, expected="a whole number", hint=hint)
+            hint = 'If the point is a thousands separator, set thousands = "."'
+            raise FieldError(
+                "ambiguous decimal or thousands separator", where=source.name, expected="a whole number", hint=hint
+            )
         if fraction.strip("0") or not whole.isdecimal() or len(whole) > DIGITS_MAX or int(whole) > most:
             expected = f"0 to {most}"
-            raise FieldError("not such a number", where=source.name, expected=expected, actual=mask_text(text))
+            raise FieldError("invalid number", where=source.name, expected=expected, actual=mask_text(text))
         return int(whole)
 
     def sip_code(self, source: ColumnSource) -> int | None:
@@ -146,10 +148,10 @@ class RowValues:
         text = self.text(source)
         status = parse_sip_status(text)
         if not status and text[:1].isalpha() and text.lower() not in NO_FIGURE:
-            raise _unknown_word(text, source, [f"100 to {SIP_CODE_MAX}, or a map of such words"])
+            raise _unknown_word(text, source, [f"100 to {SIP_CODE_MAX}, or a map from words to codes"])
         code = int(status) if status else self.integer(source, SIP_CODE_MAX)
         if code and code < 100:
-            raise FieldError("not a SIP status", where=source.name, expected=f"100 to {SIP_CODE_MAX}", actual=code)
+            raise FieldError("invalid SIP status", where=source.name, expected=f"100 to {SIP_CODE_MAX}", actual=code)
         return code
 
     def amount(self, quantity: QuantitySource, most: int) -> int | None:
@@ -164,9 +166,13 @@ class RowValues:
             amount = span_ms
         elif quantity.is_clock and text.lower() not in NO_FIGURE:
             expected = "hours:minutes:seconds, 0:05:36"
-            raise FieldError("not such a length", where=quantity.source.name, expected=expected, actual=mask_text(text))
+            raise FieldError("invalid duration", where=quantity.source.name, expected=expected, actual=mask_text(text))
         elif quantity.is_span and _FEW_MARKS.fullmatch(text):
-            what, expected, hint = "hours or minutes", "0:05:36", 'With unit = "h:m:s" it is of minutes and seconds'
+            what, expected, hint = (
+                "ambiguous duration: could be hours or minutes",
+                "0:05:36",
+                'Set unit = "h:m:s" to read it as minutes and seconds',
+            )
             raise FieldError(what, where=quantity.source.name, expected=expected, actual=mask_text(text), hint=hint)
         else:
             unit = "%" if text[-1:] == "%" and quantity.unit == PERCENT else quantity.unit
@@ -178,7 +184,7 @@ class RowValues:
             amount = nano * quantity.numerator // (quantity.denominator * NANO)
         if not 0 <= amount <= most:
             expected = f"0 to {most * quantity.denominator // quantity.numerator} {quantity.unit}".rstrip()
-            raise FieldError("not such a number", where=quantity.source.name, expected=expected, actual=mask_text(text))
+            raise FieldError("invalid number", where=quantity.source.name, expected=expected, actual=mask_text(text))
         return amount
 
     def choice(self, source: ColumnSource | None, choices: type[Any]) -> Any:
@@ -204,7 +210,9 @@ class RowValues:
                 value = "true" if value else "false"
             if isinstance(value, dict | list):
                 found = type(value).__name__
-                raise FieldError("not one value", where=source.name, expected="text or a number", actual=found)
+                raise FieldError(
+                    "must be a single value", where=source.name, expected="a string or a number", actual=found
+                )
         written = str(value).strip()
         if written.isdecimal() and written.isascii():
             # No ``read`` function changes a text that consists of digits.
@@ -213,7 +221,7 @@ class RowValues:
             return ""
         text = read(written, source.name)
         if not text.isascii() and not can_encode_utf8(text):
-            raise FieldError("not text", where=source.name, expected="Unicode without lone surrogates")
+            raise FieldError("invalid text", where=source.name, expected="Unicode without lone surrogates")
         # A spreadsheet may have turned a 0 that means null into 0.0.
         return "" if text in source.null or (text.endswith(".0") and text[:-2] in source.null) else text
 
@@ -231,9 +239,9 @@ class RowValues:
         number = parse_number(text, comma=comma, thousands=thousands)
         if number is None:
             check_spreadsheet_error(text, source.name)
-            expected = f"a number, {'4,25' if comma else '4.25'}"
+            expected = f"a number, e.g. {'4,25' if comma else '4.25'}"
             mark = "" if thousands else re.sub(r"[^.,]", "", text)
-            hint = f'What stands between thousands can be said: thousands = "{mark[0]}"' if mark else ""
+            hint = f'If this is a thousands separator, set thousands = "{mark[0]}"' if mark else ""
             shown = mask_text(text)
             raise FieldError("not a number", where=source.name, expected=expected, actual=shown, hint=hint)
         return number
@@ -243,8 +251,8 @@ def _unknown_word(value: str, source: ColumnSource, known: list[str] | None = No
     """Return the error for a word without a translation in the mapping; the word is masked if it may be private."""
     expected = ", ".join(known or source.words)
     if source.is_word and _looks_like_state(value):
-        return FieldError(f'"{value}" has no meaning', where=source.name, expected=expected)
-    return FieldError("a word without a meaning", where=source.name, expected=expected, actual=mask_text(value))
+        return FieldError(f'unknown value "{value}"', where=source.name, expected=expected)
+    return FieldError("unknown value", where=source.name, expected=expected, actual=mask_text(value))
 
 
 def _looks_like_state(value: str) -> bool:

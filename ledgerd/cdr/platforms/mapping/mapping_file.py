@@ -226,7 +226,7 @@ def preset_names() -> list[str]:
 def preset_text(name: str) -> str:
     """Return the text of a preset: a mapping file included in the program. Raises ConfigError if there is none."""
     if name not in preset_names():
-        raise ConfigError("no such preset", where=name, expected=", ".join(preset_names()))
+        raise ConfigError("unknown preset", where=name, expected=", ".join(preset_names()))
     return (files("ledgerd.cdr.platforms.mapping") / "builtin" / f"{name}.toml").read_text("utf-8")
 
 
@@ -237,7 +237,7 @@ def parse_mapping(name: str, text: str, where: str, timezone: str | None = None)
     Raises ConfigError naming file, key, and the expected value.
     """
     if not _NAME.fullmatch(name):
-        raise ConfigError("not a name", where=where, expected="lower-case letters, digits, hyphens", actual=name)
+        raise ConfigError("invalid name", where=where, expected="lower-case letters, digits, hyphens", actual=name)
     return _MappingParser(where, parse_toml(text, where), timezone).parse(name)
 
 
@@ -258,7 +258,7 @@ class _MappingParser(TomlTables):
         columns = tuple(self.texts(table.get("columns", []), "columns"))
         header = self.flag(table, "header", default=not columns)
         if len(column_keys(columns)) != len(columns):
-            raise self.error("columns", "a name stands twice", expected="each once")
+            raise self.error("columns", "duplicate column name", expected="unique names")
         single = [field for field in call if field not in TIMES and field not in SPANS]
         sources = {field: self._source(field, call[field], f"call.{field}") for field in single}
         unanswered = self._subtable("unanswered", UNANSWERED_FIELDS)
@@ -300,8 +300,8 @@ class _MappingParser(TomlTables):
         has_end = "end" in times or {"setup", "duration"} <= known or {"answer", "talk"} <= known
         has_setup = "setup" in times or "answer" in times or {"end", "duration"} <= known
         if not has_end or not has_setup:
-            expected = "setup and end; one of them may be left to duration, or talk beside answer"
-            raise self.error("call", "the call's times are not known", expected=expected)
+            expected = "setup and end; either can be derived from duration, or from talk and answer"
+            raise self.error("call", "the mapping does not define the call's times", expected=expected)
         names = mapping.table.columns
         if mapping.table.has_names or mapping.is_json or not names:
             return
@@ -309,28 +309,32 @@ class _MappingParser(TomlTables):
         for source in mapping.all_sources():
             for column in source.columns:
                 if normalize_name(column) not in keys:
-                    raise self.error(source.name, "no such column", expected=", ".join(names), actual=column)
+                    raise self.error(source.name, "unknown column", expected=", ".join(names), actual=column)
 
     def _source(self, field: str, value: Any, key: str, more: tuple[str, ...] = ()) -> ColumnSource:
         """Return the source of a field, given as a column's name or number, or as a TOML table with options."""
         if field == "sip_code" and isinstance(value, int) and value >= COLUMN_MAX:
-            raise self.error(key, "a response, not a column", expected=f"{{ constant = {value} }}")
+            raise self.error(
+                key, "this looks like a SIP status, not a column number", expected=f"{{ constant = {value} }}"
+            )
         table = {"column": value} if isinstance(value, str | int) and not isinstance(value, bool) else value
         if not isinstance(table, dict):
-            raise self.error(key, "not a source", expected="a column, or a table with column or constant", actual=value)
+            raise self.error(
+                key, "invalid source", expected="a column, or a table with column or constant", actual=value
+            )
         self.check_keys(table, (*_PLACE_KEYS, *more), key)
         if ("column" in table) == ("constant" in table):
-            raise self.error(key, "no source, or two", expected="either column or constant")
+            raise self.error(key, "exactly one source is required", expected="either column or constant")
         raw_columns = table.get("column", [])
         raw_columns = raw_columns if isinstance(raw_columns, list) else [raw_columns]
         columns = tuple(str(column) for column in self.texts(raw_columns, f"{key}.column"))
         if "column" in table and not all(columns):
-            raise self.error(f"{key}.column", "no name", expected="a column's name or number")
+            raise self.error(f"{key}.column", "the column name is empty", expected="a column name or number")
         if "join" in table and not isinstance(table["join"], str):
-            raise self.error(f"{key}.join", "not text", actual=table["join"])
+            raise self.error(f"{key}.join", "must be a string", actual=table["join"])
         words = table.get("map", YES_AND_NO if field == "answered" and "column" in table else {})
         if not isinstance(words, Mapping) or ("map" in table and not words):
-            raise self.error(f"{key}.map", "not a table", expected="{ word = value }", actual=words)
+            raise self.error(f"{key}.map", "must be a table", expected="{ word = value }", actual=words)
         source = ColumnSource(
             name=f"{field} ({', '.join(columns)})" if columns else field,
             columns=columns,
@@ -356,28 +360,30 @@ class _MappingParser(TomlTables):
             if field in CHOICES or field == "answered":
                 known = ("true", "false") if field == "answered" else [choice.name.lower() for choice in CHOICES[field]]
                 if value not in known:
-                    raise self.error(key, "no such value", expected=", ".join(known), actual=value)
+                    raise self.error(key, "invalid value", expected=", ".join(known), actual=value)
             elif field in INTEGERS and not (value.isascii() and value.isdecimal() and int(value) <= INTEGERS[field]):
-                raise self.error(key, "not such a number", expected=f"0 to {INTEGERS[field]}", actual=value)
+                raise self.error(key, "invalid number", expected=f"0 to {INTEGERS[field]}", actual=value)
 
     def _time_source(self, field: str, value: Any) -> TimeSource:
         key = f"call.{field}"
         if not isinstance(value, dict) or not isinstance(value.get("time"), str):
             expected = 'a table with column and time: "epoch", "epoch-ms", "epoch-us", "iso", or "%Y-%m-%d %H:%M:%S"'
-            raise self.error(key, "no form of the time", expected=expected, actual=value)
+            raise self.error(key, "a time format is required", expected=expected, actual=value)
         source = self._source(field, value, key, ("time", "timezone", "next_day", "epoch_in", "fallback"))
         form = value["time"]
         if form not in CLOCKS and form != "iso" and "%" not in form:
             expected = "epoch, epoch-ms, epoch-us, iso, or a format with %"
-            raise self.error(f"{key}.time", "no such form", expected=expected, actual=form)
+            raise self.error(f"{key}.time", "invalid time format", expected=expected, actual=form)
         next_day = self.flag(value, "next_day", default=False, key=key)
         if next_day and field == "setup":
-            raise self.error(f"{key}.next_day", "the setup follows nothing", expected="on answer or end")
+            raise self.error(
+                f"{key}.next_day", "next_day cannot be used on the setup time", expected="next_day on answer or end"
+            )
         zone = self._time_zone(value["timezone"], f"{key}.timezone") if "timezone" in value else self._zone
         epoch_in = None
         if "epoch_in" in value:
             if field != "setup":
-                raise self.error(f"{key}.epoch_in", "an identifier tells when a call began", expected="on setup")
+                raise self.error(f"{key}.epoch_in", "epoch_in applies only to the setup time", expected="on setup")
             epoch_in = self._source("epoch_in", {"column": value["epoch_in"], "optional": True}, f"{key}.epoch_in")
         is_fallback = self.flag(value, "fallback", default=False, key=key)
         if is_fallback and field != "setup":
@@ -396,7 +402,9 @@ class _MappingParser(TomlTables):
         if not is_sum:
             return span
         if len(span.source.columns) < 2 or span.source.join is not None:
-            raise self.error(f"{key}.sum", "nothing to add", expected="a list of columns, without join")
+            raise self.error(
+                f"{key}.sum", "sum requires at least two columns", expected="a list of columns, without join"
+            )
         columns = (replace(span.source, columns=(column,)) for column in span.source.columns)
         return replace(span, parts=tuple(replace(span, source=source) for source in columns))
 
@@ -411,11 +419,13 @@ class _MappingParser(TomlTables):
     def _quality_sources(self) -> tuple[QualitySource, ...]:
         tables = self._table.get("quality", [])
         if not isinstance(tables, list):
-            raise self.error("quality", "not a list", expected="[[quality]] with two brackets", actual=tables)
+            raise self.error(
+                "quality", "must be an array of tables", expected="[[quality]] with double brackets", actual=tables
+            )
         found = tuple(self._quality_source(table, f"quality.{index}") for index, table in enumerate(tables, 1))
         observers = [quality.observer for quality in found]
         if len(set(observers)) != len(observers):
-            raise self.error("quality", "an observer has two tables", expected="one each")
+            raise self.error("quality", "duplicate observer", expected="one table per observer")
         return found
 
     def _quality_source(self, table: dict[str, Any], key: str) -> QualitySource:
@@ -446,7 +456,7 @@ class _MappingParser(TomlTables):
         source = self._source(name, value, key, ("scale",))
         scale = value.get("scale", 1) if isinstance(value, dict) else 1
         if not isinstance(scale, int) or isinstance(scale, bool) or not 1 <= scale <= 1000:
-            raise self.error(f"{key}.scale", "no such scale", expected="1 to 1000: 20 for 0 to 100", actual=scale)
+            raise self.error(f"{key}.scale", "invalid scale", expected="1 to 1000: 20 for 0 to 100", actual=scale)
         return QuantitySource(source, 1000, scale)
 
     def _enum_name(self, table: dict[str, Any], name: str, choices: Any, default: str, key: str) -> str:
@@ -456,14 +466,14 @@ class _MappingParser(TomlTables):
     def _subtable(self, name: str, fields: tuple[str, ...]) -> dict[str, Any]:
         table = self._table.get(name, {})
         if not isinstance(table, dict):
-            raise self.error(name, "not a table", expected=f"[{name}]", actual=table)
+            raise self.error(name, "must be a table", expected=f"[{name}]", actual=table)
         self.check_keys(table, fields, name)
         return table
 
     def _delimiter(self) -> str:
         value = self._table.get("delimiter", ",")
         if not isinstance(value, str) or len(value) != 1 or not value.isascii() or value in '"\r\n':
-            raise self.error("delimiter", "no such delimiter", expected="one ASCII character", actual=value)
+            raise self.error("delimiter", "invalid delimiter", expected="one ASCII character", actual=value)
         return value
 
     def _time_zone(self, value: Any, key: str) -> tzinfo:
@@ -472,7 +482,7 @@ class _MappingParser(TomlTables):
     def _skip_rules(self) -> tuple[SkipRule, ...]:
         table = self._table.get("skip", {})
         if not isinstance(table, dict):
-            raise self.error("skip", "not a table", expected="[skip]", actual=table)
+            raise self.error("skip", "must be a table", expected="[skip]", actual=table)
         return tuple(self._skip_rule(column, value, f"skip.{column}") for column, value in table.items())
 
     def _skip_rule(self, column: str, value: Any, key: str) -> SkipRule:

@@ -117,7 +117,7 @@ def read_metrics(document: bytes) -> SourcePart:
     qualities = (quality,) if quality else _quality_by_reports(fields, observer, _delay_us(metrics["round_trip_delay"]))
     if not qualities and levels is None:
         expected = "a MOS or another known value, or sender and receiver reports of both sides"
-        raise FieldError("nothing was measured", where="document", expected=expected)
+        raise FieldError("the report contains no measurements", where="document", expected=expected)
     notes = tuple(fields.notes)
     join = ("call-id", call_id)
     return SourcePart(NAME, join, PartRole.QUALITY, call, qualities, levels, raw, stage=stage, notes=notes)
@@ -231,7 +231,7 @@ def _block_values(fields: Fields) -> dict[str, int | None]:
         return {name: _block_value(fields, name, least, most) for name, (least, most) in BOUNDS.items()}
     for name in fields.names():
         if name in BOUNDS:
-            fields.note_left_out(name, "either block or its values")
+            fields.note_left_out(name, "either block or individual values, not both")
     return decode_block(block)
 
 

@@ -61,13 +61,17 @@ def read_rtpengine_response(method: QualityMethod, document: bytes) -> SourcePar
     call_id = fields.identifier("call-id")
     if fields.text("result") == "error":
         reason = fields.text("error-reason")
-        raise FieldError("rtpengine did not answer the question", where="result", expected="ok", actual=reason)
+        raise FieldError("the rtpengine query failed", where="result", expected="ok", actual=reason)
     if "tags" not in fields.names() and fields.text("warning"):
-        raise FieldError("rtpengine knows no such call", where="tags", expected="its sides", actual="a warning")
+        raise FieldError(
+            "rtpengine does not know this call", where="tags", expected="the call's participants", actual="a warning"
+        )
     tags = fields.member("tags")
     if tags is None or len(tags.names()) > SIDES_MAX:
         found = "none" if tags is None else len(tags.names())
-        raise FieldError("no sides of a call", where="tags", expected=f"at most {SIDES_MAX}", actual=found)
+        raise FieldError(
+            "invalid list of call participants", where="tags", expected=f"at most {SIDES_MAX}", actual=found
+        )
     created_s = fields.optional_number("created", TIME_MS_MAX // 1000)
     by_ssrc = fields.member("SSRC") or Fields({})
     # Paths contain the tag's index instead of the tag, which is private, because notes are shown to others.

@@ -145,7 +145,7 @@ def split_reports(body: bytes) -> tuple[list[bytes], bool]:
     Raises EncodingError if there are no reports, or too many.
     """
     if not body.strip():
-        raise EncodingError("an empty body", where="body", expected="a VQSessionReport", actual="nothing")
+        raise EncodingError("the body is empty", where="body", expected="a VQSessionReport", actual="nothing")
     heads = [head.start() for head in _HEAD.finditer(body)]
     if len(heads) < 2:
         return [body], False
@@ -186,7 +186,11 @@ def read_report(document: bytes) -> SourcePart:
         qualities = qualities[:1]
     levels = _levels(local) or _levels(remote)
     if not qualities and levels is None:
-        raise FieldError("nothing was measured", where="document", expected="a MOS, an R factor or another known value")
+        raise FieldError(
+            "the report contains no measurements",
+            where="document",
+            expected="a MOS, an R factor or another known value",
+        )
     levels = levels if is_whole else None
     return SourcePart(NAME, join, PartRole.QUALITY, None, qualities, levels, text, stage=stage, notes=tuple(notes))
 

@@ -148,7 +148,9 @@ def parse_request(line: str) -> SegmentRequest | None:
     found = _COMMON.match(line)
     if found is None:
         if cmcd_in_query(line):
-            raise FieldError("cut off, or of a format that is not known", where="line", expected="as nginx writes it")
+            raise FieldError(
+                "the line is truncated or has an unknown format", where="line", expected="an nginx access log line"
+            )
         return None
     cmcd = cmcd_in_query(found["url"])
     if not cmcd or "sid=" in found["rest"]:
@@ -190,7 +192,7 @@ def _parse_json(line: str) -> SegmentRequest | None:
     members = decode_or_none(line, dict[str, Any])
     if members is None:
         if cmcd_in_query(line):
-            raise FieldError("not JSON", where="line", expected="one object, whole")
+            raise FieldError("invalid JSON", where="line", expected="one complete object")
         return None
     values = _flatten(members)
     for text in values.values():

@@ -77,7 +77,7 @@ GATHERED_BYTES: Final = 2 * 1024 * 1024
 """The number of bytes of a log after which the sessions read so far become documents."""
 JOIN_WAIT_S: Final = 120
 """How long a part of a session waits for the next part, unless the configuration sets another time."""
-NO_SESSION: Final = "the player sends no sid: turn on sessionId in its CMCD configuration"
+NO_SESSION: Final = "the player sends no sid: enable sessionId in its CMCD configuration"
 NO_DATA: Final = "a request without CMCD"
 
 _DOCUMENT: Final = b'{"cmcd":'
@@ -108,14 +108,12 @@ class StreamingLogAdapter(Adapter):
         try:
             sums = msgspec.json.decode(document, type=SessionTotals)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-            raise EncodingError("not a session", where="session", expected="its sums", actual=error) from None
+            raise EncodingError("invalid session", where="session", expected="session totals", actual=error) from None
         if is_placeholder(sums.cmcd):
-            raise FieldError(
-                "no session's name", where="sid", expected="one that no other session has", actual=sums.cmcd
-            )
+            raise FieldError("invalid session ID", where="sid", expected="a unique ID", actual=sums.cmcd)
         sums = merge_totals([sums])
         if not 0 < sums.first_ms <= sums.last_ms <= TIME_MS_MAX:
-            raise FieldError("not times of these days", where="time", expected="1970 to 2099", actual=sums.first_ms)
+            raise FieldError("time out of range", where="time", expected="1970 to 2099", actual=sums.first_ms)
         video = merge_video_versions(self._find_video_version(kbps, ms) for kbps, ms in sums.video.items())
         return make_session(sums, decode_text(document), video, self._audio)
 
@@ -132,11 +130,13 @@ def make_cmcd(options: Mapping[str, Any]) -> StreamingLogAdapter:
     check_options(NAME, options, frozenset({"ladder", "audio"}))
     ladder = options.get("ladder", {})
     if not isinstance(ladder, Mapping):
-        raise ConfigError("not a table", where=f"sources.{NAME}.ladder", expected='3200 = "1280x720 25 h264"')
+        raise ConfigError("must be a table", where=f"sources.{NAME}.ladder", expected='3200 = "1280x720 25 h264"')
     audio = options.get("audio", "aac")
     codec = audio_codec_of(audio) if isinstance(audio, str) else AudioCodec.UNKNOWN
     if codec is AudioCodec.UNKNOWN:
-        raise ConfigError("not an audio codec", where=f"sources.{NAME}.audio", expected="aac, heaac ...", actual=audio)
+        raise ConfigError(
+            "unknown audio codec", where=f"sources.{NAME}.audio", expected="e.g. aac or heaac", actual=audio
+        )
     return StreamingLogAdapter(dict(_parse_version(str(kbps), text) for kbps, text in ladder.items()), codec)
 
 
@@ -145,7 +145,7 @@ def _parse_version(kbps: str, text: object) -> tuple[int, Shown]:
     found = _VERSION.fullmatch(text.strip()) if isinstance(text, str) else None
     codec = video_codec_of(found[4] or "h264") if found else VideoCodec.UNKNOWN
     if found is None or codec is VideoCodec.UNKNOWN or not kbps.isdigit() or not 0 < int(kbps) <= KBPS_MAX:
-        raise ConfigError("not a version", where=where, expected='3200 = "1280x720 25 h264"', actual=text)
+        raise ConfigError("invalid rendition", where=where, expected='3200 = "1280x720 25 h264"', actual=text)
     return int(kbps), Shown(codec, int(kbps), int(found[1]), int(found[2]), 1000 * int(found[3] or 0), 0)
 
 

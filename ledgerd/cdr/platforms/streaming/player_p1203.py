@@ -78,7 +78,7 @@ def _startup_and_stalls(fields: Fields) -> tuple[int, list[int]]:
     for index, pair in enumerate(pairs if isinstance(pairs, list) else ()):
         place, length = (parse_scaled_number(str(value), 3) for value in pair) if _is_pair(pair) else (None, None)
         if part and (place is None or length is None or place < 0 or not 0 <= length <= SPAN_MS_MAX):
-            part.note_left_out(f"stalling[{index}]", "[place, length] in seconds")
+            part.note_left_out(f"stalling[{index}]", "[position, duration] in seconds")
         elif not place:
             startup_ms += length or 0
         elif length:

@@ -83,12 +83,12 @@ def read_session(document: bytes) -> SourceCall:
     fields = _rename_fields(members)
     session = fields.required("session")
     if is_placeholder(session):
-        raise FieldError("no session's name", where="session", expected="one that no other session has", actual=session)
+        raise FieldError("invalid session ID", where="session", expected="a unique ID", actual=session)
     playback = _read_playback(fields)
     begun_ms = _time_ms(fields, "start")
     begun_ms = playback.begun_ms if begun_ms is None else begun_ms
     if begun_ms is None:
-        raise FieldError("missing", where="start", expected="when the player was asked to begin", actual="none")
+        raise FieldError("missing", where="start", expected="the time when playback was requested", actual="none")
     setup_ms, answer_ms, end_ms = _times(fields, playback, begun_ms)
     side = fields.text("side").lower()
     if side not in _SIDES and side:
@@ -171,7 +171,7 @@ def _own_stalls(fields: Fields) -> Stalls | None:
             return Stalls(0, 0, 0)
         if value is not None:
             # A count alone does not show how long the stalls took.
-            fields.note_left_out("stalls", "the length of each in seconds, [1.2, 0.4]")
+            fields.note_left_out("stalls", "the duration of each stall in seconds, e.g. [1.2, 0.4]")
         return None
     sums = Fields(value, "stalls", fields.notes)
     many, total_ms = read_count(sums, "count"), duration_ms(sums, "time", "duration")
@@ -211,13 +211,15 @@ def _times(fields: Fields, playback: Playback, begun_ms: int) -> tuple[int, int,
     shift_ms = _clock_offset_ms(fields)
     setup_ms = begun_ms + shift_ms
     if not 0 < setup_ms <= TIME_MS_MAX:
-        raise FieldError("not a time of these days", where="start", expected="1970 to 2099", actual=setup_ms)
+        raise FieldError("time out of range", where="start", expected="1970 to 2099", actual=setup_ms)
     played_ms = _played_ms(playback)
     startup_ms = playback.startup_ms or 0
     reported_ms = _time_ms(fields, "end")
     end_ms = setup_ms + startup_ms if reported_ms is None else reported_ms + shift_ms
     if end_ms < setup_ms:
-        raise FieldError("before the session began", where="end", expected=f"at least {setup_ms}", actual=end_ms)
+        raise FieldError(
+            "earlier than the start of the session", where="end", expected=f"at least {setup_ms}", actual=end_ms
+        )
     if not played_ms:
         return setup_ms, 0, min(end_ms, TIME_MS_MAX)
     stalled_ms = playback.stalls.total_ms if playback.stalls else 0

@@ -308,7 +308,7 @@ async def test_what_speaks_for_a_call_and_against_it(carriers, monkeypatch):
     assert await verdict(alfa, BRAVO, ALFA) == ("unknown", "bravo does not announce all its calls")
     # The called number may be ported: its carrier is not asked.
     assert (await verdict(bravo, ALFA, NOBODY))[0] == "contradicted"
-    assert (await verdict(bravo, ALFA, "urn:service:sos"))[1] == "emergency calls are not asked about"
+    assert (await verdict(bravo, ALFA, "urn:service:sos"))[1] == "emergency calls are not verified"
     told = await alfa.tell("", caller=ALFA, callee=BRAVO, call_id="1@a")
     assert (await verdict(bravo, NOBODY, BRAVO, call_id="1@a"))[0] == "altered"
     bravo.desk.do_periodic_work()
@@ -348,7 +348,7 @@ async def test_a_user_refuses_a_call_before_it_rings(carriers, monkeypatch):
     assert not asking.done()
     assert lines.record_decision(bytes.fromhex(told["id"]), True)
     answer = await asking
-    assert (answer["verdict"], answer["refused"], answer["why"]) == ("announced", True, "the user refuses the call")
+    assert (answer["verdict"], answer["refused"], answer["why"]) == ("announced", True, "the user rejected the call")
 
 
 async def test_silence_means_nothing_from_a_member_that_cannot_be_heard(carriers):
@@ -357,7 +357,7 @@ async def test_silence_means_nothing_from_a_member_that_cannot_be_heard(carriers
     verdict = await bravo.ask("verdict", caller=ALFA, callee=BRAVO)
     assert (verdict["verdict"], verdict["why"]) == (
         "unknown",
-        "alfa has not answered in time whether it sent this call",
+        "alfa did not confirm in time whether it sent this call",
     )
     # To ask again would be in vain.
     assert verdict["again_ms"] == 0
@@ -472,7 +472,7 @@ async def test_an_answer_from_elsewhere_is_an_alarm_that_names_the_way(carriers,
     (alarm,) = await alfa.alarms()
     assert (alarm["kind"], alarm["id"], alarm["member_id"], alarm["route"]) == (NOT_ARRIVED, ids[0], "bravo", "trunk-7")
     assert (alarm["caller"], alarm["callee"], alarm["call_id"]) == (ALFA[1:], BRAVO[1:], "1@a")
-    assert "do its proxies ask" in alarm["why"]
+    assert "check that its proxies request verdicts" in alarm["why"]
     event = events._queue.get_nowait()
     assert event is not None
     assert event["event"] == NOT_ARRIVED

@@ -102,10 +102,10 @@ async def test_two_members_settle_who_serves_what(api: Api, say: Say) -> None:
 
 async def test_what_a_range_cannot_be(say: Say) -> None:
     for text, why in (
-        ("020 7183", "without a country code"),
-        ("+44 20 7183 8750", "never be on the chain"),
-        ("london", "not a telephone number"),
-        ("", "not a telephone number"),
+        ("020 7183", "missing country code"),
+        ("+44 20 7183 8750", "never be stored on the chain"),
+        ("london", "invalid telephone number"),
+        ("", "invalid telephone number"),
     ):
         assert why in await say("grant", MEMBER, text, by=MEMBER, status=1)
     assert "not a reason" in await say("warn", "+44", "boredom", by=MEMBER, status=1)

@@ -100,7 +100,7 @@ async def test_a_log_that_comes_after_its_session_was_recorded_is_a_dead_letter_
             part = {"cmcd": "a", "first_ms": NOW_MS - 9_000, "last_ms": NOW_MS - 5_000, "octets": octets}
             spooled(parts.spool, json.dumps({**part, "video": {"3200": 4_000}}).encode(), kind=DocumentKind.CMCD)
             assert parts.builder.process_batch()
-        why = "HTTP 409: a log of this session came after it was recorded: set join_wait_s of sources.cmcd higher"
+        why = "HTTP 409: a log line arrived after its session was recorded: increase join_wait_s in sources.cmcd"
         assert parts.reasons() == [("building", why)]
         assert (parts.builder.counters.built, parts.builder.counters.known) == (1, 1)
 

@@ -28,7 +28,7 @@ def keys(*roles: str, standing: str = "active", key_id: bytes = KEY.key_id) -> N
         (keys("node", "submit"), ""),
         (keys("govern"), "the submit key may not sign records: it has the role govern"),
         (keys("submit", standing="revoked"), "the submit key may not sign records: it is revoked"),
-        (keys("submit", key_id=bytes(20)), "the chain does not know the submit key as one of this member"),
+        (keys("submit", key_id=bytes(20)), "the submit key is not registered for this member on the chain"),
         (NodeAnswer(404, b""), None),
         (NodeAnswer(0, b"nobody there"), None),
         (NodeAnswer(200, b"[]"), None),

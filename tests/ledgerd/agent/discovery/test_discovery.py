@@ -44,7 +44,7 @@ def test_asterisks_files(tmp_path: Path) -> None:
     assert columns
     assert custom.sources["asterisk"] == {"timezone": VIENNA, "columns": re.findall(r'"(\w+)"', columns[1])}
     (tmp_path / "cdr.conf").write_text("[general]\nenable=no ; for now\n")
-    with pytest.raises(ConfigError, match="Asterisk writes no calls"):
+    with pytest.raises(ConfigError, match="CDR logging is disabled in Asterisk"):
         find_call_source(str(tmp_path), VIENNA)
 
 

@@ -189,7 +189,7 @@ def test_a_bad_first_line_costs_itself_alone(name: str, torn: bytes) -> None:
 
 
 def test_another_kind_of_file_is_no_file_of_bad_rows() -> None:
-    with pytest.raises(EncodingError, match="not such a file"):
+    with pytest.raises(EncodingError, match="unrecognised file format"):
         documents_in(ADAPTERS["cucm-cdr"], b"a,b\n1,2\n3,4\n")
     with pytest.raises(EncodingError, match="not JSON"):
         documents_in(ADAPTERS["kamailio"], b"a,b\n1,2\n3,4\n")

@@ -91,7 +91,7 @@ def test_a_packed_file_that_is_cut_off_is_fed_as_far_as_it_goes(tmp_path: Path) 
     error = feed_error(outcome)
     assert error is not None
     assert 3_000 < outcome.kept < 6_000
-    assert "the rest is still with you, for file: packed with gzip, and damaged or cut off" in error.what
+    assert "the rest is still with you, for file: the gzip data is damaged or truncated" in error.what
     with pytest.raises(EncodingError, match="damaged or cut off"):
         feed(KAMAILIO, io.BytesIO(packed[:20]).read, disk.sink)
 

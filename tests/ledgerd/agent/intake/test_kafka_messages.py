@@ -104,5 +104,5 @@ def test_the_line_of_a_bad_row_is_that_in_its_message(pbx: Adapter) -> None:
 
 def test_names_are_for_tables_that_have_some() -> None:
     for name in ("kamailio", "asterisk"):
-        with pytest.raises(ConfigError, match="of no use with this source"):
+        with pytest.raises(ConfigError, match="this option does not apply to this source"):
             MessageReader(Adapters().by_name[name], NAMES)

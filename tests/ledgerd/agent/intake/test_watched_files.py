@@ -170,7 +170,7 @@ async def test_what_is_wrong_stands_beside_the_file(tmp_path: Path) -> None:
     reason = (tmp_path / "failed/a.json.reason").read_text().splitlines()
     assert reason[0] == "1 of 3 records cannot be read and are dead letters, 2 are on their way to the ledger:"
     assert "end_time" in reason[1]
-    assert "the body is not JSON" in (tmp_path / "failed/b.json.reason").read_text()
+    assert "the body is not valid JSON" in (tmp_path / "failed/b.json.reason").read_text()
     assert (tmp_path / "failed/a.json.reason").stat().st_mode & 0o077 == 0
     assert (place.folder.counters.failed, place.folder.counters.refused) == (2, 1)
 
@@ -184,7 +184,7 @@ async def test_packed_logs_are_unpacked_and_a_damaged_one_gives_what_it_has(tmp_
     assert place.names() == ["done/a.gz", "failed/b.gz", "failed/b.gz.reason"]
     assert place.desk.kept[:2] == [CDR % 1, CDR % 2]
     assert 3_000 < len(place.desk.kept) < 6_002
-    assert "packed with gzip, and damaged or cut off" in (tmp_path / "failed/b.gz.reason").read_text()
+    assert "the gzip data is damaged or truncated" in (tmp_path / "failed/b.gz.reason").read_text()
 
 
 async def test_a_later_piece_that_cannot_be_split_is_dead_letters(
@@ -273,7 +273,7 @@ async def test_a_folder_that_cannot_be_written_is_not_read(tmp_path: Path, monke
     place = Place(tmp_path, settle_s=0)
     place.write("a.json", CDR % 1)
     monkeypatch.setattr(os, "access", lambda *_: False)
-    with pytest.raises(LedgerError, match="the right to write"):
+    with pytest.raises(LedgerError, match="write permission"):
         await place.poll()
     assert place.desk.kept == []
 
@@ -303,7 +303,7 @@ async def test_one_watch_that_fails_ends_no_other(tmp_path: Path, monkeypatch: p
     good.write("a.json", CDR % 1)
     await until(lambda: good.folder.counters.done and gone.folder.counters.is_failing)
     assert good.desk.kept == [CDR % 1]
-    assert gone.folder.counters.error.startswith(f"{tmp_path / 'gone'}: there is no such folder. Create it")
+    assert gone.folder.counters.error.startswith(f"{tmp_path / 'gone'}: no such directory. Create it")
     (tmp_path / "gone").mkdir()
     await until(lambda: not gone.folder.counters.is_failing)
     await watches.stop()
@@ -323,11 +323,11 @@ def test_tables_of_the_configuration() -> None:
 @pytest.mark.parametrize(
     ("name", "table", "words"),
     [
-        ("a", {"source": "s"}, "one of directory, follow, topic, database, hep and radius"),
+        ("a", {"source": "s"}, "one of directory, follow, topic, database, hep or radius"),
         (
             "a",
             {"source": "s", "directory": "d", "follow": "f"},
-            "one of directory, follow, topic, database, hep and radius",
+            "one of directory, follow, topic, database, hep or radius",
         ),
         ("a", {"directory": "d"}, "watch.a.source"),
         ("a", {"source": "s", "directory": "d", "begin": "end"}, "watch.a.begin: unknown option"),

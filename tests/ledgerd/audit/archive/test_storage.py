@@ -105,7 +105,7 @@ def test_a_store_that_never_answers_is_told_and_left_alone_for_a_while(
     with monkeypatch.context() as patch:
         patch.setattr(fsspec.get_filesystem_class("memory"), "exists", hang)
         for _ in range(2):
-            with pytest.raises(StoreError, match="the store does not answer"):
+            with pytest.raises(StoreError, match="the storage service is not responding"):
                 place.exists("a.archive")
     over.set()
     assert len(asked) == 1

@@ -140,7 +140,7 @@ def test_what_was_learned_outlasts_a_start(customers):
     for damaged in (data[:-1], b"", b"\0\0\0\1\xc0", data[3:]):
         with pytest.raises(EncodingError):
             decode_baselines(damaged, "44")
-    with pytest.raises(EncodingError, match="learned elsewhere"):
+    with pytest.raises(EncodingError, match="created by another version or for another country"):
         decode_baselines(data, "49")
 
 

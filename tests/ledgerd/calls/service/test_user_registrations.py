@@ -179,7 +179,7 @@ async def test_who_asks_about_too_many_numbers_gets_no_answer(
     assert await bravo.find(NUMBER) is None
     assert alfa.limits.refused == 1
     assert await charlie.find(NUMBER) is not None
-    with pytest.raises(FieldError, match="refused by the number's carrier"):
+    with pytest.raises(FieldError, match="rejected by the number's carrier"):
         await bravo.register_signed(signed(network, "bravo"))
 
 
@@ -236,7 +236,7 @@ async def test_without_the_certificate_of_the_numbers_carrier_nothing_changes(ne
     )
     sent = len(network.sent)
     for node in (alfa, bravo):
-        with pytest.raises(FieldError, match="no number certificate"):
+        with pytest.raises(FieldError, match="a number certificate is required"):
             await node.register_signed(bare)
     assert len(network.sent) == sent
     # Bravo vouches for a customer of alfa's.
@@ -246,7 +246,7 @@ async def test_without_the_certificate_of_the_numbers_carrier_nothing_changes(ne
     # The key is alfa's, but in the hands of a customer.
     for name in ("alfa-1", "alfa-2"):
         network.nodes[name].keys.own = frozenset()
-    with pytest.raises(FieldError, match="refused by the number's carrier"):
+    with pytest.raises(FieldError, match="rejected by the number's carrier"):
         await charlie.register_signed(signed(network, "charlie", address="sip:thief"))
     for name in ("alfa-1", "alfa-2"):
         network.nodes[name].keys.own = frozenset([KEYS["alfa"].key_id])
@@ -258,7 +258,7 @@ async def test_without_the_certificate_of_the_numbers_carrier_nothing_changes(ne
 
 async def test_a_proxy_registers_numbers_of_its_own_carrier_alone(network: Network) -> None:
     for number in (NUMBER, "4930901820"):
-        with pytest.raises(FieldError, match="not a number of this carrier"):
+        with pytest.raises(FieldError, match="this carrier does not serve the number"):
             network.nodes["bravo-1"].register(number, ADDRESS, 60_000)
 
 

@@ -38,11 +38,11 @@ def test_addresses(text: str, expected: DatabaseAddress) -> None:
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("sqlite://c", "not the address of a database"),
-        ("mysql://db", "it names no database"),
-        ("mysql://db:port/c", "not the address of a database"),
+        ("sqlite://c", "invalid database URL"),
+        ("mysql://db", "the URL has no database name"),
+        ("mysql://db:port/c", "invalid database URL"),
         ("mysql://db/c?tabel=x", "unknown option (expected table, timezone,"),
-        ("mysql://db/c?timezone=Vienna", "no such time zone"),
+        ("mysql://db/c?timezone=Vienna", "unknown time zone"),
         ("mysql://db/c?begin=yesterday", "not a day"),
         ("mysql://db/c?tls=yes", "on or off"),
         ("mysql://db/c?password_file=/nowhere/at/all", "no such file"),

@@ -114,7 +114,7 @@ def test_the_stop_of_an_opensips_dialog_has_the_time_of_its_answer() -> None:
 def test_what_ends_no_call_is_left_out() -> None:
     assert why_left_out(CISCO, Acct_Status_Type=3) == "an Interim-Update ends no call"
     assert why_left_out(CISCO, h323_call_origin="originate") == "the other leg of a call"
-    assert why_left_out(CISCO, Service_Type=2) == "a session of packets is no call"
+    assert why_left_out(CISCO, Service_Type=2) == "a data session is not a call"
     assert "password" in why_left_out(BUSY, Sip_Response_Code=407)
     for more in ({"Sip_Method": 2, "Acct_Status_Type": 2}, {"Sip_Method": 256}, {"Sip_Method": 128}):
         assert why_left_out(BUSY, **more), more

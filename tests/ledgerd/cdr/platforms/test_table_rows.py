@@ -110,8 +110,8 @@ def test_what_programs_make_of_a_table_changes_nothing(text: str | bytes) -> Non
     [
         (HEAD.replace("State", "Status"), 1, ("State", "It has Status")),
         ("Calls\n" + HEAD.replace("Start", "Begin").replace("State", "Status"), 2, ("State, Start", "It has Status")),
-        (HEAD.replace("Note", "State"), 1, ("two columns of one name", "State once")),
-        ("a,b,c,d,e,f,g", 1, ("not such a file", "Call ID, From, To, State, Start, Seconds")),
+        (HEAD.replace("Note", "State"), 1, ("duplicate column name", "State once")),
+        ("a,b,c,d,e,f,g", 1, ("unrecognised file format", "Call ID, From, To, State, Start, Seconds")),
     ],
 )
 def test_a_column_that_is_missing_is_no_empty_one(head: str, line: int, words: tuple[str, ...]) -> None:

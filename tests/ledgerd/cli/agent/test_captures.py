@@ -35,7 +35,7 @@ def test_check_shows_the_calls_and_accounts_for_the_packets(capture: Path) -> No
     for text in ("read as pcap", "4.41", "SIP messages", "1 calls, 0 refused"):
         assert text in done.output
     wrong = CliRunner().invoke(app, ["check", str(capture), "--source", "asterisk"])
-    assert "this is a packet capture" in wrong.output + str(wrong.exception)
+    assert "the file is a packet capture" in wrong.output + str(wrong.exception)
 
 
 def test_check_shows_calls_that_are_too_old_for_a_chain() -> None:

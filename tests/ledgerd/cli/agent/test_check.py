@@ -78,8 +78,9 @@ def test_what_becomes_of_each_row(run, table):
             "   4 2026-11-24 10:01:00 +000000000000 +00000000000 20 s -      SIP 486  -",
             "and 1 more",
             "",
-            "refused: line 5, 6: setup (Start): not a time of that form (expected ISO 8601, found xxxxxxxxx)",
-            "left out: line 8: a total is no call",
+            "refused: line 5, 6: setup (Start): the time does not match the format "
+            "(expected ISO 8601, found xxxxxxxxx)",
+            "left out: line 8: a totals row, not a call",
             "again: line 7: the same call as before: the ledger counts one of them",
             "MOS: line 3, 7: reported by the platform, method measured",
             "",
@@ -107,7 +108,7 @@ def test_where_each_mos_comes_from_or_why_there_is_none(run, table):
         "reported by the platform, method measured",
         "calculated by G.107 from round trip, jitter and loss",
         "none: the platform reported no MOS, and not all of round trip, jitter and loss",
-        "none: no MOS was reported, and codec opus has no confirmed values to compute one with",
+        "none: no MOS was reported, and codec opus has no confirmed parameters for computing one",
     ]
     assert [line for line in output.splitlines() if line.startswith("MOS: ")] == [
         f"MOS: line {number}: {reason}" for number, reason in enumerate(reasons, 2)
@@ -187,7 +188,7 @@ def test_sessions_show_their_mos(run, tmp_path):
 
 @pytest.mark.parametrize(
     ("request_line", "why"),
-    [("GET /a?CMCD=ot%3Dv HTTP/1.1", "the player sends no sid"), ("GET /a?CMCD=ot%3Dv", "cut off, or of a format")],
+    [("GET /a?CMCD=ot%3Dv HTTP/1.1", "the player sends no sid"), ("GET /a?CMCD=ot%3Dv", "truncated or has an unknown format")],
 )
 def test_a_line_of_a_log_is_refused_for_the_reason_that_a_post_gets(run, tmp_path, request_line, why):
     log = tmp_path / "access.log"
@@ -206,7 +207,7 @@ def test_a_table_of_nobody_known_shows_its_columns(run, table):
 def test_what_is_wrong_with_all_of_it_is_an_error(run, table, tmp_path):
     (tmp_path / "renamed.csv").write_text(TABLE.replace("Seconds", "Length"))
     assert "expected: Seconds" in run(tmp_path / "renamed.csv", "--source", table / "our-pbx.toml")[2]
-    assert "no such platform" in run(table / "calls.csv", "--source", "nobody")[2]
+    assert "unknown platform" in run(table / "calls.csv", "--source", "nobody")[2]
     assert "cannot be read" in run(table / "none.csv")[2]
 
 

@@ -52,7 +52,9 @@ def test_all_fields_and_notes_are_shown_as_json(run, tmp_path):
     record = found["record"]
     assert (record["call_id"], record["conference"]) == ("xxxxx-0", {"topology": "sfu", "participants": 6})
     assert (record["quality"]["mean"]["mos_milli"], record["quality"]["mean"]["jitter_us"]) == (4200, 7000)
-    assert found["notes"] == ["a local time of it was skipped by its clock: read with the offset before the change"]
+    assert found["notes"] == [
+        "a local time does not exist because of a clock change: the offset before the change was used"
+    ]
 
 
 def test_refused_rows_and_calls_that_count_once(run, tmp_path):
@@ -63,7 +65,7 @@ def test_refused_rows_and_calls_that_count_once(run, tmp_path):
     known = "answered, answer, no answer, noanswer, busy, failed, chanunavail, congestion, cancel, canceled, cancelled"
     lines = output.splitlines()
     assert status == 1
-    assert f'refused: line 3: answered (disposition): "LOST" has no meaning (expected {known}, unknown)' in lines
+    assert f'refused: line 3: answered (disposition): unknown value "LOST" (expected {known}, unknown)' in lines
     assert "again: line 2: the same call as before: the ledger counts one of them" in lines
     assert lines[-1] == "3 rows: 1 calls, 1 refused, 1 again"
 

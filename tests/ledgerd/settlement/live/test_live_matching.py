@@ -285,7 +285,9 @@ def test_sensitive_calls_are_matched_by_their_call_ids_and_have_no_price() -> No
     longer = replace(exact[3], end_ms=exact[3].end_ms + 30_000)
     records = []
     for place, one in enumerate(exact):
-        times = round_times(SourceCall(call_id="", raw="", setup_ms=one.setup_ms, answer_ms=one.answer_ms or 0))
+        times = round_times(
+            SourceCall(platform="kamailio", call_id="", raw="", setup_ms=one.setup_ms, answer_ms=one.answer_ms or 0)
+        )
         rounded = replace(one, setup_ms=times.setup_ms, answer_ms=times.answer_ms, end_ms=times.answer_ms + 60_000)
         records.append(carrier.seen(place, rounded, is_ours=True, leg=Leg.ORIGINATING)._replace(number_key=None))
     theirs = [

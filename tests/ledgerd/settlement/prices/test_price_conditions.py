@@ -175,7 +175,7 @@ def test_a_later_list_amends_an_earlier_one(tmp_path: Path) -> None:
 
 
 def test_a_date_that_may_be_two_is_asked_about_only_if_it_matters(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="can be read in two ways"):
+    with pytest.raises(ConfigError, match="ambiguous date"):
         compare(tmp_path, ["prefix,rate,effective\n49,0.02,11/12/2026\n"], [at(UK, GERMANY)])
 
 

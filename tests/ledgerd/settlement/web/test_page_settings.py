@@ -40,7 +40,7 @@ def test_every_column_list_is_for_a_known_field() -> None:
 @pytest.mark.parametrize(
     ("message", "sentence"),
     [
-        ("--timezone: no such time zone", "The “Time zone” setting: no such time zone."),
+        ("--timezone: unknown time zone", "The “Time zone” setting: unknown time zone."),
         (
             "a.csv: ambiguous. Use --dates day-first or --dates month-first",
             "a.csv: ambiguous. Use the “Date order” setting.",

@@ -250,7 +250,7 @@ def test_answer_from_the_talk_time():
     """A row that lacks the answer is not lost: the talk time counts back from the end, and a note says so."""
     call = json_call(Disposition="ANSWERED", Billsec=8)
     assert (call.answer_ms, call.end_ms) == (1795264522000, 1795264530000)
-    assert call.notes == ("answered without an answer time: the talk time counted back from the end",)
+    assert call.notes == ("the answered call has no answer time: it was calculated from the end time and talk time",)
 
 
 def test_answer_time_of_a_call_nobody_answered():
@@ -261,7 +261,7 @@ def test_answer_time_of_a_call_nobody_answered():
 # On 25 October 2026 clocks in Vienna went from 3:00 back to 2:00: 2:30 is 00:30 and 01:30 UTC.
 FIRST_0230_MS = 1792888200000
 WRONG_ZONE = (
-    "the identifier of the call tells that its times are of another time zone than configured: that one taken",
+    "the call ID shows that the times are not in the configured time zone: the zone implied by the ID was used",
 )
 
 
@@ -414,7 +414,7 @@ def test_hour_that_comes_twice_where_nothing_tells():
         FIRST_0230_MS + 5000,
         FIRST_0230_MS + 20_000,
     )
-    assert call.notes == ("the hour came twice as summer time ended, and the durations do not tell: the first taken",)
+    assert call.notes == ("the local time is ambiguous because summer time ended: the first occurrence was used",)
 
 
 def test_hour_that_is_skipped():

@@ -502,8 +502,8 @@ BILLION_LAUGHS = b"""<?xml version="1.0"?><!DOCTYPE cdr [<!ENTITY a "ha"><!ENTIT
 @pytest.mark.parametrize(
     ("document", "what"),
     [
-        (BILLION_LAUGHS, "has a document type"),
-        (b'<!DOCTYPE cdr SYSTEM "file:///etc/passwd"><cdr/>', "has a document type"),
+        (BILLION_LAUGHS, "document type declarations are not allowed"),
+        (b'<!DOCTYPE cdr SYSTEM "file:///etc/passwd"><cdr/>', "document type declarations are not allowed"),
         (b"<cdr>&undeclared;</cdr>", "not XML"),
         (b"<cdr><variables>", "not XML"),
         (b"<cdr/><cdr/>", "not XML"),
@@ -543,7 +543,7 @@ def test_xml_that_goes_wrong_behind_the_variables():
     """FreeSWITCH leaves all that follows ``<!`` as it is; what it had encoded before that stands."""
     document = A_LEG_XML.replace(b"<caller_id_name>", b"<caller_id_name><!- Tom & Jerry", 1)
     call, expected = call_of_xml(document), call_of_xml(A_LEG_XML)
-    assert call.notes == ("what follows <variables> left out: expected XML",)
+    assert call.notes == ("content after <variables> left out: expected XML",)
     assert structs.replace(call, raw="", notes=()) == structs.replace(expected, raw="")
 
 
@@ -564,7 +564,7 @@ def test_only_the_latest_call_flow_counts():
 def test_document_too_long_to_keep():
     """The call is taken over all the same; of the raw record the short variables stay."""
     call = call_of(changed(sip_long="y" * 70_000))
-    assert call.notes == ("the document is too long to keep: only its short variables are in the raw record",)
+    assert call.notes == ("the document is too long to keep: the raw record contains only its short variables",)
     kept = json.loads(call.raw)["variables"]
     assert kept["sip_call_id"] == "a84b4c76e66710@192.0.2.17"
     assert "sip_long" not in kept

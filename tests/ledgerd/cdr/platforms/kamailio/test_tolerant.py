@@ -88,7 +88,7 @@ def test_null_is_unset_however_it_is_spelled(null):
         ("from", "NON-UTF8", "text"),
         ("to", ["sip:a@b"], "text"),
         ("codec_a", False, "text"),
-        ("setup_time", "yesterday", "seconds since 1970, 1795231128.494"),
+        ("setup_time", "yesterday", "seconds since 1970, e.g. 1795231128.494"),
         ("setup_time", "1795231130.0", "at most 179523112"),
         ("setup_time", "1795144728.0", "at most 179523112"),
         ("setup_time", "3.2", "seconds since 1970"),

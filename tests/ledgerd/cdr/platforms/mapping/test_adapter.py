@@ -357,7 +357,7 @@ def test_errors_do_not_repeat_what_may_be_private():
     more = 'answered = { column = "word", map = { up = true } }'
     with pytest.raises(FieldError) as caught:
         small(word="Alice +442071838750", more=more)
-    assert (caught.value.what, caught.value.actual) == ("a word without a meaning", "xxxxx +000000000000")
+    assert (caught.value.what, caught.value.actual) == ("unknown value", "xxxxx +000000000000")
 
 
 @pytest.mark.parametrize(
@@ -513,7 +513,7 @@ def test_talk_in_seconds_beside_times_in_minutes():
 def test_talk_that_was_rounded_up():
     """Of 5.9 s with 5.2 s of talk: one length is cut off, the other rounded up; whole minutes are what is billed."""
     assert small(talk=6, more='talk = "talk"').answer_ms == 10_000
-    with pytest.raises(FieldError, match="more talk than call"):
+    with pytest.raises(FieldError, match="talk time exceeds the call's duration"):
         small(talk=60, more='talk = "talk"')
 
 
@@ -940,7 +940,7 @@ def test_talk_of_minus_one_is_none(secs):
 
 def test_more_talk_than_call_is_refused_by_name():
     """What is billed, in whole minutes, is no talk."""
-    with pytest.raises(FieldError, match="more talk than call") as caught:
+    with pytest.raises(FieldError, match="talk time exceeds the call's duration") as caught:
         small(talked="60", more='talk = "talked"')
     assert (caught.value.where, caught.value.expected) == ("talk (talked)", "at most 5 s, the duration")
 

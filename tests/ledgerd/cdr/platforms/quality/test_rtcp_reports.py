@@ -98,13 +98,13 @@ def with_clock(clock_hz: int) -> list[dict[str, Any]]:
 def test_the_reports_show_the_clock() -> None:
     """Opus counts 48,000 units a second; what has the clock of video is no part of the voice."""
     assert parsed(reports=with_clock(48_000)).qualities == parsed().qualities
-    with pytest.raises(FieldError, match="nothing was measured"):
+    with pytest.raises(FieldError, match="the report contains no measurements"):
         parsed(reports=with_clock(90_000))
 
 
 @pytest.mark.parametrize("report", ["", "zz", "80c8", "81c9000700000001", 7, None, {"report_blocks": "none"}])
 def test_what_is_no_report_is_named(report: object) -> None:
-    with pytest.raises(FieldError, match="nothing was measured"):
+    with pytest.raises(FieldError, match="the report contains no measurements"):
         parsed(reports=[report])
     part = parsed(reports=[*CAPTURED["reports"], report])
     assert part.qualities == parsed().qualities

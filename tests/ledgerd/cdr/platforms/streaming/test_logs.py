@@ -238,7 +238,7 @@ def test_a_player_without_sid_is_told_once():
 @pytest.mark.parametrize(
     ("text", "what"),
     [
-        (line('sid="a"')[:90], "cut off, or of a format that is not known"),
+        (line('sid="a"')[:90], "the line is truncated or has an unknown format"),
         (line('sid="a"', "yesterday"), "not a time"),
         (line('sid="a"', "31/Feb/2026:10:00:00 +0000"), "no such date"),
         ('{"time":"2026-11-24T10:00:00Z","uri":"/a?CMCD=sid%3Da"', "not JSON"),
@@ -254,7 +254,7 @@ def test_lines_that_cannot_be_read_name_the_cause(text, what):
 @pytest.mark.parametrize("name", ["undefined", "0000-0000-0000", "-"])
 def test_names_that_many_sessions_share(name):
     (document,) = split_documents(ADAPTER, line(f'sid="{name}"').encode())[0]
-    with pytest.raises(FieldError, match="no session's name"):
+    with pytest.raises(FieldError, match="invalid session ID"):
         ADAPTER.parse(document)
 
 

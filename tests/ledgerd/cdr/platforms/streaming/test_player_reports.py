@@ -131,13 +131,13 @@ def test_a_session_that_never_began():
     ("changes", "where", "what"),
     [
         ({"session": None}, "session", "missing"),
-        ({"session": "undefined"}, "session", "no session's name"),
+        ({"session": "undefined"}, "session", "invalid session ID"),
         ({"session": {"id": 1}}, "session", "not text"),
-        ({"session": "[object Object]"}, "session", "no session's name"),
+        ({"session": "[object Object]"}, "session", "invalid session ID"),
         ({"start": None}, "start", "missing"),
         ({"start": "yesterday"}, "start", "not a time"),
         ({"start": 0}, "start", "not a time"),
-        ({"end": 1_795_514_000}, "end", "before the session began"),
+        ({"end": 1_795_514_000}, "end", "earlier than the start of the session"),
     ],
 )
 def test_what_cannot_be_read_names_the_cause(changes, where, what):
