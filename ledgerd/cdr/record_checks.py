@@ -27,6 +27,8 @@ WINDOW_MARGIN_MS: Final = 600_000
 before a block contains them. In a short window, this part is a tenth of it."""
 EARLY_MS_MAX: Final = 300_000
 """If a call ends further in the future than this, the record is refused, because a clock must be wrong."""
+_ROUND_UP_MS: Final = 999
+"""Errors show whole seconds. The later of their two times is rounded up, so that the two never look equal."""
 
 
 class OutsideWindow(UnusableTransaction):
@@ -110,7 +112,7 @@ def check_valid(record: CallRecord, *, rules: Rules, parameters: Parameters, now
         raise TooLate(
             "the call ended before the chain's record window",
             where="record.end_ms",
-            expected=f"{format_time(oldest_ms)} or later",
+            expected=f"{format_time(oldest_ms + _ROUND_UP_MS)} or later",
             actual=format_time(record.end_ms),
         )
     first_ms = max(_earliest_setup_ms(rules, oldest_ms), horizon_ms)
@@ -118,7 +120,7 @@ def check_valid(record: CallRecord, *, rules: Rules, parameters: Parameters, now
         raise TooLate(
             "the call was set up before the period for which the chain keeps records",
             where="record.setup_ms",
-            expected=f"{format_time(first_ms)} or later",
+            expected=f"{format_time(first_ms + _ROUND_UP_MS)} or later",
             actual=format_time(record.setup_ms),
         )
     if record.end_ms > newest_ms:
@@ -127,7 +129,7 @@ def check_valid(record: CallRecord, *, rules: Rules, parameters: Parameters, now
             "the call ends in the future",
             where="record.end_ms",
             expected=f"{format_time(newest_ms)} or earlier",
-            actual=format_time(record.end_ms) if record.end_ms <= TIME_MS_MAX else "a time after the year 2099",
+            actual=format_time(record.end_ms + _ROUND_UP_MS) if record.end_ms <= TIME_MS_MAX else "a year after 2099",
             hint="Check the clocks of the platform and the ledger nodes",
         )
         if isinstance(error, EndsInFuture):

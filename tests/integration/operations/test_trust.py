@@ -148,7 +148,7 @@ def test_who_feeds_an_agent_is_told_and_keeps_the_records(serve: Serve, tmp_path
     done = subprocess.run(command, input="{}", capture_output=True, text=True, env=environment, check=False, timeout=90)
     assert done.returncode == 1
     for words in (
-        "1 are still with you",
+        "1 were not submitted",
         "found: CN=agent for 127.0.0.1, signed by itself",
         "--ca-file FILE",
         "Feed the",

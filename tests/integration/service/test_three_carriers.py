@@ -226,7 +226,7 @@ def test_reading_needs_a_token_and_tokens_apply_without_a_restart(carriers):
     ("partner", "trunk", "status", "problem"),
     [
         ("beta", {"field": "address", "value": GAMMA}, 400, "already assigned to gamma"),
-        ("beta", {"field": "address", "value": "sbc.example"}, 400, "not an address"),
+        ("beta", {"field": "address", "value": "sbc.example"}, 400, "invalid address"),
         ("beta", {"field": "trunk"}, 400, "missing required field"),
         ("delta", {"field": "trunk", "value": "d"}, 404, "no such partner"),
     ],

@@ -188,7 +188,7 @@ async def test_missing_parties_are_told_with_the_likely_reason() -> None:
     (warning,) = found["warnings"]
     assert (found["outcome"], warning["entry"]) == ("spooled", 1)
     assert "no caller" in warning["detail"]
-    assert "is form a mistyped name?" in warning["detail"]
+    assert "form may be a misspelling of it" in warning["detail"]
     _, found = await desk.ask(b"[" + CDR + b"," + CDR.replace(b'"to"', b'"site"') + b"]")
     assert found["warnings"] == [{"entry": 2, "detail": "no callee"}]
     assert len(found["results"]) == len(desk.writer.written) - 1 == 2
@@ -206,7 +206,7 @@ async def test_of_a_long_post_the_refused_ones_are_listed() -> None:
         (2000, 2000, "end_time"),
     ]
     assert "results" not in found
-    assert found["detail"].startswith("2 of 2,500 were refused")
+    assert found["detail"].startswith("2 of 2,500 were rejected")
     reply, found = await desk.ask(b"[" + b",".join([CDR] * 1001) + b"]")
     assert (reply.status, found) == (202, {"kept": 1001, "refused_count": 0, "refused": []})
 

@@ -32,14 +32,14 @@ def test_a_number_may_be_shared_with_several():
 @pytest.mark.parametrize(
     ("lines", "place", "reason"),
     [
-        (["+442079460101,exclusive"], "numbers.csv", "heading"),
+        (["+442079460101,exclusive"], "numbers.csv", "header row"),
         (["number,status", "02079460101,exclusive"], "numbers.csv: line 2", "country code"),
         (["number,status", "", "4.42079E+11,exclusive"], "numbers.csv: line 3", "invalid telephone number"),
-        (["number,status", "+4420,exclusiv"], "numbers.csv: line 2", "not a status"),
-        (["number,status,member", "+4420,ported,Beta Telecom"], "numbers.csv: line 2", "carrier"),
-        (["number,status,member", "+4420,exclusive,beta"], "numbers.csv: line 2", "carrier"),
+        (["number,status", "+4420,exclusiv"], "numbers.csv: line 2", "invalid status"),
+        (["number,status,member", "+4420,ported,Beta Telecom"], "numbers.csv: line 2", "invalid member"),
+        (["number,status,member", "+4420,exclusive,beta"], "numbers.csv: line 2", "invalid member"),
         (["number,status", "+4420,ported,beta"], "numbers.csv: line 2", "too many fields"),
-        ([], "numbers.csv", "heading"),
+        ([], "numbers.csv", "header row"),
     ],
 )
 def test_what_cannot_be_read_is_refused_with_its_line(lines, place, reason):

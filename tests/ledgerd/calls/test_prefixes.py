@@ -26,16 +26,16 @@ def test_one_prefix_in_many_spellings(text: str) -> None:
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("020", "without a country code"),
-        ("0", "without a country code"),
+        ("020", "missing country code"),
+        ("0", "missing country code"),
         ("", "invalid telephone number"),
         ("+", "invalid telephone number"),
         ("anna", "invalid telephone number"),
         ("44;20", "invalid telephone number"),
         ("4" * 600, "too long"),
-        ("+44 20 7183 8750", "whole number"),
-        ("sip:+442071838750@gw.example", "whole number"),
-        ("+45 12 34 56 78", "whole number"),  # Danish numbers have no more digits than that
+        ("+44 20 7183 8750", "complete telephone number"),
+        ("sip:+442071838750@gw.example", "complete telephone number"),
+        ("+45 12 34 56 78", "complete telephone number"),  # Danish numbers have no more digits than that
     ],
 )
 def test_what_is_none(text: str, why: str) -> None:

@@ -92,7 +92,7 @@ def test_paths_are_judged_as_by_openssl(tmp_path):
         assert bool(problem) == bool(done.returncode), (number, problem, done.stderr)
         verdicts.append(problem)
     assert verdicts.count("") >= 30
-    for reason in ("critical extension", "not a certificate authority", "so many intermediate", "not issued by"):
+    for reason in ("critical extension", "not a certificate authority", "this many intermediate", "not issued by"):
         assert any(reason in verdict for verdict in verdicts), reason
 
 

@@ -138,33 +138,31 @@ READING = SourceQualityReading(4400, 500, 0, 0, 1000)
         (
             {"average": replace(READING, mos_milli=4500, at_ms=None), "lowest": None, "highest": None},
             (
-                "The mean MOS is 4.5, but the formula rtpengine_10 ends at 4.4: look at which method and band the "
-                "platform "
-                "really used (quality.mean.mos_milli is 4500, expected <= 4400)"
+                "The mean MOS is 4.5, but the maximum for the rtpengine_10 formula is 4.4: check which method and "
+                "band the platform used (quality.mean.mos_milli is 4500, expected <= 4400)"
             ),
         ),
         (
             {"lowest": replace(READING, mos_milli=2000)},
             (
-                "The worst reading's MOS is 2.0, but the formula rtpengine_10 gives 4.4 (+- 0.1) for its round trip of "
-                "0.5 ms, jitter of 0 ms and loss of 0 %: look at which version of rtpengine it is from "
+                "The worst reading's MOS is 2.0, but the rtpengine_10 formula gives 4.4 (+- 0.1) for its round trip of "
+                "0.5 ms, jitter of 0 ms and loss of 0 %: check the version of rtpengine "
                 "(quality.worst.mos_milli is 2000, expected 4400 +- 100)"
             ),
         ),
         (
             {"highest": replace(READING, loss_ppm=200_000)},
             (
-                "The best reading's MOS is 4.4, but the formula rtpengine_10 gives 2.2 (+- 0.1) for its round trip of "
-                "0.5 ms, jitter of 0 ms and loss of 20 %: look at which version of rtpengine it is from "
+                "The best reading's MOS is 4.4, but the rtpengine_10 formula gives 2.2 (+- 0.1) for its round trip of "
+                "0.5 ms, jitter of 0 ms and loss of 20 %: check the version of rtpengine "
                 "(quality.best.mos_milli is 4400, expected 2200 +- 100)"
             ),
         ),
         (
             {"average": replace(READING, mos_milli=3900)},
             (
-                "The mean MOS is 3.9, below the worst reading's 4.0: look for readings of another call, or of the "
-                "other "
-                "side (quality.mean.mos_milli is 3900, expected worst 4000 <= mean <= best 4200)"
+                "The mean MOS is 3.9, below the worst reading's 4.0: check for readings from another call, or from "
+                "the other side (quality.mean.mos_milli is 3900, expected worst 4000 <= mean <= best 4200)"
             ),
         ),
         ({"average": replace(READING, mos_milli=4400), "highest": None, "lowest": None, "samples": 1}, ""),
@@ -188,9 +186,8 @@ def test_best_below_mean():
     call = with_quality(call, average=mean, lowest=None, highest=low)
     assert build_record(call, CarrierProfile(KEY), SALTS).warnings == [
         (
-            "quality left out: The mean MOS is 4.4, above the best reading's 4.2: look for readings of another call, "
-            "or "
-            "of the other side (quality.mean.mos_milli is 4400, expected worst unknown <= mean <= best 4200)"
+            "quality left out: The mean MOS is 4.4, above the best reading's 4.2: check for readings from another "
+            "call, or from the other side (quality.mean.mos_milli is 4400, expected worst unknown <= mean <= best 4200)"
         )
     ]
 
@@ -224,14 +221,14 @@ COUNTERS = ("caller_packets", "caller_octets", "callee_packets", "callee_octets"
         (
             (300, 48_000, 2**32 - 1, 48_000),
             (300, 48_000, 0, 48_000),
-            "packets of the callee left out: expected at most 75",
+            "callee packet count left out: expected at most 75",
         ),
         (
             (300, 2**32 - 1, 290, 46_400),
             (300, 0, 290, 46_400),
-            "octets of the caller left out: expected at most 450000",
+            "caller octet count left out: expected at most 450000",
         ),
-        ((300, 48_000, None, 2**42), (300, 48_000, 0, 0), "octets of the callee left out: expected at most "),
+        ((300, 48_000, None, 2**42), (300, 48_000, 0, 0), "callee octet count left out: expected at most "),
     ],
 )
 def test_a_counter_that_was_never_set_is_left_out(counters, expected, warning):
@@ -304,7 +301,9 @@ def test_more_packets_than_the_codec_sends():
     call = replace(recorded("answered"), caller_packets=5_000, caller_octets=800_000)
     record, _, warnings = build_record(call, CarrierProfile(KEY), SALTS)
     assert (record.codec, record.packets_sent) == (0, 5_000)
-    assert warnings == ["5000 packets are more than PCMA sends in the call's time: codec recorded as unknown"]
+    assert warnings == [
+        "5000 packets are more than PCMA can send in a call of this duration: codec recorded as unknown"
+    ]
 
 
 def test_energy_adds_up():

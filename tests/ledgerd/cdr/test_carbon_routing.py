@@ -132,5 +132,5 @@ def test_dispatcher_list_has_the_best_first() -> None:
         ["3", "sip:192.0.2.1:5060", "0", "1"],
     ]
     assert lines[0][4] == f"pop=oslo;zone=NO;co2_ug={ranked[0].co2_ug}"
-    with pytest.raises(ConfigError, match="no SIP URI"):
+    with pytest.raises(ConfigError, match="SIP URI is required"):
         dispatcher_list(rank_pops([Pop("a", "GB")], CALL, "lifecycle"), 1)

@@ -156,7 +156,7 @@ def test_a_region_is_a_country() -> None:
     check_region("")
     check_region("GB")
     for wrong in ("gb", "UK", "+44", "ZZ"):
-        with pytest.raises(ConfigError, match="no such region"):
+        with pytest.raises(ConfigError, match="unknown region"):
             check_region(wrong)
 
 

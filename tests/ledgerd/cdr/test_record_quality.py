@@ -136,7 +136,7 @@ def test_energy_of_more_than_a_server_is_left_out():
     profile = energy_profile(server_mw=2_300_001)
     record, _, (warning,) = build_record(CALL, CarrierProfile(KEY, energy=profile), SALTS)
     assert record.energy is None
-    assert warning.startswith("energy left out: 2300001 mW are more than a whole server uses")
+    assert warning.startswith("energy left out: 2300001 mW is more than a whole server uses")
 
 
 def test_the_lowest_figures_of_freeswitch_are_on_the_scale():
@@ -152,9 +152,9 @@ def test_the_lowest_figures_of_freeswitch_are_on_the_scale():
     [
         (
             heard(QualityMethod.FREESWITCH, r_milli=50_000),
-            "The mean MOS is 4.2, but R 50.0 beside it is MOS 2.575 (+- 0.01)",
+            "The mean MOS is 4.2, but the reported R of 50.0 gives MOS 2.575 (+- 0.01)",
         ),
-        (heard(QualityMethod.FREESWITCH, r_milli=85_500), "R is 85.5, but FreeSWITCH counts it in whole ones"),
+        (heard(QualityMethod.FREESWITCH, r_milli=85_500), "R is 85.5, but FreeSWITCH reports only whole numbers"),
         (
             heard(QualityMethod.MEASURED, average=replace(MEAN, mos_milli=4_900)),
             "The mean MOS is 4.9, but the narrowband scale ends at 4.5",
@@ -164,7 +164,7 @@ def test_the_lowest_figures_of_freeswitch_are_on_the_scale():
             heard(QualityMethod.G107, packets_expected=290, one_way_us=0, r_milli=93_206),
             "The MOS is 4.2, but G.107 gives 4.409 for this codec",
         ),
-        (heard(QualityMethod.G107_2, band=AudioBand.FULLBAND), "G.107.2 cannot rate this call, since codec"),
+        (heard(QualityMethod.G107_2, band=AudioBand.FULLBAND), "G.107.2 cannot rate this call because codec"),
     ],
 )
 def test_contradictions_cost_the_quality_and_say_why(found, warning):
@@ -179,7 +179,12 @@ HIGH = SourceQualityReading(4_200, 1_000, 1_000, 0, 1_000)
 @pytest.mark.parametrize(
     ("changes", "field", "left", "warning"),
     [
-        ({"r_milli": 120_000}, "r_milli", None, "r_milli left out: R is 120.0, but the narrowband scale ends at 100"),
+        (
+            {"r_milli": 120_000},
+            "r_milli",
+            None,
+            "r_milli left out: R is 120.0, but the maximum for the narrowband scale is 100",
+        ),
         ({"r_milli": 173_000}, "r_milli", None, "r_milli left out: r_milli: Expected int <= 148000"),
         ({"one_way_us": 2**32}, "one_way_us", None, "one_way_us left out: one_way_us: Expected int <= 4294967295"),
         ({"packets_lost": -1}, "packets_lost", 0, "packets_lost left out: packets_lost: Expected int >= 0"),
@@ -189,10 +194,10 @@ HIGH = SourceQualityReading(4_200, 1_000, 1_000, 0, 1_000)
             0,
             "packets_lost left out: 5 packets were lost, but only 0 were expected",
         ),
-        ({"samples": 999}, "samples", 0, "samples left out: 999 reports are more than the 7 that one a second"),
+        ({"samples": 999}, "samples", 0, "samples left out: 999 reports exceed the maximum of 7 in 6514 ms"),
         ({"samples": 2**32}, "samples", 0, "samples left out: samples: Expected int <= 4294967295"),
         # A telephone number in its place is nobody's business.
-        ({"samples": 2_079_460_101}, "samples", 0, "samples left out: 0000000000 reports are more than the 7 that one"),
+        ({"samples": 2_079_460_101}, "samples", 0, "samples left out: 0000000000 reports exceed the maximum of 7"),
         ({"lowest": replace(HIGH, mos_milli=900)}, "worst", None, "worst left out: worst.mos_milli: Expected int >="),
     ],
 )
@@ -256,13 +261,17 @@ COMPLETE = {"average": NONE_GIVEN, "one_way_us": 120_000, "packets_expected": 29
 @pytest.mark.parametrize(
     ("figures", "codec", "warning"),
     [
-        ({**COMPLETE, "one_way_us": None}, "PCMA", "without packets expected and one-way delay none can be computed"),
-        ({**COMPLETE, "packets_expected": 0}, "PCMA", "without packets expected and one-way delay none can"),
-        (COMPLETE, "opus", "codec opus has no confirmed values to compute one with"),
-        (COMPLETE, "", "codec unknown has no confirmed values to compute one with"),
+        ({**COMPLETE, "one_way_us": None}, "PCMA", "requires either the expected packet count and one-way delay"),
+        ({**COMPLETE, "packets_expected": 0}, "PCMA", "requires either the expected packet count"),
+        (COMPLETE, "opus", "codec opus has no confirmed parameters for computing one"),
+        (COMPLETE, "", "codec unknown has no confirmed parameters for computing one"),
         ({**COMPLETE, "one_way_us": 2_000_001}, "PCMA", "G.107 cannot rate this loss and delay"),
         ({**COMPLETE, "packets_lost": 3}, "PCMA", "G.107 cannot rate this loss and delay"),
-        ({**COMPLETE, "packets_expected": 249}, "PCMA", "249 packets in 6207 ms of talk are too few to compute one"),
+        (
+            {**COMPLETE, "packets_expected": 249},
+            "PCMA",
+            "249 packets in 6207 ms of talk time are too few to compute one",
+        ),
     ],
 )
 def test_what_cannot_be_rated_says_why_and_leaves_it_to_another_observer(figures, codec, warning):
@@ -344,12 +353,12 @@ def test_a_reported_mos_goes_before_a_calculated_one():
 @pytest.mark.parametrize(
     ("average", "changes", "why"),
     [
-        (replace(NETWORK, rtt_us=0), {}, "round trip, jitter and loss would do, too"),
-        (replace(NETWORK, loss_ppm=None), {}, "round trip, jitter and loss would do, too"),
+        (replace(NETWORK, rtt_us=0), {}, "or round-trip time, jitter and loss"),
+        (replace(NETWORK, loss_ppm=None), {}, "or round-trip time, jitter and loss"),
         (replace(NETWORK, loss_ppm=1_000_000), {}, "G.107 cannot rate this loss and delay"),
         (replace(NETWORK, rtt_us=5_000_000), {}, "G.107 cannot rate this loss and delay"),
-        (NETWORK, {"codec": "opus"}, "codec opus has no confirmed values"),
-        (NETWORK, {**SHORT, "end_ms": CALL.answer_ms + 4_000}, "4000 ms of talk are too few to compute one"),
+        (NETWORK, {"codec": "opus"}, "codec opus has no confirmed parameters"),
+        (NETWORK, {**SHORT, "end_ms": CALL.answer_ms + 4_000}, "4000 ms of talk time is too short to compute one"),
     ],
 )
 def test_what_g107_cannot_rate_says_why(average, changes, why):
@@ -365,9 +374,8 @@ def test_counters_of_another_stream_are_no_reason_to_distrust_the_rest():
     assert record.quality is None
     assert warnings == [
         (
-            "quality left out: 500 packets were expected, but 290 received and 0 lost are 290: look for counters of "
-            "the "
-            "other direction, or of another call (quality.packets_expected is 500, expected 290, or less with "
+            "quality left out: 500 packets were expected, but 290 received and 0 lost are 290: check for counters "
+            "from the other direction, or from another call (quality.packets_expected is 500, expected 290, or less with "
             "duplicates "
             "and nothing lost)"
         )
@@ -387,7 +395,7 @@ def test_levels_are_taken_over():
         (
             {"jitter_buffer_ms": 121},
             {"jitter_buffer_ms", "jitter_buffer_max_ms"},
-            "jitter_buffer_ms left out: The jitter buffer's usual delay is 121 ms, above its greatest of 120 ms: ",
+            "jitter_buffer_ms left out: The jitter buffer's nominal delay of 121 ms exceeds its maximum of 120 ms: ",
         ),
         ({"gap_ms": 70_000}, {"gap_ms"}, "gap_ms left out: gap_ms: Expected int <= 65535"),
         ({"gap_ms": 65_535}, {"gap_ms"}, "gap_ms left out: The mean gap lasted 65535 ms, but the whole call"),
@@ -437,7 +445,9 @@ def test_coarse_clocks_do_not_put_times_out_of_order(step_ms, answer_after_ms, e
     )
     record, _, warnings = build_record(call, CarrierProfile(KEY), SALTS)
     assert (record.answer_ms - setup_ms, record.end_ms - setup_ms) == expected
-    assert warnings == [f"times in steps of {step_ms} ms were out of order: the later ones were moved to the earlier"]
+    assert warnings == [
+        f"times rounded to {step_ms} ms were out of order: the later events were moved to match the earlier ones"
+    ]
     assert RULES.check_record(record) is None
 
 

@@ -358,7 +358,7 @@ def test_counters_and_energy_beyond_any_call_are_left_out() -> None:
     record, _, warnings = build_record(call, CarrierProfile(KEY), SALTS)
     assert (record.octets_sent, record.octets_received) == (0, LONG_CALL.callee_octets)
     (warning,) = warnings
-    assert warning.startswith("octets of the caller left out: expected at most ")
+    assert warning.startswith("caller octet count left out: expected at most ")
     call = replace(LONG_CALL, end_ms=LONG_CALL.answer_ms + 10**12)
     record, _, warnings = build_record(call, CarrierProfile(KEY, energy=energy_profile(device_mw=10_000)), SALTS)
     assert record.energy is None

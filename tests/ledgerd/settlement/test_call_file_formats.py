@@ -304,7 +304,7 @@ def test_what_is_damaged_is_refused_in_a_sentence(data: bytes, tmp_path: Path) -
     ours, theirs = tmp_path / "a.csv", tmp_path / "b.bin"
     ours.write_text(PLAIN)
     theirs.write_bytes(data)
-    with pytest.raises(ConfigError, match=r"cannot be (unpacked|read as a spreadsheet)") as caught:
+    with pytest.raises(ConfigError, match=r"cannot be (decompressed|read as a spreadsheet)") as caught:
         Comparison(ours, theirs)
     assert caught.value.where == str(theirs)
 

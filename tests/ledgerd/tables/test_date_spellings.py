@@ -70,9 +70,9 @@ def test_the_name_of_a_zone_is_that_of_the_mapping_or_refused():
     assert moments("2026-10-25 02:30:00 CEST", zone=VIENNA) == [datetime(2026, 10, 25, 0, 30, tzinfo=UTC)]
     assert moments("2026-10-25 02:30:00 CET", zone=VIENNA) == [datetime(2026, 10, 25, 1, 30, tzinfo=UTC)]
     assert moments("*11:00:00.000 CET Tue Nov 24 2026", "%H:%M:%S.%f %Z %a %b %d %Y", VIENNA)[0].hour == 10
-    with pytest.raises(FieldError, match="a time in CST") as caught:
+    with pytest.raises(FieldError, match="unexpected time zone CST") as caught:
         parse_time_in_format("2026-11-24 11:00:05 CST", "iso", "start", VIENNA)
-    assert caught.value.expected == "one of Europe/Vienna"
+    assert caught.value.expected == "a time in Europe/Vienna"
 
 
 @given(st.text(max_size=40) | st.from_regex(r"[0-9:/. TZ*+-]{1,40}", fullmatch=True))
@@ -86,7 +86,7 @@ def test_no_text_breaks_it(text):
 def test_a_zone_by_its_name_before_the_date(text):
     """Gateways and ``date`` write it there; it counts if it is one of the mapping's zone."""
     assert moments(text, zone=VIENNA) == [AT]
-    with pytest.raises(FieldError, match="a time in CET"):
+    with pytest.raises(FieldError, match="unexpected time zone CET"):
         moments(text)
 
 

@@ -77,13 +77,13 @@ def test_date_of_two_months_is_refused(text):
 def test_date_that_has_one_meaning_whatever_the_order():
     assert parse_date("11/11/2026 11:00", "start").time.day == 11
     assert parse_date("05.11.2026 11:00", "start").time.month == 11
-    with pytest.raises(FieldError, match="the other way round"):
+    with pytest.raises(FieldError, match="day and month are swapped"):
         parse_date("11/24/2026 11:00", "start", "dmy")
 
 
 @pytest.mark.parametrize("text", ["24.13.2026 11:00", "2026-02-30 11:00", "11/24/2026 13:00 PM", "24/11/2026 25:00"])
 def test_date_there_is_not(text):
-    with pytest.raises(FieldError, match="no such date"):
+    with pytest.raises(FieldError, match="invalid date"):
         parse_date(text, "start")
 
 
@@ -115,7 +115,7 @@ def test_format_of_a_mapping_and_the_same_column_saved_anew():
         assert parse_time_in_format(text, form, "start").time.replace(second=5) == IN_NOVEMBER
     with pytest.raises(FieldError, match="ambiguous date"):
         parse_time_in_format("05-11-2026 11:00:05", form, "start")
-    with pytest.raises(FieldError, match="the other way round"):
+    with pytest.raises(FieldError, match="day and month are swapped"):
         parse_time_in_format("11/24/2026 11:00:05", form, "start")
     assert parse_time_in_format("11-05-2026 11:00:05", form, "start", order="mdy").time == IN_NOVEMBER
 

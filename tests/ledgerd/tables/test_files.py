@@ -41,7 +41,7 @@ def test_an_archive_has_its_tables_alone(tmp_path: Path) -> None:
 
 
 def test_what_is_damaged_or_no_table_is_refused(tmp_path: Path) -> None:
-    for content, why in ((gzip.compress(ROWS.encode())[:-9], "unpacked"), (b"%PDF-1.7", "a PDF")):
+    for content, why in ((gzip.compress(ROWS.encode())[:-9], "cannot be decompressed"), (b"%PDF-1.7", "a PDF")):
         file = tmp_path / "calls.csv"
         file.write_bytes(content)
         with pytest.raises(ConfigError, match=why):
@@ -75,7 +75,7 @@ def test_archives_within_each_other_end(tmp_path: Path) -> None:
             archive.writestr(f"calls-{level}", content)
         content = file.read_bytes()
     assert len(extract_tables(tmp_path / "3.zip", tmp_path)) == 1
-    with pytest.raises(ConfigError, match="too many archives"):
+    with pytest.raises(ConfigError, match="too many nested archives"):
         extract_tables(file, tmp_path)
 
 

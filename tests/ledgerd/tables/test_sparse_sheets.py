@@ -59,7 +59,7 @@ def test_text_far_below_the_table_follows_it(tmp_path: Path) -> None:
 def test_text_that_would_need_too_many_cells_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sparse_sheets, "CELLS_MAX", 10_000)
     file = write_workbook(tmp_path / "calls.xlsx", (7, LAST_COLUMN, "x"))
-    with pytest.raises(ConfigError, match="far away from its table") as caught:
+    with pytest.raises(ConfigError, match="far outside its table") as caught:
         read_rows(file, tmp_path)
     assert (caught.value.where, caught.value.actual) == (str(file), "cell XFD8")
 

@@ -84,7 +84,7 @@ async def test_other_content_and_what_cannot_be_a_record_are_dead_letters(tmp_pa
         reasons = [f"{stage}: {reason.split(' (')[0]}" for stage, reason in parts.reasons()]
     assert sum(world.counted.values()) == 1
     assert reasons == [
-        "building: end_time: not a time",
+        "building: end_time: invalid time",
         "building: no adapter for kind 99",
         "building: HTTP 409: a record of this call and leg was already submitted with different content",
         "building: record.end_ms: the call ended before the chain's record window",

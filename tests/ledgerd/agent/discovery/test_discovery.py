@@ -81,7 +81,7 @@ def test_kamailio_counts_only_what_is_defined(tmp_path: Path) -> None:
     config.write_text('import_file "local.cfg"\n' + text)
     assert watch(config) == {"database": f"mysql://kamailio@localhost/kamailio?timezone={VIENNA}"}
     config.write_text('loadmodule "acc.so"\nmodparam("acc", "early_media", 0)\n')
-    with pytest.raises(ConfigError, match="Kamailio keeps no calls yet"):
+    with pytest.raises(ConfigError, match="Kamailio is not configured to write CDRs"):
         find_call_source(str(tmp_path), VIENNA)
 
 

@@ -191,7 +191,7 @@ def test_a_bad_first_line_costs_itself_alone(name: str, torn: bytes) -> None:
 def test_another_kind_of_file_is_no_file_of_bad_rows() -> None:
     with pytest.raises(EncodingError, match="unrecognised file format"):
         documents_in(ADAPTERS["cucm-cdr"], b"a,b\n1,2\n3,4\n")
-    with pytest.raises(EncodingError, match="not JSON"):
+    with pytest.raises(EncodingError, match="not valid JSON"):
         documents_in(ADAPTERS["kamailio"], b"a,b\n1,2\n3,4\n")
 
 
@@ -222,7 +222,7 @@ def test_a_line_longer_than_any_document_is_one_bad_line(long: int) -> None:
 
 @pytest.mark.parametrize("name", ["freeswitch-xml", "vq-report", "mapped"])
 def test_only_files_of_rows_grow(name: str) -> None:
-    with pytest.raises(EncodingError, match="whose files grow"):
+    with pytest.raises(EncodingError, match="cannot be followed"):
         check_supports_growing_files(ADAPTERS[name])
 
 

@@ -61,7 +61,7 @@ def test_what_cannot_be_read_is_a_dead_letter(tmp_path: Path) -> None:
     assert sorted(letter.data for letter in disk.dead) == sorted([BAD, b"{x"])
     error = feed_error(outcome)
     assert error is not None
-    assert error.what == "of 4 records 2 are on disk; 2 cannot be read and are dead letters"
+    assert error.what == "2 of 4 records were stored; 2 are invalid and became dead letters"
 
 
 def test_a_disk_that_fills_up_leaves_the_rest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -80,7 +80,7 @@ def test_a_disk_that_fills_up_leaves_the_rest(tmp_path: Path, monkeypatch: pytes
     assert (outcome.kept, outcome.left, outcome.failure, len(calls)) == (2, 5, "the disk is full", 2)
     error = feed_error(outcome)
     assert error is not None
-    assert error.what == "of 7 records 2 are on disk; 5 are still with you, for the disk is full"
+    assert error.what == "2 of 7 records were stored; 5 were not submitted: the disk is full"
 
 
 def test_a_packed_file_that_is_cut_off_is_fed_as_far_as_it_goes(tmp_path: Path) -> None:
@@ -91,14 +91,14 @@ def test_a_packed_file_that_is_cut_off_is_fed_as_far_as_it_goes(tmp_path: Path) 
     error = feed_error(outcome)
     assert error is not None
     assert 3_000 < outcome.kept < 6_000
-    assert "the rest is still with you, for file: the gzip data is damaged or truncated" in error.what
-    with pytest.raises(EncodingError, match="damaged or cut off"):
+    assert "the rest were not submitted: file: the gzip data is damaged or truncated" in error.what
+    with pytest.raises(EncodingError, match="damaged or truncated"):
         feed(KAMAILIO, io.BytesIO(packed[:20]).read, disk.sink)
 
 
 def test_another_kind_of_file_leaves_nothing(tmp_path: Path) -> None:
     disk = Disk(tmp_path)
-    with pytest.raises(EncodingError, match="not JSON"):
+    with pytest.raises(EncodingError, match="not valid JSON"):
         feed_lines(disk.sink, b"id,begin,end", b"1,2,3")
     assert (disk.documents(), list(disk.dead)) == ([], [])
 
@@ -167,7 +167,7 @@ def test_an_agent_that_is_busy_is_asked_again(status: int) -> None:
     outcome = feed_lines(agent.sink(), CDR % 1, CDR % 2)
     assert (outcome.kept, outcome.left) == (0, 2)
     assert agent.now_s == PATIENCE_S
-    assert "the agent cannot take them now" in outcome.failure
+    assert "temporarily unable to accept records" in outcome.failure
 
 
 @pytest.mark.parametrize("status", [301, 401, 403, 404, 415])
@@ -175,7 +175,7 @@ def test_an_agent_that_will_never_take_them_is_asked_once(status: int) -> None:
     agent = Agent(problem(status))
     outcome = feed_lines(agent.sink(), CDR % 1)
     assert (outcome.left, len(agent.bodies)) == (1, 1)
-    assert outcome.failure == f"the agent does not take them: HTTP {status}: why not"
+    assert outcome.failure == f"the agent rejected the request: HTTP {status}: why not"
 
 
 @pytest.mark.parametrize("url", ["", "host:80", "ftp://host", "http://h/path", "http://u:p@h", "http://h:99999999"])

@@ -28,14 +28,14 @@ def test_a_text_is_the_same_packed_or_not(size: int) -> None:
 
 
 def test_a_small_file_that_unpacks_to_a_large_one_is_refused() -> None:
-    with pytest.raises(EncodingError, match=r"too long when it is unpacked .*gunzip"):
+    with pytest.raises(EncodingError, match=r"too large when decompressed .*gunzip"):
         pour(gzip.compress(TEXT), 1000, len(TEXT) - 1)
     assert pour(TEXT, 1000, 5) == TEXT, "what is not packed has no such bound"
 
 
 @pytest.mark.parametrize("change", [lambda data: data[:-3], lambda data: data[:40] + b"!!!!" + data[44:]])
 def test_a_damaged_one_is_called_so(change) -> None:
-    with pytest.raises(EncodingError, match="damaged or cut off"):
+    with pytest.raises(EncodingError, match="damaged or truncated"):
         pour(change(gzip.compress(TEXT)), 1000)
 
 

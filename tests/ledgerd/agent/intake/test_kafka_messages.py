@@ -67,7 +67,7 @@ def test_avro_behind_the_number_of_its_schema_is_called_so() -> None:
     (one,) = MessageReader(Adapters().by_name["kamailio"]).read(value, PLACE)
     assert one.document == value
     assert one.fault is not None
-    assert one.fault.sentence().startswith(f"{PLACE}: Avro or Protobuf behind the number of a schema")
+    assert one.fault.sentence().startswith(f"{PLACE}: Avro or Protobuf with the number of a schema")
 
 
 PBX = """

@@ -28,10 +28,10 @@ def test_the_smallest_network_knows_the_secret(tmp_path: Path) -> None:
     hosts = ("192.0.2.8", "::ffff:192.0.2.7", "2001:db8::1%eth0", "198.51.100.1")
     assert [clients.secret_of(host) for host in hosts] == [b"one", b"two words", b"three", None]
     for text, error in {
-        "192.0.2.7": "no secret",
-        "sbc x": "not an address",
-        "#": "nobody",
-        "::1 a\n::1 b": "twice",
+        "192.0.2.7": "missing shared secret",
+        "sbc x": "invalid address",
+        "#": "no RADIUS clients",
+        "::1 a\n::1 b": "duplicate address",
     }.items():
         file.write_text(text)
         with pytest.raises(ConfigError, match=error):

@@ -168,7 +168,7 @@ async def test_what_is_wrong_stands_beside_the_file(tmp_path: Path) -> None:
     assert place.names() == ["failed/a.json", "failed/a.json.reason", "failed/b.json", "failed/b.json.reason"]
     assert (place.desk.kept, place.desk.dead) == ([CDR % 1, CDR % 2], [BAD])
     reason = (tmp_path / "failed/a.json.reason").read_text().splitlines()
-    assert reason[0] == "1 of 3 records cannot be read and are dead letters, 2 are on their way to the ledger:"
+    assert reason[0] == "1 of 3 records are invalid and became dead letters; 2 were accepted:"
     assert "end_time" in reason[1]
     assert "the body is not valid JSON" in (tmp_path / "failed/b.json.reason").read_text()
     assert (tmp_path / "failed/a.json.reason").stat().st_mode & 0o077 == 0
@@ -331,7 +331,7 @@ def test_tables_of_the_configuration() -> None:
         ),
         ("a", {"directory": "d"}, "watch.a.source"),
         ("a", {"source": "s", "directory": "d", "begin": "end"}, "watch.a.begin: unknown option"),
-        ("a", {"source": "s", "directory": ""}, "watch.a.directory: not text"),
+        ("a", {"source": "s", "directory": ""}, "watch.a.directory: must be a non-empty string"),
         ("a", {"source": "s", "directory": "d", "settle_s": -1}, "0 to 86400"),
         ("a", {"source": "s", "directory": "d", "settle_s": True}, "0 to 86400"),
         ("a", {"source": "s", "directory": "d", "then": "burn"}, "move | delete"),
@@ -361,6 +361,6 @@ def test_the_document_shows_tables_that_work_and_names_every_option() -> None:
 def test_a_watch_needs_a_platform_that_fits() -> None:
     with pytest.raises(ConfigError, match="no such platform"):
         adapter_for(FolderSettings("a", "nobody", Path()), ADAPTERS)
-    with pytest.raises(ConfigError, match="whose files grow"):
+    with pytest.raises(ConfigError, match="cannot be followed"):
         adapter_for(FollowedFileSettings("a", "freeswitch-xml", Path()), ADAPTERS)
     assert adapter_for(FollowedFileSettings("a", "asterisk", Path()), ADAPTERS) is ADAPTERS["asterisk"]

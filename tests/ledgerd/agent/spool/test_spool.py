@@ -239,7 +239,7 @@ def test_zeros_at_the_end_are_a_torn_write(tmp_path: Path) -> None:
     spool = open_spool(tmp_path)
     assert documents_of(read_all(spool)) == [b"kept"]
     assert len(spool.notices) == 1
-    assert "500 bytes of an unfinished write cut off" in spool.notices[0]
+    assert "removed 500 bytes of an incomplete write" in spool.notices[0]
 
 
 @given(

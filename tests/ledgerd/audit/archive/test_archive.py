@@ -138,13 +138,13 @@ def test_a_chain_that_changed_its_rules_is_archived_all_the_same() -> None:
 
 
 def test_a_file_of_another_chain_is_told(second: bytes) -> None:
-    with pytest.raises(InvalidProof, match="of another chain than the genesis file"):
+    with pytest.raises(InvalidProof, match="belong to different chains"):
         verify_archive(opened(second), make_genesis(name="other"))
 
 
 @pytest.mark.parametrize("share", [0.02, 0.5, 0.9, 0.999])
 def test_a_file_cut_short_is_told(second: bytes, genesis: Genesis, share: float) -> None:
-    with pytest.raises(StoreDamaged, match="ends too early"):
+    with pytest.raises(StoreDamaged, match="unexpected end of archive"):
         verify_archive(opened(second[: int(len(second) * share)]), genesis)
 
 

@@ -46,7 +46,7 @@ def test_a_file_is_there_whole_under_its_name(place: ArchiveStorage, tmp_path: P
 
 
 def test_what_is_not_there_is_told(place: ArchiveStorage) -> None:
-    with pytest.raises(StoreError, match="not there"), place.open_file("a.archive"):
+    with pytest.raises(StoreError, match="not found"), place.open_file("a.archive"):
         pass
 
 
@@ -54,7 +54,7 @@ def test_a_store_that_keeps_other_bytes_is_found_out(tmp_path: Path, monkeypatch
     place = open_storage(f"memory://{tmp_path.name}")
     kind: Any = fsspec.get_filesystem_class("memory")
     monkeypatch.setattr(kind, "put_file", lambda self, source, target, **_: self.pipe_file(target, b"half"))
-    with pytest.raises(StoreDamaged, match="not what was written"):
+    with pytest.raises(StoreDamaged, match="differs from the data written"):
         put(place, "a.archive", b"whole", tmp_path)
 
 
@@ -65,7 +65,7 @@ def test_a_store_that_is_away_is_told_in_one_sentence(tmp_path: Path, monkeypatc
         raise TimeoutError("no answer\nfrom the store")
 
     monkeypatch.setattr(fsspec.get_filesystem_class("memory"), "put_file", refuse)
-    with pytest.raises(StoreError, match="the store refuses: no answer"):
+    with pytest.raises(StoreError, match="rejected the request: no answer"):
         put(place, "a.archive", b"whole", tmp_path)
     assert not place.exists("a.archive")
 
@@ -87,7 +87,7 @@ def test_object_stores_get_each_file_once_and_no_bucket(tmp_path: Path, monkeypa
         monkeypatch.setattr(kind, refused, None)
     put(open_storage(f"memory://{tmp_path.name}"), "a.archive", b"12345", tmp_path)
     assert uploads == [f"/{tmp_path.name}/a.archive"]
-    with pytest.raises(StoreError, match="there is no bucket or container mistyped, and none is created"):
+    with pytest.raises(StoreError, match="bucket or container mistyped does not exist"):
         put(open_storage("memory://mistyped"), "a.archive", b"12345", tmp_path)
 
 
@@ -154,9 +154,9 @@ def test_a_folder_whose_disk_fails_is_told_too(tmp_path: Path, monkeypatch: pyte
 
 def test_a_place_that_will_not_do_is_refused_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "file").write_text("")
-    with pytest.raises(ConfigError, match="is no folder"):
+    with pytest.raises(ConfigError, match="not a directory"):
         open_storage(str(tmp_path / "file"))
-    with pytest.raises(ConfigError, match="no store is known"):
+    with pytest.raises(ConfigError, match="unsupported storage URL"):
         open_storage("nowhere://bucket")
     real = builtins.__import__
 
@@ -166,5 +166,5 @@ def test_a_place_that_will_not_do_is_refused_at_once(tmp_path: Path, monkeypatch
         return real(name, *rest)
 
     monkeypatch.setattr(builtins, "__import__", without_fsspec)
-    with pytest.raises(ConfigError, match="this needs fsspec"):
+    with pytest.raises(ConfigError, match="requires fsspec"):
         open_storage("s3://bucket")

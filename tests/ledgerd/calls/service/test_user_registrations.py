@@ -160,7 +160,7 @@ async def test_a_carrier_that_is_down_or_does_not_answer_keeps_no_call_waiting(
     assert found is not None
     assert found.address == ADDRESS
     monkeypatch.setattr(user_registrations, "LOOKUP_S", 0.01)
-    with pytest.raises(ServiceDown, match="does not answer"):
+    with pytest.raises(ServiceDown, match="is not responding"):
         await bravo.register_signed(signed(network, "bravo"))
     network.down |= network.silent
     network.now_ms += FOUND_MS

@@ -43,7 +43,7 @@ def test_addresses(text: str, expected: DatabaseAddress) -> None:
         ("mysql://db:port/c", "invalid database URL"),
         ("mysql://db/c?tabel=x", "unknown option (expected table, timezone,"),
         ("mysql://db/c?timezone=Vienna", "unknown time zone"),
-        ("mysql://db/c?begin=yesterday", "not a day"),
+        ("mysql://db/c?begin=yesterday", "invalid date"),
         ("mysql://db/c?tls=yes", "on or off"),
         ("mysql://db/c?password_file=/nowhere/at/all", "no such file"),
     ],

@@ -217,7 +217,7 @@ def test_field_refused(document, where):
 def test_event_of_a_single_transaction():
     """E_ACC_EVENT has no duration; the error says what to switch on."""
     event = json.loads(CDR)["params"]
-    with pytest.raises(FieldError, match="flag cdr of do_accounting"):
+    with pytest.raises(FieldError, match="cdr flag of do_accounting"):
         call_of({name: value for name, value in event.items() if "duration" not in name})
 
 

@@ -57,7 +57,7 @@ def test_a_call_that_nobody_answered_has_the_end_as_its_connect_time() -> None:
 
 def test_a_zone_that_has_several_meanings_must_be_configured() -> None:
     local = {name: value.replace("UTC", "EET") if isinstance(value, str) else value for name, value in CISCO.items()}
-    with pytest.raises(FieldError, match=r"a time in EET .* Set timezone in \[sources.radius\]"):
+    with pytest.raises(FieldError, match=r"unexpected time zone EET .* Set timezone in \[sources.radius\]"):
         read(local)
     call = make_radius({"timezone": "Europe/Kyiv"}).parse(json.dumps(local).encode())
     assert isinstance(call, SourceCall)
@@ -84,7 +84,7 @@ def test_any_other_device_says_when_it_ended_and_how_long_it_was() -> None:
     assert (call.call_id, later.call_id, call.from_tag != later.from_tag) == ("/17", "/17", True), (
         "restarted, it counts anew"
     )
-    with pytest.raises(FieldError, match="who called whom"):
+    with pytest.raises(FieldError, match="a caller or callee"):
         read({"Acct-Status-Type": 2, "Acct-Session-Id": "17"}, Acct_Session_Time=65, Timestamp=1798077964)
 
 
@@ -112,10 +112,10 @@ def test_the_stop_of_an_opensips_dialog_has_the_time_of_its_answer() -> None:
 
 
 def test_what_ends_no_call_is_left_out() -> None:
-    assert why_left_out(CISCO, Acct_Status_Type=3) == "an Interim-Update ends no call"
+    assert why_left_out(CISCO, Acct_Status_Type=3) == "an Interim-Update does not end a call"
     assert why_left_out(CISCO, h323_call_origin="originate") == "the other leg of a call"
     assert why_left_out(CISCO, Service_Type=2) == "a data session is not a call"
-    assert "password" in why_left_out(BUSY, Sip_Response_Code=407)
+    assert "credentials" in why_left_out(BUSY, Sip_Response_Code=407)
     for more in ({"Sip_Method": 2, "Acct_Status_Type": 2}, {"Sip_Method": 256}, {"Sip_Method": 128}):
         assert why_left_out(BUSY, **more), more
     assert [why_left_out(one) for one in (START, STOP, BUSY, CISCO, RIBBON, ORACLE)] == [""] * 6

@@ -108,8 +108,12 @@ def test_what_programs_make_of_a_table_changes_nothing(text: str | bytes) -> Non
 @pytest.mark.parametrize(
     ("head", "line", "words"),
     [
-        (HEAD.replace("State", "Status"), 1, ("State", "It has Status")),
-        ("Calls\n" + HEAD.replace("Start", "Begin").replace("State", "Status"), 2, ("State, Start", "It has Status")),
+        (HEAD.replace("State", "Status"), 1, ("State", "Similar columns in the file: Status")),
+        (
+            "Calls\n" + HEAD.replace("Start", "Begin").replace("State", "Status"),
+            2,
+            ("State, Start", "Similar columns in the file: Status"),
+        ),
         (HEAD.replace("Note", "State"), 1, ("duplicate column name", "State once")),
         ("a,b,c,d,e,f,g", 1, ("unrecognised file format", "Call ID, From, To, State, Start, Seconds")),
     ],
@@ -204,7 +208,7 @@ def test_a_very_long_cell_costs_no_call() -> None:
     for body in (PLAIN.replace("late", long), PLAIN.replace("busy,late", f'busy,"{long}"')):
         documents = split_documents(adapter, body.encode())[0]
         assert [find_fault(adapter, document) for document in documents] == [None, None]
-        assert json.loads(documents[1])[1]["Note"] == "x" * 400 + "... (199,600 characters more)"
+        assert json.loads(documents[1])[1]["Note"] == "x" * 400 + "... (199,600 more characters)"
     document = split_documents(adapter, PLAIN.replace("c-2", long).encode())[0][1]
     assert "too long" in str(find_fault(adapter, document))
     of_json = adapter_of('format = "json"')
@@ -259,7 +263,7 @@ def test_what_is_no_table_is_named() -> None:
 
 
 def test_json_is_no_table() -> None:
-    with pytest.raises(EncodingError, match="this is JSON") as caught:
+    with pytest.raises(EncodingError, match="contains JSON") as caught:
         split_documents(adapter_of(), b'\n[{"Call ID": "c-1"},\n{"Call ID": "c-2"}]')
     assert (caught.value.where, "format" in caught.value.hint) == ("line 2", True)
 

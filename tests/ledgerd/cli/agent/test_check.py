@@ -188,7 +188,10 @@ def test_sessions_show_their_mos(run, tmp_path):
 
 @pytest.mark.parametrize(
     ("request_line", "why"),
-    [("GET /a?CMCD=ot%3Dv HTTP/1.1", "the player sends no sid"), ("GET /a?CMCD=ot%3Dv", "truncated or has an unknown format")],
+    [
+        ("GET /a?CMCD=ot%3Dv HTTP/1.1", "the player sends no sid"),
+        ("GET /a?CMCD=ot%3Dv", "truncated or has an unknown format"),
+    ],
 )
 def test_a_line_of_a_log_is_refused_for_the_reason_that_a_post_gets(run, tmp_path, request_line, why):
     log = tmp_path / "access.log"
@@ -207,7 +210,7 @@ def test_a_table_of_nobody_known_shows_its_columns(run, table):
 def test_what_is_wrong_with_all_of_it_is_an_error(run, table, tmp_path):
     (tmp_path / "renamed.csv").write_text(TABLE.replace("Seconds", "Length"))
     assert "expected: Seconds" in run(tmp_path / "renamed.csv", "--source", table / "our-pbx.toml")[2]
-    assert "unknown platform" in run(table / "calls.csv", "--source", "nobody")[2]
+    assert "no such platform" in run(table / "calls.csv", "--source", "nobody")[2]
     assert "cannot be read" in run(table / "none.csv")[2]
 
 

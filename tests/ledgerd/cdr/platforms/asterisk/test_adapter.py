@@ -316,7 +316,7 @@ def test_unique_id_tells_which_of_two_hours_it_was():
 def test_row_before_its_own_id_is_refused():
     """The zone is wrong, and two others fit: of India, or of Pakistan, where the call had waited for half an hour."""
     times = {"start": "2026-11-21 17:04:00", "answer": "2026-11-21 17:04:06", "end": "2026-11-21 17:05:11"}
-    with pytest.raises(FieldError, match="time zone that is configured is not the file's") as caught:
+    with pytest.raises(FieldError, match="configured time zone matches the file") as caught:
         row(make_asterisk({"timezone": "Asia/Tokyo"}), uniqueid="1795260600.1", **times)
     assert caught.value.where == "start"
 
@@ -336,7 +336,7 @@ def test_disposition_in_any_spelling(word):
 
 
 def test_unknown_disposition_is_shown():
-    with pytest.raises(FieldError, match='no disposition is "Maybe"'):
+    with pytest.raises(FieldError, match='unknown disposition "Maybe"'):
         row(disposition="Maybe")
 
 
@@ -358,7 +358,7 @@ def test_row_that_a_spreadsheet_has_saved():
     call = row(**changes, answer="11/21/2026 12:30:06 PM", end="46347.5216550926", billsec="65.0")
     assert (call.caller, call.callee) == ("442071838750", "+4930901820")
     assert (call.setup_ms, call.answer_ms, call.end_ms) == (1795264200000, 1795264206000, 1795264271000)
-    with pytest.raises(FieldError, match="left digits of it out") as caught:
+    with pytest.raises(FieldError, match="dropped digits") as caught:
         row(src="4.42E+11")
     assert caught.value.where == "src"
 
@@ -419,7 +419,7 @@ def test_hour_that_comes_twice_where_nothing_tells():
 
 def test_hour_that_is_skipped():
     """2:30 on 29 March is on no clock in Vienna: the zone is not the platform's, and no time is guessed."""
-    with pytest.raises(FieldError, match="timezone is not the platform's") as caught:
+    with pytest.raises(FieldError, match="Set the timezone option") as caught:
         row(make_asterisk(VIENNA), start="2026-03-29 02:30:00")
     assert caught.value.where == "start"
 

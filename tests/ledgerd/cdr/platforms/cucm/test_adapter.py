@@ -105,7 +105,7 @@ def test_sip_trunk():
     """An IPv6 address, two codecs, and a reference to the SIP Call-ID that is cut off: it is not the Call-ID."""
     call = CALLS[9]
     assert (call.source_address, call.codec, call.caller) == ("2001:db8::17", "G729", "+442071838750")
-    assert call.notes == ("the caller sent G729, the callee PCMU: the caller's is recorded",)
+    assert call.notes == ("the caller sent G729 and the callee sent PCMU: the caller's codec was recorded",)
     assert call.call_id == "StandAloneCluster/1/48553"
 
 

@@ -504,11 +504,11 @@ BILLION_LAUGHS = b"""<?xml version="1.0"?><!DOCTYPE cdr [<!ENTITY a "ha"><!ENTIT
     [
         (BILLION_LAUGHS, "document type declarations are not allowed"),
         (b'<!DOCTYPE cdr SYSTEM "file:///etc/passwd"><cdr/>', "document type declarations are not allowed"),
-        (b"<cdr>&undeclared;</cdr>", "not XML"),
-        (b"<cdr><variables>", "not XML"),
-        (b"<cdr/><cdr/>", "not XML"),
-        (b"", "not XML"),
-        (b"<a>" * 100_000, "not XML"),
+        (b"<cdr>&undeclared;</cdr>", "invalid XML"),
+        (b"<cdr><variables>", "invalid XML"),
+        (b"<cdr/><cdr/>", "invalid XML"),
+        (b"", "invalid XML"),
+        (b"<a>" * 100_000, "invalid XML"),
         (b"<a>" * 50_000 + b"</a>" * 50_000, "missing"),
         (b"<cdr>" + b"<a/>" * 90_000 + b"</cdr>", "missing"),
         (b"<cdr>" + b" " * 2**20 + b"</cdr>", "too long"),
@@ -550,7 +550,7 @@ def test_xml_that_goes_wrong_behind_the_variables():
 @pytest.mark.parametrize("until", [b"</cdr>", b"<callflow", b"</variables>", b"<app_log>"])
 def test_xml_that_was_cut_off_is_refused(until):
     """The rest may still come: a file that is being written is whole a moment later."""
-    with pytest.raises(EncodingError, match="not XML"):
+    with pytest.raises(EncodingError, match="invalid XML"):
         XML.parse(A_LEG_XML[: A_LEG_XML.index(until)])
 
 

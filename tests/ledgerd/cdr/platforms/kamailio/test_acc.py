@@ -105,8 +105,11 @@ def test_a_refusal_is_a_call_of_its_own_where_nothing_tells_of_another():
     [
         ({"cseq": "x"}, "cseq left out: expected 0 to 4294967295"),
         ({"cseq": 1.5e30}, "cseq left out: expected 0 to 4294967295"),
-        ({"setup_time": "yesterday"}, "setup_time left out: expected seconds since 1970, 1795231128.494"),
-        ({"setup_time": "12", "time": 1795265079}, "setup_time left out: expected not a day before the answer"),
+        ({"setup_time": "yesterday"}, "setup_time left out: expected seconds since 1970, e.g. 1795231128.494"),
+        (
+            {"setup_time": "12", "time": 1795265079},
+            "setup_time left out: expected a time less than a day before the answer",
+        ),
         ({"from": ["a"]}, "from left out: expected text"),
         ({"to": "NON-UTF8"}, "to left out: expected UTF-8"),
     ],
@@ -240,10 +243,10 @@ def test_arbitrary_bytes_are_refused(document):
 @pytest.mark.parametrize(
     ("line", "why"),
     [
-        (minimal(method="CANCEL"), "CANCEL neither begins nor ends a call"),
-        (minimal(method="ACK"), "ACK neither begins nor ends a call"),
-        (minimal(sip_code="407"), "INVITE comes again with a password"),
-        (minimal(method="BYE", sip_code=401), "BYE comes again with a password"),
+        (minimal(method="CANCEL"), "CANCEL does not start or end a call"),
+        (minimal(method="ACK"), "ACK does not start or end a call"),
+        (minimal(sip_code="407"), "INVITE will be repeated with credentials"),
+        (minimal(method="BYE", sip_code=401), "BYE will be repeated with credentials"),
         (minimal(), ""),
         (minimal(sip_code="403"), ""),
         (minimal(method="NON-UTF8"), ""),

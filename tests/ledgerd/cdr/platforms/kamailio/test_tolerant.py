@@ -85,9 +85,9 @@ def test_null_is_unset_however_it_is_spelled(null):
         ("cseq", "INVITE", "0 to 4294967295"),
         ("packets_a", "1.5", "0 to 9223372036854775807"),
         ("octets_b", str(2**42), f"0 to {2**42 - 1}"),
-        ("from", "NON-UTF8", "text"),
-        ("to", ["sip:a@b"], "text"),
-        ("codec_a", False, "text"),
+        ("from", "NON-UTF8", "a string"),
+        ("to", ["sip:a@b"], "a string"),
+        ("codec_a", False, "a string"),
         ("setup_time", "yesterday", "seconds since 1970, e.g. 1795231128.494"),
         ("setup_time", "1795231130.0", "at most 179523112"),
         ("setup_time", "1795144728.0", "at most 179523112"),
@@ -159,7 +159,7 @@ def test_no_odd_value_in_any_other_field_costs_the_call(name):
 def test_a_final_time_that_is_none_leaves_the_end_as_it_is():
     call = read(minimal(end_time=START, sip_code="486", final_time="x"))
     assert (call.answer_ms, call.end_ms) == (0, 1795231128500)
-    assert call.notes == ("final_time left out: expected seconds since 1970, 1795231128.494",)
+    assert call.notes == ("final_time left out: expected seconds since 1970, e.g. 1795231128.494",)
 
 
 def test_keep_alives_shorter_than_an_rtp_header():

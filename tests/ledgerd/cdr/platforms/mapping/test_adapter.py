@@ -197,7 +197,7 @@ def test_a_call_that_is_text_with_json():
     (call,) = calls(mapped(text), json.dumps({"type": 30012, "msg": msg}).encode())
     assert (call.call_id, call.caller) == ("1795514400.10", "101")
     assert (call.setup_ms, call.end_ms) == (1795514400000, 1795514424000)
-    with pytest.raises(FieldError, match=r"caller \(msg.call_from\).*not JSON"):
+    with pytest.raises(FieldError, match=r"caller \(msg.call_from\).*not valid JSON"):
         calls(mapped(f'{text}callee = "msg.call_to"'), json.dumps({"type": 30012, "msg": msg[:-9]}).encode())
 
 
@@ -384,7 +384,7 @@ def test_word_without_a_meaning_is_shown():
     """A state is nobody's: whoever wrote the mapping sees at once what to add."""
     more = 'answered = { column = "word", map = { "Up  and running" = true, down = false } }'
     assert small(word="UP AND RUNNING", talk=1, more=f'{more}\ntalk = "talk"').answer_ms == 14_000
-    with pytest.raises(FieldError, match='"Nicht erreicht" has no meaning') as caught:
+    with pytest.raises(FieldError, match='unknown value "Nicht erreicht"') as caught:
         small(word="Nicht erreicht", more=more)
     assert (caught.value.where, caught.value.expected) == ("answered (word)", "up and running, down")
 
@@ -518,7 +518,7 @@ def test_talk_that_was_rounded_up():
 
 
 def test_sip_response_in_words_wants_a_map():
-    with pytest.raises(FieldError, match="or a map of such words"):
+    with pytest.raises(FieldError, match="or a map from words to codes"):
         small(code="Busy", more='sip_code = "code"')
 
 
@@ -554,7 +554,7 @@ def test_ringing(row, times):
 def test_row_of_json_without_its_state():
     """Without the member a busy call would count as answered; null says that nobody knows."""
     more = 'answered = "state"'
-    with pytest.raises(FieldError, match="no such member"):
+    with pytest.raises(FieldError, match="missing JSON field"):
         small(more=more)
     assert small(state=None, more=more).answer_ms == 0
     assert small(more='answered = { column = "state", optional = true }').answer_ms == 0
@@ -575,12 +575,12 @@ def test_names_of_json_spelled_otherwise_are_the_same():
 def test_members_that_json_lacks():
     """What is null or empty may be left out, but an answered call has its answer, and a call has somebody in it."""
     call = small(to_number="2", code=486, more=PARTIES)
-    assert (call.caller, call.notes) == ("", ("caller (fromNumber) left out: no such member",))
+    assert (call.caller, call.notes) == ("", ("caller (fromNumber) left out: missing JSON field",))
     for row, where in (
         ({"to_number": "2", "code": 200}, "answer (answered_at)"),
         ({"code": 486}, "caller (fromNumber) and callee (to_number)"),
     ):
-        with pytest.raises(FieldError, match="no such member") as caught:
+        with pytest.raises(FieldError, match="missing JSON field") as caught:
             small(**row, more=PARTIES)
         assert caught.value.where == where
 
@@ -665,7 +665,7 @@ def test_lengths_as_parts_of_a_day_by_the_whole_column():
 def test_mapping_with_day_and_month_the_other_way_round():
     """No row is taken: those of the first twelve days would be of another month, and nobody would know."""
     body = b"id,start,secs\na,11/05/2026 11:00:00,1\nb,11/24/2026 11:00:00,1\n"
-    with pytest.raises(EncodingError, match="the other way round") as caught:
+    with pytest.raises(EncodingError, match="day and month are swapped") as caught:
         split_documents(dated("%d/%m/%Y %H:%M:%S"), body)
     assert (caught.value.where, caught.value.expected) == ("setup (start)", "d/m/y")
     assert len(calls(dated("%m/%d/%Y %H:%M:%S"), body)) == 2
@@ -942,7 +942,7 @@ def test_more_talk_than_call_is_refused_by_name():
     """What is billed, in whole minutes, is no talk."""
     with pytest.raises(FieldError, match="talk time exceeds the call's duration") as caught:
         small(talked="60", more='talk = "talked"')
-    assert (caught.value.where, caught.value.expected) == ("talk (talked)", "at most 5 s, the duration")
+    assert (caught.value.where, caught.value.expected) == ("talk (talked)", "at most 5 s")
 
 
 @pytest.mark.parametrize("at", [{"$date": "2026-11-24T10:00:00Z"}, {"$date": {"$numberLong": "1795514400000"}}])

@@ -230,7 +230,7 @@ def test_one_odd_value_costs_no_other(members: dict[str, Any], name: str, expect
 def test_values_beside_the_block_are_left_out():
     part = parsed(block=WIRE.hex(), mos_cq=12)
     assert part.qualities[0].average.mos_milli == 4000
-    assert part.notes == ("mos_cq left out: expected either block or its values",)
+    assert part.notes == ("mos_cq left out: expected either block or individual values, not both",)
 
 
 @pytest.mark.parametrize("mos", [4.1, "4.1", "41", 41])

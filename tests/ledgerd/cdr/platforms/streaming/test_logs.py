@@ -239,11 +239,11 @@ def test_a_player_without_sid_is_told_once():
     ("text", "what"),
     [
         (line('sid="a"')[:90], "the line is truncated or has an unknown format"),
-        (line('sid="a"', "yesterday"), "not a time"),
-        (line('sid="a"', "31/Feb/2026:10:00:00 +0000"), "no such date"),
-        ('{"time":"2026-11-24T10:00:00Z","uri":"/a?CMCD=sid%3Da"', "not JSON"),
+        (line('sid="a"', "yesterday"), "invalid time"),
+        (line('sid="a"', "31/Feb/2026:10:00:00 +0000"), "invalid date"),
+        ('{"time":"2026-11-24T10:00:00Z","uri":"/a?CMCD=sid%3Da"', "invalid JSON"),
         ('{"uri":"/a?CMCD=sid%3Da"}', "missing"),
-        ('{"time":"10:00:00","uri":"/a?CMCD=sid%3Da"}', "not a time"),
+        ('{"time":"10:00:00","uri":"/a?CMCD=sid%3Da"}', "invalid time"),
     ],
 )
 def test_lines_that_cannot_be_read_name_the_cause(text, what):

@@ -132,11 +132,11 @@ def test_a_session_that_never_began():
     [
         ({"session": None}, "session", "missing"),
         ({"session": "undefined"}, "session", "invalid session ID"),
-        ({"session": {"id": 1}}, "session", "not text"),
+        ({"session": {"id": 1}}, "session", "invalid text"),
         ({"session": "[object Object]"}, "session", "invalid session ID"),
         ({"start": None}, "start", "missing"),
-        ({"start": "yesterday"}, "start", "not a time"),
-        ({"start": 0}, "start", "not a time"),
+        ({"start": "yesterday"}, "start", "invalid time"),
+        ({"start": 0}, "start", "time out of range"),
         ({"end": 1_795_514_000}, "end", "earlier than the start of the session"),
     ],
 )
