@@ -310,7 +310,7 @@ def keep_half(store: Any, source: str, target: str, **_options: Any) -> None:
     [
         ("exists", away, "no route to the store"),
         ("put_file", full, "No space left on device"),
-        ("put_file", keep_half, "not what was written"),
+        ("put_file", keep_half, "differs from the data written"),
         ("mv", away, "no route to the store"),
         ("open", away, "no route to the store"),
     ],
@@ -361,7 +361,7 @@ def of_a_later_release(good: bytes) -> bytes:
 
 @pytest.mark.parametrize(
     ("change", "told"),
-    [(of_another_chain, "of another chain"), (of_a_later_release, "unsupported archive format version")],
+    [(of_another_chain, "different chain"), (of_a_later_release, "unsupported archive format version")],
 )
 async def test_a_file_of_somebody_else_is_never_replaced(
     store: LevelStore,
