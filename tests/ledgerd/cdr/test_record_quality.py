@@ -157,7 +157,7 @@ def test_the_lowest_figures_of_freeswitch_are_on_the_scale():
         (heard(QualityMethod.FREESWITCH, r_milli=85_500), "R is 85.5, but FreeSWITCH reports only whole numbers"),
         (
             heard(QualityMethod.MEASURED, average=replace(MEAN, mos_milli=4_900)),
-            "The mean MOS is 4.9, but the narrowband scale ends at 4.5",
+            "The mean MOS is 4.9, but the maximum for the narrowband scale is 4.5",
         ),
         (heard(QualityMethod.RFC3611, packets_lost=2**70), "a value exceeds 64 bits"),
         (
@@ -375,7 +375,8 @@ def test_counters_of_another_stream_are_no_reason_to_distrust_the_rest():
     assert warnings == [
         (
             "quality left out: 500 packets were expected, but 290 received and 0 lost are 290: check for counters "
-            "from the other direction, or from another call (quality.packets_expected is 500, expected 290, or less with "
+            "from the other direction, or from another call (quality.packets_expected is 500, "
+            "expected 290, or less with "
             "duplicates "
             "and nothing lost)"
         )

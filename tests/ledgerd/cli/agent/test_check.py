@@ -78,8 +78,10 @@ def test_what_becomes_of_each_row(run, table):
             "   4 2026-11-24 10:01:00 +000000000000 +00000000000 20 s -      SIP 486  -",
             "and 1 more",
             "",
-            "refused: line 5, 6: setup (Start): the time does not match the format "
-            "(expected ISO 8601, found xxxxxxxxx)",
+            (
+                "refused: line 5, 6: setup (Start): the time does not match the format "
+                "(expected ISO 8601, found xxxxxxxxx)"
+            ),
             "left out: line 8: a totals row, not a call",
             "again: line 7: the same call as before: the ledger counts one of them",
             "MOS: line 3, 7: reported by the platform, method measured",
