@@ -209,8 +209,8 @@ def _check_scrub(node: NodeAnswers) -> Iterator[Finding]:
         return
     for found in scrub.found:
         todo = (
-            "Damaged data is fetched from peers. If this persists, see docs/operate/troubleshooting.md, "
-            "The store is damaged"
+            "Damaged data is fetched from peers. If this persists, see "
+            "docs/operate/troubleshooting.md, The store is damaged"
         )
         yield warn("scrub", node.name, found, todo)
     if scrub.finished_ms is None:

@@ -89,7 +89,7 @@ def test_workers_end_with_whoever_asked() -> None:
         (["--faults", "rain"], "--faults: 'rain' is not a valid Fault"),
         (["--schedules", "0"], "1 or more"),
         (["--jobs", "0"], "1 or more"),
-        (["--nodes", "3", "--more", "1"], "only where there are 4 seats"),
+        (["--nodes", "3", "--more", "1"], "requires at least 4 seats"),
         (["--more", "-1"], "--more: must be 0 or more"),
         (["--ages", "--peers", "simple"], "--ages: requires real peers"),
     ],

@@ -64,12 +64,9 @@ def connect(
     ] = None,
     source: Annotated[str, typer.Option(help="Platform that wrote the CDRs. [default: detected]")] = "",
     region: Annotated[str, typer.Option(help="Country of national phone numbers, such as GB.")] = "",
-    timezone: Annotated[
-        str, typer.Option(help="Time zone for timestamps that have none. [default: this machine's]")
-    ] = "",
+    timezone: Annotated[str, typer.Option(help="Time zone of local timestamps. [default: this machine's]")] = "",
     keys: Annotated[
-        Path | None,
-        typer.Option(help="Directory with genesis.json, submit.pem, secret and tokens. [default: detected]"),
+        Path | None, typer.Option(help="Directory with genesis.json, submit.pem, secret, tokens. [default: detected]")
     ] = None,
     senders: Annotated[
         str, typer.Option(help="With hep://: addresses of your SIP servers. With radius://: the clients file.")
@@ -102,11 +99,7 @@ def connect(
     doubt = _print_sample(sample, calls)
     has_reports = any(isinstance(result, IncompleteCall) and result.why == REPORT_NOTE for result in sample.results)
     remarks = [
-        *(
-            ["durations: most calls have inconsistent times and durations, so they may be billed incorrectly"]
-            if doubt
-            else []
-        ),
+        *(["durations: most calls have inconsistent times, so they may be billed incorrectly"] if doubt else []),
         *_notes_on_missing_data(calls, settings.get("region", ""), has_reports=has_reports),
         *_notes_on_source(sample.source, zone, is_old=is_old),
     ]

@@ -190,9 +190,7 @@ def shred(
         str, typer.Option("--subject", help="Phone number or URI; - to read it from standard input.")
     ] = "",
     period: Annotated[str, typer.Option("--period", help="Month, such as 2026-11.")] = "",
-    is_dry: Annotated[
-        bool, typer.Option("--dry-run", help="Show what would be deleted, without changing anything.")
-    ] = False,
+    is_dry: Annotated[bool, typer.Option("--dry-run", help="Only show what would be deleted.")] = False,
     as_json: Json = False,
 ) -> None:
     """Permanently delete the private fields and dead letters of a person or a month.
@@ -202,9 +200,7 @@ def shred(
     Records under a hold are deleted when the hold is released.
     """
     if bool(subject) == bool(period):
-        raise ConfigError(
-            "specify what to delete", where="--subject or --period", expected="exactly one of these options"
-        )
+        raise ConfigError("specify what to delete", where="--subject or --period", expected="exactly one of them")
     config = agent.load()
     party = read_party(subject, config.region) if subject else ""
     if period:

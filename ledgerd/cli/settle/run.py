@@ -45,15 +45,25 @@ AgentTokenFile = Annotated[
     typer.Option(envvar="LEDGER_SETTLE_AGENT_TOKEN_FILE", help="File with an agent token that has the private role."),
 ]
 Folder = Annotated[Path, typer.Option(envvar="LEDGER_SETTLE_FOLDER", help="Where ledger-settle run keeps its tables.")]
+AgreementKey = Annotated[
+    Path | None,
+    typer.Option(
+        envvar="LEDGER_SETTLE_AGREEMENT_KEY",
+        metavar="FILE",
+        help="PEM file of your governance key. Lets every token with the settle role make and end agreements.",
+    ),
+]
+WaitSeconds = Annotated[
+    int, typer.Option(help="Seconds to wait for the other carrier's record of a call.", min=1, max=86_400)
+]
 
 
 def run(
     at: SettlementOptions,
     agent: Agents = None,
     agent_token_file: AgentTokenFile = "",
-    wait: Annotated[
-        int, typer.Option(help="Seconds to wait for the other carrier's record of a call.", min=1, max=86_400)
-    ] = 300,
+    agreement_key: AgreementKey = None,
+    wait: WaitSeconds = 300,
     alert_over: Annotated[
         str,
         typer.Option(
@@ -114,7 +124,7 @@ def run(
         hook,
         balances or None,
         given,
-        at.key,
+        agreement_key,
     )
     raise typer.Exit(run_settle(settings))
 

@@ -41,7 +41,7 @@ def test_an_archive_has_its_tables_alone(tmp_path: Path) -> None:
 
 
 def test_what_is_damaged_or_no_table_is_refused(tmp_path: Path) -> None:
-    for content, why in ((gzip.compress(ROWS.encode())[:-9], "unpacked"), (b"%PDF-1.7", "a PDF")):
+    for content, why in ((gzip.compress(ROWS.encode())[:-9], "cannot be decompressed"), (b"%PDF-1.7", "a PDF")):
         file = tmp_path / "calls.csv"
         file.write_bytes(content)
         with pytest.raises(ConfigError, match=why):
@@ -61,7 +61,7 @@ def test_what_grows_without_bound_is_unpacked_up_to_a_bound(
     else:
         with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
             archive.writestr("calls.csv", bytes(1_000_000))
-    with pytest.raises(ConfigError, match="too large once it is unpacked") as caught:
+    with pytest.raises(ConfigError, match="too large when decompressed") as caught:
         extract_tables(file, folder)
     assert caught.value.where == str(file)
     assert sum(path.stat().st_size for path in folder.rglob("*") if path.is_file()) == 3_000
@@ -75,7 +75,7 @@ def test_archives_within_each_other_end(tmp_path: Path) -> None:
             archive.writestr(f"calls-{level}", content)
         content = file.read_bytes()
     assert len(extract_tables(tmp_path / "3.zip", tmp_path)) == 1
-    with pytest.raises(ConfigError, match="too many archives"):
+    with pytest.raises(ConfigError, match="too many nested archives"):
         extract_tables(file, tmp_path)
 
 
@@ -85,12 +85,12 @@ def test_full_folder_for_temporary_files_is_named(tmp_path: Path, monkeypatch: p
     folder.mkdir()
     file.write_bytes(gzip.compress(ROWS.encode()))
     (folder / "calls.csv.gz.unpacked").symlink_to("/dev/full")
-    with pytest.raises(ConfigError, match="no room for temporary files") as caught:
+    with pytest.raises(ConfigError, match="not enough space for temporary files") as caught:
         extract_tables(file, folder)
     assert caught.value.where == str(folder)
     (folder / "calls.csv.gz.unpacked").unlink()
     monkeypatch.setattr(files, "RESERVE_BYTES", 1 << 60)
-    with pytest.raises(ConfigError, match="no room for temporary files"):
+    with pytest.raises(ConfigError, match="not enough space for temporary files"):
         extract_tables(file, folder)
     assert (folder / "calls.csv.gz.unpacked").stat().st_size == 0
 

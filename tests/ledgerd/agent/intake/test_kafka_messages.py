@@ -67,7 +67,7 @@ def test_avro_behind_the_number_of_its_schema_is_called_so() -> None:
     (one,) = MessageReader(Adapters().by_name["kamailio"]).read(value, PLACE)
     assert one.document == value
     assert one.fault is not None
-    assert one.fault.sentence().startswith(f"{PLACE}: Avro or Protobuf behind the number of a schema")
+    assert one.fault.sentence().startswith(f"{PLACE}: Avro or Protobuf with a schema registry prefix")
 
 
 PBX = """
@@ -104,5 +104,5 @@ def test_the_line_of_a_bad_row_is_that_in_its_message(pbx: Adapter) -> None:
 
 def test_names_are_for_tables_that_have_some() -> None:
     for name in ("kamailio", "asterisk"):
-        with pytest.raises(ConfigError, match="of no use with this source"):
+        with pytest.raises(ConfigError, match="this option does not apply to this source"):
             MessageReader(Adapters().by_name[name], NAMES)

@@ -256,7 +256,7 @@ def test_the_genesis_file_beside_the_target_is_found(
         (["chain", "missing"], "cannot be read: No such file"),
         (["chain", "127.0.0.1:8080"], "The address of a node begins with http://"),
         (["chain", "EMPTY"], "no store found"),
-        (["chain", "ARCHIVED"], "these are archive files. Name one"),
+        (["chain", "ARCHIVED"], "these are archive files. Specify one"),
         (["chain", "TEXT"], "unrecognised audit target"),
         (["chain", "RECEIPT"], "Use ledger-verify receipt"),
         (["chain", "BACKUP"], "This is a backup: restore it to a new directory with ledgerctl restore"),
