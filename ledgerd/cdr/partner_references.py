@@ -176,6 +176,10 @@ class PartnerReferences:
             return CallPartners(source or target)
         return _partners_by_fields(self.partners, raw, source, target)
 
+    def is_with_partner(self, member_id: str, address: str, raw: str) -> bool:
+        """Return whether the CDR shows a partner at either end of a call."""
+        return member_id in self.find_partners(address, raw)[:2]
+
     def is_from_partner(self, member_id: str, address: str, raw: str) -> bool:
         """Return whether the CDR shows that a call came from a partner, whatever the leg of its record."""
         if self.partner_at(address) == member_id:

@@ -67,6 +67,8 @@ class CallDestination(msgspec.Struct, frozen=True):
     """The interconnect with the partner that the call used; empty if the CDR does not say it."""
     is_recognised: bool = False
     """With ``recognise``: whether the present configuration recognises the call as one with the partner."""
+    is_unassigned: bool = False
+    """Whether none of the partner's present trunks matches the call, so that ``source`` and ``trunk`` are unknown."""
 
 
 class CallDestinations(msgspec.Struct, frozen=True):
@@ -142,7 +144,8 @@ def find_destinations(vault: Vault, linking: PartnerReferences, query: Destinati
         called = _destination_of(number, setup_ms, source, query, key_of)
         trunk = linking.partner_trunk_of(query.member_id, address, raw)
         is_recognised = query.recognise and linking.find_partners(address, raw).first == query.member_id
-        found.append(replace(called, trunk=trunk, is_recognised=is_recognised))
+        is_unassigned = not source and not trunk and not linking.is_with_partner(query.member_id, address, raw)
+        found.append(replace(called, trunk=trunk, is_recognised=is_recognised, is_unassigned=is_unassigned))
     return CallDestinations(found)
 
 

@@ -45,6 +45,10 @@ class ChainReferences(PartnerReferences):
             return CallPartners(self.sole_partner)
         return self._on_chain(self.everyone.find_partners(address, raw))
 
+    def is_with_partner(self, member_id: str, address: str, raw: str) -> bool:
+        """Return whether the trunks show a partner at either end of a call, whichever chain has the call."""
+        return self.everyone.is_with_partner(member_id, address, raw)
+
     def is_from_partner(self, member_id: str, address: str, raw: str) -> bool:
         """Return whether a call came from a partner. The other end of a transit call may show this."""
         return self.everyone.is_from_partner(member_id, address, raw)

@@ -47,6 +47,7 @@ def list_trunks(home: Home = None, as_json: Json = False) -> None:
     seen = [
         {
             "seen in calls": format_trunk(Trunk(trunk["field"], trunk["value"], trunk["direction"])),
+            "direction": trunk["direction"] or "unknown",
             "calls": trunk["calls"],
             "partner": trunk["partner"] or "-",
         }

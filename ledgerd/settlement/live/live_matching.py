@@ -59,6 +59,8 @@ class HashedCalledNumber(NamedTuple):
     """Whether the agent, as it is configured now, recognises the call as one with the partner."""
     is_to_partner: bool = False
     """Whether the call went to the partner, even if its leg is terminating."""
+    is_unassigned: bool = False
+    """Whether none of the partner's present trunks matches the call, so that the agent cannot tell its direction."""
 
 
 UNKNOWN_NUMBER: Final = HashedCalledNumber("", None, 0, [], is_from_partner=False)
@@ -234,14 +236,21 @@ class LiveMatcher:
             # Around the first day of an agreement, the partner's record may be priced by the other one.
             terms = replace(terms, least_digits=self._digits.get(partner, 0))
             numbers |= zip(places, self._look_up_numbers(terms, [records[place] for place in places]), strict=True)
-        # A call that is read again keeps its destination, even if its number was erased from the vault since.
-        unknown = {place: records[place] for place, number in numbers.items() if number == UNKNOWN_NUMBER}
+        # A call that is read again keeps its destination, even if its number was erased from the vault since, and its
+        # direction, even if its trunk was removed since.
+        unknown = {
+            place: records[place] for place, one in numbers.items() if one.is_unassigned or one == UNKNOWN_NUMBER
+        }
         known = find_known_numbers(self._tables, list(unknown.values()))
         for place, record in unknown.items():
             if (found := known.get((record.partner, record.place))) is not None:
                 (prefix, direction, trunk), token = found, record.number_key
-                minute, minutes = record.start_ms // MINUTE_MS, [] if token is None else [token]
-                numbers[place] = HashedCalledNumber(prefix, token, minute, minutes, direction == INCOMING, trunk)
+                if numbers[place] == UNKNOWN_NUMBER:
+                    minute, minutes = record.start_ms // MINUTE_MS, [] if token is None else [token]
+                    numbers[place] = HashedCalledNumber(prefix, token, minute, minutes, is_from_partner=False)
+                numbers[place] = numbers[place]._replace(
+                    is_from_partner=direction == INCOMING, is_to_partner=direction == OUTGOING, trunk=trunk
+                )
         return numbers
 
     def _price(self, leg: CallLeg, ours: CallLeg, origin: int | None) -> tuple[int | None, str | None]:

@@ -85,6 +85,8 @@ def carriers(tmp_path_factory):
             partner.until(lambda partner=partner: partner.chain("alpha").get("peers"))
         run(ledgerctl, alpha, "trunks", "assign", "beta", BETA)
         seen = alpha.until(lambda: [each for each in alpha.get("/v1/trunks")["seen"] if each["value"] == GAMMA])
+        listed = [line.split()[:2] for line in run(ledgerctl, alpha, "trunks", "list").splitlines()]
+        assert [GAMMA, seen[0]["direction"]] in listed
         trunks = [{name: seen[0][name] for name in ("field", "value", "direction")}]
         assert alpha.request("PUT", "/v1/trunks/gamma", {"trunks": trunks})[0] == 200
         alpha.until(lambda: alpha.get("/v1/trunks")["held"] == {"unassigned": 1, "waiting": {"beta": 2, "gamma": 1}})

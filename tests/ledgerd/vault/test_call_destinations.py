@@ -15,6 +15,7 @@ from ledger.time_units import MINUTE_MS
 from ledgerd.agent.building.build_results import BuiltRecord
 from ledgerd.agent.building.call_assembly import JoinTimeouts
 from ledgerd.agent.building.record_builder import ChainRules, RecordBuilder
+from ledgerd.agent.routing.table import ChainReferences
 from ledgerd.agent.spool.frames import Frame
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.partner_references import PartnerReferences
@@ -102,3 +103,15 @@ def test_numbers_and_call_id_of_one_call(tmp_path: Path) -> None:
 def test_questions_that_are_none(changed: dict[str, object]) -> None:
     with pytest.raises(FieldError):
         parse_query(question(**changed))
+
+
+def test_calls_of_a_removed_trunk_are_reported_as_unassigned(tmp_path: Path) -> None:
+    before, after = (linking("bora", {"address": address}) for address in ("192.0.2.1", "192.0.2.99"))
+    vault = Vault(tmp_path / "vault", SECRET)
+    calls = keep_calls(vault, before, cdr(1, src_ip="192.0.2.1"), cdr(2, src_ip="10.0.0.5", dst_ip="192.0.2.1"))
+    query = parse_query(question(calls=calls))
+    for trunks, expected in ((before, False), (after, True)):
+        private = ChainReferences(trunks.partners, trunks.links, everyone=trunks, sole_partner="bora")
+        for references in (trunks, private):
+            assert [one.is_unassigned for one in find_destinations(vault, references, query).calls] == [expected] * 2
+    vault.close()

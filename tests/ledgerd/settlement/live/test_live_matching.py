@@ -25,7 +25,8 @@ from ledgerd.settlement.live.live_matching import (
     LiveMatcher,
 )
 from ledgerd.settlement.live.partner_records import RecordToMatch
-from ledgerd.settlement.live.partner_terms import PartnerTerms, ReportedPrice
+from ledgerd.settlement.live.partner_terms import PartnerTerms, ReportedPrice, TermsChange
+from ledgerd.settlement.live.rereading import start_rereading
 from ledgerd.settlement.prices.price_conditions import HOURS
 from tests.ledgerd.settlement.days import DAY_MS, MIDNIGHT_MS, Call, amount_of, make_day
 from tests.ledgerd.settlement.live_days import WAIT_MS, Carrier, follow, token
@@ -351,3 +352,27 @@ def test_prices_that_a_partner_reports_are_those_of_earlier_and_later_calls() ->
 
 def step(carrier: Carrier, records: list[RecordToMatch], height: int) -> list[dict[str, Any]]:
     return carrier.matching.add_records(records, height, ANSWERED_MS + height)
+
+
+@pytest.mark.parametrize(
+    ("leg", "first", "again", "direction"),
+    [
+        (Leg.ORIGINATING, {"is_from_partner": True}, {"is_unassigned": True}, "incoming"),
+        (Leg.TERMINATING, {"is_to_partner": True}, {"is_unassigned": True}, "outgoing"),
+        (Leg.ORIGINATING, {"is_from_partner": True}, {}, "outgoing"),
+    ],
+    ids=["incoming trunk removed", "outgoing trunk removed", "wrong trunk corrected"],
+)
+def test_who_pays_for_a_call_changes_only_if_a_trunk_shows_it(leg, first, again, direction) -> None:
+    carrier, answer = Carrier("alfa", "bravo", [], leg), first
+    matcher = LiveMatcher(carrier.tables, lambda *asked: [one._replace(**answer) for one in carrier.ask(*asked)])
+    matcher.set_terms([carrier.terms])
+    records = [carrier.seen(0, call(0, 60), is_ours=is_ours, leg=leg) for is_ours in (True, False)]
+    matcher.add_records(records, 1, ANSWERED_MS + 70_000)
+
+    answer, day = again, ANSWERED_MS // DAY_MS
+    corrected = replace(carrier.terms, changes=[TermsChange("a correction", day, day, 1, is_rate=False)])
+    start_rereading(carrier.tables, [corrected], {"bravo": 0}, lambda _: 1, lambda _: None)
+    assert carrier.tables.fetch_rows("SELECT direction FROM book.call") == []
+    matcher.add_records_again(records, 1, ANSWERED_MS + 70_000)
+    assert carrier.tables.fetch_rows("SELECT direction FROM book.call") == [(direction,)]
