@@ -62,6 +62,7 @@ class LedgerctlCommands(Program):
             "token": ("ctl.tokens:token_app", "Manage access tokens of a node or an agent."),
             "genesis": ("ctl.genesis:genesis_app", "Found a chain, or check a genesis file."),
             "network": ("ctl.genesis:network_app", "Make a whole test network on this machine."),
+            "template": ("ctl.template:template", "Print a systemd unit or a proxy's configuration."),
             "backup": ("ctl.backup:backup", "Back up everything that you cannot get back."),
             "restore": ("ctl.backup:restore", "Restore a backup."),
             "archive": ("ctl.archive:archive", "Write final blocks to compressed files that can be verified."),

@@ -1,0 +1,28 @@
+# One carrier's service, `ledgerd serve`. See docs/start/install.md, "In a container".
+
+FROM docker.io/library/debian:bookworm-slim AS build
+RUN apt-get update \
+    && apt-get install --yes --no-install-recommends ca-certificates gcc libc6-dev libssl-dev python3-dev python3-venv
+COPY requirements.lock /source/
+RUN python3 -m venv /opt/ledgerd \
+    && /opt/ledgerd/bin/pip install --no-cache-dir --require-hashes --only-binary :all: -r /source/requirements.lock
+COPY . /source/
+RUN /opt/ledgerd/bin/pip install --no-cache-dir --no-deps --no-build-isolation /source \
+    && install -m 755 /source/scripts/packaging/ledgerd-container /opt/ledgerd/bin/
+
+FROM docker.io/library/debian:bookworm-slim
+RUN apt-get update \
+    && apt-get install --yes --no-install-recommends ca-certificates fonts-dejavu-core libstdc++6 python3 tzdata \
+    && rm -r /var/lib/apt/lists/* \
+    && groupadd --gid 10001 ledgerd \
+    && useradd --uid 10001 --gid 10001 --no-create-home --home-dir /var/lib/ledgerd ledgerd \
+    && install -d -o ledgerd -g ledgerd -m 700 /var/lib/ledgerd
+COPY --from=build /opt/ledgerd /opt/ledgerd
+ENV PATH=/opt/ledgerd/bin:/usr/local/bin:/usr/bin:/bin LANG=C.UTF-8 LEDGERD_HOME=/var/lib/ledgerd/carrier
+USER 10001:10001
+WORKDIR /var/lib/ledgerd
+VOLUME /var/lib/ledgerd
+# Partners, with TLS; web page and API; CDRs from the platform.
+EXPOSE 9090 8080 8090
+HEALTHCHECK --interval=30s --timeout=15s --start-period=2m CMD ["ledgerd-container", "health"]
+CMD ["ledgerd-container", "start"]
