@@ -21,6 +21,7 @@ from ledger.state_entries import KeyEntry
 from p2p import limits
 from p2p.messages import VERSIONS, Close, Hello, Proof, decode_message, encode_message
 
+UNKNOWN_KEY = "no member has this node key"
 NONCE_BYTES = 32
 
 
@@ -195,7 +196,7 @@ class Handshake:
             return
         if entry is None or entry.public_key != hello.public_key:
             raise _peer_error(
-                "no member has this node key",
+                UNKNOWN_KEY,
                 "hello.public_key",
                 actual=f"key id {key_id.hex()}",
                 hint="It must be active with the node role, or in office, where this node stands",

@@ -792,3 +792,68 @@ tests:
         exp_samples:
           - labels: '{alertname="LedgerCallsWaiting", instance="ill"}'
             value: 1
+
+  # LedgerCallsExpiring: less than two weeks left, for ten minutes
+  - interval: 1m
+    input_series:
+      - series: 'ledger_agent_window_left_seconds{job="ledger-agent",instance="well"}'
+        values: "1209600x20"
+      - series: 'ledgerd_service_window_left_seconds{job="ledgerd",instance="well",partner="beta"}'
+        values: "1209600x20"
+      - series: 'ledger_agent_window_left_seconds{job="ledger-agent",instance="ill"}'
+        values: "1209599x20"
+      - series: 'ledgerd_service_window_left_seconds{job="ledgerd",instance="held",partner="beta"}'
+        values: "259200x20"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 9m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 11m
+        exp_samples:
+          - labels: '{alertname="LedgerCallsExpiring", instance="ill"}'
+            value: 1
+          - labels: '{alertname="LedgerCallsExpiring", instance="held"}'
+            value: 1
+
+  # LedgerCallsAboutToExpire: less than three days left, or none
+  - interval: 1m
+    input_series:
+      - series: 'ledger_agent_window_left_seconds{job="ledger-agent",instance="well"}'
+        values: "3000000x20"
+      - series: 'ledger_agent_window_left_seconds{job="ledger-agent",instance="ill"}'
+        values: "259199x20"
+      - series: 'ledgerd_service_window_left_seconds{job="ledgerd",instance="held",partner="beta"}'
+        values: "-60x20"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 9m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 11m
+        exp_samples:
+          - labels: '{alertname="LedgerCallsAboutToExpire", instance="ill"}'
+            value: 1
+          - labels: '{alertname="LedgerCallsAboutToExpire", instance="held"}'
+            value: 1
+          - labels: '{alertname="LedgerCallsExpiring", instance="ill"}'
+            value: 1
+          - labels: '{alertname="LedgerCallsExpiring", instance="held"}'
+            value: 1
+
+  # LedgerUnassignedCallsExpiring: less than two weeks left, for ten minutes
+  - interval: 1m
+    input_series:
+      - series: 'ledgerd_service_unassigned_left_seconds{job="ledgerd",instance="well"}'
+        values: "1209600x20"
+      - series: 'ledgerd_service_unassigned_left_seconds{job="ledgerd",instance="ill"}'
+        values: "1209599x20"
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 9m
+        exp_samples: []
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 11m
+        exp_samples:
+          - labels: '{alertname="LedgerUnassignedCallsExpiring", instance="ill"}'
+            value: 1

@@ -294,7 +294,7 @@ groups:
           severity: page
         annotations:
           summary: "The agent {{ $labels.instance }} has had a CDR for {{ $value | humanizeDuration }} that is not final"
-          description: "Nothing is lost. Check with ledgerctl doctor NODE... AGENT whether blocks become final and the agent reaches its nodes. docs/connect/agent.md, Troubleshooting."
+          description: "It waits on disk until it leaves the record window. Check with ledgerctl doctor NODE... AGENT whether blocks become final and the agent reaches its nodes. docs/connect/agent.md, Troubleshooting."
           runbook_url: "https://wiki.example/ledgerd/runbook#records-wait-at-the-agent"
 
       - alert: LedgerAgentSlow
@@ -418,3 +418,39 @@ groups:
           summary: "Calls with {{ $labels.partner }} that ended {{ $value | humanizeDuration }} ago have reached no chain"
           description: "ledgerctl doctor says what they wait for. docs/operate/service.md, Where a call goes."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-wait-for-a-partner"
+
+  - name: record-window
+    rules:
+      - alert: LedgerCallsExpiring
+        expr: >-
+          ledger_agent_window_left_seconds < 14 * 86400
+          or ledgerd_service_window_left_seconds < 14 * 86400
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Calls that wait at {{ $labels.instance }} become too old for their chain within two weeks"
+          description: "ledgerctl doctor says when, and what they wait for. docs/operate/runbook.md, Calls are about to expire."
+          runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-about-to-expire"
+
+      - alert: LedgerCallsAboutToExpire
+        expr: >-
+          ledger_agent_window_left_seconds < 3 * 86400
+          or ledgerd_service_window_left_seconds < 3 * 86400
+        for: 10m
+        labels:
+          severity: page
+        annotations:
+          summary: "Calls that wait at {{ $labels.instance }} become too old for their chain within three days, or already are"
+          description: "They then become dead letters, and are not billed. docs/operate/runbook.md, Calls are about to expire."
+          runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-about-to-expire"
+
+      - alert: LedgerUnassignedCallsExpiring
+        expr: ledgerd_service_unassigned_left_seconds < 14 * 86400
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Calls at {{ $labels.instance }} on unassigned trunks can be delivered for less than two more weeks"
+          description: "Assign each trunk in ledgerctl trunks list to its partner, or to your own name. docs/operate/runbook.md, Calls are about to expire."
+          runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-about-to-expire"

@@ -33,6 +33,7 @@ from ledgerd.agent.delivery.erasure_reporter import ErasureReporter
 from ledgerd.agent.delivery.node_client import NodeClient
 from ledgerd.agent.delivery.node_selection import BACKOFF_MS_MAX, NodeSelector
 from ledgerd.agent.delivery.outbox import Signer
+from ledgerd.agent.delivery.record_window import CHECK_INTERVAL_S, WaitingCallScanner
 from ledgerd.agent.delivery.rules_monitor import RulesMonitor
 from ledgerd.agent.delivery.submit_key_check import SubmitKeyCheck
 from ledgerd.agent.spool.spool import FREE_ROOM, RESERVE_BYTES
@@ -75,6 +76,8 @@ class AgentSettings:
     """Returns what to log about a node whose certificate was refused, from its address and the reason; may block."""
     collect: Callable[[], Awaitable[None]] | None = None
     """Returns when the documents that have arrived are to be built; None: after ``PACK_S``."""
+    is_admitted: Callable[[], bool] = lambda: True
+    """Returns False while the member is known to await admission, so that the chain cannot have its key yet."""
 
 
 PACK_S: Final = 0.05
@@ -115,6 +118,7 @@ class Agent(SpoolService):
             on_stored=self._urgent.add_possible,
         )
         self._create_builder_and_delivery()
+        self._scanner = WaitingCallScanner(self._spool, self._waiting, self._outbox, self._builder.parse)
 
     def _create_builder_and_delivery(self) -> None:
         """Create the objects that build and deliver records, and those that check the rules and the signing key."""
@@ -205,7 +209,8 @@ class Agent(SpoolService):
                 "emergency calls": self._build_emergency_calls(),
                 "delivery": self._delivery.run(),
                 "rules": self._rules_monitor.run(),
-                "submit key": self._key_check.run(),
+                "submit key": self._key_check.run(self._settings.is_admitted),
+                "record window": self._scan_waiting_calls(),
                 "retention": self._apply_retention(),
                 "erasures": self._erasure_reporter.run(),
             }
@@ -328,6 +333,17 @@ class Agent(SpoolService):
             self._log.error("spool: saving the cursor failed", error=self._builder.failed_to_advance.sentence())
         return is_anything
 
+    async def _scan_waiting_calls(self) -> None:
+        """Keep ``window_left_ms`` up to date, until cancelled."""
+        while True:
+            try:
+                await asyncio.get_running_loop().run_in_executor(
+                    self._build_thread, lambda: self._scanner.check(self._builder.position, now_ms())
+                )
+            except StoreError as error:
+                self._log.error("outbox: access failed", error=error.sentence())
+            await asyncio.sleep(CHECK_INTERVAL_S)
+
     # -- retention ---------------------------------------------------------------------------------------------------
 
     async def _apply_retention(self) -> None:
@@ -375,7 +391,18 @@ class Agent(SpoolService):
     def oldest_age_ms(self) -> int:
         """Return the age of the oldest document that is not final yet, 0 if there is none."""
         times = [time_ms for time_ms in (self._delivery.oldest_ms, self._builder.oldest_ms) if time_ms is not None]
+        # The builder reads nothing while no node has answered since the start.
+        if (first := self._scanner.first_unbuilt) is not None and first.sequence >= self._builder.position.sequence:
+            times.append(first.time_ms)
         return max(now_ms() - min(times), 0) if times else 0
+
+    @property
+    def window_left_ms(self) -> int | None:
+        """Return the time until the first waiting call leaves the chain's record window; None if none waits."""
+        end_ms = self._scanner.earliest_end_ms
+        if end_ms is None or not self.backlog:
+            return None
+        return end_ms + self._rules_monitor.in_force.parameters.record_window_ms - self._clock.now_ms()
 
     @property
     def failure_counts(self) -> dict[str, int]:

@@ -170,6 +170,10 @@ class AgentHttpApi:
             "disk_free_bytes": agent.disk_free_bytes,
             "version": program_version(),
         }
+        if disks := agent.disks:
+            health["disks"] = disks
+        if (left_ms := agent.window_left_ms) is not None:
+            health["window_left_ms"] = left_ms
         if in_doubt := agent.intake.figures.in_doubt:
             health["sources_in_doubt"] = in_doubt
         if self._watches:
@@ -291,6 +295,14 @@ class Metrics:
             flagged.add_metric([flag], count)
         yield flagged
         yield from self._state_metrics()
+        left = GaugeMetricFamily(
+            "ledger_agent_window_left_seconds",
+            "Time until the first waiting call leaves the chain's record window, counted from the end of the call. "
+            "Negative afterwards, and absent if no call waits.",
+        )
+        if (left_ms := agent.window_left_ms) is not None:
+            left.add_metric([], left_ms / 1000)
+        yield left
 
     def _state_metrics(self) -> Iterator[Metric]:
         agent = self._agent

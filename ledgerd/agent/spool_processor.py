@@ -186,6 +186,10 @@ class SpoolProcessor:
         """Return the position of the first document that is not processed yet."""
         return self._position
 
+    def parse(self, document: Frame | PendingDocument) -> Source | RejectedDocument:
+        """Parse a document without building its record."""
+        return self._maker.parse(document)
+
     def stop_workers(self) -> None:
         """Stop the worker processes, if there are any. The next backlog starts them again."""
         if self._pool is not None:

@@ -29,7 +29,7 @@ from ledgerd.agent.spool_processor import BuildCounters, align_spool_with_outbox
 from ledgerd.cdr.platforms.registry import Adapters
 from ledgerd.cdr.sensitive_calls import SensitiveCallDetector
 from ledgerd.runtime.clock import now_ms
-from ledgerd.runtime.disk_usage import free_bytes
+from ledgerd.runtime.disk_usage import DiskMonitor, DiskUsage, free_bytes, group_by_disk
 from ledgerd.runtime.spool_files import spool_id
 from ledgerd.vault.vault import Vault
 
@@ -79,6 +79,7 @@ class SpoolService(ABC):
         self._log = structlog.get_logger().bind(part="agent")
         self._tasks: list[asyncio.Task[None]] = []
         self._is_stopping = False
+        self._disks: list[DiskMonitor] = []
         with contextlib.ExitStack() as stack:
             self._spool = Spool(directory, reserve_bytes=reserve_bytes)
             stack.callback(self._spool.close)
@@ -115,10 +116,16 @@ class SpoolService(ABC):
 
     def _start_tasks(self, work: Mapping[str, Coroutine[object, object, None]]) -> None:
         """Run each coroutine as a task with its name, and retry dead letters. If one ends, ``ended`` is set."""
-        named = {**work, "retries": self._letter_handler.retry_marked()}
+        named = {**work, "retries": self._letter_handler.retry_marked(), "disk": self._measure_disks()}
         self._tasks = [asyncio.create_task(coroutine, name=name) for name, coroutine in named.items()]
         for task in self._tasks:
             task.add_done_callback(self._request_stop_on_task_end)
+
+    async def _measure_disks(self) -> None:
+        """Measure spool and vault until cancelled: together, unless they are on different disks."""
+        directories = self.directory, self.vault.directory
+        self._disks = await asyncio.to_thread(lambda: [DiskMonitor(*group) for group in group_by_disk(directories)])
+        await asyncio.gather(*(disk.run() for disk in self._disks))
 
     def _request_stop_on_task_end(self, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and self.failure is None:
@@ -160,6 +167,16 @@ class SpoolService(ABC):
     @abstractmethod
     def oldest_age_ms(self) -> int:
         """Return the age of the oldest document that is not finished yet, 0 if there is none."""
+
+    @property
+    def window_left_ms(self) -> int | None:
+        """Return the time until the first waiting call leaves the chain's record window; None if none waits."""
+        return None
+
+    @property
+    def disks(self) -> dict[str, DiskUsage]:
+        """Return the usage of the disk with the ``spool``, and of that with the ``vault`` if it is another."""
+        return {name: disk.usage for name, disk in zip(("spool", "vault"), self._disks, strict=False)}
 
     @property
     def failure_counts(self) -> dict[str, int]:

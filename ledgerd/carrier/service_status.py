@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import msgspec
 
+from ledgerd.runtime.disk_usage import DiskUsage
+
 
 class ChainStatus(msgspec.Struct, kw_only=True):
     """The state of one chain. The fields from ``sync`` on are set only while it is running."""
@@ -28,6 +30,7 @@ class ChainStatus(msgspec.Struct, kw_only=True):
     final_age_ms: int = 0
     backlog: int = 0
     dead_letters: int = 0
+    awaits_admission: bool = False
 
 
 class WaitingStatus(msgspec.Struct, frozen=True):
@@ -37,6 +40,8 @@ class WaitingStatus(msgspec.Struct, frozen=True):
     oldest_age_ms: int
     reason: str
     """``no chain``, ``not running`` or ``no agreement``."""
+    window_left_ms: int
+    """The time until the oldest leaves the record window of the partner's chain; negative afterwards."""
 
 
 class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -52,3 +57,7 @@ class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The partners that get no calls, because no trunk is assigned to them."""
     problems: list[str]
     """Settings that are not in use because they are invalid."""
+    unassigned_left_ms: int | None = None
+    """For how long assigning a trunk can still deliver the oldest call that has no partner's trunk."""
+    disk: DiskUsage | None = None
+    """The usage of the whole directory; None until it is measured."""

@@ -36,6 +36,7 @@ from ledgerd.programs.settlement_service import SettlementControl, serve_settlem
 from ledgerd.runtime.keyfile import Token, make_private_directory, read_secret
 from ledgerd.runtime.logs import get_log
 from ledgerd.runtime.threads import run_in_thread
+from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.vault.vault import Vault
 
 RESTART_MIN_S: Final = 1.0
@@ -107,6 +108,13 @@ class ChainRunner:
     def agreements(self) -> list[str]:
         """The partners with whom there is, or was, an agreement on this chain."""
         return sorted({link.member_id for link in self.linking.links}) if self.linking is not None else []
+
+    @property
+    def record_window_ms(self) -> int:
+        """The chain's record window; that of its genesis while it is not running."""
+        if self.running is not None:
+            return self.running.node.state.parameters.record_window_ms
+        return (DEFAULT_PARAMETERS if self.genesis is None else self.genesis.parameters).record_window_ms
 
     def set_tokens(self) -> None:
         """Give the chain's API the service's present tokens."""
@@ -182,6 +190,8 @@ class ChainRunner:
             self.running, self.error = running, ""
             self._host.routes_changed.set()
             self._log.info("chain started", partners=sorted(self.partners))
+            if running.node.identity.member_id is None:
+                self._log.warning("waiting for admission", key_id=running.node.identity.connection_key.key_id.hex())
             try:
                 await self._watch(running, running.agent)
             finally:
@@ -230,7 +240,10 @@ class ChainRunner:
     async def _running_agent(self, node: Node, vault: Vault) -> AsyncIterator[Agent]:
         self.linking = self._read_linking(node, read_secret(self.chain.member_secret))
         settings = agent_settings(self.chain, self.platform, self.linking, url=self._url, token=self._host.own_token)
-        agent = Agent(replace(settings, collect=self._host.wait_until_routed), vault)
+        settings = replace(
+            settings, collect=self._host.wait_until_routed, is_admitted=lambda: node.identity.member_id is not None
+        )
+        agent = Agent(settings, vault)
         try:
             agent.start()
             yield agent

@@ -90,6 +90,7 @@ async def running_service(carrier: Carrier) -> AsyncIterator[CarrierService]:
         stack.push_async_callback(service.close)
         # The intake first: its lock tells a second service on this directory why it cannot start.
         await service.start()
+        stack.callback(asyncio.create_task(service.measure_disk()).cancel)
         service.api = await serve_app(ports, make_gateway(service, (*hosts, api.host)), api, f"{file}: api")
         service.listen = await serve_app(ports, peers, listen, f"{file}: listen", tls, FOR_PEERS)
         yield service

@@ -26,6 +26,7 @@ from ledgerd.carrier_service.platform import RunningIntake, running_intake
 from ledgerd.config.options import Address, AgentConfig
 from ledgerd.http.access import Tokens
 from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.disk_usage import DiskMonitor
 from ledgerd.runtime.keyfile import Token, new_token, read_tokens
 from ledgerd.runtime.logs import get_log
 from ledgerd.setup.founding import Founder, make_genesis
@@ -51,6 +52,7 @@ class CarrierService:
         tokens: the tokens in ``tokens.json``, and that of the service's own agents and settlement.
         trunks: the trunks of all partners.
         problems: by file, why its latest contents are not in use.
+        disk: measures the whole directory; None at first.
     """
 
     api: Address
@@ -65,6 +67,7 @@ class CarrierService:
         self.chains: dict[str, ChainRunner] = {}
         self.closed: dict[str, ChainFacts] = {}
         self.problems: dict[Path, str] = {}
+        self.disk: DiskMonitor | None = None
         self.routes_changed = asyncio.Event()
         self.own_token, self._own_entry = new_token("service", ["transactions", "private"])
         self._contents = self._read_files()
@@ -107,6 +110,11 @@ class CarrierService:
         if self.carrier.settings.other_calls == self.carrier.name:
             _found_own_chain(self.carrier)
         await self._open_intake(self.platform)
+
+    async def measure_disk(self) -> None:
+        """Measure the directory until cancelled."""
+        self.disk = await asyncio.to_thread(DiskMonitor, self.carrier.path)
+        await self.disk.run()
 
     async def run(self, stop: asyncio.Event) -> None:
         """Follow the directory until ``stop`` is set. Raises what has ended the router."""

@@ -15,6 +15,7 @@ from ledger.errors import LedgerError
 from ledger.genesis import chain_id_of
 from ledgerd.agent.http_api import Metrics as AgentMetrics
 from ledgerd.agent.routing.held_calls import AMBIGUOUS
+from ledgerd.agent.routing.table import HOLD_MS
 from ledgerd.api.context import CONTEXT
 from ledgerd.carrier.service_status import ChainStatus, ServiceStatus, WaitingStatus
 from ledgerd.carrier_service.chain_runner import ChainRunner
@@ -22,12 +23,16 @@ from ledgerd.carrier_service.destinations import chain_of_each_partner, takes_ot
 from ledgerd.carrier_service.service import CarrierService
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.program_version import program_version
+from ledgerd.setup.founding import DEFAULT_PARAMETERS
 
 
 async def service_status(service: CarrierService) -> ServiceStatus:
     """Return the state of the service. Raises StoreError."""
     held, carrier, facts = service.router.held, service.carrier, list(service.chain_facts())
-    counts, waiting = await asyncio.to_thread(lambda: (held.counts(), held.waiting()))
+    counts, waiting, unassigned_end_ms = await asyncio.to_thread(
+        lambda: (held.counts(), held.waiting(), held.earliest_unassigned_end_ms())
+    )
+    time_ms, windows_ms = now_ms(), {name: runner.record_window_ms for name, runner in service.chains.items()}
     chains = [_chain_status(runner) for runner in service.chains.values() if runner.chain.name not in service.closed]
     chains += [
         ChainStatus(
@@ -50,14 +55,20 @@ async def service_status(service: CarrierService) -> ServiceStatus:
         is_running = any(each.name == chain.name and each.state == "running" for each in chains)
         return "no agreement" if is_running and partner not in {*chain.agreements, carrier.name} else "not running"
 
+    def left_ms(partner: str, end_ms: int) -> int:
+        name = chosen[partner].name if partner in chosen else ""
+        return end_ms + windows_ms.get(name, DEFAULT_PARAMETERS.record_window_ms) - time_ms
+
+    # Any chain may turn out to be that of an unassigned call.
+    shortest_ms = min([HOLD_MS, *windows_ms.values()])
     return ServiceStatus(
         member=carrier.name,
         version=program_version(),
         chains=sorted(chains, key=lambda chain: chain.name),
         calls=counts,
         waiting={
-            partner: WaitingStatus(calls, max(0, now_ms() - oldest_end_ms), reason_of(partner))
-            for partner, (calls, oldest_end_ms) in sorted(waiting.items())
+            partner: WaitingStatus(calls, max(0, time_ms - end_ms), reason_of(partner), left_ms(partner, end_ms))
+            for partner, (calls, end_ms) in sorted(waiting.items())
         },
         without_trunks=sorted(
             name
@@ -65,6 +76,8 @@ async def service_status(service: CarrierService) -> ServiceStatus:
             if name not in {*service.trunks.tables, carrier.name} and (not chain.is_shared or name in chain.agreements)
         ),
         problems=problems,
+        unassigned_left_ms=None if unassigned_end_ms is None else unassigned_end_ms + shortest_ms - time_ms,
+        disk=service.disk.usage if service.disk is not None else None,
     )
 
 
@@ -87,6 +100,7 @@ def _chain_status(runner: ChainRunner) -> ChainStatus:
     if running is not None and running.agent is not None:
         node = running.node.status()
         status.sync, status.peers = node.sync.state, node.peers
+        status.awaits_admission = running.node.identity.member_id is None
         status.final_height, status.final_age_ms = node.final.height, node.final_age_ms
         status.backlog, status.dead_letters = running.agent.backlog, running.agent.dead_letter_count
     return status
@@ -140,6 +154,18 @@ def service_metrics(status: ServiceStatus) -> Iterator[Metric]:
     age = GaugeMetricFamily(
         "ledgerd_service_waiting_age_seconds", "Age of the oldest call that waits for a partner.", labels=["partner"]
     )
+    left = GaugeMetricFamily(
+        "ledgerd_service_window_left_seconds",
+        "Time until the oldest call that waits for a partner leaves the record window; negative afterwards.",
+        labels=["partner"],
+    )
     for partner, waiting in status.waiting.items():
         age.add_metric([partner], waiting.oldest_age_ms / 1000)
-    yield from (up, calls, age)
+        left.add_metric([partner], waiting.window_left_ms / 1000)
+    unassigned = GaugeMetricFamily(
+        "ledgerd_service_unassigned_left_seconds",
+        "Time in which assigning a trunk can still deliver the oldest unassigned call; absent if there is none.",
+    )
+    if status.unassigned_left_ms is not None:
+        unassigned.add_metric([], status.unassigned_left_ms / 1000)
+    yield from (up, calls, age, left, unassigned)

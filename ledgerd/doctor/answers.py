@@ -231,6 +231,9 @@ class HealthAnswer(msgspec.Struct, frozen=True):
     unread_numbers: int = 0
     sources_in_doubt: dict[str, dict[str, int]] = {}
     """Sources whose times and durations disagree, with the number of ``calls`` and of ``disagreeing`` ones."""
+    disks: dict[str, DiskUsage] = {}
+    """The disk with the ``spool``, and that with the ``vault`` if it is another."""
+    window_left_ms: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -323,6 +326,15 @@ class AgentAnswers:
 
 
 @dataclass(frozen=True, slots=True)
+class SettlementAnswers:
+    """The metrics of ``ledger-settle run``. disk: None if its release does not measure it."""
+
+    url: str
+    version: str
+    disk: DiskUsage | None
+
+
+@dataclass(frozen=True, slots=True)
 class NoAnswer:
     """An address where no node or agent answers.
 
@@ -365,6 +377,7 @@ class Answers:
     slot_ms: int = 1_000
     heartbeat_slots: int = 60
     chain_id: str = ""
+    settlements: Sequence[SettlementAnswers] = ()
 
     @property
     def highest_node(self) -> NodeAnswers | None:

@@ -9,10 +9,18 @@ from collections.abc import Iterator
 from typing import Final
 
 from ledgerd.cdr.redundant_figures import ADVICE, DISAGREE
-from ledgerd.doctor.answers import AgentAnswers, Answers
+from ledgerd.doctor.answers import AgentAnswers, Answers, SettlementAnswers
 from ledgerd.doctor.chain_findings import findings_of_chain
-from ledgerd.doctor.findings import Finding, bad, bytes_text, duration_text, good, sort_findings, warn
-from ledgerd.doctor.node_findings import FREE_BAD_BYTES, FREE_WARN_BYTES, findings_of_nodes
+from ledgerd.doctor.findings import Finding, Level, bad, bytes_text, duration_text, good, sort_findings, warn
+from ledgerd.doctor.node_findings import findings_of_nodes
+from ledgerd.doctor.time_left import (
+    EXPIRY_ADVICE,
+    FREE_BAD_BYTES,
+    FREE_WARN_BYTES,
+    check_disk,
+    expiry_level,
+    expiry_text,
+)
 from ledgerd.runtime.count_format import format_count
 
 BACKLOG_AGE_WARN_MS: Final = 60_000
@@ -48,7 +56,17 @@ def examine(answers: Answers) -> list[Finding]:
     """Return all findings, in the order of the checks."""
     silent = [bad("answer", each.url, each.what, each.todo) for each in answers.silent]
     of_agents = [finding for agent in answers.agents for finding in findings_of_agent(agent)]
-    return sort_findings([*silent, *findings_of_nodes(answers), *findings_of_chain(answers), *of_agents])
+    of_settlement = [finding for each in answers.settlements for finding in _findings_of_settlement(each)]
+    return sort_findings(
+        [*silent, *findings_of_nodes(answers), *findings_of_chain(answers), *of_agents, *of_settlement]
+    )
+
+
+def _findings_of_settlement(settlement: SettlementAnswers) -> Iterator[Finding]:
+    about = f"settlement {settlement.url}"
+    yield good("answer", about, f"ledger-settle {settlement.version}")
+    if settlement.disk is not None:
+        yield check_disk(about, settlement.disk)
 
 
 def findings_of_agent(agent: AgentAnswers) -> Iterator[Finding]:
@@ -87,7 +105,10 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[Finding]:
     )
     if health.oldest_age_ms > BACKLOG_AGE_WARN_MS:
         level = bad if health.oldest_age_ms > BACKLOG_AGE_BAD_MS else warn
-        yield level("agent", about, backlog, "Is the chain final, and are its nodes reached? Nothing is lost meanwhile")
+        yield level(
+            "agent", about, backlog, "Is the chain final, and are its nodes reached? The calls wait on its disk"
+        )
+    yield from _check_time_left(agent)
     if health.nodes_failing:
         todo = "Its log says which and why. What no node takes waits on its disk"
         yield warn("agent", about, f"it fails at {format_count(health.nodes_failing, 'node')}", todo)
@@ -101,11 +122,22 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[Finding]:
         )
         yield warn("agent", about, what, todo)
     room = f"{bytes_text(health.disk_free_bytes)} free"
-    if health.status != "full" and health.disk_free_bytes < FREE_WARN_BYTES:
+    if health.status != "full" and not health.disks and health.disk_free_bytes < FREE_WARN_BYTES:
         level = bad if health.disk_free_bytes < FREE_BAD_BYTES else warn
         yield level("agent", about, room, "Free room: with less it refuses CDRs")
     if health.status == "ok" and health.oldest_age_ms <= BACKLOG_AGE_WARN_MS:
         yield good("agent", about, f"{backlog}; {room}" if health.backlog else f"nothing waits; {room}")
+
+
+def _check_time_left(agent: AgentAnswers) -> Iterator[Finding]:
+    """Yield when an agent's disks are full, and when its waiting calls become too old for the chain."""
+    health, about = agent.health, f"agent {agent.url}"
+    for name, disk in health.disks.items():
+        yield check_disk(about if len(health.disks) == 1 else f"{about}, {name}", disk)
+    if health.window_left_ms is not None:
+        level = expiry_level(health.window_left_ms)
+        todo = "" if level is Level.OK else f"After that it becomes a dead letter: {EXPIRY_ADVICE}"
+        yield Finding(level, "agent", about, f"the oldest waiting call {expiry_text(health.window_left_ms)}", todo)
 
 
 def _check_ports(agent: AgentAnswers) -> Iterator[Finding]:

@@ -37,6 +37,7 @@ from ledgerd.doctor.answers import (
     ProofResult,
     ProposalAnswer,
     RecentBlocks,
+    SettlementAnswers,
     StatusAnswer,
     read_answer,
     read_json,
@@ -46,12 +47,13 @@ from ledgerd.doctor.findings import duration_text
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.light_source import ApiSource
 from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.disk_usage import DiskUsage
 
 T = TypeVar("T")
 
 ANSWER_BYTES_MAX: Final = 8 << 20
 """Maximum number of bytes that are read of an answer."""
-HEALTH_BYTES_MAX: Final = 1 << 16
+HEALTH_BYTES_MAX: Final = 1 << 20
 TIMEOUTS_IN_ALL: Final = 6
 """Time limit for all answers of an address, as a multiple of that for one answer."""
 PROOF_S: Final = 60.0
@@ -66,7 +68,7 @@ START_HINT: Final = (
 class _AddressResult:
     """The answers of the node or agent at one address, with the light client that followed the node."""
 
-    answers: NodeAnswers | AgentAnswers | NoAnswer
+    answers: NodeAnswers | AgentAnswers | SettlementAnswers | NoAnswer
     genesis: Genesis | None = None
     follower: Follower | None = None
 
@@ -87,6 +89,7 @@ def gather(urls: Sequence[str], *, genesis: Genesis | None, timeout_s: float) ->
     return Answers(
         nodes=nodes,
         agents=[each.answers for each in found if isinstance(each.answers, AgentAnswers)],
+        settlements=[each.answers for each in found if isinstance(each.answers, SettlementAnswers)],
         silent=[each.answers for each in found if isinstance(each.answers, NoAnswer)],
         conflicts=_compare_histories([each.follower for each in found if each.follower is not None]),
         slot_ms=parameters.slot_ms if parameters is not None else 1_000,
@@ -189,8 +192,8 @@ def _foreign_answer_error(status: int, body: bytes, document: Any) -> ApiFault:
     return ApiFault(what, status=status, hint=hint)
 
 
-def _find_agent(client: Client, fault: ApiFault) -> AgentAnswers | NoAnswer:
-    """Return the answers of the agent at an address, or a NoAnswer if there is none.
+def _find_agent(client: Client, fault: ApiFault) -> AgentAnswers | SettlementAnswers | NoAnswer:
+    """Return the answers of the agent or settlement service at an address, or a NoAnswer if there is none.
 
     fault: why the address is not that of a node.
     """
@@ -201,8 +204,24 @@ def _find_agent(client: Client, fault: ApiFault) -> AgentAnswers | NoAnswer:
     try:
         health = read_answer(read_json(body), HealthAnswer)
     except (EncodingError, ValueError):
-        return nobody
+        return _find_settlement(client.url, body) or nobody
     return _add_metrics(AgentAnswers(client.url, health), client)
+
+
+def _find_settlement(url: str, body: bytes) -> SettlementAnswers | None:
+    """Return the answers of ``ledger-settle run``, whose port answers every path with its metrics; else None."""
+    try:
+        samples = {
+            each.name: each for family in text_string_to_metric_families(body.decode()) for each in family.samples
+        }
+        version = samples["ledger_settle_build_info"].labels["version"]
+        if "ledger_settle_disk_free_bytes" not in samples:
+            return SettlementAnswers(url, version, None)
+        names = "free_bytes", "used_bytes", "growth_bytes", "measured_seconds"
+        free, used, growth, measured_s = (int(samples[f"ledger_settle_disk_{name}"].value) for name in names)
+    except (ValueError, LookupError, OverflowError):
+        return None
+    return SettlementAnswers(url, version, DiskUsage(free, used, growth, 1000 * measured_s))
 
 
 def _add_metrics(agent: AgentAnswers, client: Client) -> AgentAnswers:

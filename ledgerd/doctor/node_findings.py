@@ -11,10 +11,10 @@ from typing import Final
 
 from ledger.time_units import DAY_MS
 from ledgerd.doctor.answers import Answers, NodeAnswers
-from ledgerd.doctor.findings import Finding, bad, bytes_text, duration_text, good, warn
+from ledgerd.doctor.findings import Finding, bad, duration_text, good, warn
+from ledgerd.doctor.time_left import check_disk
 from ledgerd.node.monitoring.clock_skew import REFUSE_PART, WARN_PART
 from ledgerd.runtime.count_format import format_count
-from ledgerd.runtime.disk_usage import DiskUsage
 
 NEAR_BLOCKS: Final = 3
 """The final blocks of healthy nodes may differ by this many heights, because some get a block later than others."""
@@ -22,15 +22,8 @@ PUBLISHED_BLOCKS: Final = 10
 """A node that publishes final records to Kafka may be this many blocks behind the last final block."""
 RECORD_BYTES: Final = 250
 """Disk space of a record, see docs/reference/configuration.md."""
-GROWTH_KNOWN_MS: Final = 3_600_000
-"""Disk usage must be measured for this long to tell its growth, or the database's compactions would matter more."""
 RECENT_KNOWN_MS: Final = 60_000
 """The number of records in recent blocks must be measured for this long. Shorter times may show a single burst."""
-DAYS_WARN: Final = 14
-DAYS_BAD: Final = 3
-FREE_WARN_BYTES: Final = 2 << 30
-FREE_BAD_BYTES: Final = 256 << 20
-"""With less free space the finding is urgent: the node accepts nothing more when 64 MiB are left."""
 
 SYNC_TODO: Final = {
     "syncing": "Wait: it serves meanwhile what it has. If the number does not fall, look for peers",
@@ -191,16 +184,7 @@ def _check_disk(node: NodeAnswers, answers: Answers) -> Finding:
         return bad("disk", node.name, "the disk is full: nothing can be stored", todo)
     if disk is None:
         return good("disk", node.name, "nobody measures it")
-    growth, by = _disk_growth(disk, node, answers)
-    what = f"{bytes_text(disk.free_bytes)} free, {bytes_text(disk.store_bytes)} stored, {by}"
-    days = disk.free_bytes // growth if growth > 0 else None
-    if days is not None:
-        what += f": full in {_days_text(days)}"
-    if disk.free_bytes < FREE_BAD_BYTES or (days is not None and days < DAYS_BAD):
-        return bad("disk", node.name, what, todo)
-    if disk.free_bytes < FREE_WARN_BYTES or (days is not None and days < DAYS_WARN):
-        return warn("disk", node.name, what, todo)
-    return good("disk", node.name, what)
+    return check_disk(node.name, disk, todo, _estimate_growth(node, answers))
 
 
 def _check_scrub(node: NodeAnswers) -> Iterator[Finding]:
@@ -235,22 +219,13 @@ def _check_archive(node: NodeAnswers) -> Iterator[Finding]:
         yield good("archive", node.name, f"it has all blocks from {archive.from_height} on, earlier ones are archived")
 
 
-def _days_text(days: int) -> str:
-    return "more than ten years" if days > 3_650 else format_count(days, "day")
-
-
-def _disk_growth(disk: DiskUsage, node: NodeAnswers, answers: Answers) -> tuple[int, str]:
-    """Return how many bytes a day the disk usage grows, 0 if unknown, and a phrase for the report that says so."""
+def _estimate_growth(node: NodeAnswers, answers: Answers) -> tuple[int, str] | None:
+    """Return how many bytes a day the records of recent blocks take, and a phrase for the report that says so."""
     recent = node.recent
     passed_ms = recent.slots * answers.slot_ms if recent is not None else 0
-    if disk.growth_bytes_per_day is not None and disk.grown_ms >= GROWTH_KNOWN_MS:
-        growth, by = disk.growth_bytes_per_day, f"by its files in the last {duration_text(disk.grown_ms)}"
-    elif recent is not None and passed_ms >= RECENT_KNOWN_MS:
-        growth = recent.records * RECORD_BYTES * DAY_MS // passed_ms
-        by = f"by the records of the last {duration_text(passed_ms)}"
-    else:
-        return 0, "how fast it grows is not known yet"
-    return max(0, growth), f"grows {bytes_text(max(0, growth))} a day {by}"
+    if recent is None or passed_ms < RECENT_KNOWN_MS:
+        return None
+    return recent.records * RECORD_BYTES * DAY_MS // passed_ms, f"by the records of the last {duration_text(passed_ms)}"
 
 
 # -- peers -----------------------------------------------------------------------------------------------------------

@@ -15,7 +15,6 @@ from typing import Final
 import msgspec
 
 from ledger.errors import LedgerError
-from ledger.time_units import DAY_MS
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier.service_status import ChainStatus, ServiceStatus, WaitingStatus
 from ledgerd.client.default_tokens import use_default_tokens
@@ -23,11 +22,10 @@ from ledgerd.doctor.chain_findings import NO_TOLERANCE
 from ledgerd.doctor.examine import examine
 from ledgerd.doctor.findings import Finding, Level, bad, duration_text, good, sort_findings, warn
 from ledgerd.doctor.gather import gather
+from ledgerd.doctor.time_left import EXPIRY_ADVICE, check_disk, expiry_level, expiry_text
 from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.count_format import format_count
 
-WAITING_BAD_MS: Final = 21 * DAY_MS
-"""The age from which waiting calls are urgent: two weeks before a chain refuses them by default."""
 CHAINS_AT_ONCE: Final = 8
 _WAITING_ADVICE: Final = {
     "no chain": "Invite {0} (ledgerctl invite {0}), or remove its trunks (ledgerctl trunks remove {0})",
@@ -54,7 +52,10 @@ def examine_service(carrier: Carrier, *, timeout_s: float, chain_name: str = "")
     with use_default_tokens({carrier.api_url: token}), ThreadPoolExecutor(CHAINS_AT_ONCE) as threads:
         of_chains = [finding for findings in threads.map(examine_chain, chains) for finding in findings]
     of_intake = _name_spool(examine(gather([carrier.agent_url], genesis=None, timeout_s=timeout_s)), carrier.spool)
-    return sort_findings([*findings_of_routes(status), *of_intake, *_without_repeated_disks(of_chains)])
+    # The parts share a disk, so their own figures would promise too many days.
+    of_parts = [each for each in (*of_intake, *of_chains) if each.check != "disk" or each.level is not Level.OK]
+    of_disk = [check_disk("service", status.disk)] if status.disk is not None else []
+    return sort_findings([*findings_of_routes(status), *_without_repeated_disks([*of_disk, *of_parts])])
 
 
 def findings_of_routes(status: ServiceStatus) -> Iterator[Finding]:
@@ -70,6 +71,10 @@ def findings_of_routes(status: ServiceStatus) -> Iterator[Finding]:
         yield warn("routing", partner, "no trunk is assigned, so this partner gets no calls", todo)
     for partner, waiting in status.waiting.items():
         yield _check_waiting(partner, waiting)
+    if status.unassigned_left_ms is not None and expiry_level(status.unassigned_left_ms) is not Level.OK:
+        what = f"the oldest call without a partner's trunk {expiry_text(status.unassigned_left_ms)}"
+        todo = f"Assign each trunk in ledgerctl trunks list to its partner, or to {status.member} if it has none"
+        yield warn("routing", "calls", what, todo)
     if ambiguous := status.calls.get("ambiguous"):
         what = f"{format_count(ambiguous, 'call')} matched two partners, and went only to the first"
         yield warn("routing", "calls", what, "Assign their trunks as incoming:FIELD=PATTERN or outgoing:FIELD=PATTERN")
@@ -80,8 +85,12 @@ def findings_of_routes(status: ServiceStatus) -> Iterator[Finding]:
 def _check_waiting(partner: str, waiting: WaitingStatus) -> Finding:
     what = f"{format_count(waiting.calls, 'call')} waiting ({waiting.reason})"
     what += f"; the oldest ended {duration_text(waiting.oldest_age_ms)} ago"
-    level = bad if waiting.oldest_age_ms >= WAITING_BAD_MS else warn
-    return level("routing", partner, what, _WAITING_ADVICE.get(waiting.reason, "See the log").format(partner))
+    what += f" and {expiry_text(waiting.window_left_ms)}"
+    todo = _WAITING_ADVICE.get(waiting.reason, "See the log").format(partner)
+    level = expiry_level(waiting.window_left_ms)
+    if level is Level.OK:
+        return warn("routing", partner, what, todo)
+    return Finding(level, "routing", partner, what, f"{todo}. See {EXPIRY_ADVICE}")
 
 
 def _examine_chain(carrier: Carrier, status: ChainStatus, *, timeout_s: float, is_brief: bool) -> list[Finding]:
@@ -92,6 +101,11 @@ def _examine_chain(carrier: Carrier, status: ChainStatus, *, timeout_s: float, i
         return [warn("chain", about, "it is starting", "Run this again in a minute")]
     if status.state != "running":
         return [bad("chain", about, f"not running: {status.error}", "Fix the cause; the service keeps restarting it")]
+    if status.awaits_admission:
+        todo = (
+            "Ask the other members to approve the proposal (ledgerctl proposals). The service then connects by itself"
+        )
+        return [warn("chain", about, "waiting for admission", todo)]
     urls = [chain.api_url, f"{chain.api_url}/agent"]
     findings = [
         replace(finding, about=about if finding.about in {"chain", "all"} else f"{about}, {_part(finding, chain)}")

@@ -13,7 +13,7 @@ from ledgerd.node_service.node import Node
 from ledgerd.runtime.clock import steady_ms
 from ledgerd.runtime.logs import get_log
 from p2p.call_messages import CallFrame
-from p2p.handshake import AuthenticatedPeer
+from p2p.handshake import UNKNOWN_KEY, AuthenticatedPeer
 from p2p.messages import Message
 from p2p.transport import Transport, TransportConfig
 
@@ -38,6 +38,11 @@ def make_transport(
         node.driver.peer_down(peer_id)
         node.calls.peer_down(peer_id)
 
+    def on_refused(address: str, reason: str) -> None:
+        # Expected until the member is admitted, and the start has logged that.
+        is_expected = node.identity.member_id is None and f"the other side closed: {UNKNOWN_KEY}" in reason
+        (log.debug if is_expected else log.warning)("peer connection failed", address=address, reason=reason)
+
     def on_message(peer_id: bytes, message: Message, octets: int) -> Awaitable[object] | None:
         # Messages about calls do not wait for the driver.
         if isinstance(message, CallFrame):
@@ -54,7 +59,7 @@ def make_transport(
         on_peer_up=on_peer_up,
         on_peer_down=on_peer_down,
         on_fault=lambda peer_id, reason: node.gossip.penalise(peer_id, reason, now_ms=steady_ms()),
-        on_refused=lambda address, reason: log.warning("peer connection failed", address=address, reason=reason),
+        on_refused=on_refused,
         is_producer_or_candidate=node.identity.is_producer_or_candidate,
         may_have_joined=node.identity.may_have_joined,
     )

@@ -28,7 +28,8 @@ from ledger.time_units import DAY_MS
 from ledgerd.config.options import Address
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.exported_chain import height_since, open_export
-from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.clock import now_ms, steady_ms
+from ledgerd.runtime.disk_usage import DiskMonitor
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.ledger.agreed_terms import AgreedTerms, read_agreed_terms
 from ledgerd.settlement.ledger.day_closing import DayCloser
@@ -377,6 +378,8 @@ def _periodic_tasks(
             send_difference_alerts(tables, settlement.member_id, over, alerts, now_ms())
             alerted_at = position
 
+    following.progress.disk = disk = DiskMonitor(settings.folder)
+    yield PeriodicTask(lambda: disk.measure(now_ms=steady_ms()), 60.0, "settlement: reading calls failed")
     yield PeriodicTask(disputes, 30.0, "disputes: reading failed")
     yield PeriodicTask(CallPriceSender(settlement, tables).send_new_call_prices, 60.0, "price notices: sending failed")
     yield PeriodicTask(delete_links, 300.0, "link key deletion: checking partners' requests failed")

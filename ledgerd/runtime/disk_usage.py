@@ -50,9 +50,12 @@ class DiskMonitor:
         usage: the latest measurement.
     """
 
-    def __init__(self, directory: Path) -> None:
-        """Measure once. Raises nothing: an unreadable directory has size 0 and no free space."""
-        self._directory = directory
+    def __init__(self, directory: Path, *others: Path) -> None:
+        """Measure once. Raises nothing: an unreadable directory has size 0 and no free space.
+
+        others: further directories on the same disk, whose sizes are added.
+        """
+        self._directory, self._others = directory, others
         self._samples: deque[tuple[int, int]] = deque(maxlen=SAMPLES_MAX)
         self._usage = DiskUsage(0, 0)
         self.measure(now_ms=steady_ms())
@@ -64,7 +67,7 @@ class DiskMonitor:
 
     def measure(self, *, now_ms: int) -> None:
         """Measure the disk usage; takes milliseconds, because the sizes of all files are read."""
-        store_bytes = size_of(self._directory)
+        store_bytes = sum(map(size_of, (self._directory, *self._others)))
         if not self._samples or now_ms - self._samples[-1][0] >= SAMPLE_MS:
             self._samples.append((now_ms, store_bytes))
         since_ms, before = self._samples[0]
@@ -78,6 +81,20 @@ class DiskMonitor:
         while True:
             await asyncio.sleep(LOOK_S)
             await asyncio.to_thread(self.measure, now_ms=steady_ms())
+
+
+def group_by_disk(directories: Iterable[Path]) -> list[list[Path]]:
+    """Return the directories on each disk, without those that are inside an earlier one."""
+    groups: dict[int, list[Path]] = {}
+    for directory in map(Path.resolve, directories):
+        try:
+            device = directory.stat().st_dev
+        except OSError:
+            device = -1
+        group = groups.setdefault(device, [])
+        if not any(map(directory.is_relative_to, group)):
+            group.append(directory)
+    return list(groups.values())
 
 
 def free_bytes(directory: Path) -> int:

@@ -246,6 +246,12 @@ class Outbox:
             query = "SELECT raw FROM outbox WHERE number = ?"
             return [db.execute(query, (number,)).fetchone()[0] for number in numbers]
 
+    def signed_after(self, after: int, limit: int) -> list[tuple[int, bytes]]:
+        """Return the number and the signed bytes of at most ``limit`` transactions with numbers above ``after``."""
+        with self.vault.read_connection() as db:
+            query = "SELECT number, raw FROM outbox WHERE number > ? ORDER BY number LIMIT ?"
+            return db.execute(query, (after, limit)).fetchall()
+
     def records_of(self, number: int, datas: Sequence[bytes]) -> list[SignableRecord]:
         """Return the records of a transaction, each with its key, kind of document and time of arrival.
 

@@ -38,10 +38,10 @@ class SubmitKeyCheck:
         self._said = ""
         self._log = structlog.get_logger().bind(part="submit key")
 
-    async def run(self) -> None:
-        """Check the key at intervals until cancelled."""
+    async def run(self, is_admitted: Callable[[], bool] = lambda: True) -> None:
+        """Check the key at intervals until cancelled, but not before the member is admitted."""
         while True:
-            is_known = await self.ask_node_about_key()
+            is_known = is_admitted() and await self.ask_node_about_key()
             await asyncio.sleep(LOOK_S if is_known else FIRST_S)
 
     async def ask_node_about_key(self) -> bool:

@@ -42,6 +42,7 @@ _SCHEMA: Final = (
         body BLOB NOT NULL              -- encrypted documents
     )""",
     "CREATE INDEX IF NOT EXISTS held_call_waiting ON held_call (number, waits_for, end_ms) WHERE waits_for != ''",
+    f"CREATE INDEX IF NOT EXISTS held_call_unassigned ON held_call (end_ms) WHERE state = '{UNASSIGNED}'",
     "CREATE TABLE IF NOT EXISTS routing (name TEXT PRIMARY KEY, value NOT NULL) WITHOUT ROWID",
 )
 _COLUMNS: Final = "number, name, taken_ms, end_ms, state, sent, waits_for, body"
@@ -215,6 +216,13 @@ class HeldCalls:
                 before = found.get(name, WaitingCalls(0, end_ms))
                 found[name] = WaitingCalls(before.calls + count, min(before.oldest_end_ms, end_ms))
         return found
+
+    def earliest_unassigned_end_ms(self) -> int | None:
+        """Return the earliest end of a call that has no partner's trunk; None if there is no such call."""
+        query = f"SELECT min(end_ms) FROM held_call WHERE state = '{UNASSIGNED}'"  # noqa: S608 - as in its index
+        with self._vault.read_connection() as db:
+            end_ms: int | None = db.execute(query).fetchone()[0]
+        return end_ms
 
     def are_examined_with(self, assignments: bytes) -> bool:
         """Return whether all held calls were examined with these assignments of trunks."""

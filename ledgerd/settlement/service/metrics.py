@@ -18,6 +18,7 @@ from ledger.errors import ConfigError
 from ledger.time_units import DAY_MS
 from ledgerd.config.options import Address
 from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.disk_usage import DiskMonitor, DiskUsage
 from ledgerd.runtime.program_version import program_version
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.overview import read_partner_totals
@@ -33,6 +34,7 @@ class ServiceStatus:
         alerts: number of alerts by outcome.
         disputes_waiting: number of disputes that wait for our answer.
         answer_due_s: time until the earliest deadline of these disputes; None if no dispute waits for our answer.
+        disk: measures the service's directory.
     """
 
     final_height: int = 0
@@ -40,6 +42,7 @@ class ServiceStatus:
     alerts: Mapping[str, int] = field(default_factory=Counter)
     disputes_waiting: int = 0
     answer_due_s: float | None = None
+    disk: DiskMonitor | None = None
 
 
 class SettlementMetrics(Collector):
@@ -95,6 +98,7 @@ class SettlementMetrics(Collector):
         if progress.answer_due_s is not None:
             due.add_metric([], progress.answer_due_s)
         yield due
+        yield from _disk_metrics(progress.disk.usage if progress.disk is not None else DiskUsage(0, 0))
 
     def _call_metrics(self) -> Iterator[Metric]:
         calls = GaugeMetricFamily(
@@ -122,6 +126,20 @@ class SettlementMetrics(Collector):
             charged.add_metric([partner, currency], float(cost))
             apart.add_metric([partner, currency], float(worth))
         yield from (calls, charged, apart)
+
+
+def _disk_metrics(disk: DiskUsage) -> Iterator[Metric]:
+    for name, text, value in (
+        ("free_bytes", "Free space on the disk of its directory.", disk.free_bytes),
+        ("used_bytes", "Size of its directory.", disk.store_bytes),
+        (
+            "growth_bytes",
+            "Growth of its directory per day; 0 in the first ten minutes.",
+            disk.growth_bytes_per_day or 0,
+        ),
+        ("measured_seconds", "Time over which that growth was measured, a day at most.", disk.grown_ms / 1000),
+    ):
+        yield GaugeMetricFamily(f"ledger_settle_disk_{name}", text, value)
 
 
 def serve_metrics(collector: Collector, address: Address) -> None:

@@ -25,6 +25,7 @@ from ledgerd.carrier.invitations.server import routes
 from ledgerd.cli.carrier import pairing
 from ledgerd.cli.ledgerctl import app as ledgerctl
 from ledgerd.cli.settle.settle import app as ledger_settle
+from ledgerd.doctor.service_findings import examine_service
 from ledgerd.runtime.clock import now_ms
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from tests.carrier_kit import make_carrier
@@ -233,7 +234,13 @@ def test_a_shared_chain_is_founded_and_admits_a_member_as_the_page_says(tmp_path
         proposal = re.search(r"ledgerctl approve (\w+)", proposed)[1]
         services["beta"].until(lambda: services["beta"].get("/chains/settlement-1/v1/proposals")["proposals"])
         delta = services["delta"]
-        delta.until(lambda: "no member has this node key" in delta.log.read_text())
+        services["alpha"].until(lambda: services["alpha"].log.read_text().count("no member has this node key"))
+        delta.until(lambda: delta.chain("settlement-1").get("sync") == "joining")
+        findings = examine_service(carriers["delta"], timeout_s=WAIT_S)
+        assert [each.what for each in findings if each.about.startswith("chain")] == ["waiting for admission"]
         assert "Carried out" in type_on(carriers["beta"], f"ledgerctl approve {proposal}").result()
         delta.until(lambda: delta.request("GET", "/chains/settlement-1/v1/members/delta")[0] == 200)
         assert "mailbox is open" in type_on(carriers["delta"], joined.splitlines()[-1]).result()
+        log = delta.log.read_text()
+        assert log.count("waiting for admission") == 1
+        assert not re.search("no member has this node key|submit key", log), log

@@ -34,6 +34,9 @@ ELSEWHERE = {
     ("docs/operate/leaving.md", "Close the chain"): (2, "tests/integration/carrier/test_losing_and_leaving.py"),
     ("docs/operate/leaving.md", "Continue on a successor"): (1, "tests/integration/carrier/test_losing_and_leaving.py"),
     ("docs/operate/upkeep.md", "Backup and restore"): (1, "tests/integration/carrier/test_losing_and_leaving.py"),
+    ("docs/operate/availability.md", "Set up the standby"): (2, "tests/integration/carrier/test_availability.py"),
+    ("docs/operate/availability.md", "Take over"): (1, "tests/integration/carrier/test_availability.py"),
+    ("docs/operate/availability.md", "A member without a node"): (4, "tests/integration/carrier/test_availability.py"),
     ("docs/start/install.md", "Development"): (2, "tests/integration/cluster/test_development_network.py"),
     ("docs/operate/upkeep.md", "Upgrade"): (1, "tests/integration/cluster/test_upgrade_and_rollback.py"),
     ("docs/operate/upkeep.md", "Return to an earlier release"): (
@@ -59,6 +62,7 @@ NOT_TYPED = {
     r"(apt|apt-get|useradd|pip|python3 -m (pip|venv)|\.venv/bin/pip|ln|cp docs|cd /opt)\b": (
         "changes the machine; tests/integration/project/test_wheel.py installs in a folder"
     ),
+    r"docker ": "needs a container engine; tests/integration/project/test_container.py runs the image's commands",
     r"(systemctl|journalctl) ": "there is no systemd",
     r"(?s).*install .*-o |(chown|chmod|cd /usr/share)\b": "these users are not on every machine",
     r"(fs_cli|kamailio|opensips|prometheus|printf) |.*(kamcmd|promtool)|sed .*(opensips|alerts\.yml)": (

@@ -85,6 +85,19 @@ def test_its_modules_are_those_that_run(run: Run, installed: Path) -> None:
     assert done.stdout.strip() == str(installed / "ledgerd" / "remote" / "__init__.py")
 
 
+def test_it_prints_every_unit_and_configuration_of_the_manual(run: Run, installed: Path) -> None:
+    folders = ("asterisk", "kamailio", "monitoring", "opensips", "systemd")
+    files = {f"{folder}/{file.name}": file for folder in folders for file in (ROOT / "docs" / folder).iterdir()}
+    del files["monitoring/README.md"], files["monitoring/alerts-test.yml"]
+    template = installed / "bin" / "ledgerctl", "template"
+    assert run(*template).stdout.split() == sorted(files)
+    for name, file in files.items():
+        assert (installed / "ledgerd" / "templates" / name).read_bytes() == file.read_bytes()
+    assert run(*template, "ledgerd-serve.service").stdout == files["systemd/ledgerd-serve.service"].read_text()
+    ambiguous = run(*template, "calls.cfg")
+    assert (ambiguous.returncode, "kamailio/calls.cfg | opensips/calls.cfg" in ambiguous.stderr) == (1, True)
+
+
 def test_it_has_the_page_of_the_invoice_check(installed: Path) -> None:
     page = Path("ledgerd/settlement/web/static")
     names = [{file.name for file in (root / page).iterdir()} for root in (installed, Path(__file__).parents[3])]

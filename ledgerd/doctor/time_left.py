@@ -1,0 +1,58 @@
+"""The findings about what runs out with time: disk space, and the record window of calls that wait.
+
+Source: docs/operate/troubleshooting.md, "Run the doctor".
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ledger.time_units import DAY_MS
+from ledgerd.doctor.findings import Finding, Level, bad, bytes_text, duration_text, good, warn
+from ledgerd.runtime.count_format import format_count
+from ledgerd.runtime.disk_usage import DiskUsage
+
+GROWTH_KNOWN_MS: Final = 3_600_000
+"""Disk usage must be measured for this long to tell its growth, or the database's compactions would matter more."""
+DAYS_WARN: Final = 14
+DAYS_BAD: Final = 3
+"""With fewer days left a finding is urgent, as in the alerts in docs/monitoring/alerts.yml."""
+FREE_WARN_BYTES: Final = 2 << 30
+FREE_BAD_BYTES: Final = 256 << 20
+"""With less free space the finding is urgent: the node accepts nothing more when 64 MiB are left."""
+MOVE_ADVICE: Final = "Free some space, or stop it and move its directory to a larger disk"
+EXPIRY_ADVICE: Final = "docs/operate/runbook.md, Calls are about to expire"
+
+
+def check_disk(
+    about: str, disk: DiskUsage, todo: str = MOVE_ADVICE, estimate: tuple[int, str] | None = None
+) -> Finding:
+    """Return the finding about a disk, with the days until it is full.
+
+    estimate: the growth in bytes a day and what it is derived from, for use until the files have shown theirs.
+    """
+    if disk.growth_bytes_per_day is not None and disk.grown_ms >= GROWTH_KNOWN_MS:
+        estimate = disk.growth_bytes_per_day, f"by its files in the last {duration_text(disk.grown_ms)}"
+    growth = max(0, estimate[0]) if estimate else 0
+    what = f"{bytes_text(disk.free_bytes)} free, {bytes_text(disk.store_bytes)} stored, "
+    what += f"grows {bytes_text(growth)} a day {estimate[1]}" if estimate else "how fast it grows is not known yet"
+    days = disk.free_bytes // growth if growth else None
+    if days is not None:
+        what += f": full in {'more than ten years' if days > 3_650 else format_count(days, 'day')}"
+    if disk.free_bytes < FREE_BAD_BYTES or (days is not None and days < DAYS_BAD):
+        return bad("disk", about, what, todo)
+    if disk.free_bytes < FREE_WARN_BYTES or (days is not None and days < DAYS_WARN):
+        return warn("disk", about, what, todo)
+    return good("disk", about, what)
+
+
+def expiry_level(left_ms: int) -> Level:
+    """Return how urgent it is that a waiting call leaves the record window in ``left_ms``."""
+    return Level.BAD if left_ms < DAYS_BAD * DAY_MS else Level.WARN if left_ms < DAYS_WARN * DAY_MS else Level.OK
+
+
+def expiry_text(left_ms: int) -> str:
+    """Return when a call leaves the record window, as the predicate of a sentence."""
+    if left_ms < 0:
+        return f"left the record window {duration_text(-left_ms)} ago"
+    return f"leaves the record window in {duration_text(left_ms)}"

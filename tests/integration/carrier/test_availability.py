@@ -1,0 +1,170 @@
+"""docs/operate/availability.md, typed as it stands: two machines of one carrier, and a member without a node."""
+
+import json
+import os
+import random
+import shutil
+import signal
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+import tomlkit
+
+from ledgerd.carrier.directory import Carrier
+from tests.carrier_kit import FAST, free_addresses, make_carrier, make_chain
+from tests.integration.carrier.settling_kit import (
+    TODAY,
+    TRUNKS,
+    Call,
+    Party,
+    agree_on_balance,
+    agree_on_rates,
+    cents_from_alpha,
+    owed_by_alpha,
+)
+from tests.integration.documented_commands import blocks_of
+from tests.service_kit import Served, serving
+from tests.waiting import WAIT_S
+
+DAY = TODAY - 2
+API = "/chains/beta/v1"
+
+pytestmark = pytest.mark.slow
+
+
+def commands_of(section):
+    return [block.commands for block in blocks_of("docs/operate/availability.md") if block.section == section]
+
+
+def shell(folder, commands):
+    """Return the arguments of a shell that runs commands as the user whose home is ``folder``."""
+    folder.mkdir(exist_ok=True)
+    path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+    environment = {"HOME": str(folder), "PATH": path, "LANG": "C.UTF-8"}
+    return {"args": ["bash", "-ec", commands], "cwd": folder, "env": environment, "text": True}
+
+
+def type_in(folder, commands):
+    done = subprocess.run(**shell(folder, commands), capture_output=True, timeout=3 * WAIT_S, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def make_home(folder, name, **settings):
+    """Create a carrier in ``folder/.ledgerd``."""
+    folder.mkdir()
+    return Carrier.open(make_carrier(folder, name, **settings).path.rename(folder / ".ledgerd"))
+
+
+def set_up_standby(primary, folder, stack):
+    on_primary, on_standby = commands_of("Set up the standby")
+    type_in(primary.carrier.path.parent, on_primary)
+    folder.mkdir()
+    shutil.copy(primary.carrier.path.parent / "standby.backup", folder)
+    type_in(folder, on_standby)
+    # Both machines are this one, so the ports differ too.
+    file = folder / ".ledgerd" / "carrier.toml"
+    ports = dict(zip(("listen", "api", "agent_listen"), free_addresses(3), strict=True))
+    file.write_text(tomlkit.dumps(tomlkit.parse(file.read_text()).unwrap() | ports | {"endpoint": ""}))
+    return Party(Carrier.open(file.parent), stack)
+
+
+@pytest.mark.parametrize("lost_name", ["primary", "standby"])
+def test_losing_either_machine_costs_no_call_and_no_number(tmp_path, lost_name):
+    settings = {"settlement": {"wait": 1}}
+    carriers = make_home(tmp_path / "primary", "alpha", **settings), make_carrier(tmp_path, "beta", **settings)
+    # An epoch lasts for hours, so the takeover cannot have waited for its end.
+    parameters = msgspec.structs.replace(FAST, epoch_slots=100_000, heartbeat_slots=10)
+    make_chain(*carriers, parameters=parameters, partners=TRUNKS)
+    chance = random.Random(lost_name)
+    calls = [Call(DAY, seconds, chance.choice(["alpha", "beta"]), 600_000 * seconds) for seconds in range(1, 121)]
+    with ExitStack() as stack:
+        primary, beta = (Party(carrier, stack) for carrier in carriers)
+        for party in (primary, beta):
+            party.start()
+        beta.wait_until_running("alpha")
+        primary.wait_until_running("beta")
+        beta.run("ledger-settle", "agreement", "mailbox")
+        standby = set_up_standby(primary, tmp_path / "standby", stack)
+        agree_on_rates(primary, beta, DAY)
+        primary.service.until(lambda: primary.service.chain("beta")["agreements"])
+        standby.carrier.chain().settlement.mkdir(exist_ok=True, mode=0o700)
+        for name in ("keys", "links"):
+            shutil.copy(primary.carrier.chain().settlement / name, standby.carrier.chain().settlement)
+        standby.start()
+        standby.wait_until_running("beta")
+        assert len({party.carrier.chain().node_key.read_bytes() for party in (primary, standby)}) == 2
+        lost, survivor = (primary, standby) if lost_name == "primary" else (standby, primary)
+
+        # The lost machine's records count for the first calls, the survivor's for the next, and either's after that.
+        beta.send(calls)
+        for first, second, count in ((lost, survivor, 20), (survivor, lost, 40)):
+            first.send(calls[count - 20 : count])
+            beta.wait_for_calls("alpha", (DAY, DAY), len(calls), count)
+            second.send(calls[count - 20 : count])
+        for call in calls[40:80]:
+            for party in chance.sample([lost, survivor], 2):
+                party.send([call])
+        lost.stop(kill=True)
+        shutil.rmtree(lost.carrier.path)
+        survivor.send(calls[80:])
+        if survivor is standby:
+            type_in(tmp_path / "standby", *commands_of("Take over"))
+
+        beta.wait_for_calls("alpha", (DAY, DAY), len(calls), len(calls))
+        survivor.wait_for_calls("beta", (DAY, DAY), len(calls), len(calls))
+        survivor.service.until(lambda: survivor.service.chain("beta")["backlog"] == 0)
+        assert survivor.service.chain("beta")["dead_letters"] == 0
+        records = survivor.service.get(f"{API}/records?member_id=alpha&limit=1000")["records"]
+        assert len(records) == len(calls)
+        numbers = [read_callee(survivor, record) for record in records]
+        assert sorted(numbers) == [f"+3314268{call.seconds:04d}" for call in calls]
+        balance = agree_on_balance(survivor, beta, [DAY])
+        assert cents_from_alpha(balance["payments"]) == owed_by_alpha(calls)
+        assert beta.service.get("/chains/alpha/v1/evidence")["evidence"] == []
+
+
+def read_callee(party, record):
+    query = {"record_key": record["record_key"]}
+    status, parties = party.service.request("POST", "/chains/beta/agent/v1/records/parties", query)
+    assert status == 200, parties
+    return parties["callee"]
+
+
+def test_a_member_without_a_node_records_calls_and_verifies_the_chain(tmp_path):
+    host, gamma = make_home(tmp_path / "host", "alpha"), tmp_path / "gamma"
+    (chain,) = make_chain(host, shared="settlement-1")
+    (listen,) = free_addresses(1)
+    make_keys, admit, run_agent, verify = (
+        commands.replace("https://host.example", host.api_url).replace("127.0.0.1:8090", listen)
+        for commands in commands_of("A member without a node")
+    )
+    with serving(host) as service:
+        type_in(gamma, make_keys)
+        for file in gamma.glob("*.pub"):
+            shutil.copy(file, host.path.parent)
+        service.until(lambda: service.chain(chain.name).get("sync") == "in-step")
+        type_in(host.path.parent, admit)
+        for file in (host.path.parent / "node.token", chain.genesis_file):
+            shutil.copy(file, gamma)
+        log = gamma / "agent.log"
+        with (
+            log.open("w") as output,
+            subprocess.Popen(**shell(gamma, run_agent), stdout=output, stderr=output, start_new_session=True) as process,
+        ):
+            try:
+                files = SimpleNamespace(platform_token=gamma / "platform.token", agent_url=f"http://{listen}")
+                agent = Served(files, process, log)
+                agent.until(lambda: '"ready"' in log.read_text())
+                agent.post_cdrs([Call(DAY, 61).cdr("alpha")])
+                path = f"/chains/{chain.name}/v1/records?member_id=gamma"
+                (record,) = agent.until(lambda: service.get(path)["records"])
+            finally:
+                os.killpg(process.pid, signal.SIGKILL)
+        assert "3314268" not in json.dumps(record)
+        assert "1 record" in type_in(gamma, verify)
