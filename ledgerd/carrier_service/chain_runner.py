@@ -190,7 +190,7 @@ class ChainRunner:
             self.running, self.error = running, ""
             self._host.routes_changed.set()
             self._log.info("chain started", partners=sorted(self.partners))
-            if running.node.identity.member_id is None:
+            if not running.node.identity.is_known:
                 self._log.warning("waiting for admission", key_id=running.node.identity.connection_key.key_id.hex())
             try:
                 await self._watch(running, running.agent)

@@ -124,6 +124,10 @@ def test_losing_either_machine_costs_no_call_and_no_number(tmp_path, lost_name):
         assert len(records) == len(calls)
         numbers = [read_callee(survivor, record) for record in records]
         assert sorted(numbers) == [f"+3314268{call.seconds:04d}" for call in calls]
+        for seconds in (1, 21):
+            record = records[numbers.index(f"+3314268{seconds:04d}")]
+            place = f"{API}/records/{record['tx_id']}/{record['index']}"
+            print("PROBE", seconds, survivor.service.request("GET", f"{place}/receipt?reveal=callee")[0], str(survivor.service.request("GET", f"{place}/receipt?reveal=callee")[1])[:400], str(survivor.service.get(place).get("private"))[:400], flush=True)
         balance = agree_on_balance(survivor, beta, [DAY])
         assert cents_from_alpha(balance["payments"]) == owed_by_alpha(calls)
         assert beta.service.get("/chains/alpha/v1/evidence")["evidence"] == []
@@ -155,7 +159,9 @@ def test_a_member_without_a_node_records_calls_and_verifies_the_chain(tmp_path):
         log = gamma / "agent.log"
         with (
             log.open("w") as output,
-            subprocess.Popen(**shell(gamma, run_agent), stdout=output, stderr=output, start_new_session=True) as process,
+            subprocess.Popen(
+                **shell(gamma, run_agent), stdout=output, stderr=output, start_new_session=True
+            ) as process,
         ):
             try:
                 files = SimpleNamespace(platform_token=gamma / "platform.token", agent_url=f"http://{listen}")
