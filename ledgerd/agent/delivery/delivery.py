@@ -407,7 +407,8 @@ class Delivery:
             self.counters.final += sum(loaded.sent.records for loaded, _ in settled)
             self.counters.void += sum(void for _, void in settled)
 
-        await self._in_thread(self._outbox.delete_final, [loaded.sent for loaded, _ in settled], count)
+        duplicates = [loaded.sent for loaded, void in settled if void == loaded.sent.records]
+        await self._in_thread(self._outbox.delete_final, [loaded.sent for loaded, _ in settled], count, duplicates)
         for loaded, _ in settled:
             self._in_hand.pop(loaded.sent.number, None)
 

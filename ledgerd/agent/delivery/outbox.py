@@ -24,19 +24,28 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from ledger.codec import encode
+from ledger.cdr import read_records
+from ledger.codec import decode, encode
 from ledger.crypto import PrivateKey
 from ledger.emergency_priority import URGENT_RECORDS_MAX, is_urgent_record, may_be_urgent
 from ledger.genesis import Parameters
 from ledger.state.block_eligibility import member_limits_in_block
 from ledger.state.erasures import ErasureNote
-from ledger.transaction import ITEMS_MAX, LIFETIME_MS_MAX, TRANSACTION_BYTES_MAX, make_transaction, tx_id_of
+from ledger.transaction import (
+    ITEMS_MAX,
+    LIFETIME_MS_MAX,
+    TRANSACTION_BYTES_MAX,
+    Transaction,
+    make_transaction,
+    tx_id_of,
+)
 from ledgerd.agent.building.build_results import content_hash_input
 from ledgerd.cdr.joining import has_several_documents
 from ledgerd.cdr.platforms.base import Adapter, DocumentKind
 from ledgerd.cdr.platforms.mapping.adapter import MappedAdapter
 from ledgerd.cdr.sensitive_calls import is_reduced
 from ledgerd.runtime.spool_files import SpoolPosition
+from ledgerd.vault import void_transactions
 from ledgerd.vault.erasure_reports import ErasureTransaction, sign_erasures
 from ledgerd.vault.vault import AnyEntry, Vault
 
@@ -62,6 +71,7 @@ _SCHEMA: Final = (
     """CREATE TABLE IF NOT EXISTS progress (
         spool BLOB PRIMARY KEY, segment INTEGER NOT NULL, offset INTEGER NOT NULL, sequence INTEGER NOT NULL
     )""",
+    void_transactions.SCHEMA,
 )
 
 
@@ -266,13 +276,20 @@ class Outbox:
             for data, start, kind in zip(datas, starts, kinds, strict=True)
         ]
 
-    def delete_final(self, sent: Sequence[OutboxEntry], count: Callable[[], None]) -> None:
+    def delete_final(
+        self, sent: Sequence[OutboxEntry], count: Callable[[], None], void: Sequence[OutboxEntry] = ()
+    ) -> None:
         """Delete final transactions, durably.
 
         count: a function that adds the records to the caller's count of final ones. It is called before they are
         subtracted from ``records``, so that no record is missing in both counts.
+        void: those that have only duplicates.
         """
+        raws = self.signed_bytes([row.number for row in void]) if void else []
+        setups_ms = [[record.setup_ms for record in read_records(decode(raw, Transaction).items)] for raw in raws]
         with self.vault.transaction() as db:
+            for row, times_ms in zip(void, setups_ms, strict=True):
+                void_transactions.save_setup_times(db, row.tx_id, times_ms)
             db.executemany("DELETE FROM outbox WHERE number = ?", [(row.number,) for row in sent])
         count()
         self._add_to_count(-sum(row.records for row in sent))

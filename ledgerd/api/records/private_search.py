@@ -17,7 +17,7 @@ from typing import Final
 
 from aiohttp import web
 
-from ledger.cdr import read_record, record_key_of
+from ledger.cdr import CallRecord, read_record, record_key_of
 from ledger.errors import EncodingError, FieldError, LedgerError
 from ledger.readable_json import parse_json
 from ledger.transaction import Transaction
@@ -37,6 +37,7 @@ from ledgerd.runtime.spelling import check_names
 from ledgerd.vault.key_files import month_of
 from ledgerd.vault.stored_spellings import calls_of_spellings, stored_spellings
 from ledgerd.vault.vault import NumberedRecord, Vault
+from ledgerd.vault.void_transactions import read_setup_time
 
 BODY_FIELDS: Final = ("number", "call_id", "from", "until")
 BODY_BYTES_MAX: Final = 16 * 1024
@@ -173,12 +174,33 @@ class _SearchRun:
             for call in batch:
                 row = rows.get(call.record_key)
                 if row is not None and row.tx_id is not None:
-                    yield row.tx_id, row.index
+                    yield self._counted_position(call.record_key, row.tx_id, row.index)
 
-    def _positions_by_time(self, search: RecordSearch) -> Iterator[tuple[bytes, int]]:
+    def _counted_position(self, record_key: bytes, tx_id: bytes, index: int) -> tuple[bytes, int]:
+        """Return the position of a call's record that counts, which another agent of the member may have made."""
+        setup_ms = read_setup_time(self._vault, tx_id, index)
+        if setup_ms is None and (own := self._record_at(tx_id, index)) is not None:
+            is_void = views.transaction_status_view(self._node, tx_id, index)["state"] == "void"
+            setup_ms = own.setup_ms if is_void else None
+        if setup_ms is not None:
+            same_time = RecordSearch("", b"", setup_ms, setup_ms + 1)
+            for position in self._positions_by_time(same_time, "counts"):
+                record = self._record_at(*position)
+                if record is not None and record_key_of(self._node.member_id or "", record) == record_key:
+                    return position
+        return tx_id, index
+
+    def _record_at(self, tx_id: bytes, index: int) -> CallRecord | None:
+        try:
+            return read_record(views.encoded_record(self._transaction(tx_id), index))
+        except LedgerError:
+            return None
+
+    def _positions_by_time(self, search: RecordSearch, condition: str = "true") -> Iterator[tuple[bytes, int]]:
         """Yield the positions of the member's final records in the requested range of times, the latest call first."""
         where = Condition(
-            "member_id = ? AND setup_ms >= ? AND setup_ms < ?", (self._node.member_id, search.from_ms, search.until_ms)
+            f"member_id = ? AND setup_ms >= ? AND setup_ms < ? AND {condition}",
+            (self._node.member_id, search.from_ms, search.until_ms),
         )
         with self._table.query() as session:
             files = session.snapshot.between(search.from_ms, search.until_ms)

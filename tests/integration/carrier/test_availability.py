@@ -121,23 +121,26 @@ def test_losing_either_machine_costs_no_call_and_no_number(tmp_path, lost_name):
         survivor.service.until(lambda: survivor.service.chain("beta")["backlog"] == 0)
         assert survivor.service.chain("beta")["dead_letters"] == 0
         records = survivor.service.get(f"{API}/records?member_id=alpha&limit=1000")["records"]
+        records = [record for record in records if record["counts"]]
         assert len(records) == len(calls)
         numbers = [read_callee(survivor, record) for record in records]
         assert sorted(numbers) == [f"+3314268{call.seconds:04d}" for call in calls]
-        for seconds in (1, 21):
-            record = records[numbers.index(f"+3314268{seconds:04d}")]
-            place = f"{API}/records/{record['tx_id']}/{record['index']}"
-            print("PROBE", seconds, survivor.service.request("GET", f"{place}/receipt?reveal=callee")[0], str(survivor.service.request("GET", f"{place}/receipt?reveal=callee")[1])[:400], str(survivor.service.get(place).get("private"))[:400], flush=True)
+        counted = {(record["tx_id"], record["index"]) for record in records}
+        assert {find_record(survivor, number) for number in numbers} == counted
         balance = agree_on_balance(survivor, beta, [DAY])
         assert cents_from_alpha(balance["payments"]) == owed_by_alpha(calls)
         assert beta.service.get("/chains/alpha/v1/evidence")["evidence"] == []
 
 
 def read_callee(party, record):
-    query = {"record_key": record["record_key"]}
-    status, parties = party.service.request("POST", "/chains/beta/agent/v1/records/parties", query)
-    assert status == 200, parties
-    return parties["callee"]
+    return party.service.get(f"{API}/records/{record['tx_id']}/{record['index']}")["private"]["callee"]["value"]
+
+
+def find_record(party, number):
+    status, found = party.service.request("POST", f"{API}/records/find", {"number": number})
+    assert status == 200, found
+    (record,) = found["records"]
+    return record["tx_id"], record["index"]
 
 
 def test_a_member_without_a_node_records_calls_and_verifies_the_chain(tmp_path):
