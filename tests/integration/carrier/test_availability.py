@@ -120,8 +120,7 @@ def test_losing_either_machine_costs_no_call_and_no_number(tmp_path, lost_name):
         survivor.wait_for_calls("beta", (DAY, DAY), len(calls), len(calls))
         survivor.service.until(lambda: survivor.service.chain("beta")["backlog"] == 0)
         assert survivor.service.chain("beta")["dead_letters"] == 0
-        records = survivor.service.get(f"{API}/records?member_id=alpha&limit=1000")["records"]
-        records = [record for record in records if record["counts"]]
+        records = survivor.service.get(f"{API}/records?carrier=alpha&limit=1000")["records"]
         assert len(records) == len(calls)
         numbers = [read_callee(survivor, record) for record in records]
         assert sorted(numbers) == [f"+3314268{call.seconds:04d}" for call in calls]
@@ -171,7 +170,7 @@ def test_a_member_without_a_node_records_calls_and_verifies_the_chain(tmp_path):
                 agent = Served(files, process, log)
                 agent.until(lambda: '"ready"' in log.read_text())
                 agent.post_cdrs([Call(DAY, 61).cdr("alpha")])
-                path = f"/chains/{chain.name}/v1/records?member_id=gamma"
+                path = f"/chains/{chain.name}/v1/records?carrier=gamma"
                 (record,) = agent.until(lambda: service.get(path)["records"])
             finally:
                 os.killpg(process.pid, signal.SIGKILL)
