@@ -43,16 +43,13 @@ from ledgerd.doctor.findings import duration_text
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.light_source import ApiSource
 from ledgerd.runtime.clock import now_ms
-<<<<<<< HEAD
 from ledgerd.runtime.disk_usage import DiskUsage
-=======
 from ledgerd.schemas.governance import (
     Decisions,
     Key,
     Producers,
     RankedCandidate,
 )
->>>>>>> main
 
 T = TypeVar("T")
 

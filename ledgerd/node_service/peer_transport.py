@@ -40,7 +40,7 @@ def make_transport(
 
     def on_refused(address: str, reason: str) -> None:
         # Expected until the member is admitted, and the start has logged that.
-        is_expected = node.identity.member_id is None and UNKNOWN_KEY in reason
+        is_expected = node.identity.member_id is None and "other side closed" in reason and UNKNOWN_KEY in reason
         (log.debug if is_expected else log.warning)("peer connection failed", address=address, reason=reason)
 
     def on_message(peer_id: bytes, message: Message, octets: int) -> Awaitable[object] | None:
