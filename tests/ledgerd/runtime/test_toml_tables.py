@@ -20,12 +20,12 @@ def test_text_of_every_editor(encoding, line_end):
 
 
 def test_letters_of_windows_are_named_by_their_line():
-    with pytest.raises(ConfigError, match="Save it anew as UTF-8") as caught:
+    with pytest.raises(ConfigError, match="Save the file as UTF-8") as caught:
         toml_text(b"a = 1\r\nb = '\xfc'\r\n", "pbx.toml")
     assert caught.value.where == "pbx.toml: line 2"
 
 
-@pytest.mark.parametrize(("line", "hint"), [("b = \u201cc\u201d", "quotes"), ("b =\u00a01", "blank"), ("b = x", "")])
+@pytest.mark.parametrize(("line", "hint"), [("b = \u201cc\u201d", "quotes"), ("b =\u00a01", "space"), ("b = x", "")])
 def test_what_only_looks_like_toml(line, hint):
     """As it is copied from a letter or a page."""
     with pytest.raises(ConfigError, match="line 2") as caught:
