@@ -180,7 +180,7 @@ class _SearchRun:
         """Return the position of a call's record that counts, which another agent of the member may have made."""
         setup_ms = read_setup_time(self._vault, tx_id, index)
         if setup_ms is None and (own := self._record_at(tx_id, index)) is not None:
-            is_void = views.transaction_status_view(self._node, tx_id, index)["state"] == "void"
+            is_void = views.transaction_status_view(self._node, tx_id, index).state == "void"
             setup_ms = own.setup_ms if is_void else None
         if setup_ms is not None:
             same_time = RecordSearch("", b"", setup_ms, setup_ms + 1)

@@ -395,7 +395,7 @@ async def test_a_disk_that_refuses_at_the_end_makes_nothing_count_twice(
     other.counted, other.final, other.stored = world.counted, world.final, world.stored
     with opened(other) as parts, monkeypatch.context() as patched:
 
-        def refuse(_sent: object, _count: object) -> None:
+        def refuse(_sent: object, _count: object, _void: object) -> None:
             raise StoreError("no space left on device")
 
         patched.setattr(parts.outbox, "delete_final", refuse)
