@@ -108,7 +108,9 @@ class SettlementFollower:
         self.tables = _open_tables(settings, self._signer.chain_id, self._signer.member_id)
         self._matching = LiveMatcher(self.tables, AgentQueries(settings.agents).look_up_numbers)
         self._agents = len(settings.agents)
-        self._restored = RestoredCalls(settings.folder, self.tables, AgentQueries(settings.agents).look_up_numbers)
+        self._restored = RestoredCalls(
+            settings.folder, self.tables, AgentQueries(settings.agents).look_up_numbers, settings.settlement.member_id
+        )
         self._genesis: Genesis | None = None
         self._links: list[ReferenceSecret] = []
         self._agreed = AgreedTerms([], [], {}, None)

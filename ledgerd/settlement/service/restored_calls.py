@@ -1,7 +1,8 @@
 """Prices calls whose numbers an agent lost with its machine, once their CDRs have been sent again.
 
 After a restore, the chain has records that the restored vault lacks. The service may read them before the CDRs are
-back, and they then have no price.
+back, and they then have no price. The same happens on a machine that gets a CDR after the member's other machine has
+recorded it.
 
 Source: docs/operate/upkeep.md, "After a restore".
 """
@@ -24,6 +25,7 @@ from ledgerd.settlement.live.partner_records import RecordToMatch
 from ledgerd.settlement.live.partner_terms import PartnerTerms, TermsChange
 
 INTERVAL_S: Final = 5.0
+IDLE_INTERVAL_S: Final = 30.0
 SAMPLE_CALLS: Final = 20
 """How many of the calls without a number are looked up each time."""
 WATCH_MS: Final = 35 * DAY_MS
@@ -33,7 +35,8 @@ WATCH_MS: Final = 35 * DAY_MS
 class RestoredCalls:
     """Finds out whether the agents have learned numbers that the database lacks since a restore."""
 
-    def __init__(self, folder: Path, tables: DatabaseReader, look_up_numbers: LookUpNumbers) -> None:
+    def __init__(self, folder: Path, tables: DatabaseReader, look_up_numbers: LookUpNumbers, member_id: str) -> None:
+        self._member_id = member_id
         self._tables, self._look_up_numbers = tables, look_up_numbers
         self._backup_ms, self._restored_ms = read_restore_time(folder)
         self._due_s = 0.0
@@ -50,7 +53,14 @@ class RestoredCalls:
 
     def find_new_numbers(self, client: Client, terms: Sequence[PartnerTerms]) -> bool:
         """Return whether an agent now has a number that a call lacks. Raises LedgerError."""
-        if now_ms() > self._restored_ms + WATCH_MS or time.monotonic() < self._due_s:
+        if time.monotonic() < self._due_s:
+            return False
+        if self._has_several_nodes(client):
+            since_ms = now_ms() - WATCH_MS
+        elif now_ms() <= self._restored_ms + WATCH_MS:
+            since_ms = self._backup_ms - HOUR_MS
+        else:
+            self._due_s = time.monotonic() + IDLE_INTERVAL_S
             return False
         self._due_s = time.monotonic() + INTERVAL_S
         rows = self._tables.fetch_rows(
@@ -58,7 +68,7 @@ class RestoredCalls:
                 epoch_ms(start)
             FROM book.call_row WHERE found_ms >= ? AND seconds_ours > 0 AND coalesce(prefix, '') = ''
                 AND outcome <> 'duplicate' ORDER BY random() LIMIT {SAMPLE_CALLS}""",
-            [self._backup_ms - HOUR_MS],
+            [since_ms],
         )
         by_agreement = {(each.partner, each.agreement): each for each in terms}
         for partner, agreement, place, first_ms, start_ms in rows:
@@ -73,3 +83,7 @@ class RestoredCalls:
                 self._changes[partner] = TermsChange(name, first_ms // DAY_MS, None, height, is_rate=False)
                 return True
         return False
+
+    def _has_several_nodes(self, client: Client) -> bool:
+        keys = client.get(f"/v1/keys?member_id={self._member_id}")["keys"]
+        return sum("node" in key["roles"] and key["standing"] == "active" for key in keys) > 1
