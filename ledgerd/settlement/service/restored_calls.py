@@ -17,7 +17,7 @@ from typing import Final
 
 from ledger.time_units import DAY_MS, HOUR_MS
 from ledgerd.backup.installation import read_restore_time
-from ledgerd.remote import Client
+from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.clock import now_ms
 from ledgerd.settlement.live.call_database import DatabaseReader
 from ledgerd.settlement.live.live_matching import LookUpNumbers
@@ -85,5 +85,9 @@ class RestoredCalls:
         return False
 
     def _has_several_nodes(self, client: Client) -> bool:
-        keys = client.get(f"/v1/keys?member_id={self._member_id}")["keys"]
+        try:
+            keys = client.get(f"/v1/keys?member_id={self._member_id}")["keys"]
+        except ApiFault:
+            # The member may await admission. A node that does not answer is reported by the next request.
+            return False
         return sum("node" in key["roles"] and key["standing"] == "active" for key in keys) > 1
