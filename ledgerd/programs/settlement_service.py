@@ -28,7 +28,8 @@ from ledger.time_units import DAY_MS
 from ledgerd.config.options import Address
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.exported_chain import height_since, open_export
-from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.clock import now_ms, steady_ms
+from ledgerd.runtime.disk_usage import DiskMonitor
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.ledger.agreed_terms import AgreedTerms, read_agreed_terms
 from ledgerd.settlement.ledger.day_closing import DayCloser
@@ -107,7 +108,9 @@ class SettlementFollower:
         self.tables = _open_tables(settings, self._signer.chain_id, self._signer.member_id)
         self._matching = LiveMatcher(self.tables, AgentQueries(settings.agents).look_up_numbers)
         self._agents = len(settings.agents)
-        self._restored = RestoredCalls(settings.folder, self.tables, AgentQueries(settings.agents).look_up_numbers)
+        self._restored = RestoredCalls(
+            settings.folder, self.tables, AgentQueries(settings.agents).look_up_numbers, settings.settlement.member_id
+        )
         self._genesis: Genesis | None = None
         self._links: list[ReferenceSecret] = []
         self._agreed = AgreedTerms([], [], {}, None)
@@ -386,6 +389,8 @@ def _periodic_tasks(
             send_difference_alerts(tables, settlement.member_id, over, alerts, now_ms())
             alerted_at = position
 
+    following.progress.disk = disk = DiskMonitor(settings.folder)
+    yield PeriodicTask(lambda: disk.measure(now_ms=steady_ms()), 60.0, "settlement: reading calls failed")
     yield PeriodicTask(disputes, 30.0, "disputes: reading failed")
     yield PeriodicTask(CallPriceSender(settlement, tables).send_new_call_prices, 60.0, "price notices: sending failed")
     yield PeriodicTask(delete_links, 300.0, "link key deletion: checking partners' requests failed")
