@@ -1,5 +1,5 @@
-# Severity page wakes somebody, ticket can wait until the morning.
-# docs/reference/metrics.md explains each rule, and alerts-test.yml tests it: promtool test rules alerts-test.yml
+# Severity "page" wakes the on-call operator; "ticket" can wait until morning.
+# docs/operate/runbook.md explains each alert. To test the rules: promtool test rules alerts-test.yml
 groups:
   - name: ledgerd
     rules:
@@ -9,8 +9,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: "Check whether the process runs, and the end of its log. The chain continues while a quorum is up. docs/start/install.md, Start and stop."
+          summary: "Node {{ $labels.instance }} is down"
+          description: "Check the process and its log. The chain continues while a quorum is up. See docs/operate/runbook.md, A program is down."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-program-is-down"
 
       - alert: LedgerFinalityStalled
@@ -19,8 +19,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $labels.instance }}: records are waiting and nothing has become final for {{ $value | humanizeDuration }}"
-          description: "Run ledgerctl doctor with the addresses of all nodes: it says who does not vote. Start the missing producers; nothing else is needed. docs/operate/troubleshooting.md, The node lags."
+          summary: "{{ $labels.instance }} has pending records, but no block has become final for {{ $value | humanizeDuration }}"
+          description: "Run ledgerctl doctor against all nodes to see who is not voting, and start the missing producers. See docs/operate/runbook.md, Nothing becomes final."
           runbook_url: "https://wiki.example/ledgerd/runbook#nothing-becomes-final"
 
       - alert: LedgerNodeBehind
@@ -29,8 +29,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $labels.instance }} lacks {{ $value }} blocks and does not catch up"
-          description: "Check the peers with ledgerctl doctor, and look for 'peer connection failed' and 'peer message rejected' in the log. docs/operate/troubleshooting.md, The node lags."
+          summary: "{{ $labels.instance }} is {{ $value }} blocks behind and is not catching up"
+          description: "Check its peers with ledgerctl doctor, and search the log for 'peer connection failed' and 'peer message rejected'. See docs/operate/runbook.md, A node is cut off, or behind."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-is-cut-off-or-behind"
 
       - alert: LedgerTooFewPeers
@@ -39,8 +39,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value }} peers, which is too few to see finality"
-          description: "Check its option peers, the firewall, and the lines with 'peer connection failed' in its log. docs/operate/troubleshooting.md, The node lags."
+          summary: "{{ $labels.instance }} has {{ $value }} peers, too few to reach a quorum"
+          description: "Check the peers option and the firewall, and search the log for 'peer connection failed'. See docs/operate/runbook.md, A node is cut off, or behind."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-is-cut-off-or-behind"
 
       - alert: LedgerNotSigning
@@ -49,8 +49,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $labels.instance }} does not vote, or seals no blocks"
-          description: "ledgerctl status says why and until when. Meanwhile the chain tolerates one failure less, so do not stop another producer. docs/operate/troubleshooting.md, The node does not sign."
+          summary: "{{ $labels.instance }} is not voting or not sealing blocks"
+          description: "ledgerctl status shows why and until when. Fault tolerance is reduced, so do not stop another producer. See docs/operate/runbook.md, A node does not sign."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-does-not-sign"
 
       - alert: LedgerVoterSilent
@@ -60,7 +60,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.producer }} has not voted for {{ $value }} blocks, according to {{ $labels.instance }}"
-          description: "The chain tolerates one failure less. Tell the member; ledgerctl doctor shows since which height, and whether its node is connected. docs/operate/troubleshooting.md, Run the doctor."
+          description: "Fault tolerance is reduced. Check with ledgerctl doctor whether its node is connected, and notify the member. See docs/operate/runbook.md, Nothing becomes final."
           runbook_url: "https://wiki.example/ledgerd/runbook#nothing-becomes-final"
 
       - alert: LedgerClockOff
@@ -69,8 +69,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "The clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}"
-          description: "Repair NTP on that machine and leave the node running. Above half a slot, it seals no blocks. docs/operate/upkeep.md, The clock."
+          summary: "The clock on {{ $labels.instance }} is off by {{ $value | humanizeDuration }}"
+          description: "Fix NTP and leave the node running. It stops sealing blocks if the skew exceeds half a slot. See docs/operate/runbook.md, The clock is wrong."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-clock-is-wrong"
 
       - alert: LedgerFaultProven
@@ -79,7 +79,7 @@ groups:
           severity: page
         annotations:
           summary: "A producer was proven faulty: {{ $labels.fault }}"
-          description: "ledgerctl evidence shows whose key signed what. If it is yours, find the second process or the old copy and stop it. docs/operate/troubleshooting.md, A producer was ejected."
+          description: "Run ledgerctl evidence to identify the key. If it is yours, stop the second process or restored copy that is using it. See docs/operate/runbook.md, A producer is proven faulty."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-producer-is-proven-faulty"
 
       - alert: LedgerDiskFull
@@ -87,8 +87,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $labels.instance }} has no disk space: nothing can be stored"
-          description: "Free some space. The node then continues by itself, and nothing that it confirmed is lost. docs/operate/upkeep.md, The disk."
+          summary: "The disk on {{ $labels.instance }} is full"
+          description: "Free some space. The node resumes automatically, and no acknowledged records are lost. See docs/operate/runbook.md, The disk is full."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-disk-is-full"
 
       - alert: LedgerStoreDamaged
@@ -97,8 +97,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "The store of {{ $labels.instance }} is damaged"
-          description: "It has not mended itself yet. The log names the file, and says what the node waits for. docs/operate/troubleshooting.md, The store is damaged."
+          summary: "The store on {{ $labels.instance }} is damaged"
+          description: "Automatic repair has not succeeded yet. The log names the file and what the node is waiting for. See docs/operate/runbook.md, The disk is damaged."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-disk-is-damaged"
 
       - alert: LedgerStoreRefuses
@@ -108,7 +108,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.instance }} keeps refusing records"
-          description: "Agents keep the records and try other nodes; other senders must send them again. The log and ledgerctl status say why. docs/develop/api.md, Errors."
+          description: "Check the log and ledgerctl status. Agents queue records and try other nodes; other senders must retry. See docs/operate/runbook.md, A node refuses or delays records."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-refuses-or-delays-records"
 
       - alert: LedgerDiskFillsUp
@@ -117,8 +117,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "At this rate, the disk of {{ $labels.instance }} will be full within two weeks"
-          description: "Plan about 250 bytes for each record of all members together. docs/operate/upkeep.md, The disk."
+          summary: "The disk on {{ $labels.instance }} will be full within two weeks at the current rate"
+          description: "Add space or archive old blocks. Plan for 250 bytes per record, counting all members. See docs/operate/runbook.md, The disk is full."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-disk-is-full"
 
       - alert: LedgerAllowanceNearlyUsed
@@ -126,8 +126,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "The member of {{ $labels.instance }} has used over 80 % of its daily allowance for {{ $labels.part }}"
-          description: "Beyond it, its records wait until midnight, UTC. Genuine traffic: ask the members to vote for more. Otherwise look for a stolen submit key. docs/operate/members.md, Daily allowance."
+          summary: "The member running {{ $labels.instance }} has used over 80 % of its daily allowance for {{ $labels.part }}"
+          description: "Once it runs out, records are queued until midnight UTC. If the traffic is genuine, propose a higher allowance; otherwise a submit key may have been stolen. See docs/operate/runbook.md, A member has used up its daily allowance."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-member-has-used-up-its-daily-allowance"
 
       - alert: LedgerDiskRots
@@ -136,8 +136,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "Something on the disk of {{ $labels.instance }} is damaged"
-          description: "Peers could not replace it. ledgerctl doctor names the files and says what to do. docs/operate/troubleshooting.md, The store is damaged."
+          summary: "Corrupt data was found on the disk of {{ $labels.instance }}"
+          description: "It could not be repaired from peers. Run ledgerctl doctor for the affected files and the fix. See docs/operate/runbook.md, The disk is damaged."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-disk-is-damaged"
 
       - alert: LedgerSlotsMissed
@@ -148,8 +148,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "{{ $labels.producer }} misses more of its slots than it uses, according to {{ $labels.instance }}"
-          description: "Check that its node is up and in step, and its clock right. A producer that misses more than half of an epoch ranks last in the next election. docs/operate/troubleshooting.md, Run the doctor."
+          summary: "{{ $labels.producer }} is missing most of its slots, according to {{ $labels.instance }}"
+          description: "Check that its node is up and in sync, and that its clock is correct. Missing over half an epoch ranks it last in the next election. See docs/operate/runbook.md, Nothing becomes final."
           runbook_url: "https://wiki.example/ledgerd/runbook#nothing-becomes-final"
 
       - alert: LedgerSetChangeStuck
@@ -158,8 +158,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "A change of the voting set has not become final for half an hour, according to {{ $labels.instance }}"
-          description: "A quorum of the old set and of the new one must vote: ledgerctl producers shows both, ledgerctl doctor who does not vote. docs/spec/consensus.md."
+          summary: "A voting set change has been pending for 30 minutes, according to {{ $labels.instance }}"
+          description: "Both the old and the new set need a quorum. ledgerctl producers lists them, and ledgerctl doctor shows who is not voting. See docs/operate/runbook.md, Nothing becomes final."
           runbook_url: "https://wiki.example/ledgerd/runbook#nothing-becomes-final"
 
       - alert: LedgerFinalitySlow
@@ -171,8 +171,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "{{ $labels.instance }}: one block in twenty takes {{ $value | humanizeDuration }} to become final"
-          description: "One to two slots are normal. Check for missed slots, event loop lag and slow connections between producers. docs/spec/consensus.md, Slots."
+          summary: "Finality on {{ $labels.instance }} takes {{ $value | humanizeDuration }} (95th percentile)"
+          description: "One or two slots is normal. Check for missed slots, event loop lag and slow links between producers. See docs/operate/runbook.md, Nothing becomes final."
           runbook_url: "https://wiki.example/ledgerd/runbook#nothing-becomes-final"
 
       - alert: LedgerEventLoopSlow
@@ -184,8 +184,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "{{ $labels.instance }} is overloaded: its work is {{ $value | humanizeDuration }} late"
-          description: "Its blocks and votes are late. Give it a core of its own, and submit to other nodes too. docs/reference/metrics.md."
+          summary: "{{ $labels.instance }} is overloaded: event loop lag is {{ $value | humanizeDuration }}"
+          description: "Its blocks and votes are delayed. Give it a dedicated core, and spread submissions across other nodes. See docs/operate/runbook.md, A node refuses or delays records."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-refuses-or-delays-records"
 
       - alert: LedgerCallsDiverted
@@ -194,7 +194,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanize }} calls were answered without reaching the callee's carrier"
-          description: "GET /v1/calls/alarms names the calls and the route by which they were sent. Send no more calls by that route. docs/connect/calls.md, Alarms."
+          description: "GET /v1/calls/alarms lists the calls and their route. Stop using that route. See docs/operate/runbook.md, Calls are diverted or forged."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-diverted-or-forged"
 
       - alert: LedgerCallAlarm
@@ -202,8 +202,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "{{ $labels.instance }}: {{ $labels.kind }}, {{ $value | humanize }} times"
-          description: "GET /v1/calls/alarms shows the calls. docs/develop/api.md, Call verification."
+          summary: "{{ $labels.instance }} raised {{ $value | humanize }} {{ $labels.kind }} alarms"
+          description: "GET /v1/calls/alarms lists the calls. See docs/operate/runbook.md, Calls are diverted or forged."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-diverted-or-forged"
 
       - alert: LedgerCallersForged
@@ -211,8 +211,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value | humanize }} calls came with numbers whose carriers did not send them"
-          description: "See by which of your interconnections they come. If all are of one carrier, ask it whether its proxies announce calls. docs/develop/api.md, Call verification."
+          summary: "{{ $labels.instance }} received {{ $value | humanize }} calls with forged caller numbers"
+          description: "Check which interconnections they arrive on. If all the numbers belong to one carrier, ask whether its proxies announce calls. See docs/operate/runbook.md, Calls are diverted or forged."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-diverted-or-forged"
 
       - alert: LedgerVerdictsSlow
@@ -223,8 +223,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "{{ $labels.instance }}: answers about calls take {{ $value | humanizeDuration }}, and proxies do not wait so long"
-          description: "Give the node a core of its own, or submit records to another one. docs/develop/api.md, Call verification."
+          summary: "Call verdicts on {{ $labels.instance }} take {{ $value | humanizeDuration }}, longer than proxies wait"
+          description: "Give the node a dedicated core, or submit records to another node. See docs/operate/runbook.md, Calls are diverted or forged."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-diverted-or-forged"
 
       - alert: LedgerPeerLies
@@ -233,7 +233,7 @@ groups:
           severity: ticket
         annotations:
           summary: "A peer of {{ $labels.instance }} sent invalid data: {{ $labels.reason }}"
-          description: "Lines with 'rejected' in the log say who and why. Tell the member. docs/reference/messages.md, Logs."
+          description: "Search the log for 'rejected' to identify the peer, and notify its operator. See docs/operate/runbook.md, A peer sends false or useless data."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-peer-sends-false-or-useless-data"
 
       - alert: LedgerPlaintextPeer
@@ -242,8 +242,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value }} peers on other machines without TLS"
-          description: "This is acceptable only if a tunnel below encrypts the connection. docs/operate/network.md, Between nodes."
+          summary: "{{ $labels.instance }} has {{ $value }} remote peers without TLS"
+          description: "Enable TLS, unless the connections use an encrypted tunnel. See docs/operate/runbook.md, Set-up that needs attention."
           runbook_url: "https://wiki.example/ledgerd/runbook#set-up-that-needs-attention"
 
       - alert: LedgerVersionsDiffer
@@ -252,8 +252,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "Nodes run {{ $value }} versions of the program"
-          description: "ledgerctl doctor says which. Finish the upgrade. docs/operate/troubleshooting.md, Run the doctor."
+          summary: "Nodes are running {{ $value }} different versions"
+          description: "Find the older nodes with ledgerctl doctor, and finish the upgrade. See docs/operate/runbook.md, Set-up that needs attention."
           runbook_url: "https://wiki.example/ledgerd/runbook#set-up-that-needs-attention"
 
   - name: ledger-agent
@@ -264,8 +264,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "The agent {{ $labels.instance }} does not answer"
-          description: "Check the end of its log. Proxies keep their CDRs meanwhile, if they are configured to. docs/connect/agent.md, Troubleshooting."
+          summary: "Agent {{ $labels.instance }} is down"
+          description: "Check its log. Proxies queue their CDRs meanwhile, if configured to. See docs/operate/runbook.md, A program is down."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-program-is-down"
 
       - alert: LedgerAgentNoRoom
@@ -273,8 +273,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "The agent {{ $labels.instance }} refuses CDRs: its disk is nearly full"
-          description: "Free some space; the proxies keep their CDRs meanwhile. docs/connect/agent.md, Troubleshooting."
+          summary: "Agent {{ $labels.instance }} is refusing CDRs because its disk is nearly full"
+          description: "Free some space. Proxies queue their CDRs meanwhile. See docs/operate/runbook.md, The disk is full."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-disk-is-full"
 
       - alert: LedgerAgentWatchFailing
@@ -283,8 +283,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "The agent {{ $labels.instance }} cannot read anything from watch.{{ $labels.watch }}"
-          description: "Its log says why, such as a missing folder, missing permissions or a full disk. docs/connect/agent.md, Watched files."
+          summary: "Agent {{ $labels.instance }} cannot read from watch.{{ $labels.watch }}"
+          description: "Check its log for a missing directory, a permission error or a full disk. See docs/operate/runbook.md, The agent cannot read its files or topics."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-agent-cannot-read-its-files-or-topics"
 
       - alert: LedgerAgentStuck
@@ -293,8 +293,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "The agent {{ $labels.instance }} has had a CDR for {{ $value | humanizeDuration }} that is not final"
-          description: "It waits on disk until it leaves the record window. Check with ledgerctl doctor NODE... AGENT whether blocks become final and the agent reaches its nodes. docs/connect/agent.md, Troubleshooting."
+          summary: "A CDR on agent {{ $labels.instance }} has been pending for {{ $value | humanizeDuration }}"
+          description: "It stays queued until it leaves the record window. Run ledgerctl doctor NODE... AGENT to check finality and the agent's connections. See docs/operate/runbook.md, Records wait at the agent."
           runbook_url: "https://wiki.example/ledgerd/runbook#records-wait-at-the-agent"
 
       - alert: LedgerAgentSlow
@@ -306,8 +306,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "The agent {{ $labels.instance }} takes {{ $value | humanizeDuration }} to answer one post in a hundred"
-          description: "A few milliseconds are normal. Proxies queue their CDRs meanwhile. Check whether the disk is slow to sync or the machine overloaded. docs/connect/agent.md, What delivery promises."
+          summary: "Agent {{ $labels.instance }} takes {{ $value | humanizeDuration }} to respond (99th percentile)"
+          description: "A few milliseconds is normal. Proxies queue their CDRs meanwhile. Check for slow disk syncs or an overloaded machine. See docs/operate/runbook.md, A node refuses or delays records."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-refuses-or-delays-records"
 
       - alert: LedgerHandingOnFailing
@@ -316,8 +316,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "The node {{ $labels.instance }} cannot publish final records to Kafka"
-          description: "Nothing is lost, and the node tries again. Its log says why. docs/connect/kafka.md, Troubleshooting."
+          summary: "Node {{ $labels.instance }} cannot publish final records to Kafka"
+          description: "Check its log. The node keeps retrying, and nothing is lost. See docs/operate/runbook.md, Final records do not reach Kafka."
           runbook_url: "https://wiki.example/ledgerd/runbook#final-records-do-not-reach-kafka"
 
       - alert: LedgerAgentDeadLetters
@@ -325,8 +325,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "{{ $value }} dead letters at the agent {{ $labels.instance }} need attention"
-          description: "ledger-agent dead list says what is wrong with each. docs/connect/agent.md, Dead letters."
+          summary: "Agent {{ $labels.instance }} has {{ $value }} dead letters"
+          description: "Run ledger-agent dead list to see why each was refused. See docs/operate/runbook.md, CDRs were refused."
           runbook_url: "https://wiki.example/ledgerd/runbook#cdrs-were-refused"
 
       - alert: LedgerAgentFileFailed
@@ -334,8 +334,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "A file of {{ $labels.watch }} at the agent {{ $labels.instance }} had errors"
-          description: "The file is in failed/, with the reasons beside it. For a followed file, a rotation removed unread rows; for a topic, its retention removed unread messages. docs/connect/agent.md, Watched files."
+          summary: "Agent {{ $labels.instance }} had errors reading from {{ $labels.watch }}"
+          description: "Look in failed/ for the file and its errors. For a followed file or a topic, rotation or retention removed unread data. See docs/operate/runbook.md, CDRs were refused."
           runbook_url: "https://wiki.example/ledgerd/runbook#cdrs-were-refused"
 
       - alert: LedgerAgentPacketsLost
@@ -343,8 +343,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "The agent {{ $labels.instance }} is too slow for what arrives at {{ $labels.watch }}"
-          description: "Calls may be missing: give it room for more packets, or a core of its own. docs/connect/hep.md."
+          summary: "Agent {{ $labels.instance }} is dropping packets on {{ $labels.watch }}"
+          description: "Calls may be missing. Increase the receive buffer, or give the agent a dedicated core. See docs/operate/runbook.md, Set-up that needs attention."
           runbook_url: "https://wiki.example/ledgerd/runbook#set-up-that-needs-attention"
 
   - name: ledger-settle
@@ -355,8 +355,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "ledger-settle run at {{ $labels.instance }} does not answer"
-          description: "Check the end of its log. It continues where it was. docs/settle/partners.md, Follow the calls."
+          summary: "The settlement service on {{ $labels.instance }} is down"
+          description: "Check its log and restart it. It resumes where it stopped. See docs/operate/runbook.md, A program is down."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-program-is-down"
 
       - alert: LedgerSettleStuck
@@ -365,8 +365,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "ledger-settle run at {{ $labels.instance }} has not read the chain to its end for {{ $value | humanizeDuration }}"
-          description: "Its log says what it cannot reach: the node, an agent or a letter. docs/settle/partners.md, Follow the calls."
+          summary: "The settlement service on {{ $labels.instance }} has been behind the chain for {{ $value | humanizeDuration }}"
+          description: "Check its log for an unreachable node or agent, or an unavailable encrypted message. See docs/operate/runbook.md, Settlement stands still."
           runbook_url: "https://wiki.example/ledgerd/runbook#settlement-stands-still"
 
       - alert: LedgerSettleDifference
@@ -375,8 +375,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "Calls with {{ $labels.partner }} differ by {{ $value }} {{ $labels.currency }} within a day, more than 2 % of what all cost"
-          description: "The view Settlement of the explorer shows the trunks and destinations that cause it. docs/operate/settlement-service.md, In the browser."
+          summary: "The last day's calls with {{ $labels.partner }} differ by {{ $value }} {{ $labels.currency }}, over 2 % of the charges"
+          description: "The explorer's Settlement pages show the trunks and destinations responsible. See docs/operate/runbook.md, Settlement stands still."
           runbook_url: "https://wiki.example/ledgerd/runbook#settlement-stands-still"
 
       - alert: LedgerSettleAnswerDue
@@ -384,8 +384,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "A partner of {{ $labels.instance }} waits for your answer in a dispute; {{ $value | humanizeDuration }} are left"
-          description: "ledger-settle dispute list shows it, and dispute show what happens without an answer. docs/settle/disputes.md, Open a dispute."
+          summary: "{{ $labels.instance }} has {{ $value | humanizeDuration }} left to respond to a dispute"
+          description: "Find it with ledger-settle dispute list. dispute show explains what happens if you do not respond. See docs/operate/runbook.md, Settlement stands still."
           runbook_url: "https://wiki.example/ledgerd/runbook#settlement-stands-still"
 
       - alert: LedgerSettleAlertLost
@@ -393,8 +393,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "ledger-settle run at {{ $labels.instance }} could not post an alert"
-          description: "Its log has the alert, and why the webhook did not take it. docs/operate/settlement-service.md, Alerts."
+          summary: "The settlement service on {{ $labels.instance }} could not deliver an alert"
+          description: "Its log contains the alert and the webhook's error. See docs/operate/runbook.md, Settlement stands still."
           runbook_url: "https://wiki.example/ledgerd/runbook#settlement-stands-still"
 
   - name: ledgerd-serve
@@ -405,8 +405,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "Chain {{ $labels.chain }} at {{ $labels.instance }} or its settlement is not running"
-          description: "ledgerctl doctor says why. Its calls wait meanwhile. docs/operate/service.md, When a chain fails."
+          summary: "Chain {{ $labels.chain }} on {{ $labels.instance }}, or its settlement, is not running"
+          description: "Run ledgerctl doctor for the cause. Its calls are held meanwhile. See docs/operate/runbook.md, Calls wait for a partner."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-wait-for-a-partner"
 
       - alert: LedgerCallsWaiting
@@ -415,8 +415,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "Calls with {{ $labels.partner }} that ended {{ $value | humanizeDuration }} ago have reached no chain"
-          description: "ledgerctl doctor says what they wait for. docs/operate/service.md, Where a call goes."
+          summary: "Calls with {{ $labels.partner }} that ended {{ $value | humanizeDuration }} ago are still being held"
+          description: "Run ledgerctl doctor to see what they are waiting for. See docs/operate/runbook.md, Calls wait for a partner."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-wait-for-a-partner"
 
   - name: record-window
@@ -429,8 +429,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "Calls that wait at {{ $labels.instance }} become too old for their chain within two weeks"
-          description: "ledgerctl doctor says when, and what they wait for. docs/operate/runbook.md, Calls are about to expire."
+          summary: "Pending calls on {{ $labels.instance }} will expire within two weeks"
+          description: "Run ledgerctl doctor to see when, and what they are waiting for. See docs/operate/runbook.md, Calls are about to expire."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-about-to-expire"
 
       - alert: LedgerCallsAboutToExpire
@@ -441,8 +441,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "Calls that wait at {{ $labels.instance }} become too old for their chain within three days, or already are"
-          description: "They then become dead letters, and are not billed. docs/operate/runbook.md, Calls are about to expire."
+          summary: "Pending calls on {{ $labels.instance }} will expire within three days, or already have"
+          description: "Expired calls become dead letters and are not billed. See docs/operate/runbook.md, Calls are about to expire."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-about-to-expire"
 
       - alert: LedgerUnassignedCallsExpiring
@@ -451,6 +451,6 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "Calls at {{ $labels.instance }} on unassigned trunks can be delivered for less than two more weeks"
-          description: "Assign each trunk in ledgerctl trunks list to its partner, or to your own name. docs/operate/runbook.md, Calls are about to expire."
+          summary: "Calls on unassigned trunks on {{ $labels.instance }} will expire within two weeks"
+          description: "Assign each trunk in ledgerctl trunks list to its partner, or to your own name. See docs/operate/runbook.md, Calls are about to expire."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-about-to-expire"
