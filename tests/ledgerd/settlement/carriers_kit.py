@@ -120,8 +120,8 @@ class Chain:
             case ["letters" | "disputes" as name]:
                 rows = [row for row in self._rows[name] if row["height"] >= int(dict(parse_qsl(parts.query))["from"])]
                 return {"letters": rows, "steps": rows, "is_more": False}
-        if parts.path == "/v1/keys":
-            return {"keys": [{"roles": ["node"], "standing": "active"}]}
+            case ["keys"]:
+                return {"keys": [{"roles": ["node"], "standing": "active"}]}
         kind, *names = dict(parse_qsl(parts.query))["key"].split("/")
         entries = self._state.members if kind == "member" else self._state.entries_of(kind)
         return {"value": to_readable(entries.get(names[0] if len(names) == 1 else tuple(names)))}
