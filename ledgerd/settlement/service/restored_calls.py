@@ -90,4 +90,4 @@ class RestoredCalls:
         except ApiFault:
             # The member may await admission. A node that does not answer is reported by the next request.
             return False
-        return sum("node" in key["roles"] and key["standing"] == "active" for key in keys) > 1
+        return len([key for key in keys if "node" in key["roles"] and key["standing"] == "active"]) > 1
