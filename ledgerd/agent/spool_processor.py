@@ -61,7 +61,7 @@ CURSOR_LAG_DOCUMENTS_MAX: Final = 50_000
 WARNINGS_SHOWN_MAX: Final = 3
 
 OTHER_CONTENT: Final = "HTTP 409: a record of this call and leg was already submitted with different content"
-LATE_LOG: Final = "HTTP 409: a log of this session came after it was recorded: set join_wait_s of sources.cmcd higher"
+LATE_LOG: Final = "HTTP 409: a log line arrived after its session was recorded: increase join_wait_s in sources.cmcd"
 """Replaces OTHER_CONTENT for a streaming session, of which each server's log has a part."""
 
 
@@ -186,6 +186,10 @@ class SpoolProcessor:
         """Return the position of the first document that is not processed yet."""
         return self._position
 
+    def parse(self, document: Frame | PendingDocument) -> Source | RejectedDocument:
+        """Parse a document without building its record."""
+        return self._maker.parse(document)
+
     def stop_workers(self) -> None:
         """Stop the worker processes, if there are any. The next backlog starts them again."""
         if self._pool is not None:
@@ -291,7 +295,7 @@ class SpoolProcessor:
         self.counters.warned += len(contradictions)
         if len(contradictions) < len(results.warnings):
             if not self.counters.unread_numbers:
-                hint = "Set region to the platform's country, such as GB: these calls are hard to find, and to erase"
+                hint = "Set region to the platform's country, e.g. GB. Otherwise these calls are hard to find and erase"
                 self._log.warning("numbers in national form: no region is set", hint=hint)
             self.counters.unread_numbers += len(results.warnings) - len(contradictions)
         for flag in results.flags:

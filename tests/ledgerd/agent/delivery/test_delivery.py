@@ -84,7 +84,7 @@ async def test_other_content_and_what_cannot_be_a_record_are_dead_letters(tmp_pa
         reasons = [f"{stage}: {reason.split(' (')[0]}" for stage, reason in parts.reasons()]
     assert sum(world.counted.values()) == 1
     assert reasons == [
-        "building: end_time: not a time",
+        "building: end_time: invalid time",
         "building: no adapter for kind 99",
         "building: HTTP 409: a record of this call and leg was already submitted with different content",
         "building: record.end_ms: the call ended before the chain's record window",
@@ -100,7 +100,7 @@ async def test_a_log_that_comes_after_its_session_was_recorded_is_a_dead_letter_
             part = {"cmcd": "a", "first_ms": NOW_MS - 9_000, "last_ms": NOW_MS - 5_000, "octets": octets}
             spooled(parts.spool, json.dumps({**part, "video": {"3200": 4_000}}).encode(), kind=DocumentKind.CMCD)
             assert parts.builder.process_batch()
-        why = "HTTP 409: a log of this session came after it was recorded: set join_wait_s of sources.cmcd higher"
+        why = "HTTP 409: a log line arrived after its session was recorded: increase join_wait_s in sources.cmcd"
         assert parts.reasons() == [("building", why)]
         assert (parts.builder.counters.built, parts.builder.counters.known) == (1, 1)
 
@@ -395,7 +395,7 @@ async def test_a_disk_that_refuses_at_the_end_makes_nothing_count_twice(
     other.counted, other.final, other.stored = world.counted, world.final, world.stored
     with opened(other) as parts, monkeypatch.context() as patched:
 
-        def refuse(_sent: object, _count: object) -> None:
+        def refuse(_sent: object, _count: object, _void: object) -> None:
             raise StoreError("no space left on device")
 
         patched.setattr(parts.outbox, "delete_final", refuse)
