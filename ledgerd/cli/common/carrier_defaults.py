@@ -159,8 +159,14 @@ def _choose_chain(home: Path | None, name: str, options: Mapping[str, Any]) -> C
     carrier, partner = Carrier.open(home), options.get("partner") or options.get("member")
     if name or not partner:
         return carrier.chain(name)
+    if private := private_chain_with(carrier, partner):
+        return private
     shared = [each for each in carrier.chains() if not each.is_closed and each.read_settings().shared]
-    return private_chain_with(carrier, partner) or (shared[0] if len(shared) == 1 else carrier.chain())
+    closed = [each for each in carrier.chains() if each.is_closed and each.name == partner]
+    if closed and not shared:
+        hint = "See its balances with ledger-verify archive FILE, or invite the partner to a successor chain"
+        raise ConfigError(f"the chain with {partner} is closed", where=str(closed[0].path), hint=hint)
+    return shared[0] if len(shared) == 1 else carrier.chain()
 
 
 def _urls_in(options: Mapping[str, Any], names: Collection[str]) -> list[str]:

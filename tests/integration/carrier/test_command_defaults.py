@@ -118,3 +118,12 @@ def test_tokens_are_added_to_the_carriers_file(alpha):
 def test_without_a_directory_the_same_options_are_required_as_before(app, command, missing):
     result = run(app, command)
     assert (result.exit_code, f"'{missing}'" in result.output) == (2, True)
+
+
+def test_a_partner_whose_chain_is_closed_is_not_looked_for_on_another(alpha, server, tmp_path):
+    make_chain(alpha, make_carrier(tmp_path, "gamma"))
+    data = alpha.chain("beta").data
+    data.mkdir(exist_ok=True)
+    (data / "closed").touch()
+    assert "the chain with beta is closed" in str(run(ledger_settle, "account beta").exception)
+    assert server.requests == []
