@@ -96,7 +96,10 @@ def find_disagreements(
             yield Obstacle("stale", text, "Ask the partner for a new statement, or send yours")
         else:
             text = f"the statement deviates by {money} from the records of its sender"
-            hint = "Send your own statement, or accept the deviation: it stays in your account as an open item"
+            hint = (
+                "Check on both sides that the trunks show the right direction. Send your own statement, or accept the "
+                "deviation: it stays in your account as an open item"
+            )
             yield Obstacle("unexplained", text, hint, "unexplained", format_amount(amount))
     for currency, (calls, amount) in sorted(draft.differences.items()):
         if round_total(amount) > round_total(threshold.limit(draft.entries, currency)):
