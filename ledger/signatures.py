@@ -26,8 +26,8 @@ SIGNATURES_BEFORE_TABLE: Final = 1_000
 TABLES_MAX: Final = 128
 """Tables in memory, of 150 kB each."""
 SIGNATURES_PER_REVIEW: Final = 131_072
-"""After this many signatures by all keys, the tables of keys that made fewer than FEW of them are deleted."""
-FEW: Final = 100
+"""After this many signatures by all keys, the tables of keys that made fewer than TABLE_USES_MIN are deleted."""
+TABLE_USES_MIN: Final = 100
 
 
 SignatureToVerify: TypeAlias = tuple[bytes, bytes, bytes]
@@ -72,7 +72,7 @@ class SignatureVerifier:
         self._uses.update([public_key for public_key, _, _ in claims])
         self._since_census += len(claims)
         if self._since_census >= SIGNATURES_PER_REVIEW:
-            for public_key in [key for key in list(self._tables) if self._uses[key] < FEW]:
+            for public_key in [key for key in list(self._tables) if self._uses[key] < TABLE_USES_MIN]:
                 # ``make_table`` may add one meanwhile.
                 del self._tables[public_key]
             self._uses.clear()

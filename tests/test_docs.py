@@ -124,7 +124,7 @@ def test_every_message_has_its_type_byte() -> None:
     assert listed == {str(number): kind.__name__ for kind, number in messages.TYPE_BYTES.items()}
 
 
-def test_what_is_said_of_calls_has_its_type_byte() -> None:
+def test_every_call_message_has_its_type_byte_documented() -> None:
     table = PROTOCOL.partition("**What is said.**")[2].partition("\n\n**")[0]
     listed = dict(re.findall(r"^\| (\w+) \| (\d+) \|", table, flags=re.MULTILINE))
     assert listed == {kind.__name__: str(number) for kind, number in CALL_TYPES.items()}
@@ -176,7 +176,7 @@ def test_pages_that_files_name_exist() -> None:
     assert missing == set()
 
 
-def test_what_documents_import_is_there() -> None:
+def test_documented_imports_exist() -> None:
     """Programs were written against these names, and go on."""
     documents = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
     imported = {

@@ -54,7 +54,7 @@ from ledger.transaction import Envelope, Kind
 PAYLOADS_PER_MEMBER_MAX = 8
 """Transactions without records of one member in one block, so that nobody can keep the others from governing."""
 
-TOGETHER: Final = 256
+TX_BATCH_SIZE: Final = 256
 """Transactions that are added to a block in one step."""
 TOGETHER_RECORDS_MAX: Final = 16
 """Larger transactions are added one by one: joining their record keys first would take longer."""
@@ -156,7 +156,7 @@ class BodyBuilder:
         should_try: called before a transaction is added on its own; if it returns False, the transaction is skipped.
         """
         remaining = iter(txs)
-        while batch := list(islice(remaining, TOGETHER)):
+        while batch := list(islice(remaining, TX_BATCH_SIZE)):
             if self.add_small_transactions(batch):
                 continue
             for tx in filter(should_try, batch):

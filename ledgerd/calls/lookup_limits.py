@@ -14,7 +14,7 @@ from ledgerd.calls.ttl_cache import TTLCache
 from p2p.rate_limit import RateLimit
 
 AT_ONCE: Final = 1_000
-PER_S: Final = 2
+LOOKUPS_PER_S: Final = 2
 """Lookups of users that a member may make in a second: a million numbers take it six days."""
 STATUS_PER_S: Final = 20
 """Numbers whose status a member may ask for in a second. It is higher, because an honest member asks about every forged
@@ -31,7 +31,7 @@ class LookupLimits:
         refused: number of questions that were refused because a member had reached its limit.
     """
 
-    def __init__(self, per_s: int = PER_S) -> None:
+    def __init__(self, per_s: int = LOOKUPS_PER_S) -> None:
         self.refused = 0
         self._per_s = per_s
         self._limits: dict[str, RateLimit] = {}

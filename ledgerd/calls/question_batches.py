@@ -21,7 +21,7 @@ from ledgerd.calls.messages import (
     NumberQuestions,
 )
 
-USUAL_MS: Final = 100
+DEFAULT_LATENCY_MS: Final = 100
 """Expected time until a member answers a question, if it has never answered one."""
 STALE_MS: Final = 1_000
 """If a batch has no answer for so long, the next one is sent."""
@@ -118,8 +118,8 @@ class QuestionBatches:
             one.on_answer(answer)
 
     def expected_answer_ms(self, member_id: str) -> int:
-        """Return how long it took until all nodes of a member had answered the last time; ``USUAL_MS`` before that."""
-        return self._took_ms.get(member_id, USUAL_MS)
+        """Return how long all nodes of a member took to answer the last time, or ``DEFAULT_LATENCY_MS``."""
+        return self._took_ms.get(member_id, DEFAULT_LATENCY_MS)
 
 
 def stronger_answer(one: NumberAnswer, other: NumberAnswer) -> NumberAnswer:

@@ -34,7 +34,7 @@ FORWARDED_MAX: Final = 4
 """How often one call may be forwarded: enough for several telephones that ring at once."""
 SAME_NUMBER_MAX: Final = 32
 """Maximum number of calls that can be found by one number."""
-LONGER_MS: Final = 5_000
+DURATION_TOLERANCE_MS: Final = 5_000
 """By how much a call may be longer here than at the callee's carrier without an alarm."""
 
 
@@ -320,7 +320,7 @@ class SentCalls:
         if not call.ended_ms:
             return None
         self._calls.pop(announcement_id)
-        is_longer = call.ended_ms - call.answered_ms > call.talked_ms + LONGER_MS
+        is_longer = call.ended_ms - call.answered_ms > call.talked_ms + DURATION_TOLERANCE_MS
         return CallMismatch(LONGER, announcement_id, call) if is_longer else None
 
 

@@ -38,7 +38,7 @@ BODY_BYTES_PER_S_MIN: Final = 64 * 1024
 KEEP_ALIVE_S: Final = 75.0
 LINGER_S: Final = 2.0
 """How long data is still read from a connection before it is closed: otherwise the client may lose the response."""
-LOOK_S: Final = 1.0
+TIMEOUT_CHECK_S: Final = 1.0
 """Interval at which time limits are checked."""
 BACKLOG: Final = 512
 REPEATED_HEADS_MAX: Final = 1_000
@@ -158,7 +158,7 @@ class HttpServer:
 
     async def _check_all_timeouts(self) -> None:
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(TIMEOUT_CHECK_S)
             for connection in list(self._connections):
                 connection.check_timeouts(time.monotonic())
 

@@ -24,7 +24,7 @@ from p2p.limits import BODIES_MAX, GET_TRANSACTIONS_MAX
 from p2p.messages import Bodies, GetBodies, GetTransactions, Message, NotFound, Transactions
 from p2p.peer_scores import PeerId
 
-ANSWER_S: Final = 10.0
+REQUEST_TIMEOUT_S: Final = 10.0
 """Timeout of each request."""
 SILENT_S: Final = 60.0
 """A peer that did not answer is skipped for this long."""
@@ -39,7 +39,7 @@ class PeerFetcher:
         key_of: Callable[[bytes], KeyEntry | None],
         peers: Callable[[], Iterable[PeerId]],
         send: Callable[[PeerId, Message], object],
-        answer_s: float = ANSWER_S,
+        answer_s: float = REQUEST_TIMEOUT_S,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """key_of: returns a key of the chain by its id. peers: returns the connected peers."""

@@ -40,7 +40,7 @@ PAUSE_RATIO_MIN: Final = 10
 """Seconds of pause for each second of reading if the round would otherwise exceed its period."""
 PAUSE_S: Final = 10.0
 """Pause between two rounds."""
-BUSY: Final = 0.5
+BUSY_CPU_SHARE: Final = 0.5
 """If this process uses more than this share of a core, scrubbing waits, unless the round is late."""
 BUSY_S: Final = 1.0
 """How long scrubbing waits while the process is busy."""
@@ -189,7 +189,7 @@ class Scrubber:
         while True:
             cpu_s, began_s = time.process_time(), time.monotonic()
             await asyncio.sleep(delay_s)
-            is_busy = time.process_time() - cpu_s > BUSY * (time.monotonic() - began_s)
+            is_busy = time.process_time() - cpu_s > BUSY_CPU_SHARE * (time.monotonic() - began_s)
             if not is_busy or not self._is_on_schedule():
                 return
             delay_s = BUSY_S

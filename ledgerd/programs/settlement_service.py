@@ -54,9 +54,9 @@ from ledgerd.settlement.service.restored_calls import RestoredCalls
 STEP_RECORDS: Final = 20_000
 """A step ends with the block in which it reaches this number of records."""
 STEP_BLOCKS: Final = 2_000
-LOOK_S: Final = 1.0
+POLL_INTERVAL_S: Final = 1.0
 """Interval of requests to the node for new blocks, if no events arrive."""
-AGAIN_S: Final = 2.0
+RETRY_DELAY_S: Final = 2.0
 TERMS_RETRY_S: Final = 30.0
 """Interval at which missing terms of agreements are requested again."""
 IDLE_MS: Final = 60_000
@@ -79,7 +79,7 @@ class SettleSettings:
     agents: Sequence[Client]
     wait_ms: int
     """Time to wait for the partner's record of a call."""
-    look_s: float = field(default=LOOK_S, kw_only=True)
+    look_s: float = field(default=POLL_INTERVAL_S, kw_only=True)
     """Interval of requests to the node, if no events arrive."""
     metrics: Address | None = None
     """Address for Prometheus."""
@@ -309,7 +309,7 @@ def retry_until_answered(open_: Callable[[], SettlementClient]) -> SettlementCli
             if error.status:
                 raise
             get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
-            time.sleep(AGAIN_S)
+            time.sleep(RETRY_DELAY_S)
 
 
 class SettlementControl:
@@ -412,7 +412,7 @@ def _follow_chain(
             following.caught_up.set()
         except LedgerError as error:
             log.warning("settlement: reading calls failed", error=error.sentence())
-            stopped.wait(AGAIN_S)
+            stopped.wait(RETRY_DELAY_S)
             continue
         waited_s = 0.0 if waited_s >= TERMS_RETRY_S else waited_s + look_s
         if following.is_incomplete and not waited_s:
@@ -433,4 +433,4 @@ def _wake_after_final_blocks(client: Client, woken: threading.Event, stopped: th
         except LedgerError:
             # ``_follow_chain`` logs what is wrong with the node.
             pass
-        stopped.wait(AGAIN_S)
+        stopped.wait(RETRY_DELAY_S)

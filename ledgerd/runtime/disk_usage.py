@@ -19,7 +19,7 @@ from typing import Final
 from ledger.time_units import DAY_MS
 from ledgerd.runtime.clock import steady_ms
 
-LOOK_S: Final = 60
+POLL_INTERVAL_S: Final = 60
 SAMPLE_MS: Final = 10 * 60_000
 """Shortest interval between two samples. Over less time, compactions of the database would hide the growth."""
 SAMPLES_MAX: Final = 145
@@ -79,7 +79,7 @@ class DiskMonitor:
     async def run(self) -> None:
         """Measure the disk usage every minute in a thread, until cancelled."""
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
             await asyncio.to_thread(self.measure, now_ms=steady_ms())
 
 

@@ -112,13 +112,13 @@ class NodeCounters:
                 self.faults[evidence.fault] += 1
 
 
-LOOK_S: Final = 1.0
+POLL_INTERVAL_S: Final = 1.0
 
 
 async def measure_loop_lag(lag_s: Histogram) -> None:
     """Measure every second how late the asyncio event loop resumes a task, until cancelled."""
     clock = asyncio.get_running_loop().time
     while True:
-        due = clock() + LOOK_S
-        await asyncio.sleep(LOOK_S)
+        due = clock() + POLL_INTERVAL_S
+        await asyncio.sleep(POLL_INTERVAL_S)
         lag_s.observe(clock() - due)

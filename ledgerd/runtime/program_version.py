@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 COMMIT_DIGITS: Final = 10
-GIT_S: Final = 5
+GIT_TIMEOUT_S: Final = 5
 _PACKAGE: Final = Path(__file__).parents[1]
 
 
@@ -50,7 +50,7 @@ def _checked_out_commit() -> str:
         return ""
     command = ["git", "-C", str(root), "rev-parse", "HEAD"]
     try:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=GIT_S, check=True)  # noqa: S603 - of this
+        done = subprocess.run(command, capture_output=True, text=True, timeout=GIT_TIMEOUT_S, check=True)  # noqa: S603
         return done.stdout.strip()
     except (OSError, subprocess.SubprocessError):
         return ""

@@ -57,9 +57,9 @@ PLACES: Final = ("address", "node", "member_id")
 """Fields with an address or member. A problem is logged separately for each address and member."""
 REASONS: Final = ("error", "reason", "why")
 """Fields with the reason of a problem. A new reason is logged at once, unless only numbers in it have changed."""
-FIRST_MS: Final = 60_000
+FIRST_INTERVAL_MS: Final = 60_000
 LONGEST_MS: Final = 3_600_000
-OVER_MS: Final = 600_000
+RESOLVED_AFTER_MS: Final = 600_000
 """A problem that did not occur for this long, which is longer than any retry interval, has ended."""
 TOLD_MAX: Final = 1_024
 _FIGURES: Final = re.compile(r"\d+")
@@ -70,7 +70,7 @@ class Reminder:
 
     def __init__(self) -> None:
         self._told_ms: int | None = None
-        self._distance_ms = FIRST_MS
+        self._distance_ms = FIRST_INTERVAL_MS
 
     def is_due(self, now_ms: int) -> bool:
         """Return whether to log the problem now; if so, a longer interval begins. True if the clock was set back."""
@@ -106,7 +106,7 @@ class RepeatFilter:
         reasons = (_FIGURES.sub("", str(event.get(name, ""))) for name in REASONS)
         key, now_ms = (event["event"], *places, *reasons), self._clock()
         met = self._met.pop(key, None)
-        if met is None or now_ms - met.at_ms >= OVER_MS:
+        if met is None or now_ms - met.at_ms >= RESOLVED_AFTER_MS:
             met = _RepeatedEvent(now_ms)
         self._met[key], met.at_ms = met, now_ms
         if len(self._met) > TOLD_MAX:

@@ -153,7 +153,9 @@ async def test_a_node_that_shows_another_chain(page: Page, node: DevNode, receip
     await expect(calls).to_contain_text("proven, both ends signed")
 
 
-async def test_a_thousand_calls(page: Page, node: DevNode, receipts: list[str]) -> None:
+async def test_history_of_a_thousand_calls_is_paged_searched_and_deleted(
+    page: Page, node: DevNode, receipts: list[str]
+) -> None:
     """Few are on the page, and only these are checked; all are searched, and deleted after a question."""
     calls = await open_history(page, genesis_of(node))
     made = [call(number, receipt=receipts[0], other=f"+4420{79460000 + number}") for number in range(1_000)]

@@ -140,9 +140,7 @@ async def test_a_filter_that_makes_no_sense_is_told_beside_it(
     faults.clear()
 
 
-async def test_what_is_found_is_downloaded_with_the_same_filter(
-    page: Page, node: DevNode, tx_ids: list[str], tmp_path: Path
-) -> None:
+async def test_download_uses_the_search_filter(page: Page, node: DevNode, tx_ids: list[str], tmp_path: Path) -> None:
     await show(page, node, "calls?leg=terminating")
     wanted = sorted(found_by(node, "leg=terminating&limit=1000"))
     for kind in ("CSV", "JSON lines"):
@@ -392,7 +390,7 @@ async def test_a_date_is_searched_for_among_calls(page: Page, node: DevNode, tx_
     await expect(page).to_have_url(f"{node.url}/#/calls?from=2026-10-12&until=2026-10-13")
 
 
-async def test_who_votes_no_more_is_not_said_to_vote(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_offline_carrier_is_not_shown_as_voting(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     """The carrier was in the voting set, so "Votes: yes" stood beside it, though its node had been down for hours."""
     final = node.client.get("/v1/head")["final"]["height"]
 

@@ -118,9 +118,7 @@ async def test_new_blocks_come_by_themselves(page: Page, node: DevNode, tx_ids: 
     await expect(counted).to_have_text(f"{before + 7:,}")
 
 
-async def test_what_a_reader_opened_and_reached_stays_while_figures_change(
-    page: Page, node: DevNode, tx_ids: list[str]
-) -> None:
+async def test_expanded_sections_and_focus_survive_updates(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node)
     summary = page.locator("summary").filter(has_text="By hour")
     await summary.click()
@@ -171,7 +169,7 @@ async def test_from_a_block_to_a_record_and_its_fields(page: Page, node: DevNode
     await expect(page.get_by_role("heading", level=1)).to_contain_text("Transaction")
 
 
-async def test_what_governs_is_shown_with_its_payload(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_governance_transaction_is_shown_with_its_payload(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     public_key = PrivateKey.from_seed(b"of a browser test").public_key.hex()
     node.ctl("key", "add", public_key, "--role", "submit", "--key", node.home / "govern.pem", "--node", node.url)
     await show(page, node)
@@ -212,7 +210,7 @@ async def kinds_of(page: Page, texts: list[str]) -> list[str]:
     return list(await page.evaluate(script, texts))
 
 
-async def test_what_looks_like_a_person(page: Page, node: DevNode) -> None:
+async def test_personal_data_is_recognised(page: Page, node: DevNode) -> None:
     await show(page, node)
     assert await kinds_of(page, PERSONS) == ["person"] * len(PERSONS)
     assert await kinds_of(page, NO_PERSONS) == [""] * len(NO_PERSONS)
@@ -238,7 +236,7 @@ async def test_numbers_and_addresses_of_persons_stay_in_the_page(page: Page, nod
     assert [url for url in asked if "/v1/search" in url.partition("#")[0]] == []
 
 
-async def test_what_is_no_number_of_a_person_is_searched_for(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_non_personal_number_is_searched_for(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node)
     field = page.get_by_role("searchbox")
     await field.fill("12345")
@@ -370,7 +368,7 @@ async def test_landmarks_headings_and_names(page: Page, node: DevNode, tx_ids: l
     assert await page.title() == "Search · ledgerd explorer"
 
 
-async def test_what_is_searched_for_is_shown_as_text(page: Page, node: DevNode) -> None:
+async def test_search_text_is_escaped(page: Page, node: DevNode) -> None:
     await show(page, node)
     await page.get_by_role("searchbox").fill(ATTACK)
     await page.keyboard.press("Enter")

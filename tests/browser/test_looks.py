@@ -100,7 +100,7 @@ async def test_panels_come_with_what_is_in_them(page: Page, node: DevNode, tx_id
     await expect(page.locator(".panel")).to_have_count(6)
 
 
-async def test_what_is_chosen_moves_nothing_beside_it(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_selection_causes_no_layout_shift(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node)
     places = "(all) => all.map((one) => Math.round(10 * one.getBoundingClientRect().left))"
     for group, chosen in ((".tabs a", "Members"), (".choice button", "Last day")):
@@ -232,7 +232,7 @@ async def test_a_proof_asked_for_by_keyboard_has_the_keyboard(page: Page, node: 
     await expect(page.get_by_label("Trusted genesis hash")).to_be_focused()
 
 
-async def test_what_the_keyboard_comes_to_is_not_behind_the_bar(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_focused_element_is_not_hidden_by_the_bar(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node)
     await page.get_by_role("link", name="Metrics").focus()
     found = []

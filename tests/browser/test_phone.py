@@ -161,7 +161,7 @@ async def test_calls_while_another_view_is_shown(carrier: StandIn, telephone: Op
     assert await ben.title() == "Phone"
 
 
-async def test_a_slow_node(telephone: Open) -> None:
+async def test_reopening_the_view_during_a_slow_response_leaves_one_phone(telephone: Open) -> None:
     """Whoever leaves the view and comes back before it answers has one telephone, which works."""
     ben = await telephone(BEN)
 
@@ -233,7 +233,7 @@ async def test_a_caller_who_gives_up_while_the_other_side_answers(telephone: Ope
     await expect(ben.get_by_role("alert")).to_have_count(0)
 
 
-async def test_a_closed_tab(carrier: StandIn, telephone: Open) -> None:
+async def test_closing_the_tab_ends_the_call_and_records_it_later(carrier: StandIn, telephone: Open) -> None:
     """The call ends at once, and is recorded when the page is opened again, by one signature."""
     anna, ben = await telephone(ANNA), await telephone(BEN)
     await talk(anna, ben)

@@ -130,7 +130,7 @@ async def test_a_forged_caller_is_labelled(phones: Phones) -> None:
         forger.close()
 
 
-async def test_whom_one_refuses_does_not_make_it_ring(phones: Phones) -> None:
+async def test_blocked_caller_does_not_ring(phones: Phones) -> None:
     anna, ben = phones.anna, phones.ben
     await ben.get_by_text("Settings").click()
     await ben.get_by_label("Block numbers").fill(ANNA.prefix)

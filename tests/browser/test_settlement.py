@@ -199,7 +199,7 @@ async def test_a_printed_page_has_all_columns(page: Page, settled: Settled, faul
         assert 0 < max(edges) <= a4_px
 
 
-async def test_what_is_found_meanwhile_appears_by_itself(page: Page, settled: Settled, faults: list[str]) -> None:
+async def test_new_results_appear_without_a_reload(page: Page, settled: Settled, faults: list[str]) -> None:
     with serve_socket(settled.folder, settled.ours.tables, pages_of(settled.ours, settled.folder)):
         await show(page, settled.node, "settlement?period=latest")
         faults.clear()
@@ -229,7 +229,7 @@ async def test_it_fits(page: Page, settled: Settled, width: int, faults: list[st
         assert await page.evaluate("document.documentElement.scrollWidth - innerWidth") <= 0
 
 
-async def test_what_takes_long_to_sign_is_waited_for(page: Page, settled: Settled, faults: list[str]) -> None:
+async def test_slow_signing_is_awaited(page: Page, settled: Settled, faults: list[str]) -> None:
     opened = msgspec.json.encode(OPENED).decode()
     answers = {
         "/disputes": (200, f'{{"disputes":[{opened}],"reasons":{{"duration":"calls that are longer"}}}}'),

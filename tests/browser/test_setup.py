@@ -27,9 +27,7 @@ async def test_a_page_reads_from_the_node(page: Page, node: DevNode, tx_ids: lis
         ("fetch('/v1/nowhere')", "error: Failed to load resource: the server responded with a status of 404"),
     ],
 )
-async def test_what_a_page_complains_of_is_seen(
-    page: Page, node: DevNode, faults: list[str], script: str, fault: str
-) -> None:
+async def test_page_errors_are_detected(page: Page, node: DevNode, faults: list[str], script: str, fault: str) -> None:
     await page.goto(node.url + "/v1/status")
     await page.evaluate(script + "; null")
     for _ in range(100):

@@ -133,7 +133,7 @@ def test_a_witness_without_a_seat_has_its_turn_too() -> None:
     assert list(bench.observer.head.chain.state.struck) == [member_name(0)]
 
 
-def test_an_accusation_that_expired_is_made_anew() -> None:
+def test_expired_accusation_is_recreated() -> None:
     bench = Bench(4)
     run(bench, range(4))
     vote_twice(bench, 1, 4)

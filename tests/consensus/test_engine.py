@@ -536,7 +536,7 @@ def test_one_that_expires_inside_an_unfinal_block_stays(bench: Bench) -> None:
     assert tx_id in bench.observer.pool
 
 
-def test_what_an_abandoned_branch_held_is_sealed_again(bench: Bench) -> None:
+def test_transactions_of_an_abandoned_branch_are_sealed_again(bench: Bench) -> None:
     """Two blocks in a row go to nobody; their transactions come back on the branch that wins."""
     tx_ids = {bench.submit([1])}
     bench.seal(1)

@@ -84,7 +84,7 @@ def test_a_new_epoch_begins_with_fresh_turns(slot: int, to: int) -> None:
     assert state.turns.turns == turns_by_hand(schedule, state.epoch.seats, range(schedule.first_slot, to), to)
 
 
-def test_who_missed_more_than_half_ranks_last() -> None:
+def test_producer_that_missed_more_than_half_ranks_last() -> None:
     at = position()
     turns = ProducerSlotCountsEntry(
         [ProducerSlotCounts(1, 1), ProducerSlotCounts(1, 2), ProducerSlotCounts(0, 0), ProducerSlotCounts(3, 0)]
@@ -179,7 +179,7 @@ def test_at_most_f_are_out_in_one_epoch_the_first_struck_first() -> None:
     assert {name for name, entry in state.struck.items() if entry.is_out} == {member_name(1), member_name(3)}
 
 
-def test_who_is_not_in_office_takes_nobodys_place_in_the_queue() -> None:
+def test_ejected_non_producers_take_no_place_in_the_queue() -> None:
     """Friends of a liar that get themselves struck first do not put off its turn."""
     at = struck(position(members=7), 5, 6, 3)
     state = child(at, EPOCH_SLOTS)

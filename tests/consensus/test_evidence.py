@@ -158,7 +158,7 @@ def test_headers_are_remembered_of_the_latest_slots() -> None:
         assert (finder.add_header(signed(twin), KEY.public_key) is not None) is is_found
 
 
-def test_who_signs_with_many_keys_pushes_out_no_producer() -> None:
+def test_signer_with_many_keys_evicts_no_producer() -> None:
     bench = Bench(4)
     bench.submit([1])
     block = bench.seal(1)

@@ -171,7 +171,7 @@ def test_signed_elsewhere_while_running() -> None:
     assert not guard.may_seal(OWN, 105)
 
 
-def test_what_others_sign_is_no_matter() -> None:
+def test_signatures_of_other_keys_are_ignored() -> None:
     guard = begin(SigningStatus.AWAITING_REPORTS)
     assert not guard.note_signature(producer_key(1).key_id, is_beyond_record=True)
 
@@ -202,7 +202,7 @@ def test_a_new_key_waits_until_a_block_sealed_after_its_start_is_final() -> None
     assert guard.update_waits(view(103, final_slot=102)) == [OWN]
 
 
-def test_where_nothing_becomes_final_a_new_key_waits_an_epoch() -> None:
+def test_new_key_waits_an_epoch_without_finality() -> None:
     guard = begin(SigningStatus.NEW)
     tell(guard, 1, 2)
     assert [guard.update_waits(view(slot)) for slot in range(101, 110)] == [[]] * 9

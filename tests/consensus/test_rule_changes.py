@@ -223,7 +223,7 @@ def test_an_old_program_does_not_open_what_a_newer_one_wrote() -> None:
     assert dict(chain.stores[0].scan(b"", b"\xff" * 64)) == before
 
 
-def test_what_the_new_rules_refuse_is_dropped_and_counts_when_made_anew() -> None:
+def test_transaction_refused_by_new_rules_is_dropped_and_counts_when_rebuilt() -> None:
     chain = Chain()
     chain.decide()
     chain.tell(0, 1, 2)

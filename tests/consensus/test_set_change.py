@@ -86,7 +86,7 @@ def test_a_set_change_is_provable_from_genesis() -> None:
     assert {p.member_id for p in trusted.producers} == {member_name(n) for n in (0, 1, 4, 5)}
 
 
-def test_who_never_produces_never_votes() -> None:
+def test_member_that_never_produces_never_votes() -> None:
     bench = Bench(5, seats=4)
     bench.govern(3, Kind.DELEGATE, Delegations([DelegationPart(member_name(4), 100)]))
     seen = run(bench, 0, 5 * EPOCH_SLOTS, silent=(4,))

@@ -269,7 +269,7 @@ def test_what_was_not_signed_with_our_key_is_a_lie(what: str) -> None:
     assert engine.guard == guard
 
 
-def test_what_is_known_is_not_checked_again() -> None:
+def test_known_signatures_are_not_verified_again() -> None:
     """Or a peer could keep the node busy with old signatures."""
     bench = founded()
     checked = []

@@ -135,7 +135,7 @@ def test_a_backlog_of_duplicates_is_dropped_over_several_slots(monkeypatch: pyte
 
 
 @pytest.mark.parametrize("are_rules_final", [False, True])
-def test_what_new_rules_refuse_is_dropped_once_they_are_final(are_rules_final: bool) -> None:
+def test_transactions_refused_by_new_rules_are_dropped_at_finality(are_rules_final: bool) -> None:
     desk = Desk()
     tx = desk.add([1])
     strict = genesis_state(desk.world.genesis).changed({("rules",): STRICT_RULES})
@@ -223,7 +223,7 @@ def test_a_member_whose_changes_do_not_fit_holds_up_nobody(monkeypatch: pytest.M
     assert len(tried) == PAYLOAD_FAILURES_MAX + 2
 
 
-def test_who_stole_a_key_that_has_ended_keeps_its_member_from_nothing() -> None:
+def test_stolen_expired_key_does_not_block_its_member() -> None:
     desk = Desk()
     stolen, fresh = govern_key(1), PrivateKey.from_seed(b"govern anew")
     begin = genesis_state(desk.world.genesis)
@@ -241,7 +241,7 @@ def test_who_stole_a_key_that_has_ended_keeps_its_member_from_nothing() -> None:
     assert [item.tx_id for item in builder.body] == [own.tx_id]
 
 
-def test_who_stole_a_submit_key_cannot_keep_its_member_from_governing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stolen_submit_key_cannot_block_governance(monkeypatch: pytest.MonkeyPatch) -> None:
     """What a submit key signs is counted apart, where transactions wait and where they are tried."""
     monkeypatch.setattr(transaction_pool, "POOL_MEMBER_PAYLOADS_MAX", PAYLOAD_FAILURES_MAX)
     desk = Desk()

@@ -91,7 +91,7 @@ def test_each_kind_of_fault_is_found_and_its_input_kept(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("name", "data"), FOUND, ids=[name for name, _ in FOUND])
-def test_what_a_parser_failed_at_before(name: str, data: bytes) -> None:
+def test_past_parser_failures_stay_fixed(name: str, data: bytes) -> None:
     begin_s = time.process_time()
     TARGETS[name].attempt(data)
     assert time.process_time() - begin_s < CPU_S

@@ -40,7 +40,7 @@ def test_keyed_hashes_are_those_of_the_standard_library(prefix: bytes, values: l
 
 
 @given(values=VALUES, bound=st.binary(max_size=60))
-def test_what_is_sealed_opens_with_its_own_key(values: list[bytes], bound: bytes) -> None:
+def test_encrypted_data_decrypts_with_its_own_key(values: list[bytes], bound: bytes) -> None:
     keys = [sha256(b"%d" % number).digest() for number in range(len(values))]
     nonces, bounds = bytes(range(12)) * len(values), [bound + b"%d" % number for number in range(len(values))]
     sealed = batch_crypto.seal_each(keys, nonces, values, bounds)

@@ -29,7 +29,7 @@ KINDS = pytest.mark.parametrize("kind", WIRE_TYPES, ids=lambda kind: kind.__name
 @KINDS
 @settings(max_examples=12, deadline=None)
 @given(st.data())
-def test_what_is_encoded_decodes_to_itself_and_is_what_msgpack_writes(kind: type[Wire], data: st.DataObject) -> None:
+def test_encoding_round_trips_and_matches_msgpack(kind: type[Wire], data: st.DataObject) -> None:
     value = data.draw(values_of(kind))
     encoded = encode(value)
     assert decode(encoded, kind) == value

@@ -224,7 +224,7 @@ def test_roles_are_a_sum_of_three(roles: int) -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"{", b"[]", b"null", b"5", b'"x"', b"\xff", b"[" * 10_000, b"NaN"])
-def test_what_is_no_genesis(data: bytes) -> None:
+def test_invalid_genesis_is_refused(data: bytes) -> None:
     with pytest.raises(ConfigError) as caught:
         genesis_from_json(data, where="dir/g.json")
     assert caught.value.where.startswith("dir/g.json")

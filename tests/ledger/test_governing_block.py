@@ -96,7 +96,7 @@ def test_later_transactions_see_earlier_ones() -> None:
     assert builder.state.delegations["alba", "cima"] == 1
 
 
-def test_what_does_not_fit_leaves_no_trace() -> None:
+def test_inapplicable_payload_leaves_no_trace() -> None:
     signer, builder = Signer(), builder_on()
     tx = signer.sign("alba", Delegations([DelegationPart("dora", 101)]))
     for _ in range(2):
@@ -106,7 +106,7 @@ def test_what_does_not_fit_leaves_no_trace() -> None:
     assert not builder.seen.has_transaction(tx.tx_id)
 
 
-def test_who_may_sign_is_judged_by_the_state_at_the_start() -> None:
+def test_signing_keys_are_checked_against_the_state_before_the_block() -> None:
     """A key that was added signs from the next block on; one that ended signs to the end of its block."""
     signer, builder = Signer(), builder_on()
     rotate = KeyChange(KeyOperation.ROTATE, NEW.public_key, 0, NODE_KEYS["bora"].key_id)

@@ -130,7 +130,7 @@ def test_paths_lead_into_lists_alike_in_both_decoders() -> None:
 
 
 @pytest.mark.parametrize("value", [None, 5, "x", [], [1], DEEP])
-def test_what_is_no_object(value: Any) -> None:
+def test_non_object_is_refused(value: Any) -> None:
     with pytest.raises(FieldError) as caught:
         from_readable(value, MemberKey)
     assert caught.value.where == "MemberKey"
@@ -173,7 +173,7 @@ def test_arbitrary_json_raises_only_encoding_errors(value: Any, changes: dict[st
         "{}".encode("utf-16-le"),
     ],
 )
-def test_what_is_not_json(data: bytes) -> None:
+def test_invalid_json_is_refused(data: bytes) -> None:
     with pytest.raises(EncodingError, match="invalid JSON"):
         parse_json(data)
 

@@ -60,7 +60,7 @@ def test_the_vectors_hold_with_tables() -> None:
 
 
 @needs_native
-def test_what_is_spoilt_is_found_among_many() -> None:
+def test_bad_signature_is_found_in_a_batch() -> None:
     rng = random.Random(5)
     claims = []
     for number in range(150):
@@ -125,7 +125,7 @@ def test_digests_and_signatures_of_other_lengths_are_refused(sizes: tuple[int, i
 
 @needs_native
 @pytest.mark.parametrize("key", [b"", b"\4" + b"\1" * 32, b"\2" + b"\xff" * 32, b"\2" + bytes(31) + b"\1", b"\2" * 34])
-def test_what_is_no_key_has_no_table(key: bytes) -> None:
+def test_invalid_key_gets_no_table(key: bytes) -> None:
     assert not is_valid_signature(key, bytes(32), KEYS[0].sign(bytes(32)))
     with pytest.raises(ValueError, match="point"):
         with_tables(key)
@@ -135,7 +135,7 @@ def test_what_is_no_key_has_no_table(key: bytes) -> None:
 def test_keys_that_sign_often_are_worth_a_table_while_they_do(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(signatures, "SIGNATURES_BEFORE_TABLE", 4)
     monkeypatch.setattr(signatures, "SIGNATURES_PER_REVIEW", 12)
-    monkeypatch.setattr(signatures, "FEW", 2)
+    monkeypatch.setattr(signatures, "TABLE_USES_MIN", 2)
     digest = bytes(32)
     often, seldom = ((key.public_key, digest, key.sign(digest)) for key in KEYS[:2])
     found = SignatureVerifier()

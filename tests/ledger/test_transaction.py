@@ -20,7 +20,7 @@ from ledger.transaction import (
 from tests.ledger.ledger_samples import CHAIN_ID, NOW_MS, SUBMIT_KEY, make_record, plain, sign_records
 
 
-def test_what_is_signed_is_the_id_and_the_id_is_of_the_envelope() -> None:
+def test_signature_covers_the_id_and_the_id_covers_the_envelope() -> None:
     tx = sign_records([make_record(1), make_record(2)])
     items = [encode(make_record(1)), encode(make_record(2))]
     assert tx.items == items

@@ -183,7 +183,7 @@ def test_a_partial_answer_is_continued():
     assert bench.sends() == [(A, GetTransactions([pairs[1][0]]))]
 
 
-def test_what_finds_no_room_is_no_failed_attempt():
+def test_body_that_did_not_fit_is_not_a_failed_attempt():
     """However often it is left out: it comes in its turn, and each answer is asked for as much as the last one held."""
     bench = Bench(A)
     pairs = dict(transaction(n) for n in range(40))
@@ -200,7 +200,7 @@ def test_what_finds_no_room_is_no_failed_attempt():
     assert asked == [40, *[3] * 18, 2]
 
 
-def test_what_is_passed_over_is_a_failed_attempt():
+def test_skipped_body_is_a_failed_attempt():
     """Bodies come in the order asked for: who gives the next and not the first does not have it, or keeps it back."""
     bench = Bench(A, B)
     pairs = dict(transaction(n) for n in range(3))
@@ -294,7 +294,7 @@ def test_requests_are_answered_in_order_and_bounded():
     ]
 
 
-def test_what_is_damaged_here_is_not_here_for_peers():
+def test_damaged_data_is_not_served_to_peers():
     """They ask elsewhere; and none of them ends this node by asking."""
     bench = Bench(A)
     good, bad = transaction(1), transaction(2)
@@ -502,7 +502,7 @@ def test_waiting_blocks_are_bounded(monkeypatch):
     assert len(bench.gossip.take_ready().blocks) == 3
 
 
-def test_what_waiting_blocks_lack_is_bounded(monkeypatch):
+def test_missing_transactions_of_waiting_blocks_are_bounded(monkeypatch):
     """[IGNORE] Any member can sign blocks that name thousands of transactions that nobody has."""
     monkeypatch.setattr(limits, "BLOCKS_MISSING_PER_PEER_MAX", 5)
     bench = Bench(A, B)

@@ -82,7 +82,7 @@ def test_another_chain_names_both():
     assert (error.where, error.expected, error.actual) == ("handshake.hello.chain_id", "01" * 32, "02" * 32)
 
 
-def test_a_stranger():
+def test_unknown_key_is_refused():
     """A key that no member has."""
     a, b = pair(key=STRANGER)
     error = refusal(a, b.start())
@@ -115,13 +115,13 @@ def test_self_dial():
     assert refusal(a, b.start()).what == "both sides use the same node key"
 
 
-def test_a_reflected_hello():
+def test_reflected_hello_is_refused():
     """Our own hello sent back."""
     a = side(Side.DIALLER)
     assert refusal(a, a.start()).where == "handshake.hello.public_key"
 
 
-def test_a_replayed_nonce():
+def test_replayed_nonce_is_refused():
     """A hello seen on an earlier connection."""
     nonces = NonceMemory()
     b = side(Side.ACCEPTOR)
@@ -161,7 +161,7 @@ def test_a_proof_of_an_earlier_connection():
     assert refusal(again, b.start(), old).where == "handshake.proof.signature"
 
 
-def test_a_channel_in_between():
+def test_mismatched_tls_certificate_is_refused():
     """Under TLS both must see the same certificate."""
     a, b = side(Side.DIALLER, fingerprints=[b"\x01" * 32]), side(Side.ACCEPTOR, fingerprints=[b"\x02" * 32])
     proof = b.receive(a.start())
@@ -183,7 +183,7 @@ def test_out_of_order(frames, what):
     assert refusal(side(Side.DIALLER), *frames).what == what
 
 
-def test_a_second_hello():
+def test_second_hello_is_refused():
     """A proof follows the hello, nothing else."""
     a, b = pair()
     other = side(Side.ACCEPTOR, nonce=b"\x08" * 32)

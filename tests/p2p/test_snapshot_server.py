@@ -110,7 +110,7 @@ def test_it_rests_as_long_as_it_works(giver: SnapshotServer) -> None:
     assert ask(giver, GetSnapshot(10**6), PEERS[0], 1_400) is BEHIND
 
 
-def test_what_nobody_reads_is_closed(store: CountingStore, giver: SnapshotServer) -> None:
+def test_unread_snapshot_is_closed(store: CountingStore, giver: SnapshotServer) -> None:
     found = ask(giver, GetSnapshot(0), PEERS[0], 0)
     assert isinstance(found, Snapshot)
     assert giver.next_timer_ms() == limits.SNAPSHOT_IDLE_MS

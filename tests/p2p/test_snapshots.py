@@ -229,7 +229,7 @@ def test_a_silent_peer_is_left(section: Section | None) -> None:
     assert net.banned == {}
 
 
-def test_where_all_lie_it_says_so() -> None:
+def test_invalid_snapshots_from_all_peers_are_reported() -> None:
     net = Net({ALFA: store_of(governed_rows())})
     net.lies[ALFA] = with_other("body")
     net.connect()
@@ -243,7 +243,7 @@ def test_where_all_lie_it_says_so() -> None:
     assert read_final_point(net.store) is None
 
 
-def test_who_cannot_give_one_says_why() -> None:
+def test_peer_without_a_snapshot_gives_the_reason() -> None:
     cluster_of_version_1 = store_of(governed_rows())
     net = Net({ALFA: cluster_of_version_1})
     net.lies[ALFA] = lambda _question, _answer: NoSnapshot(
@@ -360,7 +360,7 @@ def test_nothing_stays_of_a_history_that_did_not_come_whole(section: Section) ->
     assert is_joined(net)
 
 
-def test_a_snapshot_that_has_gone_is_begun_anew() -> None:
+def test_expired_snapshot_download_is_restarted() -> None:
     net = Net({ALFA: store_of(governed_rows())})
     gone = iter([NoSnapshot(SnapshotRefusal.GONE, "this snapshot has expired")])
     net.lies[ALFA] = lambda question, answer: (

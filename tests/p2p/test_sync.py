@@ -442,7 +442,7 @@ def test_transactions_that_do_not_come_are_asked_of_everybody():
     assert bench.wanted == 2 * [([blocks[0].body[0].tx_id], [A, B])]
 
 
-def test_what_could_not_be_checked_is_asked_for_again():
+def test_unverifiable_data_is_requested_again():
     """When the head knows other keys, and when its block's turn comes; in that turn once, then by the stall timer."""
     blocks = chain_of(4, transactions=1)
     ids = [block.body[0].tx_id for block in blocks]
@@ -479,7 +479,7 @@ def test_what_could_not_be_checked_is_asked_for_again():
     assert [block for block, _ in bench.sync.take_ready().blocks] == blocks[1:]
 
 
-def test_what_is_held_ahead_is_bounded(monkeypatch):
+def test_prefetched_data_is_bounded(monkeypatch):
     """Headers by the window, transactions by their number."""
     monkeypatch.setattr(limits, "SYNC_WINDOW_BLOCKS", 8)
     monkeypatch.setattr(limits, "SYNC_TRANSACTIONS_WANTED_MAX", 3)
@@ -682,7 +682,7 @@ def cluster(thousand, *twists, seed=0):
     return network, late
 
 
-def test_a_thousand_blocks(thousand):
+def test_a_thousand_blocks_sync_from_three_peers(thousand):
     """From three peers, all of which serve; syncing all the way, in step at the end."""
     network, late = cluster(thousand, None, None, None)
     seen = set()
@@ -752,7 +752,7 @@ def one_body(message):
 
 @pytest.mark.parametrize("place", range(3))
 @pytest.mark.parametrize(("kind", "twist"), [(Headers, one_header), (Bodies, one_body)])
-def test_who_gives_drop_by_drop_keeps_nobody_behind(thousand, place, kind, twist):
+def test_slow_peer_does_not_hold_back_sync(thousand, place, kind, twist):
     """One at a time, and just in time: slower than the chain grows, while two others have it all."""
     twists = [None] * 3
     twists[place] = twist
@@ -884,7 +884,7 @@ def test_one_liar_does_not_make_a_node_say_that_it_lacks_blocks():
         assert bench.sync.status() == SyncStatus("in step", 0, 3, 2)
 
 
-def test_who_joined_by_a_snapshot_is_not_asked_for_what_it_lacks():
+def test_snapshot_peer_is_not_asked_for_blocks_it_lacks():
     """It says where it begins; an older program is left without an answer, and asks elsewhere."""
     blocks = chain_of(9)
     late = Sync(Chain(blocks), request_transactions=lambda *_, **__: None, first_height=6)

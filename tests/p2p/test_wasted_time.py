@@ -29,7 +29,7 @@ def test_a_peer_costs_its_share_for_nothing_and_no_more() -> None:
     assert 0.99 * limits.WASTED_PERCENT <= 100 * share <= limits.WASTED_PERCENT
 
 
-def test_what_was_charged_too_early_is_taken_back() -> None:
+def test_premature_charge_is_refunded() -> None:
     wasted = WastedTime()
     wasted.add(PEER, 2 * AT_ONCE, now_ms=0)
     assert wasted.pause_ms(PEER, now_ms=0) == 100 * limits.WASTED_AT_ONCE_MS // limits.WASTED_PERCENT

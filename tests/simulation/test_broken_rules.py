@@ -251,7 +251,7 @@ def test_damaged_transactions_served_as_they_are(monkeypatch: pytest.MonkeyPatch
     assert re.search("serves a transaction|answers wrongly", first_violation(ALL_FAULTS, archiving=True))
 
 
-def test_damage_that_nobody_mends(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unrepaired_damage_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     async def leave(_self: SegmentRepair, _number: int) -> int:
         return 0
 

@@ -162,7 +162,7 @@ def test_kinds_of_violations(violation: str, kind: str) -> None:
     assert violation_kind(violation) == kind
 
 
-def test_what_an_engine_raises_is_a_violation(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_engine_exception_is_a_violation(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(_self: VoteGuard, _link: object) -> bool:
         raise KeyError("lost")
 

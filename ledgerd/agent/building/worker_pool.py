@@ -25,7 +25,7 @@ from ledgerd.runtime.process_channel import ChildProcess
 
 WORKERS_MAX: Final = 2
 """The most workers: two build as many records as one agent can commit."""
-AGAIN_S: Final = 10.0
+RESTART_DELAY_S: Final = 10.0
 """The pause after a worker could not be started."""
 TRIES: Final = 2
 """After a batch has crashed this many workers, the agent builds it itself."""
@@ -117,7 +117,7 @@ class WorkerPool:
             self._idle.put(_Worker(self._told))
         except Exception as error:  # noqa: BLE001 - whatever it is, nobody else would hear of it
             # Until then, the agent builds records without this worker, as on a single core.
-            self._not_before_s = time.monotonic() + AGAIN_S
+            self._not_before_s = time.monotonic() + RESTART_DELAY_S
             self._log.warning("worker process: start failed", error=str(error) or type(error).__name__)
             self._change_counts(starting=-1)
         else:

@@ -70,9 +70,9 @@ short, because the members can vote for a higher allowance at any time."""
 IDLE_S: Final = 0.25
 RESTING_S: Final = 10.0
 """Replaces ``IDLE_S`` while there is nothing to deliver. A new transaction ends the pause at once."""
-TIME_MS: Final = 60_000
+CLOCK_CHECK_MS: Final = 60_000
 """How often a node is asked for its time if there are no other requests."""
-WRONG_MS: Final = 60_000
+CLOCK_ERROR_MIN_MS: Final = 60_000
 """The smallest error of the clock that is logged."""
 
 BY_OLD_RULES: Final = "made anew, for the rules have changed since: "
@@ -371,8 +371,8 @@ class Delivery:
             return
         self._targets.note_success(url)
         wrong_ms = self._clock.set_to_node_time(promises.now_ms)
-        self._time_due_ms = now_ms + TIME_MS
-        if abs(wrong_ms) > WRONG_MS:
+        self._time_due_ms = now_ms + CLOCK_CHECK_MS
+        if abs(wrong_ms) > CLOCK_ERROR_MIN_MS:
             self._log.warning("clock is wrong, using the node's time", node=url, wrong_ms=wrong_ms)
         await self._apply_statuses(batch, promises)
 

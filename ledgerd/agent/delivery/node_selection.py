@@ -8,7 +8,7 @@ from typing import Final
 
 BACKOFF_MS_MIN: Final = 200
 BACKOFF_MS_MAX: Final = 15_000
-BACK_MS: Final = 15_000
+RECHECK_DELAY_MS: Final = 15_000
 """The time after a node's last failure until it is checked again, while another one answers."""
 
 
@@ -76,7 +76,9 @@ class NodeSelector:
         if self.is_offline:
             return {}
         return {
-            one.url: one.is_refusing for one in self._targets if one.failures and one.not_before_ms <= now_ms - BACK_MS
+            one.url: one.is_refusing
+            for one in self._targets
+            if one.failures and one.not_before_ms <= now_ms - RECHECK_DELAY_MS
         }
 
     @property

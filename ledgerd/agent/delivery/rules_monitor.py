@@ -29,9 +29,9 @@ from ledgerd.agent.delivery.delivery import AskNode
 from ledgerd.agent.delivery.node_answers import NodeAnswer
 from ledgerd.agent.delivery.node_selection import NodeSelector
 
-LOOK_S: Final = 60.0
-FIRST_S: Final = 1.0
-"""The interval at which nodes are asked for the rules until one has answered; then it is LOOK_S."""
+POLL_INTERVAL_S: Final = 60.0
+STARTUP_POLL_S: Final = 1.0
+"""The interval at which nodes are asked for the rules until one has answered; then it is POLL_INTERVAL_S."""
 
 AdoptRules = Callable[[RulesInForce], Awaitable[None]]
 """Switches to other rules for all following records. Raises ConfigError if this release does not support them."""
@@ -72,7 +72,7 @@ class RulesMonitor:
         """Check the rules at intervals until cancelled."""
         while True:
             is_known = await self.ask_node_for_rules()
-            await asyncio.sleep(LOOK_S if is_known else FIRST_S)
+            await asyncio.sleep(POLL_INTERVAL_S if is_known else STARTUP_POLL_S)
 
     async def ask_node_for_rules(self) -> bool:
         """Ask a node for the rules in force, and adopt newer ones; return whether the node answered."""

@@ -32,7 +32,7 @@ TIMED_S: Final = {60: 1, 600: 10, 7200: 120, 100_000: 1667}
 """How often the newest rows are read again if a table is ordered by the start of calls: those of the last 60 seconds
 every second, and so on. So a call of an hour is found at most two minutes after its end. The longest period exceeds the
 duration of any call."""
-AGAIN_S: Final = 0.2
+REREAD_BUDGET_S: Final = 0.2
 """The most seconds that are spent on reading rows again before the next look for new rows."""
 UNFINISHED_S: Final = 5
 """The interval at which the row of a call that goes on is read again."""
@@ -140,7 +140,7 @@ class TableFollower:
 
     def reconcile(self, now_s: int) -> RowBatch:
         """Continue the reconciliation if one is due, and return unread rows that it finds. Raises DatabaseFailed."""
-        until_s = time.monotonic() + AGAIN_S
+        until_s = time.monotonic() + REREAD_BUDGET_S
         while time.monotonic() < until_s:
             # A page is kept until none of its rows is unread, because storing them may fail.
             page = self._page_to_reconcile or self._reconciler.next_page(now_s)
@@ -288,7 +288,7 @@ class TableFollower:
             again.back, again.has_more = self._back, len(waiting) >= PAGE_ROWS
         else:
             again, back = RowBatch(), self._back or self._find_reread_start(now_s)
-            until_s = time.monotonic() + AGAIN_S
+            until_s = time.monotonic() + REREAD_BUDGET_S
             while back is not None and not (again.read or again.waiting) and time.monotonic() < until_s:
                 page = self._reader.read_page(max(back, self._state.first, key=self._order))
                 again = self._select_new_rows(page, now_s)

@@ -41,7 +41,7 @@ BUFFER_BYTES: Final = 8 * 1024 * 1024
 """The size requested for the receive buffer; the system limits it to net.core.rmem_max."""
 CONNECTIONS_MAX: Final = 64
 """The most TCP connections; each sender has one."""
-KEY_S: Final = 10.0
+AUTH_TIMEOUT_S: Final = 10.0
 """How long a connection from an unknown address may stay open without sending the key."""
 CDRS_AT_ONCE: Final = 1_000
 CDRS_WAITING_MAX: Final = 100_000
@@ -227,7 +227,7 @@ class HepReceiver:
 
         try:
             while len(waiting) <= 2 * PACKET_BYTES_MAX:
-                async with asyncio.timeout(None if is_known else KEY_S):
+                async with asyncio.timeout(None if is_known else AUTH_TIMEOUT_S):
                     data = await reader.read(PACKET_BYTES_MAX)
                 if not data:
                     break

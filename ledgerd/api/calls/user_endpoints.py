@@ -26,7 +26,7 @@ from ledgerd.api.record_intake import IncomingRecord
 from ledgerd.calls.arrived_calls import FIRST_FAILURE
 from ledgerd.calls.messages import CallEnd
 from ledgerd.calls.registrations import number_hash
-from ledgerd.calls.sent_calls import LONGER_MS
+from ledgerd.calls.sent_calls import DURATION_TOLERANCE_MS
 from ledgerd.calls.service.user_registrations import UserRegistrations
 from ledgerd.calls.service.user_subscriptions import UserCall, UserSubscriptions
 from ledgerd.calls.user_signing_hashes import (
@@ -149,7 +149,7 @@ def _check_own_record(call: UserCall, end: CallEnd, record: CallRecord) -> None:
         raise FieldError("the record's times are outside the call", where="record.setup_ms", expected=expected)
     if record.answer_ms and not end.answer_ms and end.sip_code >= FIRST_FAILURE:
         raise FieldError("this call was not answered", where="record.answer_ms", expected=0, actual=record.answer_ms)
-    talk_ms = end.end_ms - (end.answer_ms or call.began_ms) + LONGER_MS
+    talk_ms = end.end_ms - (end.answer_ms or call.began_ms) + DURATION_TOLERANCE_MS
     if record.answer_ms and record.end_ms - record.answer_ms > talk_ms:
         expected = f"at most {talk_ms} ms after answer_ms"
         raise FieldError(

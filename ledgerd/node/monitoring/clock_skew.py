@@ -22,7 +22,7 @@ FAR_MS: Final = 30_000
 """Above this skew, sealing is suspended at once, because no message is delayed that long. After a block for a future
 slot, the node could not seal another one until that slot has passed (rule V3 in docs/spec/consensus.md)."""
 CHECK_MS: Final = 1_000
-LASTS_MS: Final = 10_000
+SKEW_DURATION_MIN_MS: Final = 10_000
 """A skew must last this long: a single message may have been delayed."""
 
 
@@ -64,7 +64,7 @@ class ClockMonitor:
         self._since_ms = _start_of_condition(self._since_ms, now_ms)
         if self._since_ms == now_ms:
             self._reminder = None
-        if now_ms - self._since_ms < LASTS_MS:
+        if now_ms - self._since_ms < SKEW_DURATION_MIN_MS:
             return
         self._reminder = self._reminder or Reminder()
         if self._reminder.is_due(now_ms):
@@ -86,7 +86,7 @@ class ClockMonitor:
             self.is_off, self._far_since_ms = False, None
         elif off_ms > self._refused_ms:
             self._far_since_ms = _start_of_condition(self._far_since_ms, now_ms)
-            self.is_off = self.is_off or off_ms > FAR_MS or now_ms - self._far_since_ms >= LASTS_MS
+            self.is_off = self.is_off or off_ms > FAR_MS or now_ms - self._far_since_ms >= SKEW_DURATION_MIN_MS
         else:
             self._far_since_ms = None
 

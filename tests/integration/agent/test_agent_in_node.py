@@ -76,7 +76,7 @@ class Ledgerd:
         return int(self.get(f"{self.agent}/healthz")["backlog"])
 
 
-def test_what_the_agent_of_a_node_takes_is_final_once_whatever_kills_both(tmp_path: Path) -> None:
+def test_accepted_records_are_final_exactly_once_despite_kills(tmp_path: Path) -> None:
     documents = [cdr(number) for number in range(300)]
     ledgerd = Ledgerd(tmp_path)
     try:

@@ -266,7 +266,7 @@ def final_records(world: World) -> list[Facts]:
 
 
 @pytest.mark.parametrize("name", CASES)
-async def test_what_a_platform_posts_becomes_records(tmp_path: Path, name: str) -> None:
+async def test_platform_posts_become_records(tmp_path: Path, name: str) -> None:
     case, world = CASES[name], World(tmp_path, ledger_ms=LEDGER_MS)
     async with serving(FakeNode(world)) as url:
         config = configure(tmp_path, url, sources=case.sources)

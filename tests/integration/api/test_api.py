@@ -292,7 +292,7 @@ async def test_requests_at_one_time_keep_a_record_once(api):
         ({"end_ms": NOW_MS + 3_600_000}, "unusable-transaction", "record.end_ms"),
     ],
 )
-async def test_a_record_no_block_may_hold_is_refused_at_the_door(api, change, code, field):
+async def test_invalid_record_is_refused_on_submission(api, change, code, field):
     status, problem = await api.post("/v1/records", document(1, **change))
     assert (status, problem["type"], problem["field"]) == (422, f"urn:ledgerd:problem:{code}", field)
     assert problem["expected"]
@@ -343,7 +343,7 @@ async def test_a_refused_submit_key_is_the_nodes_fault_and_not_the_records(api):
     assert (await api.post("/v1/records", [document(1), document(2)]))[0] == 201
 
 
-async def test_a_record_that_expired_is_signed_anew(api):
+async def test_expired_record_is_signed_again(api):
     _, first = await api.post("/v1/records", document(1))
     api.node.now_ms += LIFETIME_MS
     await api.node.tick(2)  # the first block after a long pause says that none is missing
@@ -466,7 +466,7 @@ async def test_the_numbers_of_a_cdr_are_in_the_vault_and_not_on_the_chain(api, t
         assert text.encode() not in on_disk
 
 
-async def test_what_was_shredded_says_why_and_the_rest_is_provable(api):
+async def test_shredded_record_gives_the_reason_and_the_rest_is_provable(api):
     body = with_private(1)
     _, stored = await api.post("/v1/records", body)
     api.vault.erasure.erase_party("+442071838750", reason="asked to by letter", now_ms=NOW_MS)
@@ -571,7 +571,7 @@ async def test_blocks_by_height_and_by_id(api):
      "/v1/blocks/x", "/v1/transactions/" + "ab" * 32, "/v1/transactions/AB", "/v1/records/" + "ab" * 32 + "/0",
      "/v1/records/x/0", "/nothing"],
 )  # fmt: skip
-async def test_what_is_not_there_is_404(api, path):
+async def test_missing_resource_is_404(api, path):
     status, problem = await api.get(path)
     assert (status, problem["type"]) == (404, "urn:ledgerd:problem:not-found")
 
@@ -687,7 +687,7 @@ async def test_metrics_are_what_prometheus_reads(api):
     assert 'ledgerd_rejected_total{reason="bad-signature"} 3.0' in text
 
 
-async def test_what_is_handed_in_is_measured_by_route(api):
+async def test_submissions_are_measured_by_route(api):
     for _ in range(2):
         await api.post("/v1/records", document(1, setup_ms=NOW_MS - 5 * 3_600_000))
     await api.post("/v1/records", {"record": {}})
@@ -814,7 +814,7 @@ async def test_a_full_disk_is_507_and_to_be_tried_again(api):
     assert (await api.post("/v1/records", document(1)))[0] == 201
 
 
-async def test_what_a_full_disk_refuses_takes_no_room_in_the_vault(api, monkeypatch):
+async def test_calls_refused_on_a_full_disk_take_no_vault_space(api, monkeypatch):
     """The ledger leaves the last room, which it needs to open again: a day of refused calls must not take it."""
     api.node.failure = StoreFull("no room", where="data")
     monkeypatch.setattr("shutil.disk_usage", lambda _path: SimpleNamespace(free=RESERVE_BYTES - 1))
@@ -848,7 +848,7 @@ async def test_a_busy_node_reads_nothing_but_what_may_be_an_emergency_call(api, 
     assert (await api.post("/v1/records", document(1)))[0] == 201
 
 
-async def test_who_hands_in_more_transactions_than_a_node_takes_is_told_to_wait(api, monkeypatch):
+async def test_submitting_too_many_transactions_gets_a_retry_response(api, monkeypatch):
     """An array as a single one: whatever is not a success and not 5xx would have to be corrected."""
     raws = [encode(sign([encode(call_record(number))])) for number in (1, 2)]
     submit = api.node.driver.submit

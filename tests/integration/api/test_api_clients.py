@@ -68,7 +68,7 @@ def errors(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [record.getMessage() for record in caplog.records if record.levelname == "ERROR"]
 
 
-async def test_who_leaves_in_the_middle_of_a_request_is_no_fault(api: Api, caplog: pytest.LogCaptureFixture) -> None:
+async def test_disconnect_during_a_request_logs_no_error(api: Api, caplog: pytest.LogCaptureFixture) -> None:
     """As a proxy that gives up: an operator who reads of an error looks for one."""
     head = "Expect: 100-continue\r\nContent-Type: application/msgpack\r\nContent-Length: 9\r\n\r\n"
     reader, writer = await api.ask("POST /v1/transactions", head)
@@ -80,7 +80,7 @@ async def test_who_leaves_in_the_middle_of_a_request_is_no_fault(api: Api, caplo
 
 
 @pytest.mark.usefixtures("_endless_export")
-async def test_who_leaves_an_export_is_no_fault(api: Api, caplog: pytest.LogCaptureFixture) -> None:
+async def test_disconnect_during_an_export_logs_no_error(api: Api, caplog: pytest.LogCaptureFixture) -> None:
     reader, writer = await api.ask("GET /v1/export")
     assert await reader.readline() == b"HTTP/1.1 200 OK\r\n"
     writer.transport.abort()
@@ -89,7 +89,7 @@ async def test_who_leaves_an_export_is_no_fault(api: Api, caplog: pytest.LogCapt
 
 
 @pytest.mark.usefixtures("_endless_export")
-async def test_who_does_not_read_an_export_makes_room(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_stalled_export_reader_frees_its_slot(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """There is room for two: as many sleeping laptops kept everybody from auditing."""
     monkeypatch.setattr(streamed_responses, "EXPORT_TIMEOUT_S", 0.2, raising=False)
     sleeping = [await api.ask("GET /v1/export") for _ in range(streamed_responses.EXPORTS_MAX)]
@@ -98,7 +98,7 @@ async def test_who_does_not_read_an_export_makes_room(api: Api, monkeypatch: pyt
     await until(lambda: api.app[streamed_responses.EXPORT_SLOTS]._value == streamed_responses.EXPORTS_MAX)
 
 
-async def test_who_does_not_read_events_is_sent_away(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_stalled_event_reader_is_disconnected(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(streamed_responses, "EVENT_TIMEOUT_S", 0.2, raising=False)
     reader, _ = await api.ask("GET /v1/events")
     assert await reader.readline() == b"HTTP/1.1 200 OK\r\n"

@@ -74,7 +74,7 @@ async def ends(connection: Connection) -> bool:
 
 
 @pytest.mark.parametrize("connect", [PortLimits(request_s=1.0)], indirect=True)
-async def test_who_asks_nothing_is_sent_away(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_idle_connection_is_closed(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
     asks = await connect()
     await ask(asks)
     monkeypatch.setattr("ledgerd.http.connection_limits.TLS_S", 0.1)
@@ -120,7 +120,7 @@ async def test_a_connection_for_peers_ends_with_its_first_answer(connect: Connec
     assert b" 400 Bad Request" in await asyncio.wait_for(long[0].read(), WAIT_S)
 
 
-async def test_who_only_knocks_takes_no_room(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_port_probes_use_no_connection_slot(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
     """As what watches a port: it connects, and leaves."""
     monkeypatch.setattr("ledgerd.http.connection_limits.TLS_S", 1_000.0)
     for _ in range(3):
@@ -139,7 +139,7 @@ async def test_who_only_knocks_takes_no_room(connect: Connect, monkeypatch: pyte
     ],
     ids=["no HTTP", "header", "line"],
 )
-async def test_what_is_no_request_is_answered_with_a_problem(connect, caplog, request_bytes, detail):
+async def test_malformed_request_gets_a_problem_response(connect, caplog, request_bytes, detail):
     """And nothing of it is in the log: it may be anything."""
     reader, writer = await connect()
     writer.write(request_bytes)

@@ -41,7 +41,7 @@ async def ask(session: ClientSession, url: str, client: str = "") -> int:
         return response.status
 
 
-async def test_who_asks_too_often_is_told_to_wait(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_frequent_requests_are_rate_limited(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client_limits, "REQUESTS_AT_ONCE", 3)
     async with ClientSession() as session:
         # Whatever it says of itself: no proxy is trusted here.

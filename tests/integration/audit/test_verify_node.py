@@ -109,7 +109,7 @@ def test_a_running_node(node: Node, genesis: Genesis, original: Parts) -> None:
     assert node.asked == ["/v1/export?from=1"]
 
 
-def test_a_lost_connection_is_made_anew(node: Node, genesis: Genesis) -> None:
+def test_lost_connection_is_reopened(node: Node, genesis: Genesis) -> None:
     node.cut_after = [12, 9]
     source = NodeSource(node.url)
     report = verify_chain(source, genesis, rules=rules_of(genesis))
@@ -166,7 +166,7 @@ async def test_a_node_that_joined_by_a_snapshot_names_ways_out() -> None:
     assert "audit its data directory" in refused.value.hint
 
 
-def test_the_port_for_peers(node: Node) -> None:
+def test_peer_port_is_refused_as_a_chain_source(node: Node) -> None:
     """It speaks HTTP too, and has no chain to give."""
     node.status = 404
     with pytest.raises(StoreError, match="API address"):

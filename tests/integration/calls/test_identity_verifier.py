@@ -114,7 +114,7 @@ async def test_list_of_an_authority_needs_no_download_of_its_signer(tmp_path):
         assert site.asked == ["/a.pem", "/a.crl"]
 
 
-async def test_who_was_revoked_signs_no_more(tmp_path, monkeypatch):
+async def test_revoked_certificate_is_no_longer_accepted(tmp_path, monkeypatch):
     root = make_root()
     async with serving(tmp_path) as site, verifying(tmp_path, root, site.web) as verifier:
         places = {name: [list_at(f"{site.url}/{name}.crl")] for name in ("good", "gone", "late", "missing", "forged")}

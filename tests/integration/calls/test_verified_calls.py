@@ -276,7 +276,7 @@ async def test_nobody_waits_for_a_node_that_hangs_or_is_down(tmp_path: Path) -> 
         assert [line for line in log.splitlines() if CALLER[1:] in line or ANSWERS[1:] in line] == []
 
 
-async def test_who_hangs_up_while_the_node_is_asked_rings_nowhere(tmp_path: Path) -> None:
+async def test_call_cancelled_during_verification_does_not_ring(tmp_path: Path) -> None:
     async with arranged(tmp_path) as calls:
         calls.node.is_asleep = True
         own = calls.own

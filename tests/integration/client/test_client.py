@@ -204,7 +204,7 @@ async def test_tls(node: LocalNode, tmp_path: Path) -> None:
             assert (await later.submit(make_records(1)))[0].is_kept
 
 
-async def test_the_same_without_waiting(node: LocalNode) -> None:
+async def test_async_client_behaves_the_same(node: LocalNode) -> None:
     with relay_to(node.place.url, 429, "lost", "cut") as relay:
         async with AsyncClient(relay.url, node.place.token) as ledger:
             assert [one.outcome for one in await ledger.submit(make_records(2))] == ["already stored"] * 2

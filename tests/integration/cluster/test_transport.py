@@ -352,7 +352,7 @@ async def test_large_frames_right_behind_the_proof_are_read(make):
         (b"\x02\x91\xc4\x40" + bytes(64), "Proof after the handshake"),
     ],
 )
-async def test_what_is_no_message_ends_the_connection(make, frame, reason):
+async def test_malformed_message_closes_the_connection(make, frame, reason):
     """With a reason for the peer, and a fault for its score."""
     a = await make(LOW)
     async with raw_peer(a) as ws:
@@ -616,7 +616,7 @@ async def test_tls_is_bound_to_the_keys(make, tmp_path, honest):
 
 
 @pytest.mark.parametrize("url", ["", "http://a:1", "ws://a", "ws://:1", "ws://a:1/path", "ws://a:99999", "ws://[::1"])
-def test_what_is_no_address(url):
+def test_invalid_address_is_refused(url):
     """A scheme, a host and a port."""
     with pytest.raises(ConfigError, match="invalid peer address"):
         check_url(url, allow_plaintext=True)

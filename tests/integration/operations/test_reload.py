@@ -108,7 +108,7 @@ def test_a_hangup_renews_the_certificate_and_names_what_waits(node: LocalNode) -
     config.write_text(text)
 
 
-def test_what_cannot_be_reloaded_leaves_all_as_it_is(node: LocalNode) -> None:
+def test_failed_reload_changes_nothing(node: LocalNode) -> None:
     shown, config = certificate_of(node), node.place.home / "node.toml"
     text = config.read_text()
     config.write_text("nonsense = 1\n" + text)

@@ -310,7 +310,7 @@ def test_the_node_replaces_a_damaged_file(network: Network) -> None:
     assert re.search(r"BAD +(?!disk|\s)", operator.follow(section)[0]) is None
 
 
-def test_who_sends_false_data_is_found(network: Network) -> None:
+def test_peer_that_sends_forged_data_is_identified(network: Network) -> None:
     """A vote that another key signed, from a member's node."""
     operator, nodes, feeder = network
     section = "A peer sends false or useless data"

@@ -26,7 +26,7 @@ def test_the_same_seed_gives_the_same_faults() -> None:
     assert all(0 <= fault.at_s <= WAVE_S and not {*fault.nodes} & {*fault.others} for fault in faults)
 
 
-def test_what_needs_root_is_left_out() -> None:
+def test_faults_that_need_root_are_skipped() -> None:
     faults = [fault for wave in waves(7, 500, 5, per_wave=16, without=AT_DISK) for fault in wave]
     assert {fault.kind for fault in faults} == set(Kind) - AT_DISK
 

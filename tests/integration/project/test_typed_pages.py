@@ -174,7 +174,7 @@ def test_sections_that_other_tests_type_have_no_new_commands() -> None:
     assert found == {section: count for section, (count, _) in ELSEWHERE.items()}
 
 
-def test_what_is_listed_is_there() -> None:
+def test_listed_items_exist() -> None:
     commands = [line for page in pages() for block in blocks_of(page) for line in logical_lines(block.commands)]
     assert [path for _, path in ELSEWHERE.values() if not (ROOT / path).exists()] == []
     assert [one for one in NOT_TYPED if not any(re.match(one, command) for command in commands)] == []

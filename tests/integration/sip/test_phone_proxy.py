@@ -173,7 +173,7 @@ async def test_only_who_has_a_number_registers_and_calls_with_it(tmp_path: Path)
         assert not invite.one("Proxy-Authorization")
 
 
-async def test_where_calls_of_browsers_go(tmp_path: Path) -> None:
+async def test_browser_calls_are_routed_as_documented(tmp_path: Path) -> None:
     """Not to the numbers that the manual bars; and to the platform if the called number's browser was closed.
 
     The node knows for an hour where that browser was: at this proxy.

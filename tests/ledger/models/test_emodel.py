@@ -130,7 +130,7 @@ def test_rate_clamps_r_at_zero():
         (1, 100, -1, 0),
     ],
 )
-def test_what_contradicts_itself_is_unratable(lost, expected, loss_events, one_way_us):
+def test_contradictory_input_is_unratable(lost, expected, loss_events, one_way_us):
     rated = emodel.rate(0, 4_300, lost=lost, expected=expected, loss_events=loss_events, one_way_us=one_way_us)
     assert rated is None
 

@@ -68,7 +68,7 @@ def test_r_is_clamped_at_zero(scale):
         (10, 100, 2, 0),
     ],
 )
-def test_what_contradicts_itself_or_came_in_bursts_is_unratable(lost, expected, loss_events, one_way_us):
+def test_contradictory_input_or_burst_loss_is_unratable(lost, expected, loss_events, one_way_us):
     rated = emodel_wide.rate(
         WIDEBAND, 0, 4_300, lost=lost, expected=expected, loss_events=loss_events, one_way_us=one_way_us
     )

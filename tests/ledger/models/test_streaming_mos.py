@@ -172,7 +172,7 @@ def test_better_codecs_are_never_worse_than_h264():
         replace(stream(GOOD), stalls=None),
     ],
 )
-def test_what_is_not_known_is_not_rated(changed):
+def test_unknown_input_is_not_rated(changed):
     assert streaming_mos.rate(changed, 0) is None
 
 

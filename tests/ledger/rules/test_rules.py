@@ -263,7 +263,7 @@ RATED = st.one_of(g107_records(), rtpengine_records(), freeswitch_records(), rep
 
 
 @given(st.one_of(calls(), RATED, energy_records()))
-def test_what_the_models_make_passes(record):
+def test_model_output_passes_the_rules(record):
     assert verdict(record) is None
     assert verdict(record, NEWEST) is None
 

@@ -172,7 +172,7 @@ def test_members_vote_for_all_and_for_one() -> None:
     assert allowance_of(removed, "dora") // 1_000_000 == 100
 
 
-def test_who_is_removed_leaves_no_usage_behind() -> None:
+def test_removed_member_leaves_no_usage() -> None:
     """Its last transaction may be in the very block that removes it."""
     usage, tx = BlockUsage(STATE, NOW_MS), letter(1, 1)
     usage.add(tx.envelope, tx.size)

@@ -71,7 +71,7 @@ def test_a_decision_takes_effect() -> None:
         ({"first_epoch": 1}, "decision.first_epoch"),
     ],
 )
-def test_what_does_not_fit(changes: dict[str, Any], where: str) -> None:
+def test_inapplicable_decision_is_refused(changes: dict[str, Any], where: str) -> None:
     with pytest.raises(UnusableTransaction) as caught:
         apply(wanted_by(replace(FIRST, **changes), NAMES))
     assert caught.value.where == where
@@ -122,7 +122,7 @@ def test_one_member_with_two_keys_is_one_member() -> None:
         apply(twice, state)
 
 
-def test_what_is_wrong_by_itself() -> None:
+def test_malformed_decision_is_refused() -> None:
     good = wanted_by(FIRST, NAMES)
     check_signed_decision(good)
     with pytest.raises(FieldError, match="the end is before the start"):

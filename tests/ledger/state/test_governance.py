@@ -399,7 +399,7 @@ def test_a_member_is_removed_with_all_it_has() -> None:
     assert not any("dora" in pair for pair in without.delegations)
 
 
-def test_who_was_removed_has_no_say_and_comes_back_without_its_past() -> None:
+def test_removed_member_has_no_vote_and_returns_without_its_history() -> None:
     removed = carried(STATE, propose(ProposalAction.REMOVE, "dora"))
     assert refusal(removed, "dora", CandidateChange(None)) == ("envelope.member_id", "unknown member")
     back = carried(removed, admit("dora"), ("alba", "bora"))
@@ -431,7 +431,7 @@ def test_a_struck_member_is_readmitted_and_stands_by_itself() -> None:
     assert apply(readmitted, "cima", CandidateChange(STATE.candidates["cima"]))
 
 
-def test_who_was_not_struck_is_not_readmitted() -> None:
+def test_only_ejected_members_can_be_readmitted() -> None:
     proposal = propose(ProposalAction.READMIT, "cima")
     assert refusal(STATE, "alba", proposal) == ("proposal.member_id", "the member has not been ejected")
 
@@ -480,7 +480,7 @@ def test_whoever_is_no_member_changes_nothing() -> None:
         assert refusal(STATE, "edda", payload) == ("envelope.member_id", "unknown member")
 
 
-def test_what_does_not_fit_changes_nothing() -> None:
+def test_inapplicable_payload_changes_nothing() -> None:
     before = STATE.tree.root
     refusal(STATE, "alba", KeyChanges([add(), revoke(BORA)]))
     assert STATE.tree.root == before

@@ -164,7 +164,7 @@ REJECTED: dict[str, tuple[Any, str]] = {
 
 
 @pytest.mark.parametrize("payload", GOOD.values(), ids=GOOD.keys())
-def test_what_is_right_is_read(payload: Any) -> None:
+def test_valid_payload_is_parsed(payload: Any) -> None:
     assert read(payload) == payload
 
 

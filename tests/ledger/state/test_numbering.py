@@ -133,7 +133,7 @@ def test_another_holder_announces_nothing_yet() -> None:
         (WarningChange("44", WarningReason.FORGED, NOW_MS + numbering.WARNING_MS_MAX + 1), "until_ms"),
     ],
 )
-def test_what_does_not_fit(payload: Any, where: str) -> None:
+def test_inapplicable_payload_is_refused(payload: Any, where: str) -> None:
     with pytest.raises(UnusableTransaction) as caught:
         apply(FOUNDED, "alba", payload, NOW_MS)
     assert caught.value.where == where
@@ -141,7 +141,7 @@ def test_what_does_not_fit(payload: Any, where: str) -> None:
         apply(FOUNDED, "nobody", payload, NOW_MS)
 
 
-def test_what_is_wrong_by_itself() -> None:
+def test_malformed_payload_is_refused() -> None:
     for prefixes in (["49", "44"], ["44", "44"]):
         with pytest.raises(InvalidTransaction, match="sorted"):
             check_prefixes(Grant(prefixes, None))

@@ -61,7 +61,7 @@ def test_an_empty_set_makes_no_row() -> None:
     assert RecordIndex(MemoryStore()).add(1, made) == []
 
 
-def test_what_was_added_is_there_before_it_is_written() -> None:
+def test_added_entries_are_visible_before_they_are_written() -> None:
     index = RecordIndex(MemoryStore())
     index.add(7, overlay({5: {1}}, {4}))
     assert index.find(5, EVERY_KEY) == {key(1)}

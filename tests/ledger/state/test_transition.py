@@ -423,7 +423,7 @@ def test_genesis() -> None:
     assert block_time_ms(GENESIS, SLOT) == NOW_MS
 
 
-def test_what_is_sealed_applies(taken: Taken, transactions: list[CheckedTransaction]) -> None:
+def test_sealed_block_applies(taken: Taken, transactions: list[CheckedTransaction]) -> None:
     parent = genesis_chain(GENESIS, STATE)
     block = sealed(parent, taken, transactions, CERTIFICATE)
     header = block.sealed.header

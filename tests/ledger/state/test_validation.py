@@ -497,7 +497,7 @@ class OneCodeRefused(NoRules):
     )
 )
 @settings(max_examples=50, deadline=None)
-def test_what_is_found_first_does_not_depend_on_chunks(spoils: dict[int, str]) -> None:
+def test_first_error_does_not_depend_on_chunks(spoils: dict[int, str]) -> None:
     items = [spoiled(spoils[i], i) if i in spoils else ITEMS[i] for i in range(300)]
     told = []
     for way in (summary_of, check_records):

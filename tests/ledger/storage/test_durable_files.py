@@ -31,7 +31,7 @@ def test_whatever_goes_wrong_the_old_contents_stay_alone(tmp_path: Path) -> None
     assert (file.read_text(), list(tmp_path.iterdir())) == ("old", [file])
 
 
-def test_what_a_crash_left_does_not_stand_in_the_way(tmp_path: Path) -> None:
+def test_files_left_by_a_crash_do_not_block_a_write(tmp_path: Path) -> None:
     (tmp_path / "keys.new").symlink_to(tmp_path / "elsewhere")
     replace_file(tmp_path / "keys", b"new")
     assert [path.name for path in tmp_path.iterdir()] == ["keys"]

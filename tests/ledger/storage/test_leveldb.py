@@ -75,7 +75,7 @@ def flip(path: Path, offset: int) -> None:
     path.write_bytes(data)
 
 
-def test_what_was_written_is_there_after_opening_again(path: Path) -> None:
+def test_written_data_survives_reopening(path: Path) -> None:
     for _ in range(2):
         store = LevelStore(path, create=False)
         check_steps(store, 10)
@@ -612,7 +612,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
 
 
 @pytest.mark.slow
-def test_a_really_full_disk(small_disk: Path) -> None:
+def test_store_recovers_from_a_full_disk(small_disk: Path) -> None:
     """Filled to the last byte by bodies; then there is room again."""
     store = LevelStore(small_disk / "data", reserve_bytes=0)
 

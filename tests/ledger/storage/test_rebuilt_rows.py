@@ -84,7 +84,7 @@ def test_new_rows_have_every_transaction(path: Path) -> None:
     assert bodies(path) == (b"new", {*range(COUNT + 1)})
 
 
-def test_what_does_not_become_whole_leaves_the_old_rows_as_they_were(path: Path) -> None:
+def test_incomplete_rebuild_keeps_the_old_rows(path: Path) -> None:
     renew(path)
     assert bodies(path) == (b"old", {*range(COUNT)})
     delete_leftovers(path, keep_replaced=False)

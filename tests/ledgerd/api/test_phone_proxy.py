@@ -41,7 +41,7 @@ def test_accounts_are_those_that_kamailio_computes(tmp_path: Path) -> None:
         (URL, ADDRESS, "a secret with spaces in it", "phone.secret"),
     ],
 )
-def test_what_cannot_be_used(tmp_path: Path, url: str, address: str, text: str, where: str) -> None:
+def test_unusable_settings_are_refused(tmp_path: Path, url: str, address: str, text: str, where: str) -> None:
     secret = tmp_path / "phone.secret"
     secret.write_text(text)
     with pytest.raises(ConfigError) as refused:

@@ -94,7 +94,7 @@ def test_after_a_restart_nothing_from_before_opens_and_no_nonce_comes_again(pair
     assert restarted.keys.decrypt(before, one.keys.card, now_ms=NOW_MS) is None
 
 
-def test_who_copies_the_card_of_another_is_nobody_else(pair: tuple[End, End]) -> None:
+def test_copied_certificate_does_not_impersonate_its_owner(pair: tuple[End, End]) -> None:
     """Its holder has no key for it, and the other's messages open as before."""
     one, other = pair
     assert one.keys.card is not None

@@ -25,7 +25,7 @@ def test_the_operator_weighs_carbon_and_quality(percent, order):
     assert all(0 <= way.cost <= 1_000 for way in ways)
 
 
-def test_what_nobody_knows_is_no_advantage():
+def test_unknown_values_give_no_advantage():
     ways = rank_points([NOWHERE, OSLO, WARSAW], CO2_UG, {}, carbon_percent=100)
     # As much carbon as the worst; then the one with more room.
     assert [(way.point.name, way.co2_ug) for way in ways] == [("oslo", 30), ("nowhere", None), ("warsaw", 1_000)]

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from ledgerd.calls.lookup_limits import AT_ONCE, PER_S, LookupLimits
+from ledgerd.calls.lookup_limits import AT_ONCE, LOOKUPS_PER_S, LookupLimits
 
 
 def test_a_member_that_tries_all_numbers_is_stopped() -> None:
     limits = LookupLimits()
     hour_s = 3_600
     allowed = sum(limits.count_lookup("bravo", str(number), now_ms=100 * number) for number in range(10 * hour_s))
-    assert allowed <= AT_ONCE + PER_S * hour_s
+    assert allowed <= AT_ONCE + LOOKUPS_PER_S * hour_s
     assert limits.refused == 10 * hour_s - allowed
     assert limits.count_lookup("charlie", "1", now_ms=1_000 * hour_s)
 

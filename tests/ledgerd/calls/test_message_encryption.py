@@ -30,13 +30,13 @@ def fault_of(opener: MessageDecryptor, number: int, text: bytes, now_ms: int = N
 
 
 @given(st.binary(max_size=CONTENT_BYTES_MAX))
-def test_what_is_sealed_is_opened(content: bytes) -> None:
+def test_encryption_round_trips(content: bytes) -> None:
     number, text = MessageEncryptor(KEY).encrypt(content, now_ms=NOW_MS)
     assert limits.SEALED_BYTES_MIN <= len(text) <= limits.SEALED_BYTES_MAX
     assert MessageDecryptor(KEY).decrypt(number, text, now_ms=NOW_MS) == (content, 0)
 
 
-def test_what_is_said_of_a_call_shows_in_no_length() -> None:
+def test_message_length_reveals_nothing_about_the_call() -> None:
     sealer = MessageEncryptor(KEY)
     assert len({len(sealer.encrypt(bytes(length), now_ms=NOW_MS)[1]) for length in range(119)}) == 1
     with pytest.raises(ValueError):
@@ -73,7 +73,7 @@ def test_numbers_far_below_the_highest_are_over() -> None:
 
 
 @given(st.data())
-def test_what_was_changed_does_not_open(data: st.DataObject) -> None:
+def test_tampered_message_does_not_decrypt(data: st.DataObject) -> None:
     """Nor does it keep the genuine message from being opened."""
     number, text = MessageEncryptor(KEY).encrypt(b"call", now_ms=NOW_MS)
     opener, at = MessageDecryptor(KEY), data.draw(st.integers(0, len(text) - 1))

@@ -74,7 +74,7 @@ def test_warnings_and_points() -> None:
     assert (numbering.points_of("alfa"), numbering.points_of("bravo")) == ([POINT], ())
 
 
-def test_it_is_made_anew_only_where_numbers_changed() -> None:
+def test_table_is_rebuilt_only_when_numbers_change() -> None:
     state = state_with({"44": "alfa"})
     numbering = Numbering(state)
     assert numbering.has_same_entries(state.changed({("member", "alfa"): MemberEntry(1)}))
@@ -96,7 +96,7 @@ def test_a_range_that_moves_while_calls_from_there_are_on_their_way() -> None:
     assert verdict(Numbering(after, Numbering(before))) is Verdict.ANNOUNCED
 
 
-def test_who_served_a_number_speaks_for_it_a_minute_longer(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_previous_carrier_is_accepted_for_another_minute(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = {"ms": 1_000_000}
     monkeypatch.setattr(number_lookup, "steady_ms", lambda: clock["ms"])
     states = [state_with({"4420": "alfa"})]

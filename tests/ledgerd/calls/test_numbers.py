@@ -35,7 +35,7 @@ def test_a_withheld_number_has_no_digits(text):
 
 
 @pytest.mark.parametrize("text", ["sip:anna@host.test", "112", "urn:service:sos", "10.0.0.1", "+0", "x" * 600])
-def test_what_is_no_number_is_none(text):
+def test_invalid_number_yields_none(text):
     assert digits_of(text) is None
 
 

@@ -25,7 +25,7 @@ def test_nothing_is_kept_longer_than_it_is_valid():
     assert not placed._by_callee
 
 
-def test_the_oldest_make_room(monkeypatch):
+def test_oldest_passports_are_evicted(monkeypatch):
     monkeypatch.setattr(passport_store, "PLACED_MAX", 3)
     placed = PassportStore()
     for number in range(5):

@@ -87,7 +87,7 @@ CLAIMS = {"attest": "A", "orig": {"tn": CALLER}, "dest": {"tn": [CALLEE]}, "iat"
         ({}, {"orig": {"uri": "sip:a@b"}}),
     ],
 )
-def test_what_vouches_for_no_number_is_passed_over(head, claims):
+def test_passport_without_a_number_is_skipped(head, claims):
     signature = urlsafe_b64encode(bytes(64)).decode().rstrip("=")
     assert proves(f"{encoded(HEAD)}.{encoded(CLAIMS)}.{signature};info=<x>") == 1
     assert proves(f"{encoded(HEAD | head)}.{encoded(CLAIMS | claims)}.{signature};info=<x>") == 0
@@ -98,7 +98,7 @@ def test_nonsense_is_no_signature(header):
     assert parse_passports(header) == []
 
 
-def test_what_is_signed_is_what_the_standard_says():
+def test_signed_passport_follows_rfc_8588():
     """RFC 8588, 6, with the errata 6656; nobody can predict the signature."""
     signer = new_signer("https://cert.example.org/passport.cer")
     token, _, parameters = signer.sign("12155550121", "12155550131", is_own=True, now_s=1443208345).partition(";")

@@ -10,7 +10,7 @@ from ledgerd.calls.messages import (
     NumberQuestion,
     NumberQuestions,
 )
-from ledgerd.calls.question_batches import STALE_MS, USUAL_MS, WAITING_MS, QuestionBatches
+from ledgerd.calls.question_batches import DEFAULT_LATENCY_MS, STALE_MS, WAITING_MS, QuestionBatches
 
 ONE, TWO = b"1", b"2"
 QUESTION = NumberQuestion("442079460101", 7, None)
@@ -57,7 +57,7 @@ def test_questions_go_together_while_others_are_being_answered():
 def test_a_node_of_an_earlier_release_never_answers_and_keeps_nobody_from_asking():
     rounds, heard = QuestionBatches(), list[NumberAnswer]()
     rounds.ask("alfa", QUESTION, heard.append, now_ms=0)
-    assert rounds.expected_answer_ms("alfa") == USUAL_MS
+    assert rounds.expected_answer_ms("alfa") == DEFAULT_LATENCY_MS
     old = rounds.next_batch("alfa", [ONE], now_ms=0)
     rounds.ask("alfa", QUESTION, heard.append, now_ms=1)
     assert rounds.next_batch("alfa", [ONE], now_ms=STALE_MS - 1) is None

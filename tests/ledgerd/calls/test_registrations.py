@@ -67,7 +67,7 @@ def test_the_carrier_says_where_its_user_is(book):
     assert len(book.known) == 0
 
 
-def test_what_one_carrier_says_does_not_count_for_another_ones_number(book):
+def test_registration_by_one_carrier_does_not_cover_anothers_number(book):
     """Any member can sign a certificate for any number."""
     theirs = KeptRegistration(registration("sip:thief.example", from_ms=NOW_MS + 1), "bravo", "bravo", NOW_MS + 1)
     assert book.add(OWN)
@@ -103,7 +103,7 @@ def test_a_clock_here_that_was_ahead_keeps_none_out_either(book):
     assert book.find().address == "sip:home.example"
 
 
-def test_what_a_user_signed_for_one_member_no_other_one_can_hand_on(book):
+def test_registration_signed_for_one_member_cannot_be_used_by_another(book):
     for_bravo = registration(certificate=CERTIFICATE, key=USER, member_id="bravo")
     for_nobody = registration(certificate=CERTIFICATE, key=USER)
     assert book.known.verified_carrier(for_bravo, "bravo", now_ms=NOW_MS) == "alfa"
@@ -146,7 +146,7 @@ SELF_MADE = make_certificate(CHAIN, NUMBER, USER.public_key, key=USER, until_ms=
         (registration(from_ms=NOW_MS + AHEAD_MS + 1, life_ms=1000), FieldError, "from_ms"),
     ],
 )
-def test_what_is_wrong_is_named(book, wrong, error, where):
+def test_error_names_the_fault(book, wrong, error, where):
     with pytest.raises(error) as caught:
         book.known.verified_carrier(wrong, "alfa", now_ms=NOW_MS)
     assert caught.value.where == where

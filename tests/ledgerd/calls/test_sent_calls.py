@@ -234,7 +234,7 @@ def test_whoever_was_told_of_a_call_is_told_again_until_somebody_answers():
     assert repeated(calls, 4 * REPEAT_MS) == []
 
 
-def test_a_node_that_begins_anew_is_told_of_all_calls_that_ring():
+def test_restarted_node_is_sent_all_ringing_calls():
     calls = sent(at_ms=1)
     for number in range(REPEATED_AT_ONCE + 9):
         calls.add(number.to_bytes(15), SentCall("bravo", "442071838750", "4930901820", "", "", 2))

@@ -36,7 +36,7 @@ def test_an_entry_is_there_until_its_time_is_over(steps):
         assert {key for key in map(bytes, ([name] for name in range(6))) if table.get(key) is not None} == set(expected)
 
 
-def test_what_was_taken_out_long_before_its_time_takes_no_memory():
+def test_entries_removed_early_take_no_memory():
     table = TTLCache[int](100)
     for number in range(2_000):
         now_ms, key = number * 1_000, number.to_bytes(4)

@@ -36,7 +36,7 @@ def judged(announcements: Announcements, asked: IncomingCall) -> Assessment:
 @pytest.mark.parametrize("number", [0, 1, 2])
 @pytest.mark.parametrize("call_id", ["a@alfa", "b2bua-1"])
 @pytest.mark.parametrize("is_carrier_first", [True, False])
-def test_who_serves_the_caller_is_believed_whoever_else_announces_the_call(number, call_id, is_carrier_first):
+def test_callers_carrier_is_trusted_over_other_announcers(number, call_id, is_carrier_first):
     # A carrier between the two may tell of the call that it passes on, and anybody may claim to know of one.
     said = [("alfa", 1, "a@alfa"), ("charlie", 2, "a@alfa")]
     announcements = known(*(said if is_carrier_first else reversed(said)))
@@ -49,7 +49,7 @@ def test_who_serves_the_caller_is_believed_whoever_else_announces_the_call(numbe
         announcements.mark_arrived(found.match.announcement_id, asked.call_id_hash)
 
 
-def test_who_does_not_serve_the_caller_is_not_believed():
+def test_carrier_that_does_not_serve_the_caller_is_not_trusted():
     assert judged(known(("charlie", 2, "a")), IncomingCall(ANNA, SHOP)) == Assessment(
         Verdict.UNKNOWN,
         known(("charlie", 2, "a")).find(IncomingCall(ANNA, SHOP), now_ms=1),

@@ -79,7 +79,7 @@ def carried(event: str) -> dict[str, str]:
     return dict(re.findall(r"\$json\(cdr/(\w+)\) = \$param\((\w+)\);", route))
 
 
-def test_what_is_collected_is_written() -> None:
+def test_extra_fields_are_declared_set_and_sent() -> None:
     """An extra field is declared, set, and carried; nothing is carried that no event has."""
     assert set(re.findall(r"\$acc_extra\((\w+)\) =", SCRIPT + CALLS)) == set(EXTRA_FIELDS)
     written = {*CORE_FIELDS, *EXTRA_FIELDS, "duration", "ms_duration", "setuptime", "created"}
@@ -96,7 +96,7 @@ def calls(body: bytes) -> list[SourceCall]:
 
 
 @pytest.mark.parametrize("index", range(len(EVENTS)))
-def test_what_the_script_makes_of_an_event_is_the_call(index: int) -> None:
+def test_script_output_matches_the_native_event(index: int) -> None:
     """It says as much as OpenSIPS's own notification, whose null members are left out."""
     event = EVENTS[index]
     document = {name: event["params"].get(source) for name, source in carried(event["method"]).items()}
@@ -106,7 +106,7 @@ def test_what_the_script_makes_of_an_event_is_the_call(index: int) -> None:
     assert made == whole
 
 
-def test_what_opensips_wrote_is_read() -> None:
+def test_real_opensips_output_is_parsed() -> None:
     """A run of the lab: a busy number, a caller who gave up, one call without RTCP and two with it."""
     found = calls(b"\n".join(RECORDED))
     assert [call.sip_code for call in found] == [486, 487, 200, 200, 200]

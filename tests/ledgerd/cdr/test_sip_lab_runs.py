@@ -38,7 +38,7 @@ def heard(answer: dict[str, Any], label: str, which: str) -> SourceQualityReadin
 
 
 @pytest.mark.parametrize(("run", "call"), MEASURED)
-def test_what_each_side_heard_is_in_the_cdr(run: str, call: dict[str, Any]) -> None:
+def test_cdr_has_the_quality_of_both_sides(run: str, call: dict[str, Any]) -> None:
     """Also where Kamailio itself does not find the sides in rtpengine's answer, and the configuration does."""
     (cdr,) = [parse_cdr(cdr) for cdr in RUNS[run]["cdrs"] if cdr["call_id"] == call["call_id"]]
     said = {quality.observer: quality for quality in cdr.qualities}

@@ -65,7 +65,7 @@ def test_what_would_be_left_out_is_refused(line: str, where: str, tmp_path: Path
         (f"ledger-settle balance show bravo 2027-01 --name alfa=Alfa {KEYS}", "--name"),
     ],
 )
-def test_what_has_no_effect_elsewhere_is_said(line: str, option: str, tmp_path: Path, monkeypatch) -> None:
+def test_option_without_effect_gets_a_warning(line: str, option: str, tmp_path: Path, monkeypatch) -> None:
     """The command goes on: a program may have given that option for years."""
     monkeypatch.chdir(tmp_path)
     assert f"{option} has no effect: " in run(line).stderr

@@ -84,7 +84,7 @@ def test_a_batch_that_is_interrupted_says_how_far_it_came(client: Client) -> Non
     assert [one.tx_id for one in caught.value.handed] == [str(number) for number in range(2_000)]
 
 
-def test_what_is_no_json_says_how_far_a_batch_came(client: Client) -> None:
+def test_non_json_response_reports_batch_progress(client: Client) -> None:
     with pytest.raises(WrongArgument, match="record 1500") as caught:
         client.submit([*range(1_500), {1, 2}], path="/x")
     assert len(caught.value.handed) == 1_000
@@ -97,7 +97,7 @@ def test_a_generator_is_read_as_it_is_handed_in(client: Client) -> None:
     assert len(read) == 1_001
 
 
-async def test_the_same_without_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_async_client_behaves_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
     client = AsyncClient(URL, retry_s=0)
     monkeypatch.setattr(client._http, "ask", Carrier(2).ask_later)
     with pytest.raises(NoAnswer, match="gone") as caught:
@@ -168,6 +168,6 @@ def test_progress_is_shown_on_request(monkeypatch: pytest.MonkeyPatch, capsys: p
 
 
 @pytest.mark.parametrize("path", ["v1/head", "", "/v1/records?from=a b", "/v1/\u00e9", "/v1/\n"])
-def test_what_is_no_path(path: str) -> None:
+def test_invalid_path_is_refused(path: str) -> None:
     with pytest.raises(WrongArgument, match="path: invalid path"):
         Client(URL).get(path)

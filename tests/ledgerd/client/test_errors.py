@@ -65,7 +65,7 @@ def test_errors_come_through_to_other_processes(error: LedgerdError) -> None:
         ((200, b""), False),
     ],
 )
-def test_what_may_be_otherwise_in_a_while(answer: tuple[int, bytes], may: bool) -> None:
+def test_transient_errors_are_recognised(answer: tuple[int, bytes], may: bool) -> None:
     assert is_temporary(Answer(URL, *answer)) == may
 
 

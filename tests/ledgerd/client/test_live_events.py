@@ -52,7 +52,7 @@ def test_only_what_comes_is_of_interest_at_first() -> None:
     assert shown(network, following, 11, 12) == [11, 12]
 
 
-def test_what_a_program_has_seen_does_not_come_again() -> None:
+def test_seen_events_are_not_repeated() -> None:
     network = Network({URL: Chain(10)})
     following = EventFollower(network.client_of(), 7)
     network.run(following.wait_for_node())
@@ -60,7 +60,7 @@ def test_what_a_program_has_seen_does_not_come_again() -> None:
     assert shown(network, following, 9, 10, 11) == [11]
 
 
-def test_what_became_final_while_a_node_was_down_comes_first() -> None:
+def test_events_missed_during_an_outage_come_first() -> None:
     chain = Chain(10)
     network = Network({URL: chain})
     following = EventFollower(network.client_of(), None)

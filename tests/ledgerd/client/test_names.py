@@ -20,7 +20,7 @@ def test_every_name_is_there() -> None:
         _ = ledgerd.Clinet
 
 
-def test_who_waits_for_no_receipt_waits_for_no_cryptography() -> None:
+def test_cryptography_is_imported_only_for_receipts() -> None:
     program = "import sys; from ledgerd import Client; Client(); print({'aiohttp', 'cryptography'} & set(sys.modules))"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60)
     assert done.stdout == "set()\n"

@@ -64,7 +64,7 @@ def test_nobody_waits_longer_than_there_is_time() -> None:
     assert (caught.value.status, caught.value.code, network.waits) == (503, "overloaded", [])
 
 
-def test_what_only_its_operator_can_mend_is_not_waited_for() -> None:
+def test_error_that_needs_the_operator_is_not_retried() -> None:
     network = Network({A: lambda _request: (*problem(503, "not-configured"), "5")})
     assert network.run(network.client_of().ask(HEAD)).status == 503
     assert network.waits == []
@@ -72,7 +72,7 @@ def test_what_only_its_operator_can_mend_is_not_waited_for() -> None:
     assert network.run(network.client_of().ask(HEAD)).url == B
 
 
-def test_who_waits_is_told_once_what_for(caplog: pytest.LogCaptureFixture) -> None:
+def test_reason_for_waiting_is_reported_once(caplog: pytest.LogCaptureFixture) -> None:
     is_up = iter([False, False, False, True, False, True])
     network = Network({A: lambda request: fine(request) if next(is_up) else silent(request)})
     nodes = network.client_of()

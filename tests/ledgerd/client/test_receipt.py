@@ -85,7 +85,7 @@ def test_nothing_in_a_receipt_can_be_changed(one: dict[str, Any]) -> None:
         ("none.json", "cannot read the file: No such file"),
     ],
 )
-def test_what_is_no_genesis(genesis: bytes | str, words: str) -> None:
+def test_invalid_genesis_is_refused(genesis: bytes | str, words: str) -> None:
     with pytest.raises(WrongArgument, match=words):
         check_receipt(FORGED["good"].encode(), genesis)
 

@@ -93,7 +93,7 @@ def test_objects_in_a_record_get_their_defaults_too() -> None:
 
 
 @pytest.mark.parametrize("records", [5, None, "calls.csv", b"{}"])
-def test_what_are_no_records_is_said_in_a_sentence(records: Any) -> None:
+def test_invalid_records_get_a_readable_error(records: Any) -> None:
     with pytest.raises(WrongArgument, match="records: invalid records"):
         list(encode_records(records, RECORDS_PATH))
 
@@ -130,7 +130,7 @@ def test_a_record_that_stays_too_early_is_refused() -> None:
         (datetime(2026, 1, 1), "a datetime must have a time zone"),  # noqa: DTZ001
     ],
 )
-def test_what_is_no_json_is_named_by_its_number(value: object, message: str) -> None:
+def test_invalid_json_is_reported_by_its_number(value: object, message: str) -> None:
     with pytest.raises(WrongArgument, match=f"^record 1: {message}"):
         list(encode_records([{}, {"x": value}], "/x"))
 

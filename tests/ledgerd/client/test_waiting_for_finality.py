@@ -47,7 +47,7 @@ def test_each_record_has_its_own_promise() -> None:
     assert 9 <= ledger.network.now < 12
 
 
-def test_what_is_final_is_not_asked_about_again() -> None:
+def test_final_records_are_not_polled_again() -> None:
     ledger = Ledger()
     assert ledger.wait([SubmitResult("stored", str(number), 0) for number in range(200)]) == ["final"] * 200
     _, last = ledger.network.asked[-1]
@@ -55,7 +55,7 @@ def test_what_is_final_is_not_asked_about_again() -> None:
     assert "=0," not in last
 
 
-def test_when_time_is_up_it_is_said_how_far_they_came() -> None:
+def test_timeout_reports_progress() -> None:
     assert Ledger().wait([SubmitResult("stored", "1", 0), SubmitResult("stored", "999", 0)], timeout_s=10) == [
         "final",
         "stored",

@@ -27,7 +27,7 @@ def in_small_letters(text: str) -> str:
     ),
     st.sampled_from([quote, quote_plus, in_small_letters]),
 )
-def test_what_was_escaped_is_read(fields, escape) -> None:
+def test_escaped_fields_are_decoded(fields, escape) -> None:
     form = "&".join(f"{name}={escape(value)}" for name, value in fields.items())
     assert parse_form(form.encode(), KNOWN) == fields
 

@@ -179,7 +179,7 @@ async def test_a_peer_that_stopped_sending_is_answered_all_the_same() -> None:
     assert peer.pipe.is_closed
 
 
-async def test_who_has_gone_is_not_answered() -> None:
+async def test_disconnected_client_gets_no_response() -> None:
     peer = Peer()
     peer.echo.is_slow = True
     peer.send(post(b"1"))
@@ -210,7 +210,7 @@ def test_the_answer_to_head_has_no_body() -> None:
     assert peer.pipe.written.endswith(b"Content-Length: 3\r\n\r\n")
 
 
-def test_who_asks_first_hears_that_the_body_may_come() -> None:
+def test_expect_header_gets_100_continue() -> None:
     peer = Peer()
     head, body = post(b"x" * 9, "/a", "Expect: 100-continue")[:-9], b"x" * 9
     peer.send(head)
@@ -283,7 +283,7 @@ def test_all_bodies_together_have_a_bound(monkeypatch: pytest.MonkeyPatch) -> No
     assert peer.server.body_bytes == 0
 
 
-def test_who_comes_when_all_are_at_work_is_turned_away(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_new_connection_is_refused_when_all_are_busy(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_server, "CONNECTIONS_MAX", 4)
     peer = Peer()
     peer.send(b"POST / HT")
@@ -299,7 +299,7 @@ def test_who_comes_when_all_are_at_work_is_turned_away(monkeypatch: pytest.Monke
     assert not peer.connect()[1].is_aborted
 
 
-def test_who_comes_takes_the_place_of_who_has_been_idle_for_longest(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_new_connection_evicts_the_longest_idle_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """A telephone system may keep a connection for each of its calls, long after it has asked."""
     clock = [1000.0]
     monkeypatch.setattr("ledgerd.http.http_server.time.monotonic", lambda: clock[0])
@@ -331,7 +331,7 @@ def test_who_comes_takes_the_place_of_who_has_been_idle_for_longest(monkeypatch:
         (post(b"x" * 9)[:-1], http_server.REQUEST_S, 408),
     ],
 )
-def test_who_is_late_is_told_and_ended(
+def test_slow_request_times_out_and_is_closed(
     monkeypatch: pytest.MonkeyPatch, sent: bytes, late_s: float, status: int | None
 ) -> None:
     clock = [1000.0]
@@ -362,7 +362,7 @@ def test_a_long_body_gets_time_for_what_has_come(monkeypatch: pytest.MonkeyPatch
     assert [found for found, _ in peer.pipe.answers] == [408]
 
 
-def test_who_does_not_read_its_answers_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_client_that_reads_no_responses_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = [1000.0]
     monkeypatch.setattr("ledgerd.http.http_server.time.monotonic", lambda: clock[0])
     peer = Peer()

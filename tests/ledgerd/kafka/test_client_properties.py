@@ -74,7 +74,7 @@ BAD = {
 
 
 @pytest.mark.parametrize("text", BAD)
-def test_what_will_not_do_is_named(tmp_path: Path, text: str) -> None:
+def test_invalid_property_is_named(tmp_path: Path, text: str) -> None:
     with pytest.raises(ConfigError) as error:
         read(tmp_path, text)
     assert BAD[text] in error.value.sentence()

@@ -102,7 +102,9 @@ async def test_peers_cannot_keep_submissions_waiting(raws: list[bytes], monkeypa
     assert [one.raw for one in queue.checked] == [*raws[:3], raws[5]]
 
 
-async def test_what_a_block_waits_for_is_checked_first(raws: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_transactions_needed_by_a_block_are_checked_first(
+    raws: list[bytes], monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(admission_queue, "GROUP_MAX", 1)
     node = node_of(raws)
     queue, needed = node.driver._admission_queue, received(raws[4], since_ms=9)

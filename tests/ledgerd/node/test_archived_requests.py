@@ -69,7 +69,7 @@ async def test_all_is_answered_a_part_at_a_time(
     assert all(read_if_available(whole.body, tx_id) for tx_id in transactions)
 
 
-async def test_who_asks_on_meanwhile_is_told_at_once(
+async def test_further_requests_during_a_read_are_answered_at_once(
     store: LevelStore, genesis: Genesis, place: ArchiveStorage, ids: list[tuple[bytes, bytes]]
 ) -> None:
     """So nobody makes a node read without end."""

@@ -117,7 +117,7 @@ def test_a_flood_of_one_member_is_not_noticed_by_others(make: Make) -> None:
     assert victim.rejected == []
 
 
-def test_who_sends_too_much_by_way_of_a_peer_is_slowed_there(make: Make) -> None:
+def test_flooding_through_a_peer_is_throttled_at_that_peer(make: Make) -> None:
     network = make("alba", "evil", "cima", links="01 12")
     _, between, addressee = network.nodes
     evil = network.nodes[0]
@@ -153,7 +153,7 @@ def test_a_peer_between_can_neither_read_nor_change_nor_repeat(make: Make) -> No
     assert other.wire.dropped == {"forged": 2, "unknown key": 1, "replayed": 1}
 
 
-def test_what_was_passed_on_goes_no_further(make: Make) -> None:
+def test_relayed_message_is_not_relayed_again(make: Make) -> None:
     network = make("alba", "bora", "cima", "dora", links="01 12 23")
     sealed = Sealed(network.nodes[0].key.key_id, network.nodes[3].key.key_id, bytes(20), bytes(20), 0, bytes(144))
     network.nodes[2].take(network.nodes[1], sealed)
@@ -161,7 +161,7 @@ def test_what_was_passed_on_goes_no_further(make: Make) -> None:
     assert not network.nodes[0].wire.send("dora", call(1))
 
 
-def test_who_lost_a_message_knows_that_it_does_not_know_all(make: Make) -> None:
+def test_node_detects_a_lost_message(make: Make) -> None:
     network = make("alba", "bora", links="01")
     one, other = network.nodes
     network.pass_time(5)
@@ -424,7 +424,7 @@ def test_whoever_remembers_calls_is_told_of_nodes_that_forget(make: Make) -> Non
     assert told == ["cima", "lost"]
 
 
-def test_who_begins_anew_on_its_connections_hears_all_at_once(make: Make) -> None:
+def test_reconnected_node_receives_everything_at_once(make: Make) -> None:
     network = make("alba", "bora", "cima", links="01 12")
     one, between, other = network.nodes
     other.wire.publish_notice(b"here", until_ms=START_MS + 60_000)
@@ -441,7 +441,7 @@ def test_who_begins_anew_on_its_connections_hears_all_at_once(make: Make) -> Non
     assert one.published == [("cima", b"here")]
 
 
-def test_what_could_not_be_sent_is_missed_later(make: Make) -> None:
+def test_unsent_message_is_detected_as_missing(make: Make) -> None:
     network = make("alba", "bora", links="01")
     one, other = network.nodes
     network.pass_time(5)
@@ -454,7 +454,7 @@ def test_what_could_not_be_sent_is_missed_later(make: Make) -> None:
     assert other.wire.has_all_messages("alba")
 
 
-def test_who_lacks_blocks_may_not_know_whose_a_number_is(make: Make) -> None:
+def test_lagging_node_may_not_know_a_numbers_owner(make: Make) -> None:
     network = make("alba", "bora", links="01")
     network.pass_time(5)
     other = network.nodes[1]

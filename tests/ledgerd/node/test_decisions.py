@@ -73,7 +73,7 @@ def test_consents_add_up_and_outlast_a_restart() -> None:
     assert again.take_rows() == []
 
 
-def test_what_was_withdrawn_counts_no_more() -> None:
+def test_withdrawn_decision_no_longer_counts() -> None:
     place = Place()
     place.book.add([wanted(FIRST, 0, 1)])
     assert place.book.add([wanted(FIRST, withdrawn=(1,))])
@@ -170,7 +170,7 @@ async def keep(place: Place, *some: DecisionConsents) -> bool:
         (replace(FIRST, first_epoch=0, last_epoch=0), "the decision has expired"),
     ],
 )
-async def test_who_hands_in_what_can_take_no_effect_is_told(decision: Decision, told: str) -> None:
+async def test_submitting_an_ineffective_decision_is_refused(decision: Decision, told: str) -> None:
     """Peers may have heard of it later, or earlier: between them it is passed over."""
     place = Place()
     epoch = replace(place.book.state.epoch, epoch=1)

@@ -141,7 +141,7 @@ def test_pending_transactions_found_at_the_start_are_offered_to_peers(place: Pla
     assert (peer, Stored([tx_id])) in node.gossip.take_ready().sends
 
 
-def test_what_was_accepted_before_a_restart_is_accepted_again(place: Place) -> None:
+def test_transaction_accepted_before_a_restart_is_accepted_again(place: Place) -> None:
     tx_id, raw = place.transaction()
     place.keep(tx_id, raw)
     node = place.node()
@@ -181,7 +181,7 @@ async def test_damage_where_the_node_decides_stops_it_and_costs_no_peer(monkeypa
     assert node.counters.rejected == {}
 
 
-async def test_what_else_a_banned_peer_sent_is_not_checked(place: Place) -> None:
+async def test_remaining_messages_of_a_banned_peer_are_not_verified(place: Place) -> None:
     """Each vote costs a check of its signature: some messages full of forged ones would stop the node for seconds."""
     node = place.node()
     peer, chain_id = producer_key(1).key_id, node.chain_id
@@ -192,7 +192,7 @@ async def test_what_else_a_banned_peer_sent_is_not_checked(place: Place) -> None
     assert node.counters.rejected == {"invalid-vote": limits.BAN_SCORE // limits.REJECT_SCORE}
 
 
-async def test_who_asks_faster_than_it_is_answered_waits(place: Place) -> None:
+async def test_peer_that_requests_too_fast_is_throttled(place: Place) -> None:
     """A request of some bytes is answered with up to a megabyte, and the answers of one turn are in memory together."""
     node = place.node()
     peer, other = producer_key(1).key_id, producer_key(2).key_id
@@ -208,7 +208,7 @@ async def test_who_asks_faster_than_it_is_answered_waits(place: Place) -> None:
     await node.stop()
 
 
-async def test_what_waits_for_a_disk_that_is_stuck_is_bounded_in_bytes(place: Place) -> None:
+async def test_queue_is_bounded_in_bytes_while_the_disk_is_stuck(place: Place) -> None:
     """A thousand messages alone may have four gigabytes, and peers go on pushing while no turn comes."""
     node = place.node()
     large, most = Transactions([bytes(1)]), inbox.INBOX_BYTES_MAX // limits.FRAME_BYTES_MAX
@@ -390,7 +390,7 @@ async def test_more_than_a_members_share_is_refused_before_it_is_checked(
     assert kept_id in node.engine.pool
 
 
-async def test_who_hands_in_while_others_wait_long_is_told_to_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_submission_gets_a_retry_response_when_the_queue_is_slow(monkeypatch: pytest.MonkeyPatch) -> None:
     """A sender gives up in the end and sends the same again: it would be checked for nobody."""
     place = Place()
     node = place.node()
@@ -409,7 +409,7 @@ async def test_who_hands_in_while_others_wait_long_is_told_to_wait(monkeypatch: 
     await node.stop()
 
 
-async def test_what_a_key_signed_that_has_ended_does_not_wait_in_the_pool(place: Place) -> None:
+async def test_transactions_of_an_expired_key_leave_the_pool(place: Place) -> None:
     node, peer = place.node(), producer_key(1).key_id
     chain = node.engine.head.chain
     ended = KeyChanges([KeyChange(KeyOperation.REVOKE, None, 0, submit_key(0).key_id)])
@@ -426,7 +426,7 @@ async def test_what_a_key_signed_that_has_ended_does_not_wait_in_the_pool(place:
     assert [tx.tx_id for tx in node.engine.pool] == [other[0]]
 
 
-async def test_what_is_handed_in_while_the_disk_is_stuck_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_submissions_are_bounded_while_the_disk_is_stuck(monkeypatch: pytest.MonkeyPatch) -> None:
     store = SlowStore()
     place = Place(store=store)
     node = place.node()
@@ -515,7 +515,7 @@ def test_a_node_that_starts_with_its_clock_an_hour_ahead_seals_nothing(
     assert node.engine.guard.next_slot == 0
 
 
-def test_a_node_founded_with_its_clock_an_hour_ahead_seals_once_that_is_mended(
+def test_node_founded_with_a_fast_clock_seals_once_it_is_corrected(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What a new key promises not to have sealed ends with the present, not with what its own clock calls so."""

@@ -113,7 +113,7 @@ async def until_checked(node: Node) -> None:
             await asyncio.sleep(0.001)
 
 
-async def test_what_comes_in_during_a_write_is_checked_then_and_shares_the_next() -> None:
+async def test_arrivals_during_a_write_are_checked_and_share_the_next_write() -> None:
     async with running_node() as (node, store, raws):
         store.gate.clear()
         first = node.driver.submit(raws[0])

@@ -56,7 +56,7 @@ def pauses(inbox: Inbox, peer: bytes = PEER) -> bool:
     return pause is not None
 
 
-def test_who_costs_time_for_nothing_is_read_later(clock: Clock) -> None:
+def test_peer_that_wastes_time_is_read_later(clock: Clock) -> None:
     inbox = Inbox(WastedTime())
     handle(inbox, clock, NEWS, Verdict.ACCEPT)
     assert not pauses(inbox)

@@ -115,7 +115,7 @@ def test_a_key_that_is_revoked_meets_nobody_once_it_is_out_of_office(capsys: pyt
     assert capsys.readouterr().err.count("node key has ended") == 1
 
 
-def test_who_withdraws_meets_peers_still() -> None:
+def test_withdrawn_member_still_connects_to_peers() -> None:
     bench = Bench(5)
     bench.govern(2, Kind.CANDIDATE, CandidateChange(None))
     play(bench, 0, 3 * EPOCH_SLOTS)

@@ -62,7 +62,7 @@ def told(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, str]]:
     monkeypatch.setattr(scrubber_module, "get_log", lambda _part: Log())
     monkeypatch.setattr(scrubber_module, "pause_after", lambda *_, **__: 0)
     monkeypatch.setattr(scrubber_module, "STEP_S", 0)
-    monkeypatch.setattr(scrubber_module, "BUSY", 1_000)
+    monkeypatch.setattr(scrubber_module, "BUSY_CPU_SHARE", 1_000)
     return told
 
 
@@ -103,7 +103,7 @@ async def test_a_restart_goes_on_where_it_was(monkeypatch: pytest.MonkeyPatch) -
     assert again.status().finished_ms == 1_000
 
 
-async def test_what_was_found_before_a_restart_is_looked_at_first() -> None:
+async def test_damage_found_before_a_restart_is_checked_first() -> None:
     """Until the round comes by again, nobody else may meet it."""
     damage = StoreDamaged("a call is damaged")
     disk = Disk({("vault", 2): damage, ("vault", 5): damage})
@@ -139,7 +139,7 @@ def test_the_rest_is_as_long_as_the_time_allows() -> None:
 
 async def test_a_busy_node_is_left_alone_as_long_as_the_round_is_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """Half of the time is over: half of the bytes are read, busy or not."""
-    monkeypatch.setattr(scrubber_module, "BUSY", -1)
+    monkeypatch.setattr(scrubber_module, "BUSY_CPU_SHARE", -1)
     monkeypatch.setattr(scrubber_module, "BUSY_S", 1_000)
     disk = Disk({})
     scrubber = Scrubber(

@@ -134,7 +134,7 @@ async def test_all_of_a_file_may_be_lost(
     assert {tx_id: store.body(tx_id) for tx_id in bodies} == bodies
 
 
-async def test_what_no_peer_has_stays_as_it_is(
+async def test_segment_that_no_peer_has_is_left_unchanged(
     store: LevelStore, genesis: Genesis, bodies: dict[bytes, bytes], tmp_path: Path
 ) -> None:
     """The file may be read again elsewhere, and a peer may come that has it."""
@@ -171,7 +171,7 @@ async def test_one_that_no_peer_has_does_not_keep_the_others_away(
         store.body(gone)
 
 
-async def test_what_nobody_has_or_needs_is_let_go(
+async def test_unneeded_transaction_that_no_peer_has_is_dropped(
     store: LevelStore, genesis: Genesis, bodies: dict[bytes, bytes], tmp_path: Path
 ) -> None:
     """As one that expired here and was never on the chain."""
@@ -182,7 +182,7 @@ async def test_what_nobody_has_or_needs_is_let_go(
     assert sum(store.has_body(tx_id) for tx_id in bodies) == COUNT - 1
 
 
-async def test_a_liar_changes_nothing(
+async def test_forged_repair_data_is_ignored(
     store: LevelStore, genesis: Genesis, bodies: dict[bytes, bytes], tmp_path: Path
 ) -> None:
     """Another signature, other items, another transaction, bytes that are none: the next peer is asked."""
@@ -207,7 +207,7 @@ async def test_a_liar_changes_nothing(
     assert {tx_id: store.body(tx_id) for tx_id in bodies} == bodies
 
 
-async def test_what_was_not_asked_for_is_left_to_others(
+async def test_unrequested_data_is_left_to_other_handlers(
     store: LevelStore, genesis: Genesis, bodies: dict[bytes, bytes]
 ) -> None:
     peers = Peers({})

@@ -67,7 +67,7 @@ async def test_a_snapshot_goes_from_one_store_to_another() -> None:
     )
 
 
-def test_who_sends_more_than_was_asked_for_has_to_wait() -> None:
+def test_peer_that_sends_more_than_requested_is_throttled() -> None:
     joining = SnapshotJoin(GENESIS, MemoryStore())
     waits = [joining.receive(GIVER, SnapshotPart([], 0, 1)) for _ in range(QUEUE_MAX)]
     assert [wait is not None for wait in waits] == [False] * (QUEUE_MAX - 1) + [True]

@@ -92,7 +92,7 @@ def test_one_core_checks_every_transaction_at_its_turn(monkeypatch: pytest.Monke
     assert run_ahead(monkeypatch, {3}) == ([], [0, 1, 2, 3, 5, 6, 7, 8])
 
 
-def test_what_is_checked_together_is_valid_as_if_checked_alone() -> None:
+def test_batch_check_agrees_with_single_checks() -> None:
     genesis = replace(make_genesis(rules=default_rule_set_pin("lifecycle", 2)), version=2)
     state, checks = genesis_state(genesis), TransactionChecks(genesis)
     good, bad = RECORDS[:1], [good_record(Random(0), QualityMethod.G107_1)]

@@ -94,7 +94,7 @@ def test_a_key_that_waits_goes_on_to(tmp_path: Path) -> None:
     assert kept_of(tmp_path) == PreservedRows({OWN: rows}, [(NAMED, b"value")], 0, has_all=True)
 
 
-def test_what_was_handed_in_and_is_in_no_block_waits_again(tmp_path: Path) -> None:
+def test_submitted_transactions_in_no_block_are_queued_again(tmp_path: Path) -> None:
     genesis = make_genesis()
     cluster = Cluster(genesis, [LevelStore(tmp_path / "data"), *(MemoryStore() for _ in genesis.members[1:])])
     peer = cluster.peers[0]

@@ -151,7 +151,7 @@ async def test_it_may_begin_at_the_end_which_is_noted_at_once(chain: tuple[Genes
     assert started(chain, topic, begins_at_end=True)._last_height_to_skip() == final() - 2
 
 
-async def test_it_goes_on_with_other_brokers_and_begins_anew_with_another_topic(chain: tuple[Genesis, Store]) -> None:
+async def test_export_continues_with_new_brokers_and_restarts_with_a_new_topic(chain: tuple[Genesis, Store]) -> None:
     topic = Topic()
     await all_of(started(chain, topic))
     count = len(topic.messages)

@@ -20,7 +20,7 @@ async def listen(*_given: object) -> None:
 
 
 @pytest.mark.parametrize(("peers", "where"), [((), "--peers"), (("ws://127.0.0.1:9",), "--initial-sync")])
-def test_what_cannot_be_joined_so_is_said_at_once(peers: tuple[str, ...], where: str) -> None:
+def test_impossible_snapshot_join_fails_at_once(peers: tuple[str, ...], where: str) -> None:
     """Without peers, or by a chain that may have counted what its state will never name."""
     config = NodeConfig(initial_sync="snapshot", peers=peers)
     with pytest.raises(ConfigError) as caught:

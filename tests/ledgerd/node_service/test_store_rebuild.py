@@ -88,7 +88,7 @@ async def test_it_tells_that_it_is_damaged_until_it_is_stopped(config: NodeConfi
 
 
 @pytest.mark.parametrize("has_all", [True, False])
-async def test_where_nobody_has_the_chain_the_old_rows_are_tried_again(
+async def test_old_rows_are_retried_if_no_peer_has_the_chain(
     config: NodeConfig, has_all: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Neither its blocks nor, for a node that joined by one, a snapshot."""

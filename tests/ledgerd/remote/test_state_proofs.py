@@ -71,7 +71,7 @@ def test_every_entry_is_proved(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("text", ["member/nobody", "struck/carrier-00", f"proposal/{'00' * 32}", f"key/{'ab' * 20}"])
-def test_what_is_not_there_is_proved_absent(bench: Bench, text: str) -> None:
+def test_missing_entry_is_proved_absent(bench: Bench, text: str) -> None:
     answer = ask(bench, text)
     assert (answer["value"], answer["value_encoded"], check(bench, answer, text).value) == (None, None, None)
 
@@ -80,7 +80,7 @@ def test_what_is_not_there_is_proved_absent(bench: Bench, text: str) -> None:
     "text",
     ["", "member", "member/a/b", "key/xyz", f"key/{'AB' * 20}", "delegation/a", "epoch/1", "nothing", "member/ä"],
 )
-def test_what_is_no_entry(text: str) -> None:
+def test_invalid_entry_is_refused(text: str) -> None:
     with pytest.raises(EncodingError) as caught:
         parse_state_key(text)
     assert caught.value.where == "key"

@@ -18,7 +18,7 @@ def test_all_modules_are_known_with_what_they_are_linked_with() -> None:
     assert packages == c_modules.C_MODULES
 
 
-def test_what_is_missing_is_logged_with_the_packages_it_needs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_module_is_logged_with_the_packages_it_needs(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in c_modules.C_MODULES:
         monkeypatch.setitem(sys.modules, name, sys)
     with capture_logs() as logs:

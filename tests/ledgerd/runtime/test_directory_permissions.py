@@ -50,7 +50,7 @@ def test_a_new_directory_is_its_owners_alone(who: str, tmp_path: Path) -> None:
     assert (tmp_path / "data").stat().st_mode & 0o777 == 0o700
 
 
-def test_what_everybody_can_read_is_told_with_the_command_that_ends_it(tmp_path: Path) -> None:
+def test_world_readable_directory_is_reported_with_the_fix(tmp_path: Path) -> None:
     directory, key = tmp_path / "a b", tmp_path / "key.pem"
     directory.mkdir(0o755)
     key.write_text("secret")

@@ -46,7 +46,7 @@ def test_a_tokens_file_without_ends_is_one_that_earlier_releases_open(tmp_path: 
     assert "ends_ms" not in path.read_text()
 
 
-def test_what_fails_half_way_leaves_the_tokens_as_they_were(tmp_path: Path) -> None:
+def test_failed_write_leaves_the_tokens_unchanged(tmp_path: Path) -> None:
     path = tmp_path / "tokens.json"
     path.write_bytes(b"[]")
     with pytest.raises(KeyError), edit_tokens(path) as tokens:
@@ -113,7 +113,7 @@ def test_a_file_in_use_is_read_again_although_its_clock_stands_still(
     assert not file.refresh()
 
 
-def test_what_a_pipe_gave_is_not_waited_for_again(tmp_path: Path) -> None:
+def test_pipe_is_read_only_once(tmp_path: Path) -> None:
     """As where a shell passes a token: ``--token-file <(command)``."""
     reader, writer = os.pipe()
     os.write(writer, b"lt_one")

@@ -74,7 +74,7 @@ asyncio.run(serve())
 
 
 @pytest.mark.parametrize(("level", "events"), [("info", ["done"]), ("debug", ["not HTTP", "done"])])
-def test_what_is_no_http_fills_no_log(level: str, events: list[str]) -> None:
+def test_non_http_traffic_does_not_flood_the_log(level: str, events: list[str]) -> None:
     command = [sys.executable, "-c", NOT_HTTP.format(level=level)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
     assert done.stdout.startswith("HTTP/1.0 400")
@@ -125,7 +125,7 @@ raise LookupError(number)
 
 
 @pytest.mark.parametrize("form", ["json", "text"])
-def test_what_an_exception_says_is_not_logged(form: str) -> None:
+def test_exception_messages_are_not_logged(form: str) -> None:
     """Kinds and places are, and the words of errors that tell of the program itself."""
     command = [sys.executable, "-c", PRIVATE.format(form=form)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
@@ -146,7 +146,7 @@ def test_what_an_exception_says_is_not_logged(form: str) -> None:
         assert word in said
 
 
-async def test_what_ends_the_work_beside_is_told_at_once() -> None:
+async def test_background_task_failure_is_logged_at_once() -> None:
     """Nobody waits for it: the program would go on without, and say so when it ends."""
 
     async def fail() -> None:

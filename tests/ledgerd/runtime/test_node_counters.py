@@ -89,7 +89,7 @@ def test_a_directory_that_is_gone_has_no_bytes_and_no_room(tmp_path: Path) -> No
 
 
 async def test_the_loops_lag_is_what_a_sleep_took_too_long(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node_counters, "LOOK_S", 0.0)
+    monkeypatch.setattr(node_counters, "POLL_INTERVAL_S", 0.0)
     lag_s = Histogram((1_000.0,))
     task = asyncio.create_task(node_counters.measure_loop_lag(lag_s))
     for _ in range(10):

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import structlog
 
-from ledgerd.runtime.repeated_log_events import LONGEST_MS, OVER_MS, REPEATED_EVENTS, TOLD_MAX, RepeatFilter
+from ledgerd.runtime.repeated_log_events import LONGEST_MS, REPEATED_EVENTS, RESOLVED_AFTER_MS, TOLD_MAX, RepeatFilter
 
 ROOT = Path(__file__).parents[3]
 FULL = "disk full, transactions refused"
@@ -47,12 +47,12 @@ def test_a_disk_that_is_full_for_a_day_takes_some_thirty_lines() -> None:
     assert 25 < len(told) < 35
 
 
-def test_what_was_over_is_news_again() -> None:
+def test_resolved_problem_is_logged_again_when_it_returns() -> None:
     log = Log()
     assert log.tell(FULL)
     log.now_ms = 59_000
     assert log.tell(FULL) is None
-    log.now_ms += OVER_MS
+    log.now_ms += RESOLVED_AFTER_MS
     assert log.tell(FULL) == {"event": FULL}
 
 
@@ -64,7 +64,7 @@ def test_each_place_and_each_reason_is_told() -> None:
     assert log.tell("peer connection failed", address="ws://10.0.0.1:9090", reason="refused, 2 s") is None
 
 
-def test_what_happens_is_told_each_time() -> None:
+def test_one_off_events_are_logged_every_time() -> None:
     log = Log()
     assert [log.tell("peer up", node="a") for _ in range(3)] == [{"event": "peer up", "node": "a"}] * 3
 

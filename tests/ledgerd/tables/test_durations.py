@@ -28,7 +28,7 @@ def test_length_in_a_column_of_hours_minutes_and_seconds(text, span_ms):
 @pytest.mark.parametrize(
     "text", ["", "65", "0.5", "PT", "m", "soon", "336s (5m 35s)", "336 (336)", "(336s)", "soon (336s)"]
 )
-def test_what_is_no_length(text):
+def test_invalid_duration_is_refused(text):
     assert parse_duration_ms(text, is_clock=True) is None
 
 

@@ -55,7 +55,7 @@ def test_letters_of_one_byte(data: bytes, encoding: str, text: str) -> None:
         b'<?xml version="1.0"?>\n<?mso-application progid="Excel.Sheet"?>\n<Workbook xmlns="urn:x">',
     ],
 )
-def test_what_is_no_text_is_named_with_what_to_do(begin: bytes) -> None:
+def test_non_text_file_is_reported_with_the_fix(begin: bytes) -> None:
     with pytest.raises(EncodingError) as caught:
         detect_encoding(begin + b"...")
     assert caught.value.hint

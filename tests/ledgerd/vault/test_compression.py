@@ -31,7 +31,7 @@ def test_any_part_comes_back(raw: str) -> None:
     assert decompress(compress(data)) == data
 
 
-def test_what_was_not_packed_is_read_as_it_is() -> None:
+def test_uncompressed_data_is_read_unchanged() -> None:
     data = part("{}")
     assert decompress(data) == data
 
@@ -50,6 +50,6 @@ def test_the_dictionary_never_changes() -> None:
 
 
 @pytest.mark.parametrize("data", [b"\x01nonsense", b"\x7f(\xb5/\xfd", compress(b"\x92\xa4name\xa5value")[:-1]])
-def test_what_cannot_be_read_is_an_error(data: bytes) -> None:
+def test_unreadable_data_is_an_error(data: bytes) -> None:
     with pytest.raises(ValueError):
         decompress(data)

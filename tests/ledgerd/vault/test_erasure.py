@@ -101,7 +101,7 @@ def keeper(tmp_path: Path) -> Iterator[Keeper]:
     made.vault.close()
 
 
-def test_who_is_forgotten_is_gone_and_the_other_stays_provable(keeper: Keeper) -> None:
+def test_erased_party_is_gone_and_the_other_stays_provable(keeper: Keeper) -> None:
     keeper.put(1, ANNA, BEN)
     keeper.put(2, BEN, ANNA, DECEMBER_MS)
     keeper.put(3, CLEO, BEN)
@@ -171,7 +171,7 @@ def test_a_copy_of_the_bodies_does_not_open_after_shredding(keeper: Keeper) -> N
         view.prove("callee")
 
 
-def test_who_was_forgotten_may_call_again(keeper: Keeper) -> None:
+def test_erased_party_may_call_again(keeper: Keeper) -> None:
     keeper.put(1)
     keeper.vault.erasure.erase_party(ANNA, reason="asked to", now_ms=NOW_MS)
     keeper.put(2)
@@ -179,7 +179,7 @@ def test_who_was_forgotten_may_call_again(keeper: Keeper) -> None:
     assert keeper.all_shown() == [{"callee"}, ALL]
 
 
-def test_whom_nobody_knows_can_be_forgotten(keeper: Keeper) -> None:
+def test_unknown_party_can_be_erased(keeper: Keeper) -> None:
     keeper.put(1)
     done = keeper.vault.erasure.erase_party(CLEO, reason="asked to", now_ms=NOW_MS)
     assert (done.records, keeper.shown(1)) == (0, ALL)
@@ -194,9 +194,7 @@ def test_whom_nobody_knows_can_be_forgotten(keeper: Keeper) -> None:
         (ANNA, f"of {ANNA[1:]}", "leave"),
     ],
 )
-def test_what_cannot_be_shredded_is_said_before_anything_is_done(
-    keeper: Keeper, party: str, reason: str, match: str
-) -> None:
+def test_impossible_shredding_is_refused_before_any_change(keeper: Keeper, party: str, reason: str, match: str) -> None:
     keeper.put(1)
     with pytest.raises(ConfigError, match=match) as caught:
         keeper.vault.erasure.erase_party(party, reason=reason, now_ms=NOW_MS)
@@ -312,7 +310,7 @@ def test_a_hold_on_a_month_keeps_what_comes_in_later(keeper: Keeper) -> None:
     assert keeper.all_shown() == [ALL, {"caller"}]
 
 
-def test_what_is_handed_in_again_after_a_shredding_is_new(keeper: Keeper) -> None:
+def test_record_resubmitted_after_shredding_is_treated_as_new(keeper: Keeper) -> None:
     """The shredding that a hold kept back does not take it when the hold is released."""
     keeper.put(1)
     hold = keeper.vault.erasure.holds.place(reason="dispute", who="billing", now_ms=NOW_MS, records=[key(1)])
@@ -333,7 +331,7 @@ def test_what_is_handed_in_again_after_a_shredding_is_new(keeper: Keeper) -> Non
         {"records": [key(1)], "who": "two\nlines"},
     ],
 )
-def test_what_cannot_be_held_is_said(keeper: Keeper, what: dict[str, object]) -> None:
+def test_invalid_hold_is_refused(keeper: Keeper, what: dict[str, object]) -> None:
     keeper.put(1)
     with pytest.raises(ConfigError):
         keeper.vault.erasure.holds.place(**{"reason": "dispute", "who": "billing", "now_ms": NOW_MS, **what})

@@ -59,7 +59,7 @@ def test_nothing_is_left_of_what_was_forgotten(vault):
     assert left(vault) == [(0, 0)]
 
 
-def test_what_a_hold_keeps_is_no_fault(vault):
+def test_data_under_a_hold_is_not_reported_as_a_fault(vault):
     """The key of the month goes all the same: it would open a copy from before."""
     vault.erasure.holds.place(reason="dispute", who="billing", now_ms=NOVEMBER_MS, subjects=[ANNA])
     vault.erasure.erase_party(ANNA, reason="asked to", now_ms=NOVEMBER_MS)
@@ -126,7 +126,7 @@ def test_a_backup_that_opens_what_was_forgotten_is_named(vault, tmp_path):
         inspection.count_erased_keys_in(tmp_path / "backup")
 
 
-def test_what_is_left_leads_to_the_commitments(vault):
+def test_remaining_data_matches_the_commitments(vault):
     vault.erasure.erase_party(ANNA, reason="asked to", now_ms=NOVEMBER_MS)
     assert list(vault.erasure_check.commitments(10)) == [
         CommitmentAfterErasure(TX_ID, 1, party_commitment(part(1, ANNA)))

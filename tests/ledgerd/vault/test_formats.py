@@ -123,7 +123,7 @@ class Crash(BaseException):
 
 
 @olds
-def test_what_interrupts_the_change_of_format_loses_nothing(tmp_path, version, monkeypatch):
+def test_interrupted_format_migration_loses_nothing(tmp_path, version, monkeypatch):
     """Stopped before each step in turn, then let through: nothing is lost, and nothing done twice."""
     monkeypatch.setattr(migration, "STEP_RECORDS", 40)
     monkeypatch.setattr(party_index, "REBUILT_ROW_RECORDS", 7)

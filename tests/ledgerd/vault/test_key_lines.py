@@ -62,7 +62,7 @@ steps = st.lists(st.tuples(st.booleans(), st.sets(st.integers(0, 12), max_size=6
 
 @settings(deadline=None)
 @given(steps=steps, chunk=st.integers(1, 6))
-def test_a_file_read_anew_has_the_same_keys(tmp_path_factory, steps, chunk):
+def test_reloaded_file_has_the_same_keys(tmp_path_factory, steps, chunk):
     folder = tmp_path_factory.mktemp("keys")
     file, keys = KeyFile(folder, "2026-11", SECRET), {}
     gone: set[bytes] = set()

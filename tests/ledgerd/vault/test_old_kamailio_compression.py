@@ -30,7 +30,7 @@ def written(fields: dict[str, str]) -> bytes:
     return json.dumps(dict(sorted(fields.items())), separators=(",", ":")).encode()
 
 
-def test_what_was_packed_can_always_be_read() -> None:
+def test_compressed_data_can_always_be_read() -> None:
     beside = {"call_id": "ab", "from_tag": "1", "to_tag": "", "src_ip": "::1"}
     document = written({**beside, "cseq": "102", "start_time": "0.1:2-3"})
     assert decompress(bytes.fromhex(FROZEN)) == part(document, beside)

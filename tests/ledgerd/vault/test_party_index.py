@@ -72,7 +72,7 @@ def test_records_are_found_by_number_and_month(tmp_path_factory, commits, span_r
         vault.close()
 
 
-def test_what_has_no_private_part_takes_no_room(tmp_path, monkeypatch):
+def test_record_without_a_private_part_takes_no_space(tmp_path, monkeypatch):
     monkeypatch.setattr(party_index, "SPAN_RECORDS", 100)
     vault = Vault(tmp_path, SECRET)
     vault.store([EncodedEntry(key(number), MONTHS_MS[0], b"c") for number in range(100)])
@@ -112,7 +112,7 @@ def root_of(db: sqlite3.Connection, name: str) -> int:
 
 
 @pytest.mark.parametrize("name", ["party", "party_span", "party_bucket", "party_run", "party_run_bucket"])
-def test_a_damaged_index_is_made_anew(full, name):
+def test_damaged_index_is_rebuilt(full, name):
     with closing(sqlite3.connect(full / "vault.sqlite")) as db, db:
         at = root_of(db, name)
     db.close()

@@ -17,7 +17,7 @@ OTHER = ReferenceSecret("cima", 1, 100, None, b"\3" * 32)
 ALL = [FIRST, SECOND, OTHER]
 
 
-def test_what_is_written_is_read_by_its_member_alone(tmp_path: Path) -> None:
+def test_secrets_are_readable_only_by_their_member(tmp_path: Path) -> None:
     path = tmp_path / "links"
     assert read_reference_secrets(path, MEMBER) == []
     write_reference_secrets(path, MEMBER, ALL)

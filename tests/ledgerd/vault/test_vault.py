@@ -58,7 +58,7 @@ def vault(tmp_path):
     with_close.close()
 
 
-def test_what_is_put_can_be_got_after_reopening(tmp_path, vault):
+def test_stored_records_survive_reopening(tmp_path, vault):
     vault.store([entry(vault, 1), entry(vault, 2, caller="+12025550123", setup_ms=DECEMBER_MS)])
     vault.store([], [RecordPosition(key(1), b"t" * 32, 7)])
     vault.close()
@@ -163,7 +163,7 @@ def test_two_subjects_that_spell_a_third_are_not_taken_for_it():
     assert list(party_index._entry_offsets(first + second, (first + second)[5:21], 16)) == []
 
 
-def test_what_is_no_database_is_named(tmp_path):
+def test_invalid_database_is_named(tmp_path):
     (tmp_path / "vault").mkdir()
     (tmp_path / "vault" / "vault.sqlite").write_bytes(b"this is a text, and not a short one" * 100)
     with pytest.raises(StoreDamaged, match=r"vault\.sqlite"):

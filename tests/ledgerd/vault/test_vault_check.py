@@ -40,7 +40,7 @@ def found(vault: Vault, place: bytes = b"") -> list[StoreDamaged]:
     return [portion.damage for portion in check_vault(vault, place) if portion.damage is not None]
 
 
-def test_what_was_forgotten_is_no_damage(directory: Path) -> None:
+def test_erased_data_is_not_reported_as_damage(directory: Path) -> None:
     vault = Vault(directory, SECRET)
     portions = list(check_vault(vault))
     assert [portion.damage for portion in portions] == [None] * 4

@@ -24,7 +24,7 @@ MORE: Final = frozenset(f"{figure}_{which}" for figure in ("loss", "jitter", "rt
 PROXY: Final = "proxy"
 """The value of ``bye_from`` if the proxy itself ended the call."""
 
-REMEMBERED: Final = 4096
+CACHE_SIZE: Final = 4096
 """The most texts of a figure whose values are cached; a day has a few hundred."""
 
 _REASONS_REMEMBERED: Final = 256
@@ -48,7 +48,7 @@ is_usual_time: Final = re.compile(r"[12][0-9]{9}(?:\.[0-9]{1,9})?", re.ASCII).fu
 _UNKNOWN, _CALLER, _CALLEE, _NETWORK = ReleasedBy.UNKNOWN, ReleasedBy.CALLER, ReleasedBy.CALLEE, ReleasedBy.NETWORK
 
 
-@lru_cache(REMEMBERED)
+@lru_cache(CACHE_SIZE)
 def parse_mos_milli(value: str) -> int | None:
     """Return a MOS such as ``4.3`` in thousandths, 0 if there was none, None if the text is invalid.
 
@@ -61,7 +61,7 @@ def parse_mos_milli(value: str) -> int | None:
     return None if mos_milli > MOS_MILLI_MAX else mos_milli if mos_milli >= MOS_MILLI_MIN else 0
 
 
-@lru_cache(REMEMBERED)
+@lru_cache(CACHE_SIZE)
 def parse_moment_ms(value: str) -> int | None:
     """Return minutes and seconds like ``0:03`` in milliseconds, None for other text."""
     found = _MOMENT.fullmatch(value)

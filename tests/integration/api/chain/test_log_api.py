@@ -260,9 +260,7 @@ async def test_consistency_over_http(log: Log) -> None:
             assert (response.status, value["field"]) == (status, where)
 
 
-async def test_who_asks_while_the_history_is_gathered_is_told_to_come_back(
-    log: Log, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_request_during_history_build_gets_a_retry_response(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
     node = ChainNode(log.cluster)
     leaves = [merkle.leaf_hash(one) for one in HistoryTree(node.store, node.chain_id).block_ids(0, 20)]
     expected = [(history_tree.history_root_key(at), merkle.root(leaves[2 * at : 2 * at + 2])) for at in range(10)]
@@ -292,9 +290,7 @@ async def test_who_asks_while_the_history_is_gathered_is_told_to_come_back(
     assert rows == expected
 
 
-async def test_what_is_gathered_and_cannot_be_written_is_written_later(
-    log: Log, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_failed_history_write_is_retried(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
     node = ChainNode(log.cluster)
     node.failure = StoreFull("no room", where="disk")
     monkeypatch.setattr(history_tree, "CHUNK_LEAVES", 2)

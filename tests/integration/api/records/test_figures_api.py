@@ -118,7 +118,7 @@ async def test_figures_grow_with_the_chain(api):
     assert (await figures(api))["total"]["records"] == 330
 
 
-async def test_what_there_is_nothing_to_group_by_is_told(api):
+async def test_invalid_grouping_is_refused(api):
     assert (await figures(api, "by=carrier,codek", 400))["detail"] == (
         "by: unknown grouping (expected codec, found codek)"
     )

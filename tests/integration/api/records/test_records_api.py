@@ -209,7 +209,7 @@ SENSELESS: list[tuple[dict[str, Any], str]] = [
 ]
 
 
-async def test_what_makes_no_sense_is_told_in_a_sentence(api):
+async def test_invalid_query_gets_a_readable_error(api):
     for query, detail in SENSELESS:
         assert (await api.ask(400, **query))["detail"] == detail
 

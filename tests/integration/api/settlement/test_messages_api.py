@@ -58,7 +58,7 @@ async def test_the_course_of_a_dispute(api: Api) -> None:
     assert not found["is_more"]
 
 
-async def test_what_is_in_one_block_is_never_parted(api: Api) -> None:
+async def test_messages_of_one_block_are_never_split(api: Api) -> None:
     _, found = await api.get("/v1/disputes?count=1")
     assert ([one["height"] for one in found["steps"]], found["is_more"]) == ([3], True)
     _, found = await api.get("/v1/disputes")

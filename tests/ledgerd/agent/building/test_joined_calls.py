@@ -282,7 +282,7 @@ async def test_report_for_a_call_told_in_transactions(world, times):
 
 
 @pytest.mark.parametrize("again_s", [1, WAIT_S, 3 * WAIT_S])
-async def test_what_comes_twice_counts_once(world, times, again_s):
+async def test_duplicate_documents_count_once(world, times, again_s):
     """The same documents again: while the call waits, when it has just gone on, and later."""
     documents = [
         (DocumentKind.KAMAILIO, CDR),

@@ -95,7 +95,7 @@ async def test_a_long_post_is_read_once(tmp_path: Path) -> None:
     assert all(frame.reading for frame in found)
 
 
-async def test_what_the_door_only_looked_at_is_read_later(tmp_path: Path) -> None:
+async def test_document_only_validated_at_intake_is_parsed_later(tmp_path: Path) -> None:
     spool = await taken_in(tmp_path, "kamailio", cdr(1, to="sip:+4930901820@example.net"))
     found = frames_of(spool)
     spool.close()

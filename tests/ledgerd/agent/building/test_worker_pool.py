@@ -187,7 +187,7 @@ async def test_killed_workers_lose_nothing_and_double_nothing(
 ) -> None:
     monkeypatch.setattr(read_ahead, "WORKERS_FROM", 10)
     monkeypatch.setattr(read_ahead, "BATCH_DOCUMENTS", 5)
-    monkeypatch.setattr(worker_pool, "AGAIN_S", 0.0)
+    monkeypatch.setattr(worker_pool, "RESTART_DELAY_S", 0.0)
     pools: list[WorkerPool] = []
 
     def make_pool(maker: RecordBuilder) -> WorkerPool:
@@ -245,7 +245,7 @@ def test_workers_begin_with_a_long_backlog_and_build_each_document_once(
         parts.close()
 
 
-def test_what_no_worker_has_begun_with_is_not_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unstarted_batches_are_not_awaited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(read_ahead, "WORKERS_FROM", 10)
     monkeypatch.setattr(read_ahead, "BATCH_DOCUMENTS", 5)
 
@@ -270,7 +270,7 @@ def test_what_no_worker_has_begun_with_is_not_waited_for(tmp_path: Path, monkeyp
 
 @pytest.mark.parametrize("is_late", [False, True])
 @pytest.mark.slow
-async def test_what_was_made_ahead_survives_a_commit_that_fails(
+async def test_prefetched_batches_survive_a_failed_commit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_late: bool
 ) -> None:
     """Late: when all is written and only the disk is waited for, the next batches are read already."""

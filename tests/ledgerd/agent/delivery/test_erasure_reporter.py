@@ -113,7 +113,7 @@ def keeper(tmp_path: Path) -> Iterator[Keeper]:
     made.vault.close()
 
 
-async def test_told_once_also_where_no_answer_comes_and_the_agent_starts_anew(keeper: Keeper) -> None:
+async def test_erasure_is_reported_once_despite_a_lost_response_and_a_restart(keeper: Keeper) -> None:
     chain, expected = Chain(is_offline=True), keeper.vault.erasure_reports.unreported_erasures()
     assert await Teller(keeper.vault, chain).report_next()
     keeper.reopen()
@@ -129,7 +129,7 @@ async def test_told_once_also_where_no_answer_comes_and_the_agent_starts_anew(ke
     assert chain.requests["POST"] == 1
 
 
-async def test_one_that_expired_is_made_anew_and_no_sooner(keeper: Keeper) -> None:
+async def test_expired_report_is_recreated_only_after_expiry(keeper: Keeper) -> None:
     """With a key that ended none is taken; another key may have come since."""
     old, chain = PrivateKey.from_seed(b"old"), Chain()
     assert await Teller(keeper.vault, chain, key=old).report_next()

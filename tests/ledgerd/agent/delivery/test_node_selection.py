@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ledgerd.agent.delivery.node_selection import BACK_MS, NodeSelector
+from ledgerd.agent.delivery.node_selection import RECHECK_DELAY_MS, NodeSelector
 
 A, B = "http://a:8080", "http://b:8080"
 
@@ -57,14 +57,14 @@ def test_the_ledger_is_away_when_no_node_has_answered_last() -> None:
 def test_a_node_that_failed_is_asked_now_and_then_whether_it_is_back() -> None:
     targets = NodeSelector([A, B], lambda: 0.0)
     assert targets.note_failure(A, 0, is_refusing=True)
-    assert targets.nodes_to_check(BACK_MS) == {}, "not so soon"
-    assert targets.nodes_to_check(BACK_MS + 100) == {A: True}
-    assert targets.note_failure(A, BACK_MS + 100)
-    assert targets.nodes_to_check(BACK_MS + 200) == {}
-    assert targets.nodes_to_check(3 * BACK_MS) == {A: False}
-    assert targets.note_failure(B, 3 * BACK_MS)
-    assert targets.nodes_to_check(9 * BACK_MS) == {}, "both are asked anyway"
+    assert targets.nodes_to_check(RECHECK_DELAY_MS) == {}, "not so soon"
+    assert targets.nodes_to_check(RECHECK_DELAY_MS + 100) == {A: True}
+    assert targets.note_failure(A, RECHECK_DELAY_MS + 100)
+    assert targets.nodes_to_check(RECHECK_DELAY_MS + 200) == {}
+    assert targets.nodes_to_check(3 * RECHECK_DELAY_MS) == {A: False}
+    assert targets.note_failure(B, 3 * RECHECK_DELAY_MS)
+    assert targets.nodes_to_check(9 * RECHECK_DELAY_MS) == {}, "both are asked anyway"
     targets.note_success(B)
     targets.note_success(A)
-    assert (targets.failure_counts, targets.nodes_to_check(9 * BACK_MS)) == ({A: 0, B: 0}, {})
-    assert targets.choose(9 * BACK_MS) == (B, 0), "who is back takes nobody's place"
+    assert (targets.failure_counts, targets.nodes_to_check(9 * RECHECK_DELAY_MS)) == ({A: 0, B: 0}, {})
+    assert targets.choose(9 * RECHECK_DELAY_MS) == (B, 0), "who is back takes nobody's place"

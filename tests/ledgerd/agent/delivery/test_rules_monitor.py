@@ -126,7 +126,7 @@ async def test_nothing_is_made_by_rules_that_are_over_where_the_new_ones_are_lac
 
 
 @pytest.mark.parametrize("count", [1, 30])
-async def test_what_was_made_by_old_rules_is_made_anew(tmp_path: Path, count: int) -> None:
+async def test_records_built_under_old_rules_are_rebuilt(tmp_path: Path, count: int) -> None:
     world = World(tmp_path, refuse=lambda record: record.sip_code == 486)
     asked: list[int] = []
 
@@ -151,7 +151,7 @@ async def test_what_was_made_by_old_rules_is_made_anew(tmp_path: Path, count: in
         assert not parts.reasons()[-1][1].startswith(BY_OLD_RULES)
 
 
-async def test_what_a_crash_left_is_made_anew_with_the_next_start(tmp_path: Path) -> None:
+async def test_records_left_by_a_crash_are_rebuilt_at_the_next_start(tmp_path: Path) -> None:
     """It had left the outbox, and nobody had asked for it yet."""
     old, other = (
         dead_letter_event(cdr(number), kind=DocumentKind.KAMAILIO, stage="delivery", reason=reason, time_ms=NOW_MS)
@@ -169,7 +169,7 @@ async def test_what_a_crash_left_is_made_anew_with_the_next_start(tmp_path: Path
 ROW = {"uniqueid": f"{NOW_MS // 1000 - 90}.7", "calldate": "", "duration": "20", "billsec": "0", "disposition": "BUSY"}
 
 
-async def test_a_mapped_row_is_made_anew_by_its_own_mapping(tmp_path: Path) -> None:
+async def test_mapped_row_is_rebuilt_with_its_own_mapping(tmp_path: Path) -> None:
     """The vault has the row alone; of two mappings that can read it, one has."""
     start = datetime.fromtimestamp(NOW_MS // 1000 - 90, UTC).strftime("%Y-%m-%d %H:%M:%S")
     adapters = Adapters({"mapped": {"pbx-1": {"preset": "freepbx"}, "pbx-2": {"preset": "freepbx"}}})
@@ -187,7 +187,7 @@ async def test_a_mapped_row_is_made_anew_by_its_own_mapping(tmp_path: Path) -> N
     assert [(one.document.decode(), one.kind) for one in sent] == [(row, DocumentKind.MAPPED)]
 
 
-async def test_a_call_told_in_parts_is_signed_anew_as_it_is(tmp_path: Path) -> None:
+async def test_call_reported_in_parts_is_signed_again_unchanged(tmp_path: Path) -> None:
     """No adapter reads its documents as one: only what is refused itself goes no further."""
     begin = {"method": "INVITE", "from_tag": "a", "to_tag": "b", "sip_code": "200", "time": str(NOW_MS // 1000 - 90)}
     end = {**begin, "method": "BYE", "time": str(NOW_MS // 1000 - 60)}

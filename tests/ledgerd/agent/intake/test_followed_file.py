@@ -182,7 +182,7 @@ def test_a_rotated_file_that_is_still_written_to(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-def test_what_was_packed_before_it_was_read_is_told(tmp_path: Path) -> None:
+def test_file_compressed_before_it_was_read_is_reported(tmp_path: Path) -> None:
     log = Log(tmp_path)
 
     async def run() -> None:
@@ -255,7 +255,7 @@ def test_a_file_that_is_not_there_yet_is_read_from_its_begin(tmp_path: Path) -> 
     asyncio.run(run())
 
 
-def test_what_the_disk_refuses_is_read_again(tmp_path: Path) -> None:
+def test_data_refused_by_the_disk_is_read_again(tmp_path: Path) -> None:
     log = Log(tmp_path)
 
     async def run() -> None:

@@ -186,7 +186,7 @@ async def test_only_who_is_allowed_can_make_records(store: Store) -> None:
 
 async def test_connection_without_the_key_ends(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     """It would keep others out."""
-    monkeypatch.setattr(hep_receiver, "KEY_S", 0.5)
+    monkeypatch.setattr(hep_receiver, "AUTH_TIMEOUT_S", 0.5)
     settings = HepSettings("hep", "127.0.0.1", 0, (ip_network("192.0.2.0/24"),), b"secret")
     receiver = HepReceiver(settings, ADAPTERS["hep"], store.keep)
     await receiver.poll()

@@ -17,7 +17,7 @@ def test_a_frame_stands_as_it_always_did() -> None:
     assert (data.hex(), end) == (FROZEN, SpoolPosition(1, 70 + len(data), 6))
 
 
-def test_what_was_written_is_read_up_to_each_bound() -> None:
+def test_written_frames_are_read_up_to_each_bound() -> None:
     data, end = encode_frames(DOCUMENTS, START, 7)
     written = [Frame(number, 7, kind, document) for number, (kind, document) in enumerate(DOCUMENTS, 5)]
     size = sum(len(document) for _, document in DOCUMENTS)

@@ -37,7 +37,7 @@ def seen(history: SlotHistory) -> dict[int, SlotCounts]:
     return {number: turns[producer_key(number).key_id] for number in range(4)}
 
 
-def test_what_was_missed_outlasts_elections() -> None:
+def test_missed_slots_survive_elections() -> None:
     bench = Bench(4)
     history = SlotHistory(bench.world.genesis, bench.observer)
     counted = play(bench, history, 4 * EPOCH_SLOTS)
@@ -68,7 +68,7 @@ def test_slots_of_epochs_that_are_over_have_their_owners() -> None:
     assert [history.owner_of(slot) for slot in range(len(owners))] == owners
 
 
-def test_what_is_older_than_a_day_is_let_go(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_slots_older_than_a_day_are_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "HISTORY_MS", time_of(EPOCH_SLOTS) - time_of(0))
     bench = Bench(4)
     history = SlotHistory(bench.world.genesis, bench.observer)

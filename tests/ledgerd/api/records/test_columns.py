@@ -14,7 +14,7 @@ from tests.integration.api_node import sign
 from tests.ledger.stream_samples import good_stream
 
 
-def test_what_is_not_known_of_a_video_is_no_number() -> None:
+def test_unknown_video_values_are_not_counted_as_zero() -> None:
     """Versions without bitrate or height counted as 0 in every mean."""
     session = good_stream(Random(5))
 

@@ -45,7 +45,7 @@ def refused(data: bytes) -> StoreDamaged:
     return caught.value
 
 
-def test_what_is_written_is_read_back(data_dir: Path, original: Parts, genesis: Genesis, tmp_path: Path) -> None:
+def test_export_round_trips(data_dir: Path, original: Parts, genesis: Genesis, tmp_path: Path) -> None:
     store = LevelStore(data_dir)
     with (tmp_path / "export").open("wb") as file:
         size = write_export(store, genesis, file)

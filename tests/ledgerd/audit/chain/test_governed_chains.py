@@ -173,6 +173,6 @@ def test_a_record_whose_key_was_revoked_since() -> None:
     assert verify_receipt(receipt, genesis).height == 1
 
 
-def test_what_governs_has_no_records(cluster: Cluster) -> None:
+def test_governance_transactions_have_no_records(cluster: Cluster) -> None:
     with pytest.raises(StoreError, match="a governance transaction has no records"):
         make_receipt(cluster.peers[0].store, cluster.genesis, tx_ids(cluster, 19, Kind.KEY)[0], 0)

@@ -102,7 +102,7 @@ def test_a_directory_with_all_its_rows(data_dir: Path, genesis: Genesis, tmp_pat
 
 @pytest.mark.parametrize("at", range(1, 59, 6))
 @pytest.mark.slow
-def test_a_chain_that_governs(at: int, governed: tuple[Parts, AuditReport], tmp_path: Path) -> None:
+def test_audit_resumes_across_governance_changes(at: int, governed: tuple[Parts, AuditReport], tmp_path: Path) -> None:
     """Elections, keys that change, sets that change, a member struck: all of it is in the state that is saved."""
     parts, whole = governed
     file = tmp_path / "audit.state"

@@ -82,7 +82,7 @@ def test_roots_are_gathered_in_steps_and_each_once() -> None:
     assert tree.compute_missing_roots(SIZE, 3) == []
 
 
-def test_who_starts_again_reads_no_more_than_the_last_blocks() -> None:
+def test_restart_reads_only_the_last_blocks() -> None:
     store = kept()
     tree = HistoryTree(store, CHAIN_ID)
     assert tree.count_missing_roots(SIZE) == 0

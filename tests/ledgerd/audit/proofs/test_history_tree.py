@@ -64,7 +64,7 @@ class MeetingStore(MemoryStore):
             yield row
 
 
-def test_what_the_first_question_costs_is_paid_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_concurrent_first_requests_share_one_pass(monkeypatch: pytest.MonkeyPatch) -> None:
     """A pass over a year's blocks takes a minute and more: whoever asks meanwhile must not begin another."""
     monkeypatch.setattr(history_tree, "CHUNK_LEAVES", 8)
     store = MeetingStore(4)
@@ -104,7 +104,7 @@ def test_subtrees_side_by_side(size: int, ids_store: MemoryStore) -> None:
         tree.subtree_roots(BLOCKS // size, 1, size)
 
 
-def test_what_was_computed_once_is_not_read_again(ids_store: MemoryStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_computed_hashes_are_not_read_again(ids_store: MemoryStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(history_tree, "CHUNK_LEAVES", 16)
     tree = HistoryTree(ids_store, CHAIN_ID)
     tree.path(3, 140)

@@ -24,7 +24,7 @@ def kit() -> Kit:
     return make_kit()
 
 
-def test_what_they_are_made_from_is_good(kit: Kit) -> None:
+def test_unforged_originals_are_valid(kit: Kit) -> None:
     verdict = verify_receipt(kit.text.encode(), kit.world.genesis)
     assert (verdict.set_id, verdict.void, [field.name for field in verdict.revealed]) == (2, False, ["caller"])
 

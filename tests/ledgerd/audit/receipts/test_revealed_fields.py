@@ -45,7 +45,7 @@ def named(fields: tuple[PrivateField, ...]) -> dict[str, bytes]:
 
 @settings(max_examples=30)
 @given(FIELDS, NAMES, NAMES)
-def test_what_is_shown_is_proven_and_the_rest_stays_hidden(
+def test_revealed_fields_are_proven_and_the_rest_stays_hidden(
     values: list[bytes], first: set[str], more: set[str]
 ) -> None:
     part, kept = part_of(values), dict(zip(PRIVATE_FIELDS, values, strict=True))

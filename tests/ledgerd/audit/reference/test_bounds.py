@@ -253,7 +253,7 @@ def test_a_thousand_records_and_one_more() -> None:
 @pytest.mark.parametrize(
     ("rule_at", "bounds_at", "expected"), [(100, 290, "items[290].sip_code"), (290, 100, "items[100].sip_code")]
 )
-def test_what_is_out_of_bounds_comes_before_what_breaks_a_rule(rule_at: int, bounds_at: int, expected: str) -> None:
+def test_bounds_errors_are_reported_before_rule_violations(rule_at: int, bounds_at: int, expected: str) -> None:
     """Of all records of a transaction, however far apart they are."""
     w = world("plain")
     items = [encode(make_record(call, end_ms=now_ms(w, H) - 1_000)) for call in range(5_000, 5_300)]

@@ -184,7 +184,7 @@ def test_forged_receipts() -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"{", b"[]", b"{}", b'{"version":3,"version":3}', b'"\xff"', b"[" * 100_000])
-def test_what_is_no_receipt(data: bytes, genesis: Genesis) -> None:
+def test_invalid_receipt_is_refused(data: bytes, genesis: Genesis) -> None:
     assert referred_receipt(data, genesis_to_json(genesis)) == audited_receipt(data, genesis)
 
 

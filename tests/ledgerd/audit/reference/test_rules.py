@@ -161,7 +161,7 @@ def test_both_count_a_packet_slack_for_each_stream_that_is_sent(topology: Confer
 
 
 @given(st.one_of(calls(), RATED, energy_records()))
-def test_what_the_models_make_passes(record: CallRecord) -> None:
+def test_model_output_passes_the_rules(record: CallRecord) -> None:
     assert compare(array_of(record), *LIFECYCLE) is None
 
 

@@ -221,7 +221,7 @@ def test_a_log_key_is_kept_as_pem(log_key: LogKey) -> None:
         ("IneyaQM=", "IneyaQN=", "invalid base64"),
     ],
 )
-def test_what_is_no_note(old: str, new: str, what: str) -> None:
+def test_invalid_note_is_refused(old: str, new: str, what: str) -> None:
     assert old in EXAMPLE
     with pytest.raises(EncodingError, match=what):
         parse_note(EXAMPLE.replace(old, new).encode())
@@ -255,7 +255,7 @@ def test_too_much_of_a_note() -> None:
         ["log", "5", base64.b64encode(bytes(32)).decode(), ""],
     ],
 )
-def test_what_is_no_tree_head(lines: list[str]) -> None:
+def test_invalid_tree_head_is_refused(lines: list[str]) -> None:
     with pytest.raises(EncodingError):
         parse_tree_head("".join(f"{line}\n" for line in lines))
 
@@ -279,7 +279,7 @@ def test_extension_lines_are_passed_over() -> None:
         NoteKey("a", 1, bytes(31)).to_text(),
     ],
 )
-def test_what_is_no_verifier_key(text: str) -> None:
+def test_invalid_verifier_key_is_refused(text: str) -> None:
     with pytest.raises(ConfigError, match="invalid witness verifier key"):
         parse_note_key(EXAMPLE_KEY, kinds=[COSIGNATURE])
     with pytest.raises(ConfigError, match="witnesses: invalid log or witness verifier key"):

@@ -87,7 +87,7 @@ def test_entries_are_the_ids_behind_their_lengths(tree: HistoryTree) -> None:
     assert (ids, hashes) == (LEAVES[1280:1536], tile_bytes(Tile(0, 5), tree))
 
 
-def test_what_is_known_of_a_tile_is_not_read_again(tree: HistoryTree, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cached_tile_data_is_not_read_again(tree: HistoryTree, monkeypatch: pytest.MonkeyPatch) -> None:
     whole = {width: tile_bytes(Tile(1, 0, width), tree) for width in (3, 7, 256)}
     asked: list[tuple[int, int]] = []
     roots = tree.subtree_roots
@@ -139,7 +139,7 @@ def test_every_tile_has_one_address(tile: Tile) -> None:
         "0/\u0660\u0660\u0660", "0/" + "x999/" * 30 + "000", "entries", "entries/1", "entries/000.p/256", "0/000\n",
     ],
 )  # fmt: skip
-def test_what_is_no_address(path: str) -> None:
+def test_invalid_tile_path_is_refused(path: str) -> None:
     with pytest.raises(EncodingError, match="invalid tile path"):
         parse_tile(path)
 

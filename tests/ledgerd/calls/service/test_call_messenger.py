@@ -124,7 +124,7 @@ async def test_a_node_that_stops_is_not_heard_any_more(start: Start) -> None:
     assert not other.wire.is_reachable(one.member_id)
 
 
-async def test_what_is_published_reaches_every_node_also_later(start: Start) -> None:
+async def test_published_messages_reach_every_node_including_late_ones(start: Start) -> None:
     one = await start(0)
     other = await start(1, one)
     await until(lambda: one.transport.peers and other.transport.peers)

@@ -152,7 +152,7 @@ async def test_strangers_are_not_heard(ends: tuple[End, End], said: bytes, monke
     assert ends[0].heard == []
 
 
-async def test_who_says_too_much_is_not_read_for_a_moment(ends: tuple[End, End]) -> None:
+async def test_flooding_peer_is_throttled(ends: tuple[End, End]) -> None:
     one, other = ends
     other.pause_s = 0.2
     await connect(one, other)

@@ -63,7 +63,7 @@ def test_calls_are_watched_by_the_time_at_which_they_happened(monkeypatch: pytes
     assert desk._detector._irsf.pairs["".join(desk._detector._irsf.pairs.entries())].talk.value == 60_000
 
 
-async def test_what_was_learned_is_there_after_a_restart(tmp_path: Path) -> None:
+async def test_baseline_survives_a_restart(tmp_path: Path) -> None:
     keeping = asyncio.create_task(desk_with_a_call().keep_saving(tmp_path))
     await asyncio.sleep(0)
     await stop(keeping)
@@ -132,7 +132,7 @@ async def test_a_clock_that_is_set_after_the_start_raises_no_alarm(
     assert [alarm.kind for alarm in alarms] == ["dear-numbers"]
 
 
-def test_what_was_learned_by_a_clock_that_was_never_set_is_learned_anew(tmp_path: Path) -> None:
+def test_baseline_learned_with_an_unset_clock_is_learned_again(tmp_path: Path) -> None:
     desk = desk_with_a_call()
     desk._detector._week.began_ms = 60_000
     desk._save(tmp_path / FILE, 0)

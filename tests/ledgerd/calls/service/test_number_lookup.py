@@ -26,7 +26,7 @@ def test_the_country_is_that_of_the_numbers_served():
 
 
 @pytest.mark.parametrize("prefixes", [(), ("4420", "331"), ("4",)])
-def test_where_nobody_knows_the_country_the_operator_is_told(prefixes):
+def test_unknown_country_is_reported_to_the_operator(prefixes):
     reader = reader_in(*prefixes)
     assert [reader.digits(text) for text in WRITTEN] == [None] * 3
     assert [reader.digits(text) for text in ("", "sip:anna@host.test", "10.0.0.1", "112", f"+{ANNA}")][-1] == ANNA

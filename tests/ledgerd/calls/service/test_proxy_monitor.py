@@ -110,7 +110,7 @@ def ask_during_a_pause(port: int, pause_s: float = 0.0) -> None:
     time.sleep(pause_s)
 
 
-async def test_what_lies_in_the_sockets_is_read_before_anything_is_concluded(desks):
+async def test_sockets_are_drained_before_the_monitor_decides(desks):
     """An event loop may accept no more than one connection in each round."""
     alfa, port, _ = desks
     ask_during_a_pause(port)
@@ -192,7 +192,7 @@ def test_who_pauses_often_has_proxies_without_time(clock):
     assert not ours.backlog_ms()
 
 
-def test_who_waited_through_the_same_pause_adds_nothing_to_it(clock):
+def test_concurrent_waiters_do_not_lengthen_a_pause(clock):
     """And who waited for a moment only has lost no time."""
     ours = ProxyMonitor()
     for _ in range(20):

@@ -30,7 +30,7 @@ def test_one_codec_has_many_names(names, expected):
 
 
 @pytest.mark.parametrize("name", ["", "96", "101", "G.722.1", "telephone-event", "CN", "L16", "7", "G.711x"])
-def test_what_the_registry_has_not_is_no_other_codec(name):
+def test_unknown_codec_is_not_mistaken_for_a_known_one(name):
     """G.722.1 is not G.722, and a number from 96 on means what its own call says."""
     assert list(find_codecs(name)) == []
 

@@ -41,7 +41,7 @@ ZONES = [
         ("", None),
     ],
 )
-def test_what_an_identifier_tells(identifier, told_ms):
+def test_time_is_extracted_from_an_identifier(identifier, told_ms):
     """Seconds, milliseconds, and those of 3CX from version 20 on; an older 3CX tells nothing."""
     assert start_time_in_identifier(identifier) == told_ms
 

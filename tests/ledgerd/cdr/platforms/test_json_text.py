@@ -120,7 +120,7 @@ def test_lines_are_those_of_the_text() -> None:
         (rb'{"a":"C:\dir\u00e9\\"}', {"a": "C:\\diré\\"}),
     ],
 )
-def test_what_programs_write_that_put_json_together_by_hand(text: bytes, value: object) -> None:
+def test_common_faults_of_hand_built_json_are_tolerated(text: bytes, value: object) -> None:
     """A comma too many, and characters that need an escape: one name would cost the call."""
     assert not is_json(text)
     assert json.loads(repair_json_syntax(text)) == value
@@ -179,7 +179,7 @@ def test_a_list_under_a_usual_name_is_one_of_calls_whatever_stands_beside_it() -
         (b'{"error": "unauthorized"}', False),
     ],
 )
-def test_an_answer_without_calls(text: bytes, is_empty: bool) -> None:
+def test_empty_response_yields_no_calls(text: bytes, is_empty: bool) -> None:
     """A program that asks every hour hands in many of them; a call with an empty list is none."""
     assert is_empty_response(JsonFragment(text, 1)) is is_empty
 

@@ -118,7 +118,7 @@ def test_a_call_over_the_change_is_not_negative():
         ([100], [], [150], (50, 0), (100, 0, 150)),
     ],
 )
-def test_what_is_missing_follows_from_the_spans(setup, answer, end, spans, times):
+def test_missing_times_are_derived_from_durations(setup, answer, end, spans, times):
     assert choose_times(setup, answer, end, spans, 1)[0] == times
 
 

@@ -146,7 +146,7 @@ def test_no_error_quotes_a_body_that_is_none(name: str, body: str) -> None:
         "131 columns for 129 names",
     ],
 )
-def test_what_an_adapter_says_in_its_own_words_stays(actual: str) -> None:
+def test_adapters_own_error_messages_are_not_masked(actual: str) -> None:
     error = mask_values(FieldError("wrong", where="mos", expected="10 to 50", actual=actual, hint="mend it"))
     assert error.sentence() == f"mos: wrong (expected 10 to 50, found {actual}). mend it"
 
@@ -163,7 +163,7 @@ def test_the_kind_of_an_error_stays() -> None:
     assert type(mask_values(EncodingError("x", actual="y"))) is EncodingError
 
 
-def test_what_an_adapter_is_can_still_be_asked() -> None:
+def test_masking_wrapper_keeps_the_adapters_capabilities() -> None:
     """A file of CSV that a mapping explains is cut by its rows."""
     adapters = Adapters({"mapped": {"ast": {"preset": "asterisk", "timezone": "Europe/Vienna"}}})
     table = adapters.by_name["ast"].table

@@ -42,7 +42,7 @@ def retried(directory: Path, kind: DocumentKind, mended: bytes) -> list[bytes]:
         (DocumentKind.ASTERISK_CSV, CUSTOM_ROW.replace(b'"', b'"J\xfcrgen ', 1)),
     ],
 )
-def test_a_mended_record_is_taken_that_only_the_agents_configuration_explains(
+def test_repaired_record_is_accepted_with_the_agents_configuration(
     tmp_path: Path, kind: DocumentKind, mended: bytes
 ) -> None:
     """Rows of mappings and of columns of one's own were refused here, and one that is no UTF-8 ended in a traceback."""

@@ -24,7 +24,7 @@ def commands(group: Any, path: str = "") -> Iterator[tuple[str, set[str]]]:
 COMMANDS = dict(commands(typer.main.get_command(app)))
 
 
-def test_whom_to_ask_and_whom_to_trust_has_one_name_everywhere() -> None:
+def test_node_and_trust_options_have_the_same_names_everywhere() -> None:
     asking = {name for name, options in COMMANDS.items() if options & {"--url", "--node", "--ca-file", "urls"}}
     assert asking >= {"status", "doctor", "follow", "tail", "show head", "records", "delegate", "submit-transaction"}
     assert [name for name in asking if not {"--url", "--node", "--ca-file"} <= COMMANDS[name]] == []

@@ -139,7 +139,7 @@ PHONE = {"device_class": "phone", "grid_zone": "GB"}
         ({"device_class": "fax", "grid_zone": "GB"}, "energy.device_class"),
     ],
 )
-def test_what_is_wrong_with_the_table_is_named(table: dict[str, object], where: str) -> None:
+def test_table_error_names_the_fault(table: dict[str, object], where: str) -> None:
     with pytest.raises(ConfigError) as caught:
         parse_energy_profile(table, carbon_basis="lifecycle")
     assert caught.value.where == where

@@ -45,7 +45,7 @@ def test_a_producer_whose_node_is_down_does_not_vote(monkeypatch: pytest.MonkeyP
         (None, "-"),  # a chain at an earlier version
     ],
 )
-def test_how_much_of_its_allowance_a_member_has_used(
+def test_allowance_usage_is_shown(
     monkeypatch: pytest.MonkeyPatch, allowance: dict[str, dict[str, int]] | None, said: str
 ) -> None:
     member = {

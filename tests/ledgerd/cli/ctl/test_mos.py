@@ -151,7 +151,7 @@ def test_the_list_has_every_voice_codec() -> None:
         (("--codec", "PCMU", "--loss", "100", "--method", "freeswitch"), "--loss", "below 100 %"),
     ],
 )
-def test_what_is_wrong_is_said_with_what_would_be_right(arguments: tuple[str, ...], where: str, told: str) -> None:
+def test_error_states_the_expected_value(arguments: tuple[str, ...], where: str, told: str) -> None:
     error = refused(*arguments)
     assert error.where == where
     assert told in f"{error.what} {error.expected} {error.hint}"

@@ -200,7 +200,7 @@ def test_the_account_outlasts_the_state_of_the_chain(pair: Carriers) -> None:
         send(pair, pair.beta, "2027-01")
 
 
-def test_what_was_billed_stands_after_numbers_and_keys_are_deleted(pair: Carriers) -> None:
+def test_billed_amounts_survive_deletion_of_numbers_and_keys(pair: Carriers) -> None:
     pair.start(deck("1.00"))
     pair.call("a", at(30), 60)
     pair.call("b", at(31), 120)

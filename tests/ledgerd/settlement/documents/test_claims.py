@@ -120,7 +120,7 @@ def charged_by_bravo(carrier: Carrier) -> list[tuple[str, int, int]]:
     return sorted((record, seconds, amount) for _, record, _, seconds, amount in calls)
 
 
-def test_what_a_partner_told_completes_the_tables(sides: list[Carrier]) -> None:
+def test_partner_reports_complete_the_tables(sides: list[Carrier]) -> None:
     """By both sides' tables, the partner's records then come to the same."""
     ours, theirs = sides
     calls = list(iter_calls_unknown_to_partner(theirs.tables, "alfa", AROUND, own=1))
@@ -141,7 +141,7 @@ def test_what_a_partner_told_completes_the_tables(sides: list[Carrier]) -> None:
 
 
 @pytest.mark.slow
-def test_what_was_told_first_completes_records_that_come_later(sides: list[Carrier]) -> None:
+def test_earlier_partner_reports_complete_later_records(sides: list[Carrier]) -> None:
     """A service that makes its tables anew has read all letters before the first block."""
     ours, theirs = sides
     calls = list(iter_calls_unknown_to_partner(theirs.tables, "alfa", AROUND, own=1))

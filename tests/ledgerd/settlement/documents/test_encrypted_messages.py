@@ -78,7 +78,7 @@ def test_sender_and_addressee_open_it_and_nobody_else() -> None:
             decrypt_message(letter.sealed, key)
 
 
-def test_what_is_left_out_where_it_is_null_is_read_as_earlier_releases_write_it() -> None:
+def test_omitted_null_fields_stay_compatible_with_earlier_releases() -> None:
     """They know seven things that may be in a letter; one that they do not know they leave unread."""
     key = derive_message_key(ALBA, BORA.public_key, CHAIN_ID, PAIR, SALT)
     for contents, fields in ((OFFERED, 7), (MessageContents(forgotten=ReferenceKeyDeletionNotice(20_000)), 8)):

@@ -25,7 +25,7 @@ PRICES = {PINS[0].digest: OURS, PINS[1].digest: THEIRS}
 LINK = ReferenceSecret("bora", 1, 20_000, None, bytes(32))
 
 
-class ReportedPrice:
+class FakeClient:
     """What a node and the letters tell ``alba``."""
 
     member_id = "alba"
@@ -52,7 +52,7 @@ def gathered(told: Any, *links: ReferenceSecret) -> AgreedTerms:
 
 def test_each_direction_has_its_prices() -> None:
     other = replace(TERMS, salt=b"1" * 32)
-    found = gathered(ReportedPrice(TERMS, other, TERMS, prices=PRICES))
+    found = gathered(FakeClient(TERMS, other, TERMS, prices=PRICES))
     assert found.problems == []
     (terms,) = found.terms
     assert (terms.ours, terms.theirs, terms.digits) == (OURS, THEIRS, 4)
@@ -63,20 +63,20 @@ def test_each_direction_has_its_prices() -> None:
     ("told", "said"),
     [
         (
-            ReportedPrice(TERMS, prices=PRICES),
+            FakeClient(TERMS, prices=PRICES),
             "the message with the agreed terms is missing; 2 messages cannot be read",
         ),
         (
-            ReportedPrice(TERMS, replace(TERMS, currency="USD"), prices=PRICES),
+            FakeClient(TERMS, replace(TERMS, currency="USD"), prices=PRICES),
             "the message with the agreed terms is missing",
         ),
-        (ReportedPrice(TERMS, TERMS, prices={}), "not all prices have been received"),
-        (ReportedPrice(replace(TERMS, call_places=6), replace(TERMS, call_places=6), prices=PRICES), "with 6 decimals"),
-        (ReportedPrice(TERMS, TERMS, prices=PRICES, number=2), "agreement 2 with bora: its link keys are missing"),
+        (FakeClient(TERMS, TERMS, prices={}), "not all prices have been received"),
+        (FakeClient(replace(TERMS, call_places=6), replace(TERMS, call_places=6), prices=PRICES), "with 6 decimals"),
+        (FakeClient(TERMS, TERMS, prices=PRICES, number=2), "agreement 2 with bora: its link keys are missing"),
     ],
     ids=["unread", "not alike", "no prices", "decimals", "no links"],
 )
-def test_what_is_missing_is_said(told: ReportedPrice, said: str) -> None:
+def test_missing_terms_are_reported(told: FakeClient, said: str) -> None:
     found = gathered(told)
     assert len(found.problems) == 1
     assert said in found.problems[0]

@@ -25,7 +25,7 @@ BOX = PrivateKey.from_seed(b"mailbox bora")
 TERMS = Terms(1, bytes(32), "EUR", [None, None], 1_000, 60_000, 4, 2, Rounding.HALF_UP, 30)
 
 
-class ToldDesk:
+class FakeSigner:
     """Signs for ``alba``, and has a node with a state for whoever asks."""
 
     member_id, chain_id = "alba", CHAIN_ID
@@ -59,7 +59,7 @@ class ToldDesk:
 
 def test_an_offer_is_for_the_member_that_has_the_name_today(tmp_path: Path) -> None:
     """Who was admitted under it at another height cannot accept it."""
-    signer = ToldDesk({"member/bora": MemberEntry(50, 40), "mailbox/bora": MailboxEntry(BOX.public_key)})
+    signer = FakeSigner({"member/bora": MemberEntry(50, 40), "mailbox/bora": MailboxEntry(BOX.public_key)})
     alba = SettlementClient(
         cast("TransactionSubmitter", signer), cast("TransactionSubmitter", signer), tmp_path / "settle", b"s" * 32
     )
@@ -87,7 +87,7 @@ def test_prices_that_depend_on_the_call_need_version_3(tmp_path: Path) -> None:
     row = ConditionalPriceRow("44", 0, None, 1, 0, 1, 1, "UK", 1, 0, "inside")
     deck = ([row], PriceConditions(["33"], "UTC", []))
     state: dict[str, Wire] = {"member/bora": MemberEntry(50, 40), "mailbox/bora": MailboxEntry(BOX.public_key)}
-    signer = ToldDesk(state | {"protocol": ProtocolEntry(2, 1, 1)})
+    signer = FakeSigner(state | {"protocol": ProtocolEntry(2, 1, 1)})
     alba = SettlementClient(
         cast("TransactionSubmitter", signer), cast("TransactionSubmitter", signer), tmp_path / "settle", b"s" * 32
     )

@@ -34,7 +34,7 @@ def ours() -> Carrier:
     return ours
 
 
-def test_what_is_owed_is_what_the_statement_says(ours: Carrier) -> None:
+def test_amount_owed_matches_the_statement(ours: Carrier) -> None:
     lines = read_destination_lines(ours.tables, "bravo", *DAYS)
     (owed,) = read_month_balances(ours.tables, TODAY - 40)
     assert ([owed.ours], [owed.theirs]) == (balances_by_currency(lines, "ours"), balances_by_currency(lines, "theirs"))

@@ -17,9 +17,7 @@ from tests.ledgerd.settlement.days import make_day
 from tests.ledgerd.settlement.live_days import follow
 
 
-def test_who_connects_and_says_nothing_does_not_keep_the_others_out(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_silent_client_does_not_block_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(database_socket, "CLIENT_TIMEOUT_S", 0.2)
     monkeypatch.setattr(database_socket, "RESPONSE_TIMEOUT_S", 5.0)
     ours, _ = follow(make_day(77, lambda _: 0, calls=10, common_ids=1.0), steps=1)
@@ -31,7 +29,7 @@ def test_who_connects_and_says_nothing_does_not_keep_the_others_out(
         assert request_database(tmp_path, DatabaseRequest()).time_ms == ours.tables.read_position().time_ms
 
 
-def test_where_no_tables_are_it_is_said_how_to_name_others(tmp_path: Path) -> None:
+def test_missing_database_error_says_how_to_name_another(tmp_path: Path) -> None:
     with pytest.raises(StoreError, match="there is no database yet") as caught:
         request_database(tmp_path, DatabaseRequest())
     assert "--folder" in caught.value.hint

@@ -137,7 +137,7 @@ OURS = replace(STATE, due_ms=DUE_MS)
         ),
     ],
 )
-def test_what_came_of_a_dispute_is_told_of(state: Any, step: str, said: str) -> None:
+def test_dispute_outcome_is_described(state: Any, step: str, said: str) -> None:
     opener = ("alfa", "bravo")[state.opened_by]
     node = ReportedPrice(state, {OPENED: letter(CLAIM, opener)}, *([("bravo", step, None)] if step else []))
     node._steps[0] |= {"sender": opener}

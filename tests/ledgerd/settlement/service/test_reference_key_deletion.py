@@ -104,7 +104,7 @@ def test_a_partner_forgets_once_all_is_settled_and_says_so(pair: tuple[Member, M
         assert len(ours.correspondence("bravo").others) == 2
 
 
-def test_what_is_in_dispute_or_not_agreed_is_not_settled(pair: tuple[Member, Member]) -> None:
+def test_disputed_or_unagreed_periods_are_not_settled(pair: tuple[Member, Member]) -> None:
     ours = cast("SettlementClient", pair[0])
     tables = report_tables("alfa", TODAY - 3)
 

@@ -369,7 +369,7 @@ DOCUMENTS = st.one_of(
 
 
 @given(DOCUMENTS)
-def test_what_is_let_in_can_be_read_and_nothing_else(document):
+def test_validation_accepts_exactly_what_parses(document):
     """An answer 2xx means that the CDR is kept: ``validate_or_parse`` refuses what ``parse`` does, in its words."""
     adapter = KamailioAdapter()
     checked, parsed = outcome_of(adapter.validate_or_parse, document), outcome_of(adapter.parse, document)
@@ -391,7 +391,7 @@ def test_bytes_and_the_decoded_object_give_the_same_call(document):
 
 @pytest.mark.parametrize("name", ["call_id", "from_tag", "start_time", "end_time"])
 @pytest.mark.parametrize("value", ["", None, "<null>", True, [7]])
-def test_the_check_at_the_door_names_the_field(name, value):
+def test_intake_validation_names_the_field(name, value):
     document = {**minimal(), name: value}
     with pytest.raises(FieldError) as caught:
         KamailioAdapter().validate_or_parse(json.dumps(document).encode())

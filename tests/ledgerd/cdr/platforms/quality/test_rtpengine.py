@@ -211,7 +211,7 @@ MEAN = f"SSRC/{SSRC_A}/average MOS"
         ("created", "now", "created left out: expected 0 to"),
     ],
 )
-def test_what_cannot_be_read_of_an_answer_is_left_out(path, value, note):
+def test_unreadable_parts_of_a_response_are_skipped(path, value, note):
     """The rest is read: the callee's figures stand whatever the caller's are."""
     part = parsed(changed(path, value))
     assert [each[: len(note)] for each in part.notes] == [note]
