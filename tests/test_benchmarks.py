@@ -270,6 +270,6 @@ def test_memory_of_a_program_is_its_own() -> None:
     assert run_python(["-c", "pass"]).rss_mb < 100 < len(held) >> 20
 
 
-def test_program_that_fails_is_no_measurement() -> None:
+def test_failed_program_gives_no_measurement() -> None:
     with pytest.raises(RuntimeError, match="ended with status 3"):
         run_python(["-c", "raise SystemExit(3)"])

@@ -76,7 +76,7 @@ KEYS = [bytes([number]) * 16 for number in range(4)]
         (KEYS[:2], KEYS[2:], ["2 missing from the chain", "2 on the chain, handed in by nobody"]),
     ],
 )
-def test_each_kind_of_difference_is_told(handed_in: list[bytes], counted: list[bytes], said: list[str]) -> None:
+def test_each_kind_of_difference_is_reported(handed_in: list[bytes], counted: list[bytes], said: list[str]) -> None:
     found = ChainRecords(counted=Counter(counted))
     assert [sentence.partition(", such as")[0] for sentence in differences(handed_in, found)] == said
 

@@ -128,7 +128,7 @@ async def test_orders_and_pages(page: Page, node: DevNode, tx_ids: list[str]) ->
     assert await places(page) == first
 
 
-async def test_a_filter_that_makes_no_sense_is_told_beside_it(
+async def test_invalid_filter_shows_an_error_beside_it(
     page: Page, node: DevNode, tx_ids: list[str], faults: list[str]
 ) -> None:
     for view in ("calls", "quality"):
@@ -348,7 +348,7 @@ async def test_a_node_in_step_says_nothing(page: Page, node: DevNode, tx_ids: li
     await expect(page.locator("#standing")).to_be_empty()
 
 
-async def test_a_node_that_cannot_be_reached_is_told_and_comes_back(
+async def test_unreachable_node_is_reported_and_recovers(
     page: Page, node: DevNode, tx_ids: list[str], faults: list[str]
 ) -> None:
     await show(page, node, "calls")

@@ -184,7 +184,7 @@ async def test_governance_transaction_is_shown_with_its_payload(page: Page, node
     await expect(page.locator("pre")).to_contain_text(public_key)
 
 
-async def test_search_goes_where_the_only_answer_is(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_search_with_one_match_opens_it(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node)
     await page.keyboard.press("/")
     await expect(page.get_by_role("searchbox")).to_be_focused()
@@ -249,7 +249,7 @@ async def test_non_personal_number_is_searched_for(page: Page, node: DevNode, tx
         await page.keyboard.press("Enter")
 
 
-async def test_a_height_of_the_chain_is_no_number_of_a_person(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_block_height_is_not_taken_for_a_phone_number(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     async def be_long(route: Route) -> None:
         response = await route.fetch()
         document = await response.json()
@@ -268,7 +268,7 @@ async def test_a_height_of_the_chain_is_no_number_of_a_person(page: Page, node: 
     await expect(field).to_have_attribute("aria-invalid", "true")
 
 
-async def test_a_view_that_comes_late_leaves_whoever_types_alone(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_late_view_does_not_disturb_typing(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     """It took the focus to its heading: the rest of what was typed, and Enter, went nowhere."""
     may_come = asyncio.Event()
 
@@ -408,9 +408,7 @@ async def test_a_lying_node_cannot_make_markup(page: Page, node: DevNode, tx_ids
         ]
 
 
-async def test_a_problem_is_told_as_the_node_tells_it(
-    page: Page, node: DevNode, tx_ids: list[str], faults: list[str]
-) -> None:
+async def test_nodes_error_is_shown_unchanged(page: Page, node: DevNode, tx_ids: list[str], faults: list[str]) -> None:
     await show(page, node, "block/99999999")
     await expect(page.get_by_role("heading", level=1)).to_have_text("Not found")
     await expect(page.get_by_role("alert")).to_contain_text("no block at this height yet")
@@ -420,7 +418,7 @@ async def test_a_problem_is_told_as_the_node_tells_it(
     await expect(page.locator("main")).to_contain_text("This page does not exist.")
 
 
-async def test_a_node_that_is_away_is_said_to_be_and_comes_back(
+async def test_offline_node_is_shown_and_recovers(
     page: Page, node: DevNode, tx_ids: list[str], faults: list[str]
 ) -> None:
     async def refuse(route: Route) -> None:
@@ -460,7 +458,7 @@ async def test_a_view_asked_of_a_node_that_is_away_comes_once_it_is_back(
     faults.clear()
 
 
-async def test_finality_is_told_to_those_who_listen(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_finality_is_announced_to_screen_readers(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node)
     await expect(page.locator("[aria-live=polite]")).to_have_text(re.compile(r"^Block [\d,]+ is final\.$"))
 

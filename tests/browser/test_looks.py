@@ -56,7 +56,7 @@ async def test_no_column_is_beyond_the_edge(page: Page, node: DevNode, tx_ids: l
         assert await tabs.evaluate("(tabs) => tabs.scrollWidth - tabs.clientWidth") <= 0, path
 
 
-async def test_a_row_on_a_phone_says_what_its_cells_are(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_rows_on_a_phone_label_their_cells(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await page.set_viewport_size({"width": 360, "height": 780})
     await show(page, node, "blocks")
     cells = page.get_by_role("table").get_by_role("row").last.get_by_role("cell")
@@ -142,9 +142,7 @@ async def test_no_two_producers_share_a_colour(
     await expect(page.locator("td .key")).to_have_count(producers if producers == colours else 0)
 
 
-async def test_the_present_minute_is_told_from_those_that_are_over(
-    page: Page, node: DevNode, tx_ids: list[str]
-) -> None:
+async def test_current_minute_looks_different_from_past_ones(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     """It has begun only: as a bar like the others it said, each minute anew, that there were hardly any calls left."""
     await show(page, node)
     bars = page.locator(".chart.rate g")
@@ -170,7 +168,7 @@ async def test_an_empty_chain_shows_no_empty_figures(page: Page, node: DevNode) 
     await expect(page.get_by_text("By hour")).to_have_count(0)
 
 
-async def test_one_is_no_plural(page: Page, node: DevNode) -> None:
+async def test_count_of_one_is_singular(page: Page, node: DevNode) -> None:
     [tx_id] = node.submit_records(1, seed=91)
     await show(page, node, f"tx/{tx_id}")
     await expect(page.locator("dl.facts")).to_contain_text(re.compile(r"1 record(?!s)"))
@@ -251,7 +249,7 @@ async def test_a_dark_page_is_dark_from_the_start(page: Page, node: DevNode, fau
     faults.clear()
 
 
-async def test_a_dark_page_is_printed_in_dark_letters(page: Page, node: DevNode) -> None:
+async def test_dark_page_prints_with_dark_text(page: Page, node: DevNode) -> None:
     """Browsers print no backgrounds: the letters were light, on white."""
     await page.emulate_media(color_scheme="dark", media="print")
     await show(page, node)
@@ -274,7 +272,7 @@ async def test_a_node_that_is_away_is_told_in_words_of_the_page(page: Page, node
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
-async def test_fields_are_told_from_what_is_around_them(page: Page, node: DevNode, scheme: Any) -> None:
+async def test_fields_contrast_with_their_background(page: Page, node: DevNode, scheme: Any) -> None:
     """WCAG 2.2, 1.4.11: the edge of a field has a contrast of 3 to 1."""
 
     def light(colour: str) -> float:

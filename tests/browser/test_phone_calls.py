@@ -95,7 +95,7 @@ async def receipt_of(page: Page, phones: Phones, folder: Path) -> str:
     return done.stdout
 
 
-async def test_both_sign_what_they_talked(phones: Phones, tmp_path: Path) -> None:
+async def test_both_parties_sign_the_call_duration(phones: Phones, tmp_path: Path) -> None:
     anna, ben = phones.anna, phones.ben
     await dial(anna, BEN)
     await expect(ben.locator("[data-verdict=announced]")).to_contain_text("alpha confirms that this number is calling.")

@@ -56,7 +56,7 @@ def names(*numbers: int) -> list[str]:
     return [member_name(n) for n in numbers]
 
 
-def test_a_liar_is_struck_and_comes_back() -> None:
+def test_equivocator_is_ejected_and_readmitted() -> None:
     """The whole way: told, packed once, struck at the election, out of the voting set, readmitted, elected, votes."""
     bench = Bench(5)
     run(bench, range(5))
@@ -99,7 +99,7 @@ def test_a_liar_is_struck_and_comes_back() -> None:
     assert bench.observer.head.height - bench.observer.final.height <= 2
 
 
-def test_at_most_f_are_struck_in_an_epoch() -> None:
+def test_at_most_f_are_ejected_in_an_epoch() -> None:
     """Seven producers bear two: of three liars the third stays one epoch longer, and finality goes on."""
     bench = Bench(8, seats=7)
     run(bench, range(3))

@@ -407,7 +407,7 @@ def test_final_in_the_slot_after_the_next_block_is_sealed(bench: Bench) -> None:
     assert bench.observer.has_transaction(tx_id)
 
 
-def test_events_are_told_in_order_of_height(bench: Bench) -> None:
+def test_events_are_emitted_in_order_of_height(bench: Bench) -> None:
     blocks = []
     for slot in (1, 2, 3, 4):
         bench.submit([slot])

@@ -157,7 +157,7 @@ def struck(at: ChainPosition, *numbers: int, height: int = 1) -> ChainPosition:
     return with_state(at, at.chain.state.changed(changes))
 
 
-def test_a_struck_member_is_out_at_the_next_epoch() -> None:
+def test_ejected_member_is_out_at_the_next_epoch() -> None:
     at = struck(position(), 2)
     assert child(at, 1).struck[member_name(2)].is_out == 0
     state = child(at, EPOCH_SLOTS)
@@ -169,7 +169,7 @@ def test_a_struck_member_is_out_at_the_next_epoch() -> None:
     assert member_name(2) not in {p.member_id for p in state.voting.pending.producers}
 
 
-def test_at_most_f_are_out_in_one_epoch_the_first_struck_first() -> None:
+def test_at_most_f_leave_in_one_epoch_in_order_of_ejection() -> None:
     at = struck(position(), 3, 1)
     state = child(at, EPOCH_SLOTS)
     assert {name for name, entry in state.struck.items() if entry.is_out} == {member_name(3)}
@@ -186,7 +186,7 @@ def test_ejected_non_producers_take_no_place_in_the_queue() -> None:
     assert {name for name, entry in state.struck.items() if entry.is_out} == {member_name(n) for n in (3, 5, 6)}
 
 
-def test_with_nobody_standing_the_seats_stay() -> None:
+def test_seats_are_kept_without_candidates() -> None:
     at = position()
     state = at.chain.state.changed({("candidate", member_name(n)): None for n in range(5)})
     after = child(with_state(at, state), EPOCH_SLOTS)

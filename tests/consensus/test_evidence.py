@@ -196,7 +196,7 @@ def other_vote(bench: Bench, number: int, link: Link) -> Vote:
     return make_vote(bench.chain_id, number, Link(link.source, point(link.target.height, 9)))
 
 
-def test_a_double_vote_is_told_once_and_kept(bench: Bench) -> None:
+def test_double_vote_is_reported_once_and_kept(bench: Bench) -> None:
     link = bench.observer.head.link
     for tag in (8, 9):
         rival = Link(link.source, point(link.target.height, tag))
@@ -299,7 +299,7 @@ def test_a_flood_of_votes_from_sources_that_nobody_has_is_not_passed_on(bench: B
     assert [event.member_id for event in faults_of(bench)] == [member_name(2)]
 
 
-def test_a_surrounding_vote_is_told(bench: Bench) -> None:
+def test_surrounding_vote_is_reported(bench: Bench) -> None:
     engine = bench.observer
     head = engine.head
     assert head.link.source.height > 0
@@ -309,7 +309,7 @@ def test_a_surrounding_vote_is_told(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("where", ["head", "unknown parent", "incomplete", "final", "final and forgotten"])
-def test_a_second_block_of_a_slot_is_told_wherever_it_stands(bench: Bench, where: str) -> None:
+def test_second_block_of_a_slot_is_reported_at_any_position(bench: Bench, where: str) -> None:
     engine = bench.observer
     height = engine.head.height if where == "head" else engine.final.height
     block = engine.block(engine.block_id_at(height) or b"")
@@ -335,7 +335,7 @@ def test_a_second_block_of_a_slot_is_told_wherever_it_stands(bench: Bench, where
     assert event.evidence.headers[0].header != event.evidence.headers[1].header
 
 
-def test_a_forged_second_block_at_a_final_height_is_a_lie(bench: Bench) -> None:
+def test_forged_second_block_at_a_final_height_is_invalid(bench: Bench) -> None:
     engine = bench.observer
     block = engine.block(engine.final.block_id)
     assert block is not None

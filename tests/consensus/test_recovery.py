@@ -49,7 +49,7 @@ def test_a_restart_changes_nothing(slots: int) -> None:
         assert portrait(bench.make(number)) == portrait(bench.engines[number])
 
 
-def test_a_chain_goes_on_after_all_restart() -> None:
+def test_chain_continues_after_all_nodes_restart() -> None:
     bench = Bench()
     for slot in range(1, 5):
         bench.submit([slot])

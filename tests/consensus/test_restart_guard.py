@@ -55,7 +55,7 @@ def test_a_record_and_a_quorum_that_knows_of_no_more() -> None:
     assert guard.longest_wait(view(100)) == SigningWait(SigningStatus.ALLOWED)
 
 
-def test_the_word_of_somebody_without_a_seat_is_none() -> None:
+def test_report_of_a_non_producer_does_not_count() -> None:
     guard = begin(SigningStatus.AWAITING_REPORTS)
     tell(guard, 1, 7, 8, 9)
     assert guard.update_waits(view(100)) == []
@@ -133,7 +133,7 @@ def test_it_catches_up_first() -> None:
     assert guard.update_waits(view(100, head=60)) == [OWN]
 
 
-def test_a_liar_cannot_make_it_wait_for_blocks_that_are_not_there() -> None:
+def test_false_report_cannot_cause_a_wait_for_missing_blocks() -> None:
     guard = begin(SigningStatus.AWAITING_REPORTS)
     tell(guard, 1, final=2**60)
     tell(guard, 2, final=50)

@@ -209,7 +209,7 @@ def test_an_old_program_that_was_away_stops_at_the_certificate(split: tuple[Chai
         old.receive_block(child, now_ms=time_of(slot))
 
 
-def test_an_old_program_does_not_open_what_a_newer_one_wrote() -> None:
+def test_old_program_refuses_data_of_a_newer_one() -> None:
     chain = Chain()
     chain.decide()
     chain.tell(0, 1, 2)

@@ -117,7 +117,7 @@ def contradictions(messages: Iterable[Vote | Block]) -> list[str]:
     return sorted(found) + [f"two blocks in slot {slot}" for slot in sorted({s for s in slots if slots.count(s) > 1})]
 
 
-def test_founding_begins_once_a_quorum_has_told() -> None:
+def test_founding_begins_once_a_quorum_has_reported() -> None:
     bench = TellingBench()
     assert bench.run_slot(0) is None
     bench.tell(1, 0, 0)
@@ -163,7 +163,7 @@ def test_a_whole_cluster_restarts() -> None:
     assert bench.observer.final.height > final + 1
 
 
-def test_a_lost_disk_is_known_by_what_peers_saw() -> None:
+def test_lost_disk_is_detected_from_peer_reports() -> None:
     bench = founded()
     voted = max(m.t_height for m in bench.sent[0] if isinstance(m, Vote))
     sealed = max(m.sealed.header.slot for m in bench.sent[0] if isinstance(m, Block))
@@ -194,7 +194,7 @@ def test_a_lost_disk_is_known_by_the_chain_where_peers_forgot() -> None:
     assert bench.standing(0) is SigningStatus.RECORD_LOST
 
 
-def test_a_restored_backup_is_known_by_what_peers_saw() -> None:
+def test_restored_backup_is_detected_from_peer_reports() -> None:
     bench = founded()
     backup = copy.deepcopy(bench.stores[0])
     bench.run(13, 4)
@@ -210,7 +210,7 @@ def test_a_restored_backup_is_known_by_what_peers_saw() -> None:
     assert contradictions(bench.sent[0]) == []
 
 
-def test_a_wait_goes_on_after_a_restart() -> None:
+def test_wait_continues_after_a_restart() -> None:
     bench = founded()
     bench.restart(0, MemoryStore())
     bench.tell_all(13, to=[0])

@@ -76,7 +76,7 @@ def test_a_child_inherits_what_is_justified_below_it() -> None:
     assert [nodes[name].justified_height for name in "abcde"] == [1, 1, 1, 1, 1]
 
 
-def test_advance_tells_what_is_final_and_what_is_abandoned() -> None:
+def test_advance_returns_final_and_abandoned_blocks() -> None:
     tree, nodes = shape()
     path, abandoned = tree.make_final(nodes["b"])
     assert path == [nodes["a"], nodes["b"]]

@@ -134,7 +134,7 @@ def test_real_signatures_by_default() -> None:
         VotePool(CHAIN).add(make_vote(CHAIN, 0, LINK), producer_key(0).public_key)
 
 
-def test_a_liar_fills_only_its_own_share() -> None:
+def test_faulty_voter_fills_only_its_own_share() -> None:
     pool = pool_with([1])
     for height in range(10, 11 + VOTES_PER_PRODUCER_MAX):
         pool.add(make_vote(CHAIN, 0, Link(point(3), point(height % 250, height // 250))), producer_key(0).public_key)
@@ -143,7 +143,7 @@ def test_a_liar_fills_only_its_own_share() -> None:
     assert pool.signature(Link(point(3), point(11)), producer_key(0).key_id) is not None
 
 
-def test_prune_lets_go_of_what_is_final() -> None:
+def test_prune_drops_final_votes() -> None:
     pool = pool_with([0])
     higher = Link(point(4), point(5))
     pool.add(make_vote(CHAIN, 0, higher), producer_key(0).public_key)

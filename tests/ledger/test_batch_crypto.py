@@ -60,7 +60,7 @@ def test_rows_of_keys_are_in_order(keys: set[bytes]) -> None:
     batch_crypto.sorted_row is batch_crypto.sorted_row_in_python, reason="no native module, or an older one"
 )
 @pytest.mark.parametrize(("key", "error"), [(b"short", ValueError), (bytes(17), ValueError), ("text", TypeError)])
-def test_what_is_no_record_key_is_refused_natively(key: bytes, error: type[Exception]) -> None:
+def test_c_module_refuses_an_invalid_record_key(key: bytes, error: type[Exception]) -> None:
     with pytest.raises(error):
         batch_crypto.sorted_row({bytes(16), key})
 
@@ -85,7 +85,7 @@ def test_a_private_part_of_any_length_leads_to_its_commitment(size: int) -> None
 
 
 @needs_native
-def test_native_code_refuses_what_does_not_fit_together() -> None:
+def test_c_module_refuses_inconsistent_arguments() -> None:
     from ledger import _native
 
     with pytest.raises(ValueError, match="32 bytes"):

@@ -158,7 +158,7 @@ def test_errors_name_nested_fields() -> None:
     assert str(caught.value.expected) == "1 to 32 of a-z, 0-9 and -"
 
 
-def test_a_pattern_is_told_in_words_also_behind_an_optional() -> None:
+def test_pattern_is_described_in_words_also_inside_an_optional() -> None:
     raw = plain(GENESIS)
     raw[1] = "A Name"
     with pytest.raises(FieldError) as caught:
@@ -195,7 +195,7 @@ def test_loose_decoding_leaves_the_spelling_to_its_caller() -> None:
     assert decode_noncanonical(b"\xdd\x00\x00\x00\x13" + good[3:], CallRecord) == make_record()
 
 
-def test_a_length_that_is_a_lie_allocates_nothing() -> None:
+def test_false_length_allocates_nothing() -> None:
     for raw in (b"\x99" + bytes(8) + b"\xdd\xff\xff\xff\xff", b"\x92\xc6\xff\xff\xff\xff"):
         with pytest.raises(EncodingError):
             decode(raw, Totals)
@@ -260,7 +260,7 @@ def test_every_integer_list_and_string_has_bounds() -> None:
     assert unbounded == []
 
 
-def test_the_bound_visitor_sees_what_has_none() -> None:
+def test_bound_visitor_finds_unbounded_fields() -> None:
     kind = Annotated[list[int], msgspec.Meta(max_length=1)]
     info = msgspec.inspect.type_info(kind)
     assert isinstance(info, msgspec.inspect.ListType)

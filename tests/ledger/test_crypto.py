@@ -171,7 +171,7 @@ def test_only_compressed_points_on_the_curve_are_keys() -> None:
         assert (caught.value.where, caught.value.expected) == ("keys[3]", "33 bytes beginning 02 or 03"), name
 
 
-def test_a_signature_under_what_is_no_key_does_not_verify() -> None:
+def test_signature_with_an_invalid_key_does_not_verify() -> None:
     good = KEY.sign(DIGEST)
     assert [name for name, point in bad_points().items() if is_valid_signature(point, DIGEST, good)] == []
 
@@ -229,7 +229,7 @@ def test_a_sec1_file_is_read_as_well() -> None:
     ],
     ids=["nothing", "text", "short", "P-384", "secp256k1", "Ed25519", "encrypted", "cut off", "no curve", "public"],
 )
-def test_what_is_no_key_file_is_refused_with_what_to_do(data: bytes) -> None:
+def test_invalid_key_file_is_refused_with_the_fix(data: bytes) -> None:
     with pytest.raises(ConfigError) as caught:
         PrivateKey.from_pem(data, where="node.key")
     assert caught.value.where == "node.key"

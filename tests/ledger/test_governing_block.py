@@ -156,7 +156,7 @@ def test_the_room_of_a_block() -> None:
     assert not builder.fits(signer.sign("alba", Delegations([])))
 
 
-def test_whoever_hands_in_is_told_at_once() -> None:
+def test_submitter_gets_the_error_at_once() -> None:
     chain, signer = genesis_chain(make_genesis(), STATE), Signer()
     check_payload(signer.sign("cima", CandidateChange(None)), chain, NOW_MS)
     with pytest.raises(UnusableTransaction, match="exceeds the member's weight"):

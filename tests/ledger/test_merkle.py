@@ -204,7 +204,7 @@ def test_a_frontier_grows_like_the_tree() -> None:
     assert frontier.root() == merkle.root(hashes)
 
 
-def test_a_frontier_goes_on_where_its_bytes_were_read_back() -> None:
+def test_deserialised_frontier_continues() -> None:
     frontier = merkle.Frontier()
     for leaf in leaf_hashes_of(13):
         frontier = frontier.append(leaf)

@@ -195,7 +195,7 @@ def test_a_field_given_twice_is_refused() -> None:
 
 
 @pytest.mark.parametrize("text", ["\ud800", "alfa\udfff"])
-def test_half_of_a_pair_is_no_text(text: str) -> None:
+def test_lone_surrogate_is_invalid_text(text: str) -> None:
     """JSON may spell it; it cannot be encoded."""
     document = to_readable(GENESIS)
     for place, where in ((document, "name"), (document["parameters"], "parameters.carbon_basis")):

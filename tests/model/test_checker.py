@@ -64,7 +64,7 @@ def test_every_state_is_visited() -> None:
     assert (found.states, found.depth, found.violation) == (16, 7, None)
 
 
-def test_the_shortest_way_is_told() -> None:
+def test_shortest_path_is_reported() -> None:
     found = explore(Jugs(4))
     assert found.violation is not None
     assert found.violation.told().split("\n") == [
@@ -78,7 +78,7 @@ def test_the_shortest_way_is_told() -> None:
     ]
 
 
-def test_a_bad_beginning_is_told() -> None:
+def test_bad_initial_state_is_reported() -> None:
     found = explore(Jugs(0))
     assert found.violation is not None
     assert (found.states, found.depth, found.violation.actions) == (1, 0, ())
@@ -92,7 +92,7 @@ def test_states_that_differ_by_names_count_once_and_names_stay_on_the_way() -> N
     assert found.violation.actions[-1][1] == (1, 1, 1, 1)
 
 
-def test_what_is_no_symmetry_is_refused() -> None:
+def test_invalid_symmetry_is_refused() -> None:
     with pytest.raises(NotASymmetry):
         explore(Lamps(4, is_symmetry=False))
 

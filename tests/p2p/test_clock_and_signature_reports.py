@@ -31,7 +31,7 @@ class Bench:
         )
 
 
-def test_a_peer_is_told_at_once_and_again_at_times() -> None:
+def test_peer_gets_a_report_at_once_and_periodically() -> None:
     bench = Bench()
     assert bench.exchange.next_timer_ms() is None
     bench.exchange.peer_up(A, now_ms=100)

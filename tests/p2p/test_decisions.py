@@ -67,7 +67,7 @@ def test_a_new_peer_is_told_and_one_that_is_gone_is_not_heard() -> None:
     assert (bench.known, bench.exchange.next_timer_ms()) == ([wanted(1)], None)
 
 
-def test_a_lie_is_the_callers_to_charge() -> None:
+def test_invalid_message_is_left_to_the_caller_to_penalise() -> None:
     bench = Bench()
     bench.exchange.peer_up(B, 2, now_ms=0)
     with pytest.raises(BadSignature):

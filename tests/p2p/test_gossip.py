@@ -213,7 +213,7 @@ def test_skipped_body_is_a_failed_attempt():
     assert bench.sends() == [(A, GetTransactions([third])), (B, GetTransactions([first]))]
 
 
-def test_a_new_peer_is_told_the_votes_found_on_disk():
+def test_new_peer_is_sent_the_votes_found_on_disk():
     """A chain at rest sends no others: without them it would not know the last block as final."""
     bench = Bench()
     bench.gossip.votes_restored([vote_of(7), vote_of(8)])
@@ -426,7 +426,7 @@ def test_a_full_inventory_still_pushes_what_was_just_stored(monkeypatch):
     assert pushed == [(peer, Transactions([raw, other])) for peer in (A, B)]
 
 
-def test_a_complete_block_is_handed_on_and_passed_on():
+def test_complete_block_is_delivered_and_relayed():
     """To those not known to have it."""
     bench = Bench(A, B, C)
     block = block_of([])
@@ -560,7 +560,7 @@ def test_blocks_are_given_by_id():
     assert bench.sends() == [(A, block), (A, NotFound(MissingType.BLOCK, [bytes(32)]))]
 
 
-def test_votes_are_handed_on_once_and_passed_on_bundled():
+def test_votes_are_delivered_once_and_relayed_in_bundles():
     """To those not known to have them."""
     bench = Bench(A, B, C)
     one, two = vote_of(1), vote_of(2)
@@ -671,7 +671,7 @@ def test_a_reconnected_node_learns_what_it_missed():
     assert set(network[0].store) == set(ids)
 
 
-def test_a_liar_is_banned_and_the_others_serve():
+def test_dishonest_peer_is_banned_and_the_others_serve():
     """Bodies with good ids and bad signatures: the liar is banned, the transactions arrive all the same."""
     network = Network(3)
     network[2].submit()

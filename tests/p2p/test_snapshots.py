@@ -70,7 +70,7 @@ def test_a_newcomer_has_what_its_peer_has() -> None:
 
 
 @pytest.mark.parametrize("slots", [3, 23, 38])
-def test_a_newcomer_goes_on_as_any_other_node(slots: int) -> None:
+def test_joined_node_continues_like_any_other(slots: int) -> None:
     cluster = governed(slots)
     net = Net({ALFA: cluster.peers[0].store})
     net.connect()
@@ -122,7 +122,7 @@ def say_one_twice(rows: list[Row]) -> list[Row]:
 
 @pytest.mark.parametrize("lie", [change_value, change_key, cut_short, leave_out_the_first, add_one, say_one_twice])
 @pytest.mark.parametrize("section", list(Section))
-def test_a_snapshot_from_a_liar_is_refused(section: Section, lie: Callable[[list[Row]], list[Row]]) -> None:
+def test_forged_snapshot_is_refused(section: Section, lie: Callable[[list[Row]], list[Row]]) -> None:
     def tell(question: Message, answer: Message) -> Message | None:
         if isinstance(question, GetPart) and question.section is section and isinstance(answer, SnapshotPart):
             return msgspec.structs.replace(answer, rows=lie(answer.rows))
@@ -158,7 +158,7 @@ def with_other(field: str) -> Lie:
 
 
 @pytest.mark.parametrize("field", ["body", "sealed", "proof"])
-def test_a_final_block_from_a_liar_is_refused(field: str) -> None:
+def test_forged_final_block_is_refused(field: str) -> None:
     net = with_a_liar()
     net.lies[BRAVO] = with_other(field)
     net.connect()
@@ -327,7 +327,7 @@ def test_days_that_are_whole_are_not_fetched_again() -> None:
     assert GENESIS.version == 2
 
 
-def test_another_peer_goes_on_where_one_leaves(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_another_peer_takes_over_when_one_leaves(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SNAPSHOT_PART_BYTES", 2_000)
     net = with_a_liar()
     net.connect()

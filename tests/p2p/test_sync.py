@@ -135,7 +135,7 @@ def test_alone_and_in_step():
     assert bench.sync.status().state == "alone"
 
 
-def test_a_new_peer_is_told_what_we_have_and_again_at_times():
+def test_new_peer_gets_our_status_at_once_and_periodically():
     """At once, then each interval."""
     bench = Bench(Chain(chain_of(3)))
     bench.sync.peer_up(A, now_ms=0)
@@ -816,7 +816,7 @@ DAMAGES = pytest.mark.parametrize("kind", ["header", "block", "read_transaction"
 
 @DAMAGES
 @pytest.mark.parametrize("place", range(3))
-def test_a_peer_whose_store_is_damaged_keeps_nobody_behind(thousand, damaged, kind, place):
+def test_peer_with_a_damaged_store_does_not_hold_back_sync(thousand, damaged, kind, place):
     """What it lacks comes from the others, and it is no liar for that."""
     network, late = cluster(thousand, None, None, None)
     damaged(network.nodes[bytes([place]) * 20], kind)
@@ -868,7 +868,7 @@ def test_one_honest_peer_is_enough(twists, seed, length, skip):
     assert network.run(lambda: len(late.chain.blocks) == length)
 
 
-def test_one_liar_does_not_make_a_node_say_that_it_lacks_blocks():
+def test_one_dishonest_peer_does_not_make_a_node_report_missing_blocks():
     """A height that nobody has, told again and again: load balancers would turn away from every honest node."""
     blocks = chain_of(3)
     bench = Bench(Chain(blocks), A, B)
@@ -907,7 +907,7 @@ def test_snapshot_peer_is_not_asked_for_blocks_it_lacks():
     assert [peer for peer, message in bench.sends() if isinstance(message, GetHeaders)] == [B]
 
 
-def test_a_damaged_header_makes_no_liar_of_an_honest_peer():
+def test_damaged_header_does_not_penalise_an_honest_peer():
     """It said that its chain goes on: an empty answer would be charged, and four of them ban."""
     blocks = chain_of(9)
     giver, taker = Bench(Chain(blocks), B), Bench(Chain(blocks[:2], unfinal=0), A)

@@ -39,7 +39,7 @@ def test_a_seed_is_a_plan(seed: int, shape: ScheduleType) -> None:
 
 
 @given(SEEDS, st.sampled_from(sorted(Fault, key=lambda fault: fault.value)))
-def test_only_what_is_asked_for_goes_wrong(seed: int, fault: Fault) -> None:
+def test_only_requested_faults_are_injected(seed: int, fault: Fault) -> None:
     plan = draw_plan(seed, 4, frozenset({fault}))
     kinds = {type(event).__struct_config__.tag for event in plan.events} - {"submit"}
     assert kinds <= {fault.value}
@@ -131,7 +131,7 @@ def test_a_batch_is_there_whole_or_not_at_all(fate: WriteOutcome, kept: tuple[by
 # -- shrinking -----------------------------------------------------------------------------------------------------
 
 
-def test_a_failing_plan_is_cut_down_to_what_matters(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failing_plan_is_minimised(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(VoteGuard, "after_seal", lambda self, _slot: self)
     faults = frozenset({Fault.DELAY, Fault.CRASH})
     failed = next(
@@ -183,7 +183,7 @@ def test_a_run_without_end_is_a_violation() -> None:
         clock.run_until(1)
 
 
-def test_a_plan_too_hard_is_told() -> None:
+def test_too_hard_plan_is_reported() -> None:
     plan = draw_plan(1, 4, frozenset(), slots=2)
     with pytest.raises(AssertionError, match="the plan is too hard: 2 liars in a set of 4"):
         Simulation(msgspec.structs.replace(plan, liars=[0, 1]))

@@ -186,7 +186,7 @@ def test_two_partitions_heal_to_one_chain() -> None:
     assert simulation.watch.find_lost_transactions(simulation.honest) == []
 
 
-def test_the_greater_side_of_a_partition_goes_on() -> None:
+def test_majority_side_of_a_partition_continues() -> None:
     simulation = quiet_cluster(4)
     simulation.schedule_transactions(0, 40)
     simulation.network.groups = {3: 1}

@@ -290,7 +290,7 @@ async def test_a_topic_is_connected_by_its_newest_messages(broker: Broker, tmp_p
     assert watch == {"kamailio": {"topic": topic, "source": "kamailio"}}
 
 
-async def test_transactions_leave_no_lag_and_a_dead_broker_is_told(
+async def test_transactions_leave_no_lag_and_a_dead_broker_is_reported(
     broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """All is read, to Kafka's own commands too; the agent reports the lost broker, and goes on when it is back."""

@@ -399,7 +399,7 @@ async def test_a_failed_attempt_does_not_displace_the_answered_call(api):
     assert (await api.post("/v1/ingest/kamailio", {**answered, "src_ip": "127.0.0.2"}))[0] == 409
 
 
-async def test_a_batch_with_a_bad_cdr_is_no_success(api):
+async def test_batch_with_a_bad_cdr_does_not_report_success(api):
     """A proxy sends the CDRs of such a batch again one by one, and learns which is the bad one."""
     bad = {**CDRS[1], "start_time": "yesterday"}
     status, problem = await api.post("/v1/ingest/kamailio", [CDRS[0], bad])
@@ -640,7 +640,7 @@ async def test_events_come_as_they_happen_and_end(api):
     assert json.loads(lines[2].removeprefix("data: "))["height"] == 1
 
 
-async def test_a_reader_that_leaves_is_no_fault(api, caplog):
+async def test_reader_disconnect_is_not_an_error(api, caplog):
     """Closed like a browser's tab: the next event finds nobody there."""
     response = await api.client.get("/v1/events")
     assert await response.content.readline() == b": ledgerd\n"
@@ -662,7 +662,7 @@ async def test_live_streams_end_when_the_node_stops(api):
         assert await response.content.read() == b"\n"
 
 
-async def test_an_export_is_what_an_audit_reads(api):
+async def test_export_is_readable_by_an_audit(api):
     for number in range(3):
         await api.post("/v1/records", [document(number * 1000 + i) for i in range(1000)])
         await api.node.tick()
@@ -676,7 +676,7 @@ async def test_an_export_is_what_an_audit_reads(api):
     assert (status, problem["field"]) == (400, "from")
 
 
-async def test_metrics_are_what_prometheus_reads(api):
+async def test_metrics_are_in_prometheus_format(api):
     await api.post("/v1/records", document(1))
     api.node.counters.rejected["bad-signature"] = 3
     async with api.client.get("/metrics") as response:
@@ -754,7 +754,7 @@ async def test_a_host_is_named_as_a_refusal_shows_it(tmp_path, option, header):
 
 
 @pytest.mark.parametrize("option", ["http://ledger.example/", "ledger.example:http", "", "/"])
-def test_what_is_no_host_is_refused_at_the_start(option):
+def test_invalid_host_is_refused_at_start(option):
     """It would never be answered to, and nobody would know why."""
     with pytest.raises(ConfigError, match="--allowed-hosts: invalid host name"):
         make_app(ApiNode(), ApiParts(hosts=[option]))
@@ -794,7 +794,7 @@ async def test_bodies_are_bounded_with_and_without_a_length(api):
         assert (response.status, (await response.json(content_type=None))["status"]) == (413, 413)
 
 
-async def test_another_method_is_told_which_is_right(api):
+async def test_wrong_method_response_lists_the_allowed_ones(api):
     async with api.client.delete("/v1/records", headers=AUTH) as response:
         problem = await response.json(content_type=None)
     right = "GET, HEAD, POST"

@@ -113,7 +113,7 @@ def test_values_are_the_nodes(scraped: dict[str, Family]) -> None:
     assert scraped["ledgerd_store_bytes"].samples == [({}, float(1 << 30))]
 
 
-def test_producers_are_told_apart(scraped: dict[str, Family]) -> None:
+def test_producers_have_separate_series(scraped: dict[str, Family]) -> None:
     assert scraped["ledgerd_votes_seen_total"].samples == [({"producer": "carrier-a"}, 2.0)]
     assert scraped["ledgerd_last_vote_height"].samples == [({"producer": "carrier-a"}, 2.0)]
     assert [labels for labels, _ in scraped["ledgerd_slots_missed_total"].samples] == [{"producer": "carrier-a"}]
@@ -121,7 +121,7 @@ def test_producers_are_told_apart(scraped: dict[str, Family]) -> None:
     assert scraped["ledgerd_peer_up"].samples == []
 
 
-def test_requests_and_their_times_are_told_by_route(scrape: str, scraped: dict[str, Family]) -> None:
+def test_requests_and_latency_are_reported_by_route(scrape: str, scraped: dict[str, Family]) -> None:
     assert scraped["ledgerd_ingest_requests_total"].samples == [
         ({"route": "/v1/records", "status": "201"}, 1.0),
         ({"route": "/v1/records", "status": "422"}, 1.0),

@@ -119,7 +119,7 @@ def test_lost_connection_is_reopened(node: Node, genesis: Genesis) -> None:
     assert node.asked[1] != node.asked[0]
 
 
-def test_a_connection_lost_for_good_is_no_verdict(node: Node, genesis: Genesis) -> None:
+def test_permanently_lost_connection_gives_no_verdict(node: Node, genesis: Genesis) -> None:
     node.cut_after = [4] * 20
     source = NodeSource(node.url)
     with pytest.raises(StoreError):

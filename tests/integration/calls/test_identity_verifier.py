@@ -187,7 +187,7 @@ async def test_certificates_like_those_in_the_united_states(tmp_path):
     ]
 
 
-async def test_nobody_has_a_node_ask_inside_its_own_network(tmp_path):
+async def test_verifier_does_not_fetch_from_private_addresses(tmp_path):
     root = make_root()
     carrier = root.issue("carrier", code="1234")
     async with serving(tmp_path) as site, verifying(tmp_path, root, WebFetcher(tls=site.web._tls)) as verifier:

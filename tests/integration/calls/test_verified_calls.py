@@ -349,7 +349,7 @@ async def test_a_withheld_number_reaches_no_phone(tmp_path: Path, monkeypatch: p
         assert cdr["from"] == f"sip:{CALLER}@lab.test"
 
 
-async def test_the_node_is_asked_again_when_it_said(tmp_path: Path) -> None:
+async def test_node_is_asked_again_after_the_delay_it_gave(tmp_path: Path) -> None:
     """And not when it said so of another call, of which it was asked first."""
     async with arranged(tmp_path) as calls:
         node, late, soon = calls.node, "+442071838751", "+442071838752"
@@ -371,7 +371,7 @@ async def test_the_node_is_asked_again_when_it_said(tmp_path: Path) -> None:
         assert [status for status, _, _ in await asyncio.gather(*ringing)] == [487, 487]
 
 
-async def test_a_slow_node_is_asked_again_when_it_said(tmp_path: Path) -> None:
+async def test_slow_node_is_asked_again_after_the_delay_it_gave(tmp_path: Path) -> None:
     """Its time runs from the answer, also for a worker that has many calls to ask about in a row."""
     async with arranged(tmp_path) as calls:
         node, callers = calls.node, [f"+44207183875{last}" for last in range(8)]

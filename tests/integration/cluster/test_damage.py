@@ -73,7 +73,7 @@ def assert_told(node: LocalNode, nodes: list[LocalNode]) -> None:
 
 
 @pytest.mark.slow
-def test_a_damaged_node_gets_from_its_peers_what_it_lost(tmp_path: Path) -> None:
+def test_damaged_node_recovers_lost_data_from_peers(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "net") as (cluster, nodes):
         damaged, _, _, newcomer = nodes
         feeder = Feeder(cluster)
@@ -104,7 +104,7 @@ def test_a_damaged_node_gets_from_its_peers_what_it_lost(tmp_path: Path) -> None
 
 
 @pytest.mark.slow
-def test_whoever_syncs_from_the_one_voter_does_not_stop_it(tmp_path: Path) -> None:
+def test_syncing_from_the_only_voter_does_not_stall_it(tmp_path: Path) -> None:
     """Its store was damaged before it started; there is nobody else to ask."""
     with running_cluster(tmp_path / "net", asleep=3, producer_count=1) as (cluster, nodes):
         voter, newcomer = nodes[:2]

@@ -394,7 +394,7 @@ async def test_a_dropped_connection_comes_back(make):
     await until(lambda: [event[0] for event in a.events] == ["up", "down", "up"])
 
 
-async def test_a_peer_that_goes_amid_the_handshake_is_dialled_again(make):
+async def test_peer_lost_during_the_handshake_is_dialled_again(make):
     """As one that is killed at that moment: no reason to give up its address."""
     seen = []
 
@@ -644,7 +644,7 @@ async def test_a_key_that_ended_is_closed_with_a_reason(make):
     await until(lambda: any("no member has this node key" in reason for reason in a.refused))
 
 
-async def test_a_node_goes_over_to_its_next_key(make):
+async def test_node_switches_to_its_next_key(make):
     """Its connections end, it dials again, and is known by the new key."""
     keys = [LOW]
     a = await make(HIGH)

@@ -110,11 +110,11 @@ def _without_lists(expr: str) -> str:
 
 
 @pytest.mark.parametrize("rule", rules(), ids=lambda rule: rule.name)
-def test_alerts_ask_for_what_is_told(rule: Rule) -> None:
+def test_alerts_use_exported_metrics(rule: Rule) -> None:
     assert faults_of(rule.expr) == []
 
 
-def test_panels_ask_for_what_is_told() -> None:
+def test_panels_use_exported_metrics() -> None:
     found = [(title, fault) for title, expr in panels() for fault in faults_of(as_asked(expr))]
     assert found == []
     assert len(list(panels())) > 30

@@ -227,7 +227,7 @@ class Network:
         return {what: int(tick) for what, tick in re.findall(r"(\w+) (\d+)", log)}
 
 
-async def test_final_records_say_what_sipp_did(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_final_records_match_the_sipp_calls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(timers, "LOST_MS", LOST_S * 1000)
     monkeypatch.setattr(timers, "CHECK_MS", 1000)
     monkeypatch.setattr(timers, "LINGER_MS", 500)

@@ -153,7 +153,7 @@ async def phone_proxy(
             proxy.media += proxy.exchange._media.values()
 
 
-async def test_only_who_has_a_number_registers_and_calls_with_it(tmp_path: Path) -> None:
+async def test_only_users_with_a_number_can_register_and_call(tmp_path: Path) -> None:
     async with phone_proxy(tmp_path) as (proxy, url), aiohttp.ClientSession() as session:
         with pytest.raises(aiohttp.WSServerHandshakeError, match="403"):
             await session.ws_connect(url, protocols=["sip"], origin="https://elsewhere.example")
@@ -198,7 +198,7 @@ async def test_browser_calls_are_routed_as_documented(tmp_path: Path) -> None:
             assert len(proxy.far.invites) == 1
 
 
-async def test_strangers_who_call_without_end_are_no_longer_answered(tmp_path: Path) -> None:
+async def test_flooding_strangers_are_no_longer_answered(tmp_path: Path) -> None:
     async with phone_proxy(tmp_path) as (proxy, _):
         stranger, own = (phone_at(address, proxy) for address in (STRANGER, "127.0.0.2"))
         await stranger.open()

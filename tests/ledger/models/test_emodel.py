@@ -37,7 +37,7 @@ def test_vectors_are_reproduced_exactly():
         assert (int(row["R_milli_int"]), int(row["MOS_micro_int"])) == (r, mos), row
 
 
-def test_vectors_lie_beside_the_floating_model():
+def test_vectors_are_close_to_the_floating_point_model():
     for row in VECTORS:
         *head, one_way_us = inputs(row)
         r = emodel.r_milli_unclamped(*head, one_way_us=one_way_us)

@@ -71,7 +71,7 @@ def test_published_answer_for_sound_and_picture():
     screen=SIDES,
     is_handheld=st.booleans(),
 )
-def test_picture_lies_beside_the_floating_model(codec, kbps, sides, fps_milli, screen, is_handheld):
+def test_video_score_is_close_to_the_floating_point_model(codec, kbps, sides, fps_milli, screen, is_handheld):
     coded_px, screen_px = sides[0] * sides[1], screen[0] * screen[1]
     found = streaming_mos.video_mos_micro(codec, kbps, coded_px, fps_milli, screen_px, is_handheld=is_handheld)
     expected = floating.picture(codec.name, kbps, coded_px, fps_milli / 1000, screen_px, is_handheld=is_handheld)
@@ -79,7 +79,7 @@ def test_picture_lies_beside_the_floating_model(codec, kbps, sides, fps_milli, s
 
 
 @given(codec=st.sampled_from(list(floating.SOUND)), kbps=st.integers(1, 1_000))
-def test_sound_lies_beside_the_floating_model(codec, kbps):
+def test_audio_score_is_close_to_the_floating_point_model(codec, kbps):
     found = streaming_mos.audio_mos_micro(AudioCodec[codec], kbps)
     assert found / 1e6 == pytest.approx(floating.sound(codec, kbps), abs=0.0002)
 
@@ -91,7 +91,7 @@ def test_sound_lies_beside_the_floating_model(codec, kbps):
     stalled_ms=st.integers(0, 600_000),
     startup_ms=st.integers(0, 60_000),
 )
-def test_session_lies_beside_the_floating_model(video, kbps, stalls, stalled_ms, startup_ms):
+def test_session_score_is_close_to_the_floating_point_model(video, kbps, stalls, stalled_ms, startup_ms):
     found = streaming_mos.rate(stream(*video, audio=(AudioCodec.AAC_LC, kbps), stalls=(stalls, stalled_ms)), startup_ms)
     sound = floating.sound("AAC_LC", kbps)
     values = [

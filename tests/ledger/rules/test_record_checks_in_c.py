@@ -87,7 +87,7 @@ def test_good_records_and_those_next_to_them(random: Random, method: QualityMeth
 
 
 @pytest.mark.parametrize("method", METHODS)
-def test_the_native_half_takes_what_is_usual(method: QualityMethod | None) -> None:
+def test_c_module_accepts_typical_records(method: QualityMethod | None) -> None:
     """Where it left everything to Python, nothing would differ, and nothing be gained."""
     taken = sum(natively([encode(good_record(Random(seed), method))], NEWEST) is not None for seed in range(50))
     # G.107.1 and G.107.2 can rate no codec that ships.
@@ -201,7 +201,7 @@ class InPythonAlone(RuleSet):
 IN_PYTHON = InPythonAlone(default_rule_set_pin("lifecycle"), carbon_basis="lifecycle", version=2)
 
 
-def test_each_fault_of_a_transaction_is_told_alike() -> None:
+def test_c_and_python_report_each_fault_alike() -> None:
     items = [encode(good_record(Random(seed))) for seed in range(3)]
     good = encode(sign_items(items))
     assert isinstance(outcome(good, RULES), CheckedTransaction)
@@ -277,7 +277,7 @@ def test_rules_that_only_python_knows_have_no_plan() -> None:
     assert record_checks_in_c.compile_rules_for_c({("call-shape", 2): {}}, (), version=1) is None
 
 
-def test_a_native_half_that_takes_what_is_wrong_is_not_used(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_c_module_that_accepts_invalid_input_is_not_used(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledger.rules.ruleset.accepts_record", lambda _plan, _record: True)
     with pytest.raises(ConfigError, match="conformance vector"):
         RULES.run_conformance_vectors()

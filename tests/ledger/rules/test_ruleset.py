@@ -197,7 +197,7 @@ def test_a_record_without_the_part_that_a_module_is_about_holds(name, part):
 
 
 @given(st.data())
-def test_of_many_records_the_first_that_does_not_hold_is_told(data):
+def test_first_invalid_record_of_many_is_reported(data):
     records = data.draw(st.lists(st.sampled_from(all_records()), max_size=6))
     rules = make(PIN)
     assert rules.are_all_valid(records) == all(rules.check_record(record) is None for record in records)

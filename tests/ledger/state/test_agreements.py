@@ -79,7 +79,7 @@ def test_a_waiting_letter_takes_no_more_room_than_anything_else() -> None:
     assert caught.value.where == "sealed"
 
 
-def test_letters_leave_room_for_what_governs() -> None:
+def test_messages_leave_room_for_governance() -> None:
     """One member cannot fill a block with them, and neither can all together."""
     block = new_block()
     for by, to in pairwise(NAMES):
@@ -94,7 +94,7 @@ def test_letters_leave_room_for_what_governs() -> None:
     assert {name[0] for name in state_changes(STATE, block.state)} <= {"horizon", "spent"}
 
 
-def test_a_letter_that_its_addressee_could_not_open_is_in_no_block() -> None:
+def test_message_its_recipient_cannot_decrypt_is_in_no_block() -> None:
     block = new_block()
     block.add(signed("m1", Kind.MAILBOX, Mailbox(KEYS["m1"].public_key)))
     with pytest.raises(UnusableTransaction, match="the mailbox does not belong to this member") as caught:

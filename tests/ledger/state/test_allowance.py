@@ -110,7 +110,7 @@ def test_transactions_added_in_one_step_count_as_those_added_one_by_one() -> Non
         }
 
 
-def test_others_refuse_a_block_that_goes_beyond_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_others_refuse_a_block_over_the_allowance(monkeypatch: pytest.MonkeyPatch) -> None:
     """The producer leaves out the check; what it seals is right in all else."""
     tx = letter(1, 1_000)
     for begin, is_good in ((500_000 - tx.size, True), (500_001 - tx.size, False)):

@@ -64,7 +64,7 @@ def test_a_rule_has_no_room_for_anything_else(rule: str) -> None:
     assert caught.value.where == "erased[0].rule"
 
 
-def test_what_is_not_rounded_is_refused_with_what_would_be_right() -> None:
+def test_unrounded_value_is_refused_with_the_expected_one() -> None:
     with pytest.raises(FieldError) as caught:
         check_erasures(ErasureNotes([ASKED, msgspec.structs.replace(KEPT, records=812_345)]))
     assert (caught.value.where, caught.value.expected) == ("erased[1].records", "820000")

@@ -436,7 +436,7 @@ def test_only_ejected_members_can_be_readmitted() -> None:
     assert refusal(STATE, "alba", proposal) == ("proposal.member_id", "the member has not been ejected")
 
 
-def test_a_struck_member_still_has_its_say() -> None:
+def test_ejected_member_still_takes_part_in_governance() -> None:
     assert carried(struck(STATE), propose(ProposalAction.SEATS, seats=3), ("alba", "bora", "cima"))
 
 
@@ -454,7 +454,7 @@ def test_evidence_strikes_by_any_key_of_the_member_that_has_not_ended() -> None:
         assert apply(rotated, "alba", double_vote(key)).struck == {"cima": EjectionEntry(HEIGHT, 0)}
 
 
-def test_evidence_by_a_key_that_has_ended_strikes_nobody() -> None:
+def test_evidence_by_an_expired_key_ejects_nobody() -> None:
     """A thief of a key given up long ago could have its member struck for ever, however often it is readmitted."""
     key_id = key_id_of(CIMA.public_key)
     ended = STATE.changed({("key", key_id): msgspec.structs.replace(STATE.keys[key_id], standing=KeyStatus.REVOKED)})
@@ -475,7 +475,7 @@ def test_evidence_that_does_not_fit() -> None:
     assert apply(cleared, "alba", double_vote(CIMA, 8)).struck
 
 
-def test_whoever_is_no_member_changes_nothing() -> None:
+def test_non_member_changes_nothing() -> None:
     for payload in (KeyChanges([add()]), Delegations([]), admit(), Approval(bytes(32)), double_vote(CIMA)):
         assert refusal(STATE, "edda", payload) == ("envelope.member_id", "unknown member")
 

@@ -169,7 +169,7 @@ def test_valid_payload_is_parsed(payload: Any) -> None:
 
 
 @pytest.mark.parametrize(("payload", "where"), REJECTED.values(), ids=REJECTED.keys())
-def test_what_is_wrong_by_itself_is_rejected(payload: Any, where: str) -> None:
+def test_malformed_payload_is_rejected(payload: Any, where: str) -> None:
     with pytest.raises((InvalidTransaction, FieldError)) as caught:
         read(payload)
     assert caught.value.where == where

@@ -107,7 +107,7 @@ def test_old_wishes_do_not_count() -> None:
     assert holders(granted(state, "cima", "44", "alba", NOW_MS + NUMBER_VOTE_MS - 1)) == {"44": "alba"}
 
 
-def test_whoever_holds_a_range_may_give_it_up_and_not_away() -> None:
+def test_holder_may_release_a_range_but_not_transfer_it() -> None:
     state = granted(registered(), "dora", "44", "alba")
     assert holders(granted(state, "alba", "44", "bora"))["44"] == "alba"
     assert holders(granted(state, "alba", "44", None)) == {"": "dora"}

@@ -463,9 +463,7 @@ WRONG: dict[str, Any] = {
 @pytest.mark.parametrize(
     "name", [n for n in Header.__struct_fields__ if n not in {"version", "slot", "producer_key_id"}]
 )
-def test_each_field_of_a_header_that_lies_is_named(
-    name: str, taken: Taken, transactions: list[CheckedTransaction]
-) -> None:
+def test_each_false_header_field_is_named(name: str, taken: Taken, transactions: list[CheckedTransaction]) -> None:
     parent = genesis_chain(GENESIS, STATE)
     block = sealed(parent, taken, transactions, CERTIFICATE)
     if name == "totals":
@@ -487,7 +485,7 @@ def refusal(parent: ChainState, block: Block, transactions: Sequence[CheckedTran
     return caught.value.where
 
 
-def test_the_first_of_several_lies_is_named(taken: Taken, transactions: list[CheckedTransaction]) -> None:
+def test_first_of_several_false_fields_is_named(taken: Taken, transactions: list[CheckedTransaction]) -> None:
     parent = genesis_chain(GENESIS, STATE)
     block = sealed(parent, taken, transactions)
     assert refusal(parent, with_header(block, state_root=bytes(32), height=9), transactions, taken) == "height"

@@ -19,7 +19,7 @@ def test_the_new_contents_are_for_the_owner_alone(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [file]
 
 
-def test_whatever_goes_wrong_the_old_contents_stay_alone(tmp_path: Path) -> None:
+def test_any_failure_keeps_the_old_contents(tmp_path: Path) -> None:
     def parts() -> Iterator[bytes]:
         yield b"new"
         raise KeyboardInterrupt

@@ -399,7 +399,7 @@ def test_evidence_that_lacks_the_end_of_a_segment_is_damaged(path: Path, tmp_pat
     assert (caught.value.where, files(path)) == (str(segment), before)
 
 
-def test_a_pipe_by_the_name_of_a_file_keeps_nobody_waiting(path: Path, evidence: LevelStore, tmp_path: Path) -> None:
+def test_pipe_in_place_of_a_file_does_not_block(path: Path, evidence: LevelStore, tmp_path: Path) -> None:
     segment = path / "segments" / "00000000.seg"
     segment.unlink()
     os.mkfifo(segment)

@@ -92,7 +92,7 @@ def test_the_file_that_is_written_to_stays(store: LevelStore, path: Path) -> Non
     assert store.body(tx(0)) == b"again"
 
 
-def test_a_file_that_grows_slowly_goes_too(store: LevelStore, path: Path) -> None:
+def test_slowly_growing_file_is_deleted_too(store: LevelStore, path: Path) -> None:
     """Once it begins with something that was dropped, it gets no more."""
     drop(store, range(35))
     store.begin_file_if_first_dropped()

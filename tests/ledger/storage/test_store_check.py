@@ -103,7 +103,7 @@ def test_a_damaged_table_is_found_and_the_bodies_are_read_all_the_same(store: Le
     assert store.damage.where == str(tmp_path / "data" / "db")
 
 
-def test_reading_goes_on_where_it_was_after_a_restart(store: LevelStore, tmp_path: Path) -> None:
+def test_check_resumes_after_a_restart(store: LevelStore, tmp_path: Path) -> None:
     whole = list(store.verify_checksums())
     store.close()
     again = LevelStore(tmp_path / "data")

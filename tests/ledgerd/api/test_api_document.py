@@ -104,7 +104,7 @@ def test_every_error_is_in_the_document_and_the_guide():
     assert subclasses(ApiError) | {ApiError} <= set(http_errors.TITLES)
 
 
-def test_a_fault_nobody_foresaw_is_ours():
+def test_unexpected_error_is_a_server_error():
     assert status_of(errors.InvalidProof("x")) == 500
     assert status_of(LedgerError("x")) == 500
 
@@ -171,7 +171,7 @@ def test_the_name_in_a_host_header(header, name):
     assert host_name(header) == name
 
 
-def test_a_body_of_transactions_is_told_from_one_transaction():
+def test_transaction_array_is_distinguished_from_one_transaction():
     assert split_transactions(msgspec.msgpack.encode([b"a", b"b"])) == ([b"a", b"b"], True)
     for one in (msgspec.msgpack.encode([[1], b"s", [b"i"]]), b"", b"\xc1", msgspec.msgpack.encode("x")):
         assert split_transactions(one) == ([one], False)

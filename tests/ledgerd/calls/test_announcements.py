@@ -151,7 +151,7 @@ def test_an_announcement_that_is_repeated_lives_on_with_all_that_is_known_of_its
     assert (len(known.announcements), known.announcements._buckets, known.announcements._expired) == (0, [], [])
 
 
-def test_what_nobody_may_repeat_is_kept_for_as_long_as_a_call_may_ring():
+def test_replay_protection_lasts_as_long_as_a_call_may_ring():
     known = Known(announced(1))
     known.announcements.extend_expiry()
     known.now_ms += LIFETIME_MS
@@ -163,7 +163,7 @@ def test_what_nobody_may_repeat_is_kept_for_as_long_as_a_call_may_ring():
     assert known.find(ANNA, SHOP) is None
 
 
-def test_an_id_belongs_to_whoever_had_it_first():
+def test_id_belongs_to_its_first_user():
     known = Known(announced(1))
     assert not known.announcements.add("mallory", announced(1, BERTA), now_ms=known.now_ms)
     assert known.find(BERTA, SHOP) is None
@@ -200,7 +200,7 @@ def test_a_flood_of_the_same_numbers_pushes_nobody_else_out():
 
 
 @given(st.lists(st.tuples(st.sampled_from(["alfa", "bravo"]), st.integers(0, 30_000)), max_size=60))
-def test_what_is_kept_is_what_came_within_a_minute(steps):
+def test_only_the_last_minute_is_kept(steps):
     announcements, now_ms, sent = Announcements(), 0, []
     for number, (member_id, wait_ms) in enumerate(steps, 1):
         now_ms += wait_ms

@@ -58,7 +58,7 @@ def test_two_nodes_tell_each_other(pair: tuple[End, End]) -> None:
     assert [one.tell(other, b"a"), other.tell(one, b"b"), one.tell(other, b"c")] == [b"a", b"b", b"c"]
 
 
-def test_a_card_is_signed_and_holds_for_a_day(pair: tuple[End, End]) -> None:
+def test_certificate_is_signed_and_valid_for_a_day(pair: tuple[End, End]) -> None:
     card = pair[0].keys.card
     assert card is not None
     assert is_valid_signature(NODES[0].public_key, call_key_digest(CHAIN_ID, card), card.signature)

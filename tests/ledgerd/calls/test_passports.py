@@ -94,7 +94,7 @@ def test_passport_without_a_number_is_skipped(head, claims):
 
 
 @pytest.mark.parametrize("header", ["", "a.b.c", "a.b.c;x", "ä.b.c;", f"{IDENTITY[:300]};x", "." * 9_000, "a" * 9_000])
-def test_nonsense_is_no_signature(header):
+def test_garbage_is_not_a_valid_signature(header):
     assert parse_passports(header) == []
 
 

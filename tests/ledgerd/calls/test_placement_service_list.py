@@ -37,7 +37,7 @@ def test_each_number_has_the_service_of_the_narrowest_entry(tmp_path):
         '{"2-15714341000": "https://"}',
     ],
 )
-def test_what_cannot_be_used_is_refused(tmp_path, entries):
+def test_unusable_list_is_refused(tmp_path, entries):
     path = tmp_path / "cps.json"
     path.write_text(entries)
     with pytest.raises(ConfigError, match=str(path)):

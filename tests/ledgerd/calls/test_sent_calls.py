@@ -158,7 +158,7 @@ def test_a_call_that_is_there_is_known_by_its_callers_number():
     assert calls.latest_call_from(caller, "alfa") == b""
 
 
-def test_one_altered_call_is_one_alarm_however_often_it_is_told():
+def test_altered_call_raises_one_alarm_however_often_it_is_reported():
     calls = sent()
     told = [calls.on_arrival_report("bravo", CallArrival(ID, Verdict.ALTERED, WALL_MS), now_ms=100) for _ in range(3)]
     assert [one is not None for one in told] == [True, False, False]
@@ -248,7 +248,7 @@ def test_restarted_node_is_sent_all_ringing_calls():
     assert repeated(calls, 202) == []
 
 
-def test_a_call_of_which_nobody_could_be_told_is_no_cause_for_alarm():
+def test_unannounced_call_raises_no_alarm():
     calls = sent()
     calls.on_announcement_failed(ID)
     assert repeated(calls, REPEAT_MS) == [("bravo", ID)]

@@ -151,7 +151,7 @@ def test_who_marks_a_call(listed: list[str], changes: dict[str, str], *, is_foun
         ({"number": ["+448081961234"]}, "GB", "sensitive.number"),
     ],
 )
-def test_an_entry_that_would_find_nobody_is_refused(table: dict[str, object], region: str, where: str) -> None:
+def test_entry_that_cannot_match_is_refused(table: dict[str, object], region: str, where: str) -> None:
     with pytest.raises(ConfigError) as caught:
         parse_sensitive(table, region)
     assert caught.value.where == where
@@ -216,7 +216,7 @@ def test_levels_beyond_those_of_a_record_cost_no_call() -> None:
     assert NO_LIST.remove_parties(replace(CALL, levels=levels)).levels is None
 
 
-def test_nobody_can_send_what_only_the_agent_writes() -> None:
+def test_agent_only_fields_cannot_be_submitted() -> None:
     kept = remove_sensitive_parties(
         SensitiveCallDetector(frozenset({CALLER}), region="GB"), KAMAILIO, FoundDocument(json.dumps(CDR).encode())
     )

@@ -84,7 +84,7 @@ def test_nothing_plays_longer_than_the_session():
     assert figures.played_ms - 2 <= sum(each.played_ms for each in figures.video) <= figures.played_ms
 
 
-def test_a_mos_of_the_standard_goes_first():
+def test_standard_mos_takes_precedence():
     document = {**json.loads((FIXTURES / "p1203.json").read_text()), "O46": 3.5, "mode": 0}
     call = make_player({}).parse(json.dumps(document).encode())
     assert build_record(call, PROFILE, SALTS).record.stream.quality.method is StreamMethod.P1203_0

@@ -40,7 +40,7 @@ def run(line: str) -> Result:
         ("ledger-verify http://127.0.0.1:1 --since 7:00 --archive old", "--archive"),
     ],
 )
-def test_what_would_be_left_out_is_refused(line: str, where: str, tmp_path: Path, monkeypatch) -> None:
+def test_option_that_would_be_ignored_is_refused(line: str, where: str, tmp_path: Path, monkeypatch) -> None:
     """Before anything is read, asked or written."""
     monkeypatch.chdir(tmp_path)
     refused = run(line).exception

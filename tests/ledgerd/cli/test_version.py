@@ -19,7 +19,7 @@ from tests.test_project import ROOT
 
 
 @pytest.mark.parametrize("command", [ledgerd, ledgerctl, agent, verify, settle])
-def test_every_command_tells_its_version(command) -> None:  # type: ignore[no-untyped-def]
+def test_every_command_prints_its_version(command) -> None:  # type: ignore[no-untyped-def]
     done = CliRunner().invoke(command.app, ["--version"], prog_name="any-of-them")
     assert (done.exit_code, done.output) == (0, f"any-of-them {program_version()}\n")
 

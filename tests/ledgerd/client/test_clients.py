@@ -67,7 +67,7 @@ class SignedCarrier(Carrier):
 
 
 @pytest.mark.parametrize("raws", [[b"tx"] * 2_500, [b"tx"] * 999 + [b""] * 2, []])
-def test_signed_transactions_are_handed_in_together(monkeypatch: pytest.MonkeyPatch, raws: list[bytes]) -> None:
+def test_signed_transactions_are_submitted_together(monkeypatch: pytest.MonkeyPatch, raws: list[bytes]) -> None:
     carrier, waiting = SignedCarrier(3), SignedCarrier(3)
     client, later = Client(URL, retry_s=0), AsyncClient(URL, retry_s=0)
     monkeypatch.setattr(client._http, "ask", carrier.ask)
@@ -90,7 +90,7 @@ def test_non_json_response_reports_batch_progress(client: Client) -> None:
     assert len(caught.value.handed) == 1_000
 
 
-def test_a_generator_is_read_as_it_is_handed_in(client: Client) -> None:
+def test_generator_is_consumed_as_it_is_submitted(client: Client) -> None:
     read: list[int] = []
     outcomes = client.submit_each(numbers(5_000, read), path="/x")
     assert next(outcomes) == SubmitResult("stored", "0")

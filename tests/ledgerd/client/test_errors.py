@@ -92,7 +92,7 @@ def certificate_fault(message: str) -> ssl.SSLCertVerificationError:
         (OSError("odd"), "the node does not answer: odd"),
     ],
 )
-def test_silence_has_its_reason_and_what_to_do(error: Exception, words: str) -> None:
+def test_no_response_error_gives_the_reason_and_the_fix(error: Exception, words: str) -> None:
     assert words in str(no_answer_error(error, URL, 3))
 
 

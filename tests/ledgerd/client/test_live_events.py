@@ -44,7 +44,7 @@ def shown(network: Network, following: EventFollower, *heights: int) -> list[int
     return [one if isinstance(one, int) else one["height"] for one in events_after]
 
 
-def test_only_what_comes_is_of_interest_at_first() -> None:
+def test_only_new_events_are_delivered_at_first() -> None:
     network = Network({URL: Chain(10)})
     following = EventFollower(network.client_of(), None)
     assert network.run(following.wait_for_node()) == URL
@@ -124,7 +124,7 @@ def test_a_node_that_was_never_there_is_told_and_one_that_was_is_waited_for(capl
     assert list(network.run(following.missed_heights())) == [4, 5]
 
 
-def test_another_chain_at_the_same_address_is_told() -> None:
+def test_other_chain_at_the_same_address_is_reported() -> None:
     network = Network({URL: Chain(3)})
     following = EventFollower(network.client_of(), None)
     network.run(following.wait_for_node())
@@ -134,7 +134,7 @@ def test_another_chain_at_the_same_address_is_told() -> None:
         network.run(following.wait_for_node())
 
 
-def test_nonsense_is_told() -> None:
+def test_invalid_event_is_reported() -> None:
     network = Network({URL: lambda _request: (200, [1])})
     with pytest.raises(NodeError, match="the response is not from a ledgerd node"):
         network.run(EventFollower(network.client_of(), None).wait_for_node())

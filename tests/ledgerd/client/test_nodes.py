@@ -57,7 +57,7 @@ def test_a_node_without_room_says_when_to_come_back(status: int) -> None:
     assert network.waits == [7, 5]
 
 
-def test_nobody_waits_longer_than_there_is_time() -> None:
+def test_waits_never_exceed_the_timeout() -> None:
     network = Network({A: lambda _request: (*problem(503, "overloaded", hint="Wait"), "3600")})
     with pytest.raises(Busy, match=r"overloaded\. Wait") as caught:
         network.run(network.client_of().ask(HEAD))

@@ -70,7 +70,7 @@ def test_a_bare_record_gets_its_place() -> None:
     assert list(encode_records(RECORD, RECORDS_PATH)) == list(encode_records([RECORD], RECORDS_PATH))
 
 
-def test_a_cdr_is_no_record() -> None:
+def test_cdr_is_refused_as_a_record() -> None:
     """As a record, it is refused for its first field; as it stands, the node names the path for CDRs."""
     cdr = {"call_id": "1@pbx", "leg": "transit", "sip_code": "200", "start_time": "1795219200"}
     assert [json.loads(one) for one in encode_records([cdr], RECORDS_PATH)] == [cdr]
@@ -162,7 +162,7 @@ def test_each_record_has_its_own_outcome() -> None:
 
 
 @pytest.mark.parametrize("body", [b"<html>", {"results": []}, {"results": [1, 2]}, {"results": None}, []])
-def test_nonsense_is_no_answer(body: object) -> None:
+def test_invalid_response_is_an_error(body: object) -> None:
     with pytest.raises(
         Exception, match=r"http://a:1/v1/ingest/x: the response is not from a ledgerd node \(found status 201"
     ):

@@ -16,7 +16,7 @@ def test_proxies_are_addresses_and_networks() -> None:
 
 
 @pytest.mark.parametrize("text", ["proxy.example", "10.0.0.1/8", "192.0.2.7:443"])
-def test_what_is_no_address_is_refused(text: str) -> None:
+def test_invalid_address_is_refused(text: str) -> None:
     with pytest.raises(ConfigError, match="invalid address") as caught:
         load_config({}, {"LEDGERD_TRUSTED_PROXIES": text})
     assert caught.value.where == "LEDGERD_TRUSTED_PROXIES"

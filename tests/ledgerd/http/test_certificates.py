@@ -19,7 +19,7 @@ def pair(tmp_path: Path) -> Pair:
     return write_certificate(tmp_path, "ledger.alpha.example", hosts=["ledger.alpha.example", "::1"])
 
 
-def test_a_certificate_is_told_by_whose_it_is_and_who_signed_it(tmp_path: Path, pair: Pair) -> None:
+def test_certificate_is_described_by_subject_and_issuer(tmp_path: Path, pair: Pair) -> None:
     found = read_certificate(pair.certificate, pair.key)
     found.load_into(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
     begin, end = found.first.not_valid_before_utc, found.first.not_valid_after_utc

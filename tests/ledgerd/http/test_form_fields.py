@@ -47,7 +47,7 @@ def test_any_form_is_read_as_the_standard_library_reads_it(parts: list[str]) -> 
 @pytest.mark.parametrize(
     ("form", "where"), [(b"callr=1", "callr"), (b"caller=1&caller=2", "caller"), (b"=", ""), (b"a%2Bb", "a%2Bb")]
 )
-def test_what_nobody_knows_or_comes_twice_is_refused(form: bytes, where: str) -> None:
+def test_unknown_or_duplicate_field_is_refused(form: bytes, where: str) -> None:
     with pytest.raises(FieldError) as caught:
         parse_form(form, KNOWN)
     assert caught.value.where == where

@@ -218,7 +218,7 @@ def test_expect_header_gets_100_continue() -> None:
     assert peer.send(body) == [(100, ""), (200, "/a " + "x" * 9)]
 
 
-def test_who_asks_first_and_is_refused_need_not_send_the_body() -> None:
+def test_request_refused_at_expect_continue_needs_no_body() -> None:
     peer = Peer()
     peer.send(post(b"x", "/forbidden", "Expect: 100-continue")[:-1])
     assert [status for status, _ in peer.pipe.answers] == [400]
@@ -252,7 +252,7 @@ def test_a_refused_request_leaves_the_connection_in_order() -> None:
     ],
 )
 @pytest.mark.parametrize("in_bytes", [False, True])
-def test_what_is_beyond_the_bounds_is_refused(stream: bytes, status: int, *, in_bytes: bool) -> None:
+def test_request_over_the_limits_is_refused(stream: bytes, status: int, *, in_bytes: bool) -> None:
     peer = Peer()
     answers = peer.send(*(bytes([byte]) for byte in stream)) if in_bytes else peer.send(stream)
     assert [status for status, _ in answers] == [status]
@@ -349,7 +349,7 @@ def test_slow_request_times_out_and_is_closed(
     assert peer.pipe.is_closed
 
 
-def test_a_long_body_gets_time_for_what_has_come(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_body_timeout_grows_with_the_data_received(monkeypatch: pytest.MonkeyPatch) -> None:
     """A day's export over a slow line takes longer than half a minute."""
     clock = [1000.0]
     monkeypatch.setattr("ledgerd.http.http_server.time.monotonic", lambda: clock[0])

@@ -46,7 +46,7 @@ def test_a_file_of_librdkafka_is_read(tmp_path: Path) -> None:
     assert read(tmp_path, OF_LIBRDKAFKA) == ClientProperties("SASL_PLAINTEXT", "PLAIN", "agent", "p#ss word")
 
 
-def test_without_a_file_nobody_asks_who_comes() -> None:
+def test_no_authentication_without_a_properties_file() -> None:
     assert read_client_properties(None).arguments() == {"security_protocol": "PLAINTEXT", "ssl_context": None}
 
 

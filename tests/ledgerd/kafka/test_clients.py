@@ -65,7 +65,7 @@ def test_a_fault_of_the_program_stays_one() -> None:
     assert explain_error(error, ADDRESS) is error
 
 
-async def test_messages_that_no_broker_acknowledges_are_told(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unacknowledged_messages_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """An idempotent producer of the library would send them for ever."""
     monkeypatch.setattr(producer, "ANSWER_S", 0.01)
 

@@ -34,7 +34,7 @@ def test_an_address_names_brokers_and_a_topic(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", BAD)
-def test_what_is_none_is_refused(text: str) -> None:
+def test_invalid_topic_address_is_refused(text: str) -> None:
     with pytest.raises(ConfigError) as error:
         parse_topic_address(text, where="--from")
     assert (error.value.what, error.value.where) == (BAD[text], "--from")

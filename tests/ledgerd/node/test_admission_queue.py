@@ -38,7 +38,7 @@ def node_of(raws: list[bytes]) -> Node:
     return node
 
 
-async def test_a_bad_signature_among_many_costs_nobody_else_his_answer(raws: list[bytes]) -> None:
+async def test_bad_signature_in_a_batch_affects_no_other_submitter(raws: list[bytes]) -> None:
     node = node_of(raws)
     waiting = [node.driver.submit(raw) for raw in raws]
     node.start()
@@ -49,7 +49,7 @@ async def test_a_bad_signature_among_many_costs_nobody_else_his_answer(raws: lis
     assert len(node.engine.pool) == COUNT - 1
 
 
-async def test_a_peer_is_charged_for_the_one_that_is_a_lie(raws: list[bytes]) -> None:
+async def test_peer_is_penalised_for_the_forged_transaction(raws: list[bytes]) -> None:
     node, peer = node_of(raws), producer_key(1).key_id
     node.driver.peer_up(peer)
     node.driver.receive(peer, Transactions(raws))

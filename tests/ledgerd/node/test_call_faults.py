@@ -75,7 +75,7 @@ def signed_notice(node: VirtualNode, name: int, **fields: object) -> Notice:
     return replace(bare, signature=node.key.sign(notice_digest(CHAIN_ID, bare)))
 
 
-def test_a_peer_of_version_1_is_told_nothing(make: Make) -> None:
+def test_version_1_peer_is_sent_nothing(make: Make) -> None:
     network = make("alba", "bora", links="01", version=1)
     one, other = network.nodes
     one.wire.publish_notice(b"here", until_ms=START_MS + 60_000)
@@ -245,7 +245,7 @@ def test_a_restart_with_a_clock_that_was_set_back(make: Make) -> None:
         {"call_key": b"\2" + b"\xff" * 32},
     ],
 )
-def test_a_false_card_is_charged_to_who_sent_it(make: Make, fields: dict[str, object]) -> None:
+def test_forged_certificate_penalises_its_sender(make: Make, fields: dict[str, object]) -> None:
     network = make("alba", "bora", "cima", links="01 12")
     one, other, third = network.nodes
     card = signed_card(third, from_ms=network.now_ms, **fields)
@@ -254,7 +254,7 @@ def test_a_false_card_is_charged_to_who_sent_it(make: Make, fields: dict[str, ob
     assert other.wire._cards.latest_certificate_of(third.key.key_id) == third.wire._keys.card
 
 
-def test_cards_without_end_are_taken_slowly_and_not_passed_on(make: Make) -> None:
+def test_certificate_flood_is_throttled_and_not_relayed(make: Make) -> None:
     network = make("alba", "evil", "cima", links="01 02")
     victim, evil, _ = network.nodes
     for number in range(200):
@@ -303,7 +303,7 @@ def test_a_name_that_is_published_again(make: Make) -> None:
 
 
 @pytest.mark.parametrize("fields", [{"signature": bytes(64)}, {"until_ms": START_MS + limits.NOTICE_LIFE_MS_MAX + 1}])
-def test_a_false_notice_is_charged_to_who_sent_it(make: Make, fields: dict[str, object]) -> None:
+def test_forged_notice_penalises_its_sender(make: Make, fields: dict[str, object]) -> None:
     network = make("alba", "bora", links="01")
     one, other = network.nodes
     notice = signed_notice(one, 1, **fields)

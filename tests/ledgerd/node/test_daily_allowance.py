@@ -25,7 +25,7 @@ def place(monkeypatch: pytest.MonkeyPatch) -> Place:
     return place
 
 
-async def test_what_is_beyond_the_allowance_is_refused_until_the_next_day(place: Place) -> None:
+async def test_submissions_over_the_allowance_are_refused_until_the_next_day(place: Place) -> None:
     node = place.node()
     node.start()
     for call in range(3):

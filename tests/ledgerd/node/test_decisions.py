@@ -106,7 +106,7 @@ def test_strangers_and_liars() -> None:
 
 
 @pytest.mark.parametrize("decision", [replace(FIRST, number=2), replace(FIRST, version=2, number=7)])
-def test_what_cannot_be_next_is_not_kept(decision: Decision) -> None:
+def test_decision_that_cannot_be_next_is_not_kept(decision: Decision) -> None:
     place = Place()
     assert not place.book.add([wanted(decision, 0, 1, 2)])
 
@@ -122,7 +122,7 @@ def test_one_member_cannot_keep_the_others_from_being_heard() -> None:
     assert len(place.book.known) <= DECISIONS_MAX
 
 
-def test_it_is_handed_in_when_all_is_ready() -> None:
+def test_decision_is_submitted_when_ready() -> None:
     place = Place()
     peers = [producer_key(number).key_id for number in (1, 2)]
     turns = range(10, 25)
@@ -191,7 +191,7 @@ async def test_a_consent_to_the_decision_of_another_chain_is_refused() -> None:
     assert "a different decision or chain" in caught.value.hint
 
 
-async def test_one_decision_too_many_is_told_and_drives_out_no_other() -> None:
+async def test_excess_decision_is_refused_and_evicts_no_other() -> None:
     place = Place()
     some = [replace(FIRST, last_epoch=5 + number) for number in range(MEMBER_DECISIONS_MAX + 4)]
     for decision in some[:MEMBER_DECISIONS_MAX]:
@@ -204,7 +204,7 @@ async def test_one_decision_too_many_is_told_and_drives_out_no_other() -> None:
     assert await keep(place, wanted(some[-1], 1))
 
 
-async def test_what_a_full_disk_refused_is_as_new_the_next_time() -> None:
+async def test_decision_refused_on_a_full_disk_can_be_submitted_again() -> None:
     place = Place()
     place.book.add([wanted(FIRST, 0)])
     place.write()

@@ -152,7 +152,7 @@ def test_transaction_accepted_before_a_restart_is_accepted_again(place: Place) -
     assert node.gossip.take_ready().accepted == [tx_id]
 
 
-async def test_a_peer_that_asks_for_what_is_damaged_is_told_to_ask_elsewhere() -> None:
+async def test_request_for_damaged_data_is_referred_elsewhere() -> None:
     """Whoever syncs asks for everything: it must not stop the node, least of all the only one that votes."""
     store = DamagedStore()
     node = Place(store=store).node()
@@ -306,7 +306,9 @@ async def test_no_bodies_are_read_for_headers() -> None:
     assert store.read == {KeySpace.HEIGHT.value, KeySpace.HEADER.value}
 
 
-async def test_a_full_pool_takes_in_only_what_blocks_name(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_full_pool_accepts_only_transactions_named_by_blocks(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A member that pushes without end must not fill the memory of others, and must not stop the chain either."""
     monkeypatch.setattr(pending_module, "POOL_TRANSACTIONS_MAX", 1)
     node, peer = place.node(), producer_key(1).key_id

@@ -171,7 +171,7 @@ async def test_a_store_that_fails_tells_everybody_who_waits_and_ends_the_driver(
             await asyncio.wait_for(node.driver.submit(raws[2]), WAIT_S)
 
 
-async def test_a_submitter_who_left_is_no_trouble() -> None:
+async def test_submitter_disconnect_is_harmless() -> None:
     async with running_node() as (node, store, raws):
         store.gate.clear()
         first = node.driver.submit(raws[0])

@@ -66,7 +66,7 @@ def told(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, str]]:
     return told
 
 
-async def test_everything_is_read_and_damage_is_told_once(told: list[tuple[str, str]]) -> None:
+async def test_everything_is_read_and_damage_is_reported_once(told: list[tuple[str, str]]) -> None:
     disk = Disk({("store", 3): StoreDamaged("a row is damaged"), ("vault", 2): StoreDamaged("a call is damaged")})
     scrubber = disk.scrubber()
     for _ in range(2):
@@ -78,7 +78,7 @@ async def test_everything_is_read_and_damage_is_told_once(told: list[tuple[str, 
     assert scrubber.status().finished_ms == 1_000
 
 
-async def test_of_what_peers_replace_they_tell_who_replace_it(told: list[tuple[str, str]]) -> None:
+async def test_damage_that_peers_can_repair_is_reported_by_the_repairer(told: list[tuple[str, str]]) -> None:
     damage = StoreDamaged("a stored transaction is damaged")
     disk = Disk({("store", 3): damage})
     disk.damaged_files[0] = damage
@@ -86,7 +86,7 @@ async def test_of_what_peers_replace_they_tell_who_replace_it(told: list[tuple[s
     assert told == []
 
 
-async def test_a_restart_goes_on_where_it_was(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_scrubbing_resumes_after_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scrubber_module, "SAVE_S", 0)
     disk = Disk({})
     task = asyncio.create_task(disk.scrubber().run())
@@ -116,7 +116,7 @@ async def test_damage_found_before_a_restart_is_checked_first() -> None:
     assert again.status().found == ["a call is damaged"]
 
 
-async def test_a_part_that_cannot_be_read_keeps_nobody_from_the_next(told: list[tuple[str, str]]) -> None:
+async def test_unreadable_part_does_not_block_the_next(told: list[tuple[str, str]]) -> None:
     disk = Disk({("store", 3): StoreError("too many files are open")})
     scrubber = disk.scrubber()
     await scrubber.run_round()

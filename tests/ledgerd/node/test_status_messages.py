@@ -48,11 +48,11 @@ def test_a_peer_is_told_what_it_signed_and_takes_it() -> None:
     assert (again.guard.next_target, again.guard.next_slot) == (vote.t_height + 1, sealed.header.slot + 1)
 
 
-def test_a_stranger_is_told_nothing() -> None:
+def test_unknown_peer_is_sent_nothing() -> None:
     assert SignatureReports(make_engine()).make_report(bytes(20), None).votes == []
 
 
-def test_a_false_vote_of_ours_is_a_lie() -> None:
+def test_forged_vote_of_ours_is_invalid() -> None:
     vote = Vote(0, bytes(32), 9, bytes(32), producer_key(0).key_id, bytes(64))
     with pytest.raises(InvalidVote):
         SignatureReports(make_engine()).receive_report(PEER, Seen(0, GENESIS_MS, None, [vote], []))

@@ -107,7 +107,7 @@ async def test_every_record_that_counts_leaves_once_with_its_receipt(chain: tupl
     assert b"revealed" not in topic.messages[0].value
 
 
-async def test_a_member_hands_on_its_own(chain: tuple[Genesis, Store]) -> None:
+async def test_member_exports_its_own_records(chain: tuple[Genesis, Store]) -> None:
     topic = Topic()
     await all_of(started(chain, topic, "alfa"))
     assert {json.loads(message.value)["envelope"]["member_id"] for message in topic.messages} == {"alfa"}

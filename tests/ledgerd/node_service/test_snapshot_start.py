@@ -28,7 +28,7 @@ def test_impossible_snapshot_join_fails_at_once(peers: tuple[str, ...], where: s
     assert caught.value.where == where
 
 
-async def test_whoever_asks_is_told_how_far_it_is() -> None:
+async def test_status_reports_progress() -> None:
     joining = SnapshotJoin(GENESIS, MemoryStore())
     async with TestClient(TestServer(make_progress_api(joining, ()))) as client:
         health = await client.get("/healthz")

@@ -67,7 +67,7 @@ def row_of(config: NodeConfig) -> bytes | None:
     return row
 
 
-async def test_it_tells_that_it_is_damaged_until_it_is_stopped(config: NodeConfig) -> None:
+async def test_damage_is_reported_until_the_node_stops(config: NodeConfig) -> None:
     doors, stop = Doors(), asyncio.Event()
     work = asyncio.create_task(rebuild_store(config, read_genesis(config), DAMAGE, doors.listen, stop))
     # The first is open while the old rows are looked through, which may be over by now.

@@ -167,7 +167,7 @@ def test_another_genesis_refuses_it(bench: Bench) -> None:
         verify_state_answer(ask(bench, WHO), Bench(5).world.genesis, WHO, is_valid=is_stand_in_signature)
 
 
-def test_whatever_is_no_answer(bench: Bench) -> None:
+def test_invalid_response_is_refused(bench: Bench) -> None:
     for nonsense in (None, [], "x", 5, {}, {"final": None}):
         with pytest.raises(InvalidProof, match="invalid response from the node"):
             check(bench, nonsense)

@@ -55,7 +55,7 @@ def test_failed_write_leaves_the_tokens_unchanged(tmp_path: Path) -> None:
     assert path.read_bytes() == b"[]"
 
 
-def test_two_who_change_the_tokens_at_once_both_do(tmp_path: Path) -> None:
+def test_concurrent_token_changes_both_apply(tmp_path: Path) -> None:
     path = tmp_path / "tokens.json"
 
     def add(number: int) -> None:

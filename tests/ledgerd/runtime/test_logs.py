@@ -42,7 +42,7 @@ def test_a_librarys_words_are_one_event_with_their_trace() -> None:
     assert "ZeroDivisionError" in library["exception"]
 
 
-def test_a_log_that_cannot_be_written_ends_nobody() -> None:
+def test_unwritable_log_does_not_stop_the_program() -> None:
     """A log on a full disk, or behind a pipe whose reader ended: the node ended with its next line."""
     reader, pipe = os.pipe()
     os.close(reader)

@@ -25,7 +25,7 @@ BOUNDS = (0.1, 1.0, 10.0)
 
 
 @given(st.lists(st.floats(-1, 100)))
-def test_a_histogram_counts_what_lies_under_each_bound(values: list[float]) -> None:
+def test_histogram_counts_values_under_each_bound(values: list[float]) -> None:
     histogram = Histogram(BOUNDS)
     for value in values:
         histogram.observe(value)
@@ -38,7 +38,7 @@ def test_a_histogram_counts_what_lies_under_each_bound(values: list[float]) -> N
     assert histogram.sum == pytest.approx(sum(kept))
 
 
-def test_the_version_told_is_the_one_that_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reported_version_is_the_running_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """Read with every block it took milliseconds, and ended a node that could open no further file."""
     runs = program_version()
 
@@ -59,7 +59,7 @@ def test_a_directory_is_measured_with_all_below_it(tmp_path: Path) -> None:
     assert size_of(tmp_path / "not there") == 0
 
 
-def test_growth_is_told_once_ten_minutes_were_watched(tmp_path: Path) -> None:
+def test_growth_is_reported_after_ten_minutes(tmp_path: Path) -> None:
     watch = DiskMonitor(tmp_path)
     watch.measure(now_ms=1_000)
     begin_ms = watch._samples[0][0]
@@ -88,7 +88,7 @@ def test_a_directory_that_is_gone_has_no_bytes_and_no_room(tmp_path: Path) -> No
     assert watch.usage == DiskUsage(0, 0)
 
 
-async def test_the_loops_lag_is_what_a_sleep_took_too_long(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_loop_lag_is_the_overrun_of_a_sleep(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node_counters, "POLL_INTERVAL_S", 0.0)
     lag_s = Histogram((1_000.0,))
     task = asyncio.create_task(node_counters.measure_loop_lag(lag_s))

@@ -56,7 +56,7 @@ def test_resolved_problem_is_logged_again_when_it_returns() -> None:
     assert log.tell(FULL) == {"event": FULL}
 
 
-def test_each_place_and_each_reason_is_told() -> None:
+def test_each_place_and_reason_is_logged() -> None:
     log = Log()
     assert log.tell("peer connection failed", address="ws://10.0.0.1:9090", reason="refused, 1 s")
     assert log.tell("peer connection failed", address="ws://10.0.0.2:9090", reason="refused, 1 s")

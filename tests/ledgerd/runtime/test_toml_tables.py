@@ -19,7 +19,7 @@ def test_text_of_every_editor(encoding, line_end):
     assert parse_toml(toml_text(data, "pbx.toml"), "pbx.toml") == TABLE
 
 
-def test_letters_of_windows_are_named_by_their_line():
+def test_windows_encoded_characters_are_reported_by_line():
     with pytest.raises(ConfigError, match="Save the file as UTF-8") as caught:
         toml_text(b"a = 1\r\nb = '\xfc'\r\n", "pbx.toml")
     assert caught.value.where == "pbx.toml: line 2"
@@ -34,6 +34,6 @@ def test_what_only_looks_like_toml(line, hint):
 
 
 @pytest.mark.parametrize("text", ["a = " + "[" * 100_000, "a = " + "{b=" * 100_000])
-def test_what_is_nested_without_end_is_refused(text):
+def test_excessive_nesting_is_refused(text):
     with pytest.raises(ConfigError, match="nested too deep"):
         parse_toml(text, "pbx.toml")

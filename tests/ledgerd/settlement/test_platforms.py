@@ -219,7 +219,7 @@ def test_exports_of_platforms(form: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("form", ANSWERED_FORMS)
-def test_units_that_the_other_file_tells(form: str, tmp_path: Path) -> None:
+def test_units_are_inferred_from_the_other_file(form: str, tmp_path: Path) -> None:
     assert_same(tmp_path, ANSWERED_FORMS[form], PLAIN_ANSWERED, len(ANSWERED))
 
 
@@ -279,7 +279,7 @@ def test_a_call_whose_end_was_lost_is_longer_for_a_named_reason(
             assert whys == {CALLS[1].called: "time-out", CALLS[2].called: "talk"}
 
 
-def test_ringing_is_no_talk_whatever_the_other_file_has(tmp_path: Path) -> None:
+def test_ringing_is_never_counted_as_talk_time(tmp_path: Path) -> None:
     """Both files have a duration with the ringing in it. It is the same, and would be billed."""
     (tmp_path / "ours.csv").write_text(
         table("start,called,duration,billsec", lambda c: (c.begun, c.called, c.rang_s + c.talk_s, c.talk_s))

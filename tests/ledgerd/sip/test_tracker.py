@@ -85,7 +85,7 @@ def test_redirected_call_is_one_that_went_elsewhere() -> None:
     assert seconds(call) == (2, 3, 9)
 
 
-def test_question_for_a_password_is_no_call() -> None:
+def test_authentication_challenge_is_not_a_call() -> None:
     mirror = Mirror()
     mirror.send(f"INVITE {CALLED}", 0, (PHONE, PROXY))
     mirror.send("SIP/2.0 407 Proxy Authentication Required", 0.1, (PROXY, PHONE), tags=("near", "p"))
@@ -388,7 +388,7 @@ def test_server_that_hears_nothing_any_more_ends_the_call_with_the_last_report()
     assert (seconds(call), call.q850_cause, call.released_by) == ((0, 5.001, 30), 102, ReleasedBy.NETWORK)
 
 
-def test_lost_answer_is_told_by_its_ack() -> None:
+def test_lost_answer_is_inferred_from_its_ack() -> None:
     mirror = Mirror()
     begin(mirror)
     mirror.send("ACK sip:b", 5, (PHONE, PROXY), tags=("near", "far"), cseq="1 ACK", branch="z9hG4bK-c")
@@ -461,7 +461,7 @@ def test_transfer_names_the_other_call() -> None:
     assert sorted(raws) == ["Refer-To: <sip:+12025550777@b>\n", f"Replaces: {replaces['Replaces']}\n"]
 
 
-def test_caller_is_who_the_network_says() -> None:
+def test_caller_is_the_network_asserted_identity() -> None:
     mirror = Mirror()
     hidden = {"From": "<sip:anonymous@anonymous.invalid>;tag=near", "Privacy": "id"}
     mirror.send(f"INVITE {CALLED}", 0, (PHONE, PROXY), P_Asserted_Identity=f'"A" <{NUMBER}>, <tel:+1>', **hidden)

@@ -36,7 +36,7 @@ from ledgerd.tables.cell_values import clean_cell, normalize_word, parse_identif
         ("101.0", "101"),
     ],
 )
-def test_number_is_what_it_was(cell, party):
+def test_number_is_preserved(cell, party):
     assert parse_party(cell, "caller") == party
 
 
@@ -52,7 +52,7 @@ def test_other_parties_stay_as_they_are(cell):
 
 @pytest.mark.parametrize("read", [parse_party, parse_identifier])
 @pytest.mark.parametrize("cell", ["4.42E+11", "4,42079E+11", "1E+12", "#NAME?", "#########", "#WERT!", "#N/A"])
-def test_what_is_lost_is_refused_by_its_field(read, cell):
+def test_lossy_value_is_refused_naming_its_field(read, cell):
     """Nobody knows the digits that a spreadsheet left out, and nobody makes them up."""
     with pytest.raises(FieldError, match="spreadsheet") as caught:
         read(cell, "caller (From)")
@@ -78,7 +78,7 @@ def test_what_is_lost_is_refused_by_its_field(read, cell):
         ("a84b4c76e66710@192.0.2.17", "a84b4c76e66710@192.0.2.17"),
     ],
 )
-def test_identifier_is_what_it_was(cell, name):
+def test_identifier_is_preserved(cell, name):
     """Asterisk's unique ids have a point before a count that may be 0; those of others have none."""
     assert parse_identifier(cell, "id") == name
 

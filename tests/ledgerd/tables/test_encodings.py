@@ -37,7 +37,7 @@ def test_a_character_that_is_not_whole_yet_waits() -> None:
         (b"J\x9arg", "mac-roman", "Jörg"),
     ],
 )
-def test_letters_of_one_byte(data: bytes, encoding: str, text: str) -> None:
+def test_single_byte_encodings(data: bytes, encoding: str, text: str) -> None:
     """What is valid UTF-8 is that: nobody writes such pairs of letters."""
     assert decode_lenient(data, encoding) == text
 

@@ -271,7 +271,7 @@ def test_a_damaged_record_does_not_keep_a_subject_from_being_forgotten(keeper: K
 # -- holds and retention -----------------------------------------------------------------------------------------------
 
 
-def test_a_hold_keeps_what_is_disputed_until_it_is_released(keeper: Keeper) -> None:
+def test_hold_keeps_disputed_records_until_released(keeper: Keeper) -> None:
     erasure = keeper.vault.erasure
     for number in range(1, 5):
         keeper.put(number, ANNA, BEN if number < 4 else CLEO)
@@ -302,7 +302,7 @@ def test_a_hold_keeps_what_is_disputed_until_it_is_released(keeper: Keeper) -> N
     assert [one.released_by for one in erasure.holds.all_holds()] == ["legal", "legal"]
 
 
-def test_a_hold_on_a_month_keeps_what_comes_in_later(keeper: Keeper) -> None:
+def test_hold_on_a_month_covers_later_records(keeper: Keeper) -> None:
     keeper.vault.erasure.holds.place(reason="dispute", who="billing", now_ms=NOW_MS, periods=["2026-11"])
     keeper.put(1)
     keeper.put(2, setup_ms=DECEMBER_MS)

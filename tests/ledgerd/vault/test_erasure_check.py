@@ -47,7 +47,7 @@ def vault(tmp_path: Path):
     opened.close()
 
 
-def test_nothing_is_left_of_what_was_forgotten(vault):
+def test_nothing_remains_of_erased_data(vault):
     assert left(vault) == []
     vault.erasure.erase_party(ANNA, reason="asked to", now_ms=NOVEMBER_MS)
     assert left(vault) == [(0, 0)]
@@ -110,7 +110,7 @@ def test_fields_that_came_back_are_found(vault):
     assert left(vault) == [(1, 0)]
 
 
-def test_a_backup_that_opens_what_was_forgotten_is_named(vault, tmp_path):
+def test_backup_that_can_decrypt_erased_data_is_named(vault, tmp_path):
     inspection, copy = vault.erasure_check, tmp_path / "backup" / "monday" / "keys-2026-11.jsonl"
     assert inspection.count_erased_keys_in(tmp_path / "backup") == {}
     vault.erasure.erase_party(ANNA, reason="asked to", now_ms=NOVEMBER_MS)

@@ -34,7 +34,7 @@ def sign(parts: list[ErasureNote]) -> ErasureTransaction:
     return ErasureTransaction(sha256(encode(payload)).digest(), encode(payload), NOW_MS)
 
 
-def test_requests_of_one_day_are_told_as_one(keeper: Keeper) -> None:
+def test_requests_of_one_day_are_reported_as_one(keeper: Keeper) -> None:
     erasure, receipts = keeper.vault.erasure, keeper.vault.erasure_reports
     assert (receipts.unreported_erasures(), receipts.create_report(sign)) == ([], False)
     erasure.erase_party(ANNA, reason="asked to", now_ms=NOW_MS)
@@ -57,7 +57,7 @@ def test_what_is_over_is_told_by_month_with_the_rule(keeper: Keeper) -> None:
     ]
 
 
-def test_each_erasure_is_told_once_also_after_a_crash(keeper: Keeper) -> None:
+def test_each_erasure_is_reported_once_even_after_a_crash(keeper: Keeper) -> None:
     keeper.vault.erasure.erase_party(ANNA, reason="asked to", now_ms=NOW_MS)
     expected = sign(keeper.vault.erasure_reports.unreported_erasures())
 
@@ -89,7 +89,7 @@ def test_each_erasure_is_told_once_also_after_a_crash(keeper: Keeper) -> None:
     )
 
 
-def test_what_a_hold_had_kept_is_told_when_it_goes(keeper: Keeper) -> None:
+def test_held_data_is_reported_when_it_is_erased(keeper: Keeper) -> None:
     erasure, receipts = keeper.vault.erasure, keeper.vault.erasure_reports
     hold = erasure.holds.place(reason="dispute", who="billing", now_ms=NOW_MS, records=[key(1), key(2)])
     erasure.erase_party(ANNA, reason="asked to", now_ms=NOW_MS)

@@ -90,7 +90,7 @@ def test_an_older_vault_opens_whole(tmp_path, version):
 
 
 @olds
-def test_an_older_vault_goes_on_like_a_new_one(tmp_path, version):
+def test_older_vault_works_like_a_new_one(tmp_path, version):
     vault = Vault(vault_of(tmp_path / "vault", version), SECRET)
     content = vault.content_hash(b"new")
     vault.store([VaultEntry(key(3), NOVEMBER_MS, content, None), VaultEntry(key(9), NOVEMBER_MS, content, None)])
@@ -219,7 +219,7 @@ def test_without_room_for_both_the_old_vault_stays(tmp_path, monkeypatch):
 
 
 @olds
-def test_a_long_wait_is_told(tmp_path, version, monkeypatch):
+def test_long_wait_is_reported(tmp_path, version, monkeypatch):
     monkeypatch.setattr(migration, "NOTIFY_RECORDS_MIN", 100)
     told: list[str] = []
     Vault(vault_of(tmp_path / "few", version, more=10), SECRET, told.append).close()

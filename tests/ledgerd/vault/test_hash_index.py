@@ -76,7 +76,7 @@ def items(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
 
 
 @pytest.mark.parametrize("prefix", [b"", b"\0\0\0\0", b"\x7f\xff\xff\xff", b"\xff\xff\xff\xff"], ids=bytes.hex)
-def test_it_finds_what_a_dict_would(items: Items, prefix: bytes) -> None:
+def test_lookups_agree_with_a_dict(items: Items, prefix: bytes) -> None:
     """With a prefix, a third of the marks have the same home page: the first, one in the middle, or the last."""
     random = Random(prefix)
 

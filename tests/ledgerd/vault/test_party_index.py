@@ -130,7 +130,7 @@ def test_damaged_index_is_rebuilt(full, name):
     assert [line.partition(":")[0] for line in told] == ["vault index is damaged"]
 
 
-def test_a_wrong_query_is_no_damage(full, monkeypatch):
+def test_invalid_query_is_not_reported_as_damage(full, monkeypatch):
     told: list[str] = []
     vault = Vault(full, SECRET, told.append)
     monkeypatch.setattr(vault_files, "fill_chosen_table", lambda db, *_: db.execute("SELECT 1 FROM parties"))

@@ -38,7 +38,7 @@ steps = st.lists(
 
 @settings(deadline=None, max_examples=60)
 @given(steps=steps, tail_records=st.sampled_from([1, 7, 40, 1_000]))
-def test_a_vault_knows_what_a_dict_would(tmp_path_factory, steps, tail_records):
+def test_vault_lookups_agree_with_a_dict(tmp_path_factory, steps, tail_records):
     """Against a dict, with tails from less than a commit to more than all of them."""
     folder = tmp_path_factory.mktemp("vault")
     known: dict[bytes, VaultRow] = {}

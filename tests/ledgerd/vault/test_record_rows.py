@@ -62,7 +62,7 @@ def test_lines_of_keys_are_the_same() -> None:
 
 
 @needs_native
-def test_what_does_not_fit_together_is_refused() -> None:
+def test_inconsistent_data_is_refused() -> None:
     one = entry(1)
     with pytest.raises(KeyError, match="without a key"):
         seal_rows([one], {}, "2026-12", [(None, None)], bytes(NONCES_BYTES))

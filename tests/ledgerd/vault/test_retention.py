@@ -59,7 +59,7 @@ def test_a_policy_is_written_in_words(text, policy, said):
         "6 months,",
     ],
 )
-def test_what_is_no_policy_is_refused(text):
+def test_invalid_policy_is_refused(text):
     with pytest.raises(ConfigError):
         parse_retention(text)
 

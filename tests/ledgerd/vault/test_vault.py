@@ -236,7 +236,7 @@ def test_a_torn_last_line_is_written_over(tmp_path):
         assert KeyFile(tmp_path, "2026-11", SECRET).ensure_keys({b"s" * 16}) == file.ensure_keys({b"s" * 16})
 
 
-def test_a_lost_key_file_is_told_from_a_shredded_key(tmp_path, vault):
+def test_lost_key_file_is_distinguished_from_a_shredded_key(tmp_path, vault):
     vault.store([entry(vault, 1)])
     vault.close()
     (tmp_path / "vault" / "keys-2026-11.jsonl").unlink()
@@ -246,7 +246,7 @@ def test_a_lost_key_file_is_told_from_a_shredded_key(tmp_path, vault):
     again.close()
 
 
-def test_a_full_disk_keeps_what_was_there(vault):
+def test_full_disk_keeps_existing_data(vault):
     vault.store([entry(vault, 1)])
     (pages,) = vault._db.execute("PRAGMA page_count").fetchone()
     vault._db.execute(f"PRAGMA max_page_count = {pages}")

@@ -132,7 +132,7 @@ async def test_a_chain_without_records_adds_up_to_nothing():
         assert (await download(api, "calls.csv")) == ",".join(EXPORTED_COLUMNS) + "\n"
 
 
-async def test_a_file_has_what_the_pages_have(api, monkeypatch):
+async def test_download_matches_the_pages(api, monkeypatch):
     """In parts, of which a reader sees nothing."""
     monkeypatch.setattr(downloads, "PART_RECORDS", 100)
     wanted = sorted((r["tx_id"], r["index"]) for r in await api.walk(leg="originating"))

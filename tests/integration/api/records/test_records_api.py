@@ -110,7 +110,7 @@ FILTERS: list[tuple[dict[str, Any], Callable[[CallRecord], bool]]] = [
 ]
 
 
-async def test_filters_find_what_a_look_at_every_record_finds(api):
+async def test_filters_agree_with_a_full_scan(api):
     for query, is_wanted in FILTERS:
         wanted = [(tx, index) for tx, index, record in api.kept[:290] if is_wanted(record)]
         assert len(wanted) < 290, query

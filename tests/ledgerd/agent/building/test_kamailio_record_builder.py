@@ -264,7 +264,7 @@ def test_one_that_no_block_will_hold_costs_no_other() -> None:
     assert refusals == [False, False, False, True]
 
 
-def test_what_is_no_document_is_refused() -> None:
+def test_invalid_document_is_refused() -> None:
     from ledgerd.cdr.kamailio_records import QualityMethod, make_drafter
 
     make = make_drafter(PROFILES[0], QualityMethod.RTPENGINE_10)

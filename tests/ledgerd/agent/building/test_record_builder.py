@@ -52,7 +52,7 @@ def test_the_vault_has_what_the_record_commits_to(tmp_path: Path) -> None:
         vault.close()
 
 
-def test_one_bad_call_costs_no_other_and_each_says_what_is_wrong() -> None:
+def test_bad_call_affects_no_other_and_has_its_own_error() -> None:
     documents = [cdr(number) for number in range(300)]
     documents[7] = cdr(7, end_ms=NOW_MS - 10 * 86_400_000)
     documents[260] = cdr(260, end_ms=NOW_MS + 30_000)

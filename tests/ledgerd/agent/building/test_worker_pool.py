@@ -97,7 +97,7 @@ def workers() -> list[int]:
 
 
 @pytest.mark.slow
-def test_a_worker_makes_what_the_agent_itself_makes(pool: WorkerPool) -> None:
+def test_worker_output_matches_the_agents_own(pool: WorkerPool) -> None:
     pool.start()
     wait_ready(pool)
     own = MAKER.build_all(frames(), NOW_MS)

@@ -148,7 +148,7 @@ def test_all_with_one_reason_are_sent_again_once(tmp_path: Path) -> None:
     assert len(lines_of(tmp_path)) == 3
 
 
-def test_an_agent_that_starts_leaves_out_what_is_settled(tmp_path: Path) -> None:
+def test_starting_agent_drops_settled_entries(tmp_path: Path) -> None:
     agent, person = DeadLetterQueue(tmp_path), DeadLetterQueue(tmp_path)
     agent.add([letter(b"a"), letter(b"b"), letter(b"c")])
     agent.add([QueueEvent("dropped", letter(b"a").id, 2), QueueEvent("retry", letter(b"c").id, 2)])
@@ -191,7 +191,7 @@ def test_a_full_disk_leaves_the_file_as_it_was(tmp_path: Path, monkeypatch: pyte
     assert letters.add([letter(b"b")]) == 1
 
 
-def test_a_letter_of_before_there_were_kinds_is_of_kamailio(tmp_path: Path) -> None:
+def test_dead_letter_without_a_kind_defaults_to_kamailio(tmp_path: Path) -> None:
     DeadLetterQueue(tmp_path).close()
     line = b'{"event":"dead","id":"12ab","time_ms":1,"stage":"intake","reason":"because","document":"{}"}\n'
     (tmp_path / "dead" / "letters.jsonl").write_bytes(line)

@@ -142,7 +142,7 @@ def test_a_month_is_that_of_the_call_or_else_of_the_arrival(
     assert MonthTarget("2026-11").match(reading) == (ErasureMatch(*expected) if expected else None)
 
 
-def test_retention_goes_by_the_end_of_the_month() -> None:
+def test_retention_counts_from_the_end_of_the_month() -> None:
     end_ms = end_of_month_ms("2026-11") + 30 * DAY_MS
     for document, taken_ms, why in ((call(), DECEMBER_MS, BY_CALL), (b"not json", NOVEMBER_MS, BY_ARRIVAL)):
         reading = READER.parse(DocumentKind.KAMAILIO, document, taken_ms)

@@ -146,7 +146,7 @@ async def test_expired_report_is_recreated_only_after_expiry(keeper: Keeper) -> 
     assert not await teller.report_next()
 
 
-async def test_a_chain_of_version_1_is_told_nothing(keeper: Keeper) -> None:
+async def test_nothing_is_reported_to_a_version_1_chain(keeper: Keeper) -> None:
     chain = Chain()
     assert not await Teller(keeper.vault, chain, version=1).report_next()
     assert (chain.requests, keeper.vault.erasure_reports.pending_reports()) == (Counter(), [])

@@ -7,7 +7,7 @@ import socket
 from ledgerd.agent.delivery.node_client import NodeClient
 
 
-async def test_a_refused_connection_is_told_in_plain_words() -> None:
+async def test_refused_connection_has_a_readable_error() -> None:
     asking = NodeClient(lambda: "", lambda _, reason: reason)
     asking.open([])
     # Bound, so that nobody else takes the port, but not listening.

@@ -170,7 +170,7 @@ async def test_calls_through_asterisk_are_one_each(receiver: HepReceiver, store:
     assert lost == {Observer.CALLER: pytest.approx(50_000, abs=1000), Observer.CALLEE: 0}
 
 
-async def test_only_who_is_allowed_can_make_records(store: Store) -> None:
+async def test_only_allowed_senders_can_create_records(store: Store) -> None:
     settings = HepSettings("hep", "127.0.0.1", 0, (ip_network("192.0.2.0/24"),), b"secret")
     receiver = HepReceiver(settings, ADAPTERS["hep"], store.keep)
     await receiver.poll()
@@ -266,7 +266,7 @@ async def test_full_disk_delays_the_cdrs(receiver: HepReceiver, store: Store) ->
     assert len(store.calls) == 3
 
 
-async def test_wrong_clock_of_a_sender_is_told_once(receiver: HepReceiver) -> None:
+async def test_wrong_sender_clock_is_logged_once(receiver: HepReceiver) -> None:
     """The recorded calls are old by now."""
     with capture_logs() as said:
         send(receiver, packets()[:3])

@@ -20,7 +20,7 @@ def documents(number: int) -> list[tuple[int, bytes]]:
     return [(DocumentKind.KAMAILIO, b"%d" % number)]
 
 
-async def test_those_who_wait_share_a_sync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_concurrent_writers_share_a_sync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     spool = Spool(tmp_path, reserve_bytes=0)
     writer = SpoolWriter(spool, lambda: 7)
     syncs = []
@@ -35,7 +35,7 @@ async def test_those_who_wait_share_a_sync(tmp_path: Path, monkeypatch: pytest.M
     spool.close()
 
 
-async def test_a_failure_reaches_everybody_and_the_next_group_goes_on(
+async def test_failure_reaches_all_writers_and_the_next_group_proceeds(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     spool = Spool(tmp_path, reserve_bytes=0)
@@ -55,7 +55,7 @@ async def test_a_failure_reaches_everybody_and_the_next_group_goes_on(
     spool.close()
 
 
-async def test_groups_are_bounded_and_one_who_left_holds_up_nobody(
+async def test_groups_are_bounded_and_a_cancelled_writer_blocks_no_other(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(spool_writer, "GROUP_BYTES_MAX", 100)

@@ -136,7 +136,7 @@ def test_one_row_is_kept_however_many_notes_are_cosigned(home: Home) -> None:
     assert [size_of(parse_note(data)) for data in (kept.cosigned, kept.published)] == [39, 38]
 
 
-def test_what_is_kept_is_verified_again(home: Home) -> None:
+def test_stored_checkpoint_is_verified_again(home: Home) -> None:
     home.cosign(20)
     home.cosign(20, witness=1)
     # A witness that is no longer known: its line is not shown.
@@ -176,7 +176,7 @@ def test_a_row_that_cannot_be_read(home: Home) -> None:
         home.start()
 
 
-def test_what_could_not_be_kept_is_not_shown(home: Home) -> None:
+def test_unsaved_checkpoint_is_not_served(home: Home) -> None:
     def fail() -> None:
         raise StoreFull("no room", where="disk")
 
@@ -198,7 +198,7 @@ def test_a_newer_note_that_was_shown_stays_until_one_as_large_is_cosigned(home: 
     assert (size_of(shown), len(shown.verify(home.witnesses))) == (30, 1)
 
 
-def test_a_chain_at_rest_goes_on_showing_who_cosigned(home: Home) -> None:
+def test_idle_chain_keeps_showing_cosigners(home: Home) -> None:
     home.cosign(20)
     home.now_ms += COSIGNED_PREFERRED_MS + 1
     assert len(home.show(20).verify(home.witnesses)) == 1

@@ -47,7 +47,7 @@ def test_missed_slots_survive_elections() -> None:
 
 
 @pytest.mark.parametrize("look_every", [EPOCH_SLOTS - 1, 2 * EPOCH_SLOTS + 1])
-def test_nobody_is_accused_of_what_was_not_seen(look_every: int) -> None:
+def test_unobserved_slots_are_not_counted_as_missed(look_every: int) -> None:
     bench = Bench(4)
     history = SlotHistory(bench.world.genesis, bench.observer)
     counted = play(bench, history, 4 * EPOCH_SLOTS, look_every=look_every)

@@ -298,7 +298,7 @@ def test_a_flipped_byte_in_the_log(copy: Path, genesis: Genesis, rules: RuleSet)
     assert damage(copy, genesis, rules) == (1, str(log))
 
 
-def test_a_lost_log_is_no_empty_chain(tmp_path: Path, genesis: Genesis, rules: RuleSet) -> None:
+def test_lost_log_is_not_taken_for_an_empty_chain(tmp_path: Path, genesis: Genesis, rules: RuleSet) -> None:
     """The verdict was "OK: 0 blocks", beside a hundred records."""
     store = LevelStore(tmp_path / "data")
     store.write(WriteBatch(bodies=[(bytes([number]) * 32, b"transaction") for number in range(3)]))
@@ -328,7 +328,7 @@ def test_the_format_file_garbled(copy: Path, genesis: Genesis, rules: RuleSet) -
     assert damage(copy, genesis, rules) == (1, str(copy / "FORMAT"))
 
 
-def test_another_format_version_is_no_verdict(copy: Path, genesis: Genesis, rules: RuleSet) -> None:
+def test_other_format_version_gives_no_verdict(copy: Path, genesis: Genesis, rules: RuleSet) -> None:
     (copy / "FORMAT").write_text("ledgerd store 99\n")
     with pytest.raises(StoreVersion) as caught:
         audit(copy, genesis, rules)

@@ -22,7 +22,7 @@ FIXTURES = Path(__file__).parents[3] / "ledger" / "fixtures"
 
 
 @pytest.mark.parametrize("name", ["store-format-2", "store-format-3"])
-def test_a_store_of_an_earlier_release_goes_on(tmp_path: Path, name: str) -> None:
+def test_store_of_an_earlier_release_continues(tmp_path: Path, name: str) -> None:
     with tarfile.open(FIXTURES / f"{name}.tar.xz") as tar:
         unpack(tar, tmp_path)
     data = tmp_path / "data"

@@ -304,7 +304,7 @@ class Failing(ChainSource):
 
 
 @pytest.mark.parametrize("jobs", [1, 2])
-def test_damage_ahead_is_told_at_its_turn(jobs: int, parts: Parts) -> None:
+def test_damage_found_ahead_is_reported_in_order(jobs: int, parts: Parts) -> None:
     damage = StoreDamaged("some bytes are wrong", where="a file")
     with closing(Failing(parts, 8, damage)) as source:
         assert (audit(source, parts.genesis, jobs).height, damage.what) == (7, "some bytes are wrong")
@@ -313,7 +313,7 @@ def test_damage_ahead_is_told_at_its_turn(jobs: int, parts: Parts) -> None:
         assert place(audit(source, parts.genesis, jobs)) == (H, "header")
 
 
-def test_a_lost_worker_is_no_verdict(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lost_worker_gives_no_verdict(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
     def lose(_self: Inline, *, wait: bool) -> None:
         if _self.held:
             raise WorkInterrupted("a worker process ended", where="--jobs" if wait else "")

@@ -63,7 +63,7 @@ def saved_height(file: Path, genesis: Genesis) -> int:
 
 
 @pytest.mark.parametrize("height", [1, 5, 8, H, 13, 14])
-def test_it_goes_on_to_the_same_report(height: int, parts: Parts, tmp_path: Path) -> None:
+def test_resumed_audit_gives_the_same_report(height: int, parts: Parts, tmp_path: Path) -> None:
     file = tmp_path / "audit.state"
     stop_after(parts.to_source(), parts.genesis, file, height)
     assert saved_height(file, parts.genesis) == height
@@ -146,7 +146,7 @@ def test_other_blocks_below_are_no_parents(parts: Parts, tmp_path: Path) -> None
     assert (found.height, found.field) == (H + 1, "parent_id")
 
 
-def test_a_last_block_that_nobody_made_final_is_not_gone_on_from(parts: Parts, tmp_path: Path) -> None:
+def test_audit_does_not_resume_from_a_non_final_block(parts: Parts, tmp_path: Path) -> None:
     """A producer may seal another block and give it to an auditor: who does not have it is not to blame."""
     file, honest = tmp_path / "audit.state", parts.copy()
     CONTENTS["resealed_with_other_right_contents"][0](parts)
@@ -177,7 +177,7 @@ def test_what_is_known_must_have_been_looked_for(parts: Parts, tmp_path: Path) -
 # -- the file --------------------------------------------------------------------------------------------------------
 
 
-def test_a_file_that_is_none(parts: Parts, tmp_path: Path, data_dir: Path) -> None:
+def test_invalid_resume_file_is_refused(parts: Parts, tmp_path: Path, data_dir: Path) -> None:
     file = tmp_path / "audit.state"
     genesis = parts.genesis
     file.write_bytes(b"something else altogether, longer than what a state begins with, and no state")

@@ -27,7 +27,7 @@ def overlay_of(minutes: dict[int, set[bytes]]) -> Overlay:
 
 
 @given(blocks, st.integers(0, 20), st.integers(0, 8))
-def test_it_knows_what_a_dict_knows(chain: list[dict[int, set[bytes]]], keys_max: int, unwritten_max: int) -> None:
+def test_behaves_like_a_dict(chain: list[dict[int, set[bytes]]], keys_max: int, unwritten_max: int) -> None:
     expected: dict[int, set[bytes]] = {minute: set() for minute in range(8)}
     with closing(SeenRecords()) as index, pytest.MonkeyPatch.context() as patch:
         shrink_limits(patch, keys_max=keys_max)

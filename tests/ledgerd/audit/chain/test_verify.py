@@ -92,7 +92,7 @@ def test_a_chain_without_blocks_passes(genesis: Genesis, rules: RuleSet) -> None
     assert (report.ok, report.height, report.head_id) == (True, 0, chain_id_of(genesis))
 
 
-def test_progress_is_told_after_each_block(original: Parts, genesis: Genesis, rules: RuleSet) -> None:
+def test_progress_is_reported_after_each_block(original: Parts, genesis: Genesis, rules: RuleSet) -> None:
     told: list[tuple[int, int, int]] = []
     verify_chain(
         original.to_source(),

@@ -182,7 +182,7 @@ def test_a_node_that_writes_meanwhile_is_looked_at_again(cluster: Cluster, monke
         (("header", None), "the final block is missing"),
     ],
 )
-def test_damage_is_told(spoil: tuple[bytes | str, bytes | None], what: str, cluster: Cluster) -> None:
+def test_damage_is_reported(spoil: tuple[bytes | str, bytes | None], what: str, cluster: Cluster) -> None:
     store = cluster.peers[0].store
     name, value = spoil
     if name == "state":

@@ -33,7 +33,7 @@ def test_of_this_carrier_only_a_named_key_may() -> None:
 
 
 @pytest.mark.parametrize("named", [[], [OFFICE]])
-async def test_nodes_of_earlier_releases_are_told(monkeypatch: pytest.MonkeyPatch, named: list[bytes]) -> None:
+async def test_nodes_of_earlier_releases_are_informed(monkeypatch: pytest.MonkeyPatch, named: list[bytes]) -> None:
     published: list[dict[str, Any]] = []
 
     def publish(raw: bytes, **how: object) -> bool:

@@ -72,7 +72,7 @@ async def test_both_sides_use_a_connection_and_do_without_it(ends: tuple[End, En
     assert not one.lines.send(OTHER, sealed(ONE))
 
 
-async def test_a_program_that_says_nothing_is_told_nothing(ends: tuple[End, End]) -> None:
+async def test_silent_program_is_sent_nothing(ends: tuple[End, End]) -> None:
     """A firewall may accept what it hands on to nobody."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         await ends[0].lines.connect(OTHER, silent.getsockname()[1])
@@ -104,7 +104,7 @@ async def test_connections_that_a_peer_has_lost_take_no_room(ends: tuple[End, En
     await until(lambda: one.heard)
 
 
-async def test_a_peer_is_told_less_and_less_often_where_to_connect(ends: tuple[End, End]) -> None:
+async def test_connection_offers_back_off(ends: tuple[End, End]) -> None:
     lines = ends[0].lines
     lines.peer_up(OTHER, "192.0.2.1")
     told = [second for second in range(200) if lines.take_due_offers(float(second))]

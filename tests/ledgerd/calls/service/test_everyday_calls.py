@@ -174,7 +174,7 @@ async def test_a_harmless_number_beside_the_shown_one_helps_no_forger(world: Wor
     assert await world.verdict("bravo", ANNA, BEN, asserted=CLEO) == "CONTRADICTED"
 
 
-async def test_a_withheld_number_is_told_to_nobody(world: World) -> None:
+async def test_withheld_number_is_never_disclosed(world: World) -> None:
     name = world.announce("alfa", ANNA, BEN, is_withheld=True)
     match = world.desks["bravo"].announcements.find(world.desks["bravo"].incoming_call("", BEN, "1@alfa"), now_ms=0)
     assert match is not None

@@ -208,7 +208,7 @@ def test_concurrent_waiters_do_not_lengthen_a_pause(clock):
     assert ours.backlog_ms() == 0
 
 
-def test_whoever_is_not_let_in_cannot_tell_of_a_call(clock):
+def test_unauthorised_client_cannot_report_a_call(clock):
     ours = ProxyMonitor()
     ours.add_refused_connection()
     assert ours.may_have_lost_announcements()

@@ -24,7 +24,7 @@ from tests.ledgerd.cdr.platforms.cucm.test_adapter import CDR_ROWS
         ("", "", None),
     ],
 )
-def test_the_trunk_tells_the_side(came_by: str, went_by: str, expected: Leg | None) -> None:
+def test_trunk_determines_the_side(came_by: str, went_by: str, expected: Leg | None) -> None:
     assert CarrierTrunks(["PJSIP/carrier-*", "DAHDI/i1/*"]).leg(came_by, went_by) is expected
     assert CarrierTrunks().leg(came_by, went_by) is None
 
@@ -41,6 +41,6 @@ def test_platforms_that_name_their_trunks() -> None:
 
 
 @pytest.mark.parametrize("wrong", ["PJSIP/a", [""], [7], ["a"] * (TRUNKS_MAX + 1), 7])
-def test_what_names_no_trunks_is_refused(wrong: object) -> None:
+def test_invalid_trunk_setting_is_refused(wrong: object) -> None:
     with pytest.raises(ConfigError, match=r"sources\.asterisk\.trunks"):
         parse_trunks({"trunks": wrong}, "asterisk")

@@ -39,7 +39,7 @@ def test_a_time_with_its_own_zone_needs_none():
     assert readings("2026-07-01T12:00:00+05:00") == ([at("2026-07-01T07:00:00")], False)
 
 
-def test_the_hour_the_clock_goes_back_has_two_readings():
+def test_repeated_hour_at_the_end_of_summer_time_is_ambiguous():
     """25 October 2026, 02:30 in Vienna, comes twice."""
     assert readings("2026-10-25T02:30:00") == ([at("2026-10-25T00:30:00"), at("2026-10-25T01:30:00")], False)
 

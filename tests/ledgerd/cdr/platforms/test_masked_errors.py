@@ -103,7 +103,7 @@ def notes_of(adapter: Adapter, document: bytes) -> tuple[str, ...]:
 
 @pytest.mark.parametrize("name", ADAPTERS)
 @pytest.mark.slow
-def test_no_error_and_no_note_quotes_what_stands_in_a_field(name: str) -> None:
+def test_no_error_or_note_quotes_a_field_value(name: str) -> None:
     adapter = ADAPTERS[name]
     sample = sample_of(name, adapter)
     seen = 0
@@ -121,7 +121,7 @@ def test_no_error_and_no_note_quotes_what_stands_in_a_field(name: str) -> None:
 
 @pytest.mark.parametrize("name", Adapters().by_name)
 @pytest.mark.parametrize("body", [f"{NUMBER}", f'"{PERSON}', f"{{{PERSON}: 1}}", f'a,"{NUMBER}\n', f"<{PERSON}>"])
-def test_no_error_quotes_a_body_that_is_none(name: str, body: str) -> None:
+def test_no_error_quotes_an_invalid_body(name: str, body: str) -> None:
     adapter = Adapters().by_name[name]
     said = [fault.sentence() for fault in faults_of_body(adapter, body.encode())]
     assert [sentence for sentence in said if TELLING.search(sentence)] == []
@@ -154,7 +154,7 @@ def test_adapters_own_error_messages_are_not_masked(actual: str) -> None:
 @pytest.mark.parametrize(
     ("actual", "form"), [("2026-11-21 24:00", "0000-00-00 00:00"), (NUMBER, "+000000000000"), ("Füße", "xxxx")]
 )
-def test_of_a_value_the_form_is_told(actual: str, form: str) -> None:
+def test_only_the_shape_of_a_value_is_shown(actual: str, form: str) -> None:
     assert mask_values(FieldError("not a time", where="start", actual=actual)).actual == form
 
 

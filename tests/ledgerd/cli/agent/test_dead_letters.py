@@ -53,7 +53,7 @@ def test_repaired_record_is_accepted_with_the_agents_configuration(
     ("kind", "mended"),
     [(DocumentKind.MAPPED, b'{"Line":"7"}'), (DocumentKind.ASTERISK_CSV, b'"a'), (DocumentKind.KAMAILIO, b"{}")],
 )
-def test_what_no_agent_can_read_is_refused_at_once(tmp_path: Path, kind: DocumentKind, mended: bytes) -> None:
+def test_unreadable_input_is_refused_at_once(tmp_path: Path, kind: DocumentKind, mended: bytes) -> None:
     with pytest.raises(EncodingError):
         retried(tmp_path, kind, mended)
     assert DeadLetterQueue(tmp_path / "spool").retries() == []

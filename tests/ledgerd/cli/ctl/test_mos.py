@@ -86,7 +86,7 @@ def test_methods_without_a_delay_have_no_budget() -> None:
         ("opus", "", "g107.2"),
     ],
 )
-def test_methods_are_known_by_what_people_write(codec: str, name: str, method: str) -> None:
+def test_methods_are_accepted_by_common_spellings(codec: str, name: str, method: str) -> None:
     printed = run("--codec", codec, "--ie", "10", "--bpl", "20", "--method", name, "--json")
     assert json.loads(printed)["method"] == method
 
@@ -106,7 +106,7 @@ def test_methods_are_known_by_what_people_write(codec: str, name: str, method: s
         ("Opus", 0, False, 80),
     ],
 )
-def test_codecs_are_known_by_what_people_call_them(name: str, ptime_ms: int, plc: bool, row: int) -> None:
+def test_codecs_are_accepted_by_common_names(name: str, ptime_ms: int, plc: bool, row: int) -> None:
     assert mos.find_codec(name, ptime_ms, plc=plc).row == row
 
 

@@ -12,7 +12,7 @@ from ledger.errors import ConfigError
 from ledgerd.cli.verify.verify_export import ExportComparison
 
 
-def test_a_line_that_is_no_record_is_refused_in_a_sentence(tmp_path: Path) -> None:
+def test_invalid_record_line_gets_a_readable_error(tmp_path: Path) -> None:
     file = tmp_path / "calls.jsonl"
     file.write_text("[1]\n")
     chain: Any = SimpleNamespace(joined_height=0, height=1)

@@ -118,7 +118,7 @@ def test_blocks_may_be_added_upwards_and_downwards():
 @pytest.mark.parametrize(
     ("width_ms", "kept", "name"), [(MINUTE_MS, MINUTES_KEPT, "minutes"), (HOUR_MS, HOURS_KEPT, "hours")]
 )
-def test_what_is_older_than_kept_is_in_the_sum_alone(width_ms, kept, name):
+def test_expired_entries_remain_only_in_the_total(width_ms, kept, name):
     statistics = BlockStatistics()
     start = NOW_MS // width_ms * width_ms
     one = block_figures_of(Totals(1, 0, 0, 0, 0, 0, 0, 0, []), 1, RecordFigures())

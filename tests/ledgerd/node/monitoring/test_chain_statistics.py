@@ -102,7 +102,7 @@ class FailingStore(MemoryStore):
         return super().get(row_key)
 
 
-async def test_it_goes_on_once_the_store_does(monkeypatch):
+async def test_statistics_resume_when_the_store_does(monkeypatch):
     pauses: list[float] = []
     rested = asyncio.Event()
 

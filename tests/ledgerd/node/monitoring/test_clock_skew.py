@@ -33,7 +33,7 @@ def run(watch: ClockMonitor, skews_ms: list[int], begin_s: int, end_s: int) -> N
             watch.check(skews_ms, now_ms=now_ms)
 
 
-def test_said_at_growing_distances_while_it_lasts() -> None:
+def test_lasting_skew_is_logged_at_growing_intervals() -> None:
     log = Lines()
     watch = ClockMonitor(SLOT_MS, log)
     run(watch, [251], 0, 10)
@@ -56,7 +56,7 @@ def test_a_quarter_of_a_slot_is_allowed_either_way() -> None:
     assert [fields["this_clock"] for _, _, fields in log.lines] == ["ahead of its peers"]
 
 
-def test_one_late_status_is_no_clock_that_is_off() -> None:
+def test_one_late_status_is_not_clock_skew() -> None:
     log = Lines()
     watch = ClockMonitor(SLOT_MS, log)
     for begin_s in range(0, 200, 10):
@@ -115,7 +115,7 @@ def test_after_a_start_the_word_of_the_second_peer_is_heard_at_once() -> None:
     assert not watch.is_due(now_ms=START_MS + 3)
 
 
-def test_nobody_to_compare_with_changes_nothing() -> None:
+def test_having_no_peers_changes_nothing() -> None:
     watch = ClockMonitor(SLOT_MS, Lines())
     run(watch, [900, 900], 0, 15)
     run(watch, [], 15, 30)

@@ -103,7 +103,7 @@ def test_the_log_says_it_at_every_change_and_at_growing_distances_while_it_lasts
     assert [event for _, event, _ in log.lines[3:]] == ["signing allowed"]
 
 
-def test_a_start_or_a_founding_is_no_reason_to_warn() -> None:
+def test_start_or_founding_causes_no_warning() -> None:
     log = Lines()
     watch = SigningMonitor(make_engine(), list, log)
     watch.check(now_ms=GENESIS_MS)

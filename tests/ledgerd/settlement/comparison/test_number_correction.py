@@ -60,7 +60,7 @@ def test_the_same_last_digits_in_another_country_are_another_number(tmp_path: Pa
     assert (summary.amount_ours, summary.amount_theirs) == ("0.07", "0.09")
 
 
-def test_a_counter_of_rows_is_no_call_id(tmp_path: Path) -> None:
+def test_row_counter_is_not_taken_for_a_call_id(tmp_path: Path) -> None:
     header, *rows = calls(lambda number: f"+{number}", "2026-12-{:02}", ids="yes").splitlines()
     numbered = [f"{row.rpartition(',')[0]},{place}" for place, row in enumerate(reversed(rows))]
     summary = compared(tmp_path, "\n".join([header, *numbered]), "\n".join([header, *rows]))

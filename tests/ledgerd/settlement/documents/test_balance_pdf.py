@@ -113,7 +113,7 @@ def _cyrillic(tmp_path: Path) -> Path:
     return folder
 
 
-def test_fonts_are_found_by_their_letters(cyrillic: Path) -> None:
+def test_fonts_are_found_by_their_glyphs(cyrillic: Path) -> None:
     assert find_fonts("Bravo Télécom", folders=[cyrillic]) == []
     assert find_fonts("Связь", folders=[cyrillic]) == [Font(cyrillic / "test.ttf", 0)]
     with pytest.raises(ConfigError, match="no font on this machine") as caught:

@@ -156,7 +156,7 @@ def test_earlier_partner_reports_complete_later_records(sides: list[Carrier]) ->
     assert ours.tables.read_position().last_id == later.tables.read_position().last_id
 
 
-def test_many_calls_go_into_several_letters() -> None:
+def test_many_calls_are_split_into_several_messages() -> None:
     calls = [msgspec.structs.replace(CALL, destination=destination) for destination in ("x", "\U0001f4de" * 60)] * 500
     parts = list(split_for_messages(calls))
     assert [call for part in parts for call in part] == calls

@@ -61,7 +61,7 @@ def written(contents: MessageContents = OFFERED) -> EncryptedMessage:
     return make_message(contents, own=ALBA, other=BORA.public_key, chain_id=CHAIN_ID, pair=PAIR, salt=SALT)
 
 
-def test_sender_and_addressee_open_it_and_nobody_else() -> None:
+def test_only_sender_and_recipient_can_decrypt() -> None:
     letter = written()
     for own in (ALBA, BORA):
         assert (
@@ -90,7 +90,7 @@ def test_omitted_null_fields_stay_compatible_with_earlier_releases() -> None:
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.data())
-def test_a_changed_letter_does_not_open(data: st.DataObject) -> None:
+def test_tampered_message_does_not_decrypt(data: st.DataObject) -> None:
     letter = written()
     at = data.draw(st.integers(32, len(letter.sealed) - 1))
     changed = letter.sealed[:at] + bytes([letter.sealed[at] ^ data.draw(st.integers(1, 255))]) + letter.sealed[at + 1 :]
@@ -98,7 +98,7 @@ def test_a_changed_letter_does_not_open(data: st.DataObject) -> None:
         decrypt_message(changed, recover_message_key(letter, BORA, chain_id=CHAIN_ID, sender="alba"))
 
 
-def test_its_length_tells_little() -> None:
+def test_message_length_reveals_little() -> None:
     key = derive_message_key(ALBA, BORA.public_key, CHAIN_ID, PAIR, SALT)
     rows = [PriceRow(str(44 + n), 0, None, 1, 0, 1, 1, "x") for n in range(3_000)]
     sizes = {
@@ -111,7 +111,7 @@ def test_its_length_tells_little() -> None:
         encrypt_message(MessageContents(prices=PriceListPart(bytes(32), 0, rows * 2)), key, SALT)
 
 
-def test_a_long_price_list_goes_into_several() -> None:
+def test_long_price_list_is_split_into_several_messages() -> None:
     rows = [PriceRow(str(10_000 + n), 0, None, 420_000, 0, 30, 6, "Destination") for n in range(9_000)]
     parts = [part.prices for part in split_price_list(rows, price_list_digest(rows).digest)]
     assert [row for part in parts for row in part.rows] == rows

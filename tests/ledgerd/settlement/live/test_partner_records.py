@@ -100,7 +100,7 @@ def test_a_record_is_found_by_the_two_that_it_is_about() -> None:
     assert found("cima", [ReferenceSecret("alba", 1, DAY, None, bytes(32))], block) == []
 
 
-def test_what_names_no_partner_is_left_out_and_counted() -> None:
+def test_records_without_a_partner_are_skipped_and_counted() -> None:
     session = good_stream(Random(2), DAY * DAY_MS)
     calls = records_for("alba", LINKS["bora"])
     block = block_of(("alba", [session, *calls]), ("alba", [session, session]))

@@ -80,7 +80,7 @@ def ours() -> Carrier:
     return ours
 
 
-def test_a_day_is_told_of_once_and_when_it_has_doubled() -> None:
+def test_day_alerts_once_and_again_when_it_doubles() -> None:
     def one(amount: str, day: str = "2027-01-04") -> DailyDifference:
         return DailyDifference(day, "bravo", "EUR", 3, amount)
 
@@ -116,7 +116,7 @@ def test_an_alert_is_posted_until_it_is_taken_and_not_again_after_a_restart(
     assert "T0KEN" not in repr(logs)
 
 
-def test_what_nobody_takes_is_counted(
+def test_undelivered_alerts_are_counted(
     ours: Carrier, chat: Chat, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(settle_alerts, "RETRY_PAUSES_S", (0.01,))
@@ -146,7 +146,7 @@ def test_old_days_are_no_news(ours: Carrier, tmp_path: Path) -> None:
     "text",
     ["", "chat.example.net/x", "ftp://a/x", "http://u:p@a/x", "http://a b/", "http://a/\nhttp://b/", "http://[/"],
 )
-def test_what_is_no_webhook_is_refused_and_not_quoted(tmp_path: Path, text: str) -> None:
+def test_invalid_webhook_is_refused_and_not_quoted(tmp_path: Path, text: str) -> None:
     file = tmp_path / "webhook"
     file.write_text(text)
     with pytest.raises(ConfigError, match="invalid webhook URL") as caught:

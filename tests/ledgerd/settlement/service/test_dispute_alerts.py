@@ -52,7 +52,7 @@ def test_only_what_the_partner_said_last_waits_and_only_until_its_time_is_up() -
     assert [one.state for one in pending_answers("bravo", {"alfa": [THEIRS, ours]}, NOW_MS)] == [ours]
 
 
-def test_each_step_is_told_of_once_and_again_on_the_last_day() -> None:
+def test_each_step_alerts_once_and_again_on_the_last_day() -> None:
     sent: dict[str, str] = {}
 
     def notes_at(time_ms: int, state: Any = THEIRS) -> list[str]:
@@ -79,7 +79,7 @@ class Node(ReportedPrice):
         return {"final": {"time_ms": NOW_MS}}
 
 
-def test_a_claim_is_told_of_once_also_after_a_restart(tmp_path: Path) -> None:
+def test_claim_alerts_once_even_across_a_restart(tmp_path: Path) -> None:
     node, progress = Node(THEIRS, {OPENED: letter(CLAIM, "bravo")}), ServiceStatus()
     node._steps[0] |= {"sender": "bravo", "addressee": "alfa"}
     with capture_logs() as logs:
@@ -95,7 +95,7 @@ def test_a_claim_is_told_of_once_also_after_a_restart(tmp_path: Path) -> None:
     ("silence", "said"),
     [(OverdueOutcome.ACCEPTED, "the offer is accepted."), (OverdueOutcome.DROPPED, "your claim is dropped.")],
 )
-def test_an_offer_says_what_silence_does(silence: OverdueOutcome, said: str) -> None:
+def test_offer_alert_states_the_effect_of_no_response(silence: OverdueOutcome, said: str) -> None:
     state = replace(STATE, said_by=1, document=COUNTERED, due_ms=DUE_MS, rules=replace(RULES, silence=silence))
     letters = {OPENED: letter(CLAIM), COUNTERED: letter(OFFER, "bravo")}
     case = ReportedPrice(state, letters, ("bravo", "counter", COUNTERED)).case()
@@ -145,7 +145,7 @@ def test_dispute_outcome_is_described(state: Any, step: str, said: str) -> None:
     assert describe_change("alfa", one, node.case()).text.startswith(said)
 
 
-def test_nobody_is_told_of_what_they_did_themselves_or_long_ago() -> None:
+def test_own_and_old_steps_raise_no_alert() -> None:
     rejected, accepted = (
         replace(THEIRS, stage=stage, due_ms=DUE_MS) for stage in (DisputeStage.REJECTED, DisputeStage.ACCEPTED)
     )
@@ -155,7 +155,7 @@ def test_nobody_is_told_of_what_they_did_themselves_or_long_ago() -> None:
     assert [len(find_dispute_changes("alfa", {"bravo": [ended]}, NOW_MS + days * DAY_MS)) for days in (6, 7)] == [1, 0]
 
 
-def test_a_rejected_claim_is_told_of_again_on_its_last_day(tmp_path: Path) -> None:
+def test_rejected_claim_alerts_again_on_its_last_day(tmp_path: Path) -> None:
     node = Node(replace(OURS, stage=DisputeStage.REJECTED), {OPENED: letter(CLAIM)}, ("bravo", "reject", None))
     with capture_logs() as logs:
         for due_ms in (DUE_MS, DUE_MS, NOW_MS + DAY_MS):

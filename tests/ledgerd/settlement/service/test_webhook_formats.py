@@ -150,7 +150,7 @@ def test_programs_find_the_fields_that_they_know() -> None:
         ("example.net/logic.azure.com/", "json"),
     ],
 )
-def test_the_address_says_what_is_sent(tmp_path: Path, address: str, name: str) -> None:
+def test_webhook_url_determines_the_format(tmp_path: Path, address: str, name: str) -> None:
     host, slash, path = address.partition("/")
     assert detect_format(host, slash + path) == name
     file = tmp_path / "webhook"

@@ -87,7 +87,9 @@ def test_amounts_in_cents(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_amounts_tell_what_a_line_is(rows: list[tuple[str, int | str, int]], kinds: list[str], tmp_path: Path) -> None:
+def test_amounts_determine_the_line_type(
+    rows: list[tuple[str, int | str, int]], kinds: list[str], tmp_path: Path
+) -> None:
     text = "".join(f"{name},{minutes},{amount}.00\n" for name, minutes, amount in rows)
     (tmp_path / "invoice.csv").write_text("Destination,Minutes,Amount\n" + text)
     lines = read_lines(tmp_path / "invoice.csv")

@@ -82,7 +82,7 @@ def test_a_pbx_s_second_column_of_callers_is_not_the_called_number(tmp_path):
     assert check(tmp_path, ours="\n".join(["start,src,clid,dst,billsec", *rows]))[1] == 0
 
 
-def test_a_price_per_minute_is_no_duration(tmp_path):
+def test_rate_is_not_taken_for_a_duration(tmp_path):
     rows = [f"2026-11-10 10:0{at}:00,2026-11-10 10:0{at + 1}:00,+493012345678,0.{at + 4}" for at in range(6)]
     assert check(tmp_path, ours="\n".join(["start,end,called,COSTPERMINUTE", *rows]))[1] == 60
 

@@ -399,7 +399,7 @@ def test_intake_validation_names_the_field(name, value):
 
 
 @pytest.mark.parametrize("text", ["\\ud800", "\\ud800x", "\\udc00", "\\ud800\\ud800"])
-def test_half_a_surrogate_pair_is_no_text(text):
+def test_lone_surrogate_is_invalid_text(text):
     document = json.dumps(minimal()).replace('"c"', f'"{text}"').encode()
     with pytest.raises((FieldError, EncodingError)):
         KamailioAdapter().parse(document)

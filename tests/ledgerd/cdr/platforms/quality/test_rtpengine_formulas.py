@@ -42,7 +42,7 @@ def quality_of(*qualities: SourceQuality, codec: str = "PCMA"):
 @pytest.mark.parametrize("loss_percent", [1, 2, 5, 10])
 @pytest.mark.parametrize("named", [OLD, NEW])
 @pytest.mark.parametrize("true", [OLD, NEW])
-def test_a_call_with_loss_tells(true, named, loss_percent):
+def test_call_with_loss_identifies_the_formula(true, named, loss_percent):
     """Whatever the source's option says: an operator who upgrades rtpengine loses no quality."""
     found = heard(RATES[true], (61_000, 9_000, 10_000 * loss_percent), named=named)
     quality, warnings = quality_of(found)
@@ -55,7 +55,7 @@ def test_where_both_fit_the_option_decides(named):
     assert quality_of(heard(RATES[OLD], CLEAN, named=named))[0].method is named
 
 
-def test_the_other_side_tells_as_well():
+def test_other_side_also_identifies_the_formula():
     """The caller lost nothing, which fits both; the callee did: one relay has one formula."""
     callee = heard(RATES[NEW], (61_000, 9_000, 50_000), observer=Observer.CALLEE)
     quality, _ = quality_of(heard(RATES[NEW], CLEAN), callee)
