@@ -407,7 +407,7 @@ def test_final_in_the_slot_after_the_next_block_is_sealed(bench: Bench) -> None:
     assert bench.observer.has_transaction(tx_id)
 
 
-def test_events_are_told_in_order_of_height(bench: Bench) -> None:
+def test_events_are_emitted_in_order_of_height(bench: Bench) -> None:
     blocks = []
     for slot in (1, 2, 3, 4):
         bench.submit([slot])
@@ -536,7 +536,7 @@ def test_one_that_expires_inside_an_unfinal_block_stays(bench: Bench) -> None:
     assert tx_id in bench.observer.pool
 
 
-def test_what_an_abandoned_branch_held_is_sealed_again(bench: Bench) -> None:
+def test_transactions_of_an_abandoned_branch_are_sealed_again(bench: Bench) -> None:
     """Two blocks in a row go to nobody; their transactions come back on the branch that wins."""
     tx_ids = {bench.submit([1])}
     bench.seal(1)

@@ -183,7 +183,7 @@ def test_a_partial_answer_is_continued():
     assert bench.sends() == [(A, GetTransactions([pairs[1][0]]))]
 
 
-def test_what_finds_no_room_is_no_failed_attempt():
+def test_body_that_did_not_fit_is_not_a_failed_attempt():
     """However often it is left out: it comes in its turn, and each answer is asked for as much as the last one held."""
     bench = Bench(A)
     pairs = dict(transaction(n) for n in range(40))
@@ -200,7 +200,7 @@ def test_what_finds_no_room_is_no_failed_attempt():
     assert asked == [40, *[3] * 18, 2]
 
 
-def test_what_is_passed_over_is_a_failed_attempt():
+def test_skipped_body_is_a_failed_attempt():
     """Bodies come in the order asked for: who gives the next and not the first does not have it, or keeps it back."""
     bench = Bench(A, B)
     pairs = dict(transaction(n) for n in range(3))
@@ -213,7 +213,7 @@ def test_what_is_passed_over_is_a_failed_attempt():
     assert bench.sends() == [(A, GetTransactions([third])), (B, GetTransactions([first]))]
 
 
-def test_a_new_peer_is_told_the_votes_found_on_disk():
+def test_new_peer_is_sent_the_votes_found_on_disk():
     """A chain at rest sends no others: without them it would not know the last block as final."""
     bench = Bench()
     bench.gossip.votes_restored([vote_of(7), vote_of(8)])
@@ -294,7 +294,7 @@ def test_requests_are_answered_in_order_and_bounded():
     ]
 
 
-def test_what_is_damaged_here_is_not_here_for_peers():
+def test_damaged_data_is_not_served_to_peers():
     """They ask elsewhere; and none of them ends this node by asking."""
     bench = Bench(A)
     good, bad = transaction(1), transaction(2)
@@ -426,7 +426,7 @@ def test_a_full_inventory_still_pushes_what_was_just_stored(monkeypatch):
     assert pushed == [(peer, Transactions([raw, other])) for peer in (A, B)]
 
 
-def test_a_complete_block_is_handed_on_and_passed_on():
+def test_complete_block_is_delivered_and_relayed():
     """To those not known to have it."""
     bench = Bench(A, B, C)
     block = block_of([])
@@ -502,7 +502,7 @@ def test_waiting_blocks_are_bounded(monkeypatch):
     assert len(bench.gossip.take_ready().blocks) == 3
 
 
-def test_what_waiting_blocks_lack_is_bounded(monkeypatch):
+def test_missing_transactions_of_waiting_blocks_are_bounded(monkeypatch):
     """[IGNORE] Any member can sign blocks that name thousands of transactions that nobody has."""
     monkeypatch.setattr(limits, "BLOCKS_MISSING_PER_PEER_MAX", 5)
     bench = Bench(A, B)
@@ -560,7 +560,7 @@ def test_blocks_are_given_by_id():
     assert bench.sends() == [(A, block), (A, NotFound(MissingType.BLOCK, [bytes(32)]))]
 
 
-def test_votes_are_handed_on_once_and_passed_on_bundled():
+def test_votes_are_delivered_once_and_relayed_in_bundles():
     """To those not known to have them."""
     bench = Bench(A, B, C)
     one, two = vote_of(1), vote_of(2)
@@ -671,7 +671,7 @@ def test_a_reconnected_node_learns_what_it_missed():
     assert set(network[0].store) == set(ids)
 
 
-def test_a_liar_is_banned_and_the_others_serve():
+def test_dishonest_peer_is_banned_and_the_others_serve():
     """Bodies with good ids and bad signatures: the liar is banned, the transactions arrive all the same."""
     network = Network(3)
     network[2].submit()

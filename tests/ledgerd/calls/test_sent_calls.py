@@ -158,7 +158,7 @@ def test_a_call_that_is_there_is_known_by_its_callers_number():
     assert calls.latest_call_from(caller, "alfa") == b""
 
 
-def test_one_altered_call_is_one_alarm_however_often_it_is_told():
+def test_altered_call_raises_one_alarm_however_often_it_is_reported():
     calls = sent()
     told = [calls.on_arrival_report("bravo", CallArrival(ID, Verdict.ALTERED, WALL_MS), now_ms=100) for _ in range(3)]
     assert [one is not None for one in told] == [True, False, False]
@@ -234,7 +234,7 @@ def test_whoever_was_told_of_a_call_is_told_again_until_somebody_answers():
     assert repeated(calls, 4 * REPEAT_MS) == []
 
 
-def test_a_node_that_begins_anew_is_told_of_all_calls_that_ring():
+def test_restarted_node_is_sent_all_ringing_calls():
     calls = sent(at_ms=1)
     for number in range(REPEATED_AT_ONCE + 9):
         calls.add(number.to_bytes(15), SentCall("bravo", "442071838750", "4930901820", "", "", 2))
@@ -248,7 +248,7 @@ def test_a_node_that_begins_anew_is_told_of_all_calls_that_ring():
     assert repeated(calls, 202) == []
 
 
-def test_a_call_of_which_nobody_could_be_told_is_no_cause_for_alarm():
+def test_unannounced_call_raises_no_alarm():
     calls = sent()
     calls.on_announcement_failed(ID)
     assert repeated(calls, REPEAT_MS) == [("bravo", ID)]

@@ -75,7 +75,7 @@ def signed_notice(node: VirtualNode, name: int, **fields: object) -> Notice:
     return replace(bare, signature=node.key.sign(notice_digest(CHAIN_ID, bare)))
 
 
-def test_a_peer_of_version_1_is_told_nothing(make: Make) -> None:
+def test_version_1_peer_is_sent_nothing(make: Make) -> None:
     network = make("alba", "bora", links="01", version=1)
     one, other = network.nodes
     one.wire.publish_notice(b"here", until_ms=START_MS + 60_000)
@@ -117,7 +117,7 @@ def test_a_flood_of_one_member_is_not_noticed_by_others(make: Make) -> None:
     assert victim.rejected == []
 
 
-def test_who_sends_too_much_by_way_of_a_peer_is_slowed_there(make: Make) -> None:
+def test_flooding_through_a_peer_is_throttled_at_that_peer(make: Make) -> None:
     network = make("alba", "evil", "cima", links="01 12")
     _, between, addressee = network.nodes
     evil = network.nodes[0]
@@ -153,7 +153,7 @@ def test_a_peer_between_can_neither_read_nor_change_nor_repeat(make: Make) -> No
     assert other.wire.dropped == {"forged": 2, "unknown key": 1, "replayed": 1}
 
 
-def test_what_was_passed_on_goes_no_further(make: Make) -> None:
+def test_relayed_message_is_not_relayed_again(make: Make) -> None:
     network = make("alba", "bora", "cima", "dora", links="01 12 23")
     sealed = Sealed(network.nodes[0].key.key_id, network.nodes[3].key.key_id, bytes(20), bytes(20), 0, bytes(144))
     network.nodes[2].take(network.nodes[1], sealed)
@@ -161,7 +161,7 @@ def test_what_was_passed_on_goes_no_further(make: Make) -> None:
     assert not network.nodes[0].wire.send("dora", call(1))
 
 
-def test_who_lost_a_message_knows_that_it_does_not_know_all(make: Make) -> None:
+def test_node_detects_a_lost_message(make: Make) -> None:
     network = make("alba", "bora", links="01")
     one, other = network.nodes
     network.pass_time(5)
@@ -245,7 +245,7 @@ def test_a_restart_with_a_clock_that_was_set_back(make: Make) -> None:
         {"call_key": b"\2" + b"\xff" * 32},
     ],
 )
-def test_a_false_card_is_charged_to_who_sent_it(make: Make, fields: dict[str, object]) -> None:
+def test_forged_certificate_penalises_its_sender(make: Make, fields: dict[str, object]) -> None:
     network = make("alba", "bora", "cima", links="01 12")
     one, other, third = network.nodes
     card = signed_card(third, from_ms=network.now_ms, **fields)
@@ -254,7 +254,7 @@ def test_a_false_card_is_charged_to_who_sent_it(make: Make, fields: dict[str, ob
     assert other.wire._cards.latest_certificate_of(third.key.key_id) == third.wire._keys.card
 
 
-def test_cards_without_end_are_taken_slowly_and_not_passed_on(make: Make) -> None:
+def test_certificate_flood_is_throttled_and_not_relayed(make: Make) -> None:
     network = make("alba", "evil", "cima", links="01 02")
     victim, evil, _ = network.nodes
     for number in range(200):
@@ -303,7 +303,7 @@ def test_a_name_that_is_published_again(make: Make) -> None:
 
 
 @pytest.mark.parametrize("fields", [{"signature": bytes(64)}, {"until_ms": START_MS + limits.NOTICE_LIFE_MS_MAX + 1}])
-def test_a_false_notice_is_charged_to_who_sent_it(make: Make, fields: dict[str, object]) -> None:
+def test_forged_notice_penalises_its_sender(make: Make, fields: dict[str, object]) -> None:
     network = make("alba", "bora", links="01")
     one, other = network.nodes
     notice = signed_notice(one, 1, **fields)
@@ -424,7 +424,7 @@ def test_whoever_remembers_calls_is_told_of_nodes_that_forget(make: Make) -> Non
     assert told == ["cima", "lost"]
 
 
-def test_who_begins_anew_on_its_connections_hears_all_at_once(make: Make) -> None:
+def test_reconnected_node_receives_everything_at_once(make: Make) -> None:
     network = make("alba", "bora", "cima", links="01 12")
     one, between, other = network.nodes
     other.wire.publish_notice(b"here", until_ms=START_MS + 60_000)
@@ -441,7 +441,7 @@ def test_who_begins_anew_on_its_connections_hears_all_at_once(make: Make) -> Non
     assert one.published == [("cima", b"here")]
 
 
-def test_what_could_not_be_sent_is_missed_later(make: Make) -> None:
+def test_unsent_message_is_detected_as_missing(make: Make) -> None:
     network = make("alba", "bora", links="01")
     one, other = network.nodes
     network.pass_time(5)
@@ -454,7 +454,7 @@ def test_what_could_not_be_sent_is_missed_later(make: Make) -> None:
     assert other.wire.has_all_messages("alba")
 
 
-def test_who_lacks_blocks_may_not_know_whose_a_number_is(make: Make) -> None:
+def test_lagging_node_may_not_know_a_numbers_owner(make: Make) -> None:
     network = make("alba", "bora", links="01")
     network.pass_time(5)
     other = network.nodes[1]

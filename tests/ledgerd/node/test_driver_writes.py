@@ -113,7 +113,7 @@ async def until_checked(node: Node) -> None:
             await asyncio.sleep(0.001)
 
 
-async def test_what_comes_in_during_a_write_is_checked_then_and_shares_the_next() -> None:
+async def test_arrivals_during_a_write_are_checked_and_share_the_next_write() -> None:
     async with running_node() as (node, store, raws):
         store.gate.clear()
         first = node.driver.submit(raws[0])
@@ -171,7 +171,7 @@ async def test_a_store_that_fails_tells_everybody_who_waits_and_ends_the_driver(
             await asyncio.wait_for(node.driver.submit(raws[2]), WAIT_S)
 
 
-async def test_a_submitter_who_left_is_no_trouble() -> None:
+async def test_submitter_disconnect_is_harmless() -> None:
     async with running_node() as (node, store, raws):
         store.gate.clear()
         first = node.driver.submit(raws[0])

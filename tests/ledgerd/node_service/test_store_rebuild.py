@@ -67,7 +67,7 @@ def row_of(config: NodeConfig) -> bytes | None:
     return row
 
 
-async def test_it_tells_that_it_is_damaged_until_it_is_stopped(config: NodeConfig) -> None:
+async def test_damage_is_reported_until_the_node_stops(config: NodeConfig) -> None:
     doors, stop = Doors(), asyncio.Event()
     work = asyncio.create_task(rebuild_store(config, read_genesis(config), DAMAGE, doors.listen, stop))
     # The first is open while the old rows are looked through, which may be over by now.
@@ -88,7 +88,7 @@ async def test_it_tells_that_it_is_damaged_until_it_is_stopped(config: NodeConfi
 
 
 @pytest.mark.parametrize("has_all", [True, False])
-async def test_where_nobody_has_the_chain_the_old_rows_are_tried_again(
+async def test_old_rows_are_retried_if_no_peer_has_the_chain(
     config: NodeConfig, has_all: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Neither its blocks nor, for a node that joined by one, a snapshot."""
