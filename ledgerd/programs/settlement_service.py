@@ -28,7 +28,8 @@ from ledger.time_units import DAY_MS
 from ledgerd.config.options import Address
 from ledgerd.remote import ApiFault, Client
 from ledgerd.remote.exported_chain import height_since, open_export
-from ledgerd.runtime.clock import now_ms
+from ledgerd.runtime.clock import now_ms, steady_ms
+from ledgerd.runtime.disk_usage import DiskMonitor
 from ledgerd.runtime.logs import get_log
 from ledgerd.settlement.ledger.agreed_terms import AgreedTerms, read_agreed_terms
 from ledgerd.settlement.ledger.day_closing import DayCloser
@@ -53,9 +54,9 @@ from ledgerd.settlement.service.restored_calls import RestoredCalls
 STEP_RECORDS: Final = 20_000
 """A step ends with the block in which it reaches this number of records."""
 STEP_BLOCKS: Final = 2_000
-LOOK_S: Final = 1.0
+POLL_INTERVAL_S: Final = 1.0
 """Interval of requests to the node for new blocks, if no events arrive."""
-AGAIN_S: Final = 2.0
+RETRY_DELAY_S: Final = 2.0
 TERMS_RETRY_S: Final = 30.0
 """Interval at which missing terms of agreements are requested again."""
 IDLE_MS: Final = 60_000
@@ -78,7 +79,7 @@ class SettleSettings:
     agents: Sequence[Client]
     wait_ms: int
     """Time to wait for the partner's record of a call."""
-    look_s: float = field(default=LOOK_S, kw_only=True)
+    look_s: float = field(default=POLL_INTERVAL_S, kw_only=True)
     """Interval of requests to the node, if no events arrive."""
     metrics: Address | None = None
     """Address for Prometheus."""
@@ -107,7 +108,9 @@ class SettlementFollower:
         self.tables = _open_tables(settings, self._signer.chain_id, self._signer.member_id)
         self._matching = LiveMatcher(self.tables, AgentQueries(settings.agents).look_up_numbers)
         self._agents = len(settings.agents)
-        self._restored = RestoredCalls(settings.folder, self.tables, AgentQueries(settings.agents).look_up_numbers)
+        self._restored = RestoredCalls(
+            settings.folder, self.tables, AgentQueries(settings.agents).look_up_numbers, settings.settlement.member_id
+        )
         self._genesis: Genesis | None = None
         self._links: list[ReferenceSecret] = []
         self._agreed = AgreedTerms([], [], {}, None)
@@ -306,7 +309,7 @@ def retry_until_answered(open_: Callable[[], SettlementClient]) -> SettlementCli
             if error.status:
                 raise
             get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
-            time.sleep(AGAIN_S)
+            time.sleep(RETRY_DELAY_S)
 
 
 class SettlementControl:
@@ -386,6 +389,8 @@ def _periodic_tasks(
             send_difference_alerts(tables, settlement.member_id, over, alerts, now_ms())
             alerted_at = position
 
+    following.progress.disk = disk = DiskMonitor(settings.folder)
+    yield PeriodicTask(lambda: disk.measure(now_ms=steady_ms()), 60.0, "settlement: reading calls failed")
     yield PeriodicTask(disputes, 30.0, "disputes: reading failed")
     yield PeriodicTask(CallPriceSender(settlement, tables).send_new_call_prices, 60.0, "price notices: sending failed")
     yield PeriodicTask(delete_links, 300.0, "link key deletion: checking partners' requests failed")
@@ -407,7 +412,7 @@ def _follow_chain(
             following.caught_up.set()
         except LedgerError as error:
             log.warning("settlement: reading calls failed", error=error.sentence())
-            stopped.wait(AGAIN_S)
+            stopped.wait(RETRY_DELAY_S)
             continue
         waited_s = 0.0 if waited_s >= TERMS_RETRY_S else waited_s + look_s
         if following.is_incomplete and not waited_s:
@@ -428,4 +433,4 @@ def _wake_after_final_blocks(client: Client, woken: threading.Event, stopped: th
         except LedgerError:
             # ``_follow_chain`` logs what is wrong with the node.
             pass
-        stopped.wait(AGAIN_S)
+        stopped.wait(RETRY_DELAY_S)

@@ -128,7 +128,7 @@ async def test_orders_and_pages(page: Page, node: DevNode, tx_ids: list[str]) ->
     assert await places(page) == first
 
 
-async def test_a_filter_that_makes_no_sense_is_told_beside_it(
+async def test_invalid_filter_shows_an_error_beside_it(
     page: Page, node: DevNode, tx_ids: list[str], faults: list[str]
 ) -> None:
     for view in ("calls", "quality"):
@@ -140,9 +140,7 @@ async def test_a_filter_that_makes_no_sense_is_told_beside_it(
     faults.clear()
 
 
-async def test_what_is_found_is_downloaded_with_the_same_filter(
-    page: Page, node: DevNode, tx_ids: list[str], tmp_path: Path
-) -> None:
+async def test_download_uses_the_search_filter(page: Page, node: DevNode, tx_ids: list[str], tmp_path: Path) -> None:
     await show(page, node, "calls?leg=terminating")
     wanted = sorted(found_by(node, "leg=terminating&limit=1000"))
     for kind in ("CSV", "JSON lines"):
@@ -350,7 +348,7 @@ async def test_a_node_in_step_says_nothing(page: Page, node: DevNode, tx_ids: li
     await expect(page.locator("#standing")).to_be_empty()
 
 
-async def test_a_node_that_cannot_be_reached_is_told_and_comes_back(
+async def test_unreachable_node_is_reported_and_recovers(
     page: Page, node: DevNode, tx_ids: list[str], faults: list[str]
 ) -> None:
     await show(page, node, "calls")
@@ -392,7 +390,7 @@ async def test_a_date_is_searched_for_among_calls(page: Page, node: DevNode, tx_
     await expect(page).to_have_url(f"{node.url}/#/calls?from=2026-10-12&until=2026-10-13")
 
 
-async def test_who_votes_no_more_is_not_said_to_vote(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_offline_carrier_is_not_shown_as_voting(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     """The carrier was in the voting set, so "Votes: yes" stood beside it, though its node had been down for hours."""
     final = node.client.get("/v1/head")["final"]["height"]
 

@@ -118,9 +118,7 @@ async def test_new_blocks_come_by_themselves(page: Page, node: DevNode, tx_ids: 
     await expect(counted).to_have_text(f"{before + 7:,}")
 
 
-async def test_what_a_reader_opened_and_reached_stays_while_figures_change(
-    page: Page, node: DevNode, tx_ids: list[str]
-) -> None:
+async def test_expanded_sections_and_focus_survive_updates(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node)
     summary = page.locator("summary").filter(has_text="By hour")
     await summary.click()
@@ -171,7 +169,7 @@ async def test_from_a_block_to_a_record_and_its_fields(page: Page, node: DevNode
     await expect(page.get_by_role("heading", level=1)).to_contain_text("Transaction")
 
 
-async def test_what_governs_is_shown_with_its_payload(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_governance_transaction_is_shown_with_its_payload(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     public_key = PrivateKey.from_seed(b"of a browser test").public_key.hex()
     node.ctl("key", "add", public_key, "--role", "submit", "--key", node.home / "govern.pem", "--node", node.url)
     await show(page, node)
@@ -186,7 +184,7 @@ async def test_what_governs_is_shown_with_its_payload(page: Page, node: DevNode,
     await expect(page.locator("pre")).to_contain_text(public_key)
 
 
-async def test_search_goes_where_the_only_answer_is(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_search_with_one_match_opens_it(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node)
     await page.keyboard.press("/")
     await expect(page.get_by_role("searchbox")).to_be_focused()
@@ -212,7 +210,7 @@ async def kinds_of(page: Page, texts: list[str]) -> list[str]:
     return list(await page.evaluate(script, texts))
 
 
-async def test_what_looks_like_a_person(page: Page, node: DevNode) -> None:
+async def test_personal_data_is_recognised(page: Page, node: DevNode) -> None:
     await show(page, node)
     assert await kinds_of(page, PERSONS) == ["person"] * len(PERSONS)
     assert await kinds_of(page, NO_PERSONS) == [""] * len(NO_PERSONS)
@@ -238,7 +236,7 @@ async def test_numbers_and_addresses_of_persons_stay_in_the_page(page: Page, nod
     assert [url for url in asked if "/v1/search" in url.partition("#")[0]] == []
 
 
-async def test_what_is_no_number_of_a_person_is_searched_for(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_non_personal_number_is_searched_for(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node)
     field = page.get_by_role("searchbox")
     await field.fill("12345")
@@ -251,7 +249,7 @@ async def test_what_is_no_number_of_a_person_is_searched_for(page: Page, node: D
         await page.keyboard.press("Enter")
 
 
-async def test_a_height_of_the_chain_is_no_number_of_a_person(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_block_height_is_not_taken_for_a_phone_number(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     async def be_long(route: Route) -> None:
         response = await route.fetch()
         document = await response.json()
@@ -270,7 +268,7 @@ async def test_a_height_of_the_chain_is_no_number_of_a_person(page: Page, node: 
     await expect(field).to_have_attribute("aria-invalid", "true")
 
 
-async def test_a_view_that_comes_late_leaves_whoever_types_alone(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_late_view_does_not_disturb_typing(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     """It took the focus to its heading: the rest of what was typed, and Enter, went nowhere."""
     may_come = asyncio.Event()
 
@@ -370,7 +368,7 @@ async def test_landmarks_headings_and_names(page: Page, node: DevNode, tx_ids: l
     assert await page.title() == "Search · ledgerd explorer"
 
 
-async def test_what_is_searched_for_is_shown_as_text(page: Page, node: DevNode) -> None:
+async def test_search_text_is_escaped(page: Page, node: DevNode) -> None:
     await show(page, node)
     await page.get_by_role("searchbox").fill(ATTACK)
     await page.keyboard.press("Enter")
@@ -410,9 +408,7 @@ async def test_a_lying_node_cannot_make_markup(page: Page, node: DevNode, tx_ids
         ]
 
 
-async def test_a_problem_is_told_as_the_node_tells_it(
-    page: Page, node: DevNode, tx_ids: list[str], faults: list[str]
-) -> None:
+async def test_nodes_error_is_shown_unchanged(page: Page, node: DevNode, tx_ids: list[str], faults: list[str]) -> None:
     await show(page, node, "block/99999999")
     await expect(page.get_by_role("heading", level=1)).to_have_text("Not found")
     await expect(page.get_by_role("alert")).to_contain_text("no block at this height yet")
@@ -422,7 +418,7 @@ async def test_a_problem_is_told_as_the_node_tells_it(
     await expect(page.locator("main")).to_contain_text("This page does not exist.")
 
 
-async def test_a_node_that_is_away_is_said_to_be_and_comes_back(
+async def test_offline_node_is_shown_and_recovers(
     page: Page, node: DevNode, tx_ids: list[str], faults: list[str]
 ) -> None:
     async def refuse(route: Route) -> None:
@@ -462,7 +458,7 @@ async def test_a_view_asked_of_a_node_that_is_away_comes_once_it_is_back(
     faults.clear()
 
 
-async def test_finality_is_told_to_those_who_listen(page: Page, node: DevNode, tx_ids: list[str]) -> None:
+async def test_finality_is_announced_to_screen_readers(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node)
     await expect(page.locator("[aria-live=polite]")).to_have_text(re.compile(r"^Block [\d,]+ is final\.$"))
 

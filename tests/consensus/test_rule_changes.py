@@ -209,7 +209,7 @@ def test_an_old_program_that_was_away_stops_at_the_certificate(split: tuple[Chai
         old.receive_block(child, now_ms=time_of(slot))
 
 
-def test_an_old_program_does_not_open_what_a_newer_one_wrote() -> None:
+def test_old_program_refuses_data_of_a_newer_one() -> None:
     chain = Chain()
     chain.decide()
     chain.tell(0, 1, 2)
@@ -223,7 +223,7 @@ def test_an_old_program_does_not_open_what_a_newer_one_wrote() -> None:
     assert dict(chain.stores[0].scan(b"", b"\xff" * 64)) == before
 
 
-def test_what_the_new_rules_refuse_is_dropped_and_counts_when_made_anew() -> None:
+def test_transaction_refused_by_new_rules_is_dropped_and_counts_when_rebuilt() -> None:
     chain = Chain()
     chain.decide()
     chain.tell(0, 1, 2)

@@ -114,7 +114,7 @@ async def test_list_of_an_authority_needs_no_download_of_its_signer(tmp_path):
         assert site.asked == ["/a.pem", "/a.crl"]
 
 
-async def test_who_was_revoked_signs_no_more(tmp_path, monkeypatch):
+async def test_revoked_certificate_is_no_longer_accepted(tmp_path, monkeypatch):
     root = make_root()
     async with serving(tmp_path) as site, verifying(tmp_path, root, site.web) as verifier:
         places = {name: [list_at(f"{site.url}/{name}.crl")] for name in ("good", "gone", "late", "missing", "forged")}
@@ -187,7 +187,7 @@ async def test_certificates_like_those_in_the_united_states(tmp_path):
     ]
 
 
-async def test_nobody_has_a_node_ask_inside_its_own_network(tmp_path):
+async def test_verifier_does_not_fetch_from_private_addresses(tmp_path):
     root = make_root()
     carrier = root.issue("carrier", code="1234")
     async with serving(tmp_path) as site, verifying(tmp_path, root, WebFetcher(tls=site.web._tls)) as verifier:

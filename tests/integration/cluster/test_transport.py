@@ -352,7 +352,7 @@ async def test_large_frames_right_behind_the_proof_are_read(make):
         (b"\x02\x91\xc4\x40" + bytes(64), "Proof after the handshake"),
     ],
 )
-async def test_what_is_no_message_ends_the_connection(make, frame, reason):
+async def test_malformed_message_closes_the_connection(make, frame, reason):
     """With a reason for the peer, and a fault for its score."""
     a = await make(LOW)
     async with raw_peer(a) as ws:
@@ -394,7 +394,7 @@ async def test_a_dropped_connection_comes_back(make):
     await until(lambda: [event[0] for event in a.events] == ["up", "down", "up"])
 
 
-async def test_a_peer_that_goes_amid_the_handshake_is_dialled_again(make):
+async def test_peer_lost_during_the_handshake_is_dialled_again(make):
     """As one that is killed at that moment: no reason to give up its address."""
     seen = []
 
@@ -616,7 +616,7 @@ async def test_tls_is_bound_to_the_keys(make, tmp_path, honest):
 
 
 @pytest.mark.parametrize("url", ["", "http://a:1", "ws://a", "ws://:1", "ws://a:1/path", "ws://a:99999", "ws://[::1"])
-def test_what_is_no_address(url):
+def test_invalid_address_is_refused(url):
     """A scheme, a host and a port."""
     with pytest.raises(ConfigError, match="invalid peer address"):
         check_url(url, allow_plaintext=True)
@@ -644,7 +644,7 @@ async def test_a_key_that_ended_is_closed_with_a_reason(make):
     await until(lambda: any("no member has this node key" in reason for reason in a.refused))
 
 
-async def test_a_node_goes_over_to_its_next_key(make):
+async def test_node_switches_to_its_next_key(make):
     """Its connections end, it dials again, and is known by the new key."""
     keys = [LOW]
     a = await make(HIGH)

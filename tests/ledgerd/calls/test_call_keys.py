@@ -58,7 +58,7 @@ def test_two_nodes_tell_each_other(pair: tuple[End, End]) -> None:
     assert [one.tell(other, b"a"), other.tell(one, b"b"), one.tell(other, b"c")] == [b"a", b"b", b"c"]
 
 
-def test_a_card_is_signed_and_holds_for_a_day(pair: tuple[End, End]) -> None:
+def test_certificate_is_signed_and_valid_for_a_day(pair: tuple[End, End]) -> None:
     card = pair[0].keys.card
     assert card is not None
     assert is_valid_signature(NODES[0].public_key, call_key_digest(CHAIN_ID, card), card.signature)
@@ -94,7 +94,7 @@ def test_after_a_restart_nothing_from_before_opens_and_no_nonce_comes_again(pair
     assert restarted.keys.decrypt(before, one.keys.card, now_ms=NOW_MS) is None
 
 
-def test_who_copies_the_card_of_another_is_nobody_else(pair: tuple[End, End]) -> None:
+def test_copied_certificate_does_not_impersonate_its_owner(pair: tuple[End, End]) -> None:
     """Its holder has no key for it, and the other's messages open as before."""
     one, other = pair
     assert one.keys.card is not None

@@ -40,7 +40,7 @@ def run(line: str) -> Result:
         ("ledger-verify http://127.0.0.1:1 --since 7:00 --archive old", "--archive"),
     ],
 )
-def test_what_would_be_left_out_is_refused(line: str, where: str, tmp_path: Path, monkeypatch) -> None:
+def test_option_that_would_be_ignored_is_refused(line: str, where: str, tmp_path: Path, monkeypatch) -> None:
     """Before anything is read, asked or written."""
     monkeypatch.chdir(tmp_path)
     refused = run(line).exception
@@ -65,7 +65,7 @@ def test_what_would_be_left_out_is_refused(line: str, where: str, tmp_path: Path
         (f"ledger-settle balance show bravo 2027-01 --name alfa=Alfa {KEYS}", "--name"),
     ],
 )
-def test_what_has_no_effect_elsewhere_is_said(line: str, option: str, tmp_path: Path, monkeypatch) -> None:
+def test_option_without_effect_gets_a_warning(line: str, option: str, tmp_path: Path, monkeypatch) -> None:
     """The command goes on: a program may have given that option for years."""
     monkeypatch.chdir(tmp_path)
     assert f"{option} has no effect: " in run(line).stderr

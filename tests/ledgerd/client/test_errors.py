@@ -65,7 +65,7 @@ def test_errors_come_through_to_other_processes(error: LedgerdError) -> None:
         ((200, b""), False),
     ],
 )
-def test_what_may_be_otherwise_in_a_while(answer: tuple[int, bytes], may: bool) -> None:
+def test_transient_errors_are_recognised(answer: tuple[int, bytes], may: bool) -> None:
     assert is_temporary(Answer(URL, *answer)) == may
 
 
@@ -92,7 +92,7 @@ def certificate_fault(message: str) -> ssl.SSLCertVerificationError:
         (OSError("odd"), "the node does not answer: odd"),
     ],
 )
-def test_silence_has_its_reason_and_what_to_do(error: Exception, words: str) -> None:
+def test_no_response_error_gives_the_reason_and_the_fix(error: Exception, words: str) -> None:
     assert words in str(no_answer_error(error, URL, 3))
 
 

@@ -27,7 +27,7 @@ def in_small_letters(text: str) -> str:
     ),
     st.sampled_from([quote, quote_plus, in_small_letters]),
 )
-def test_what_was_escaped_is_read(fields, escape) -> None:
+def test_escaped_fields_are_decoded(fields, escape) -> None:
     form = "&".join(f"{name}={escape(value)}" for name, value in fields.items())
     assert parse_form(form.encode(), KNOWN) == fields
 
@@ -47,7 +47,7 @@ def test_any_form_is_read_as_the_standard_library_reads_it(parts: list[str]) -> 
 @pytest.mark.parametrize(
     ("form", "where"), [(b"callr=1", "callr"), (b"caller=1&caller=2", "caller"), (b"=", ""), (b"a%2Bb", "a%2Bb")]
 )
-def test_what_nobody_knows_or_comes_twice_is_refused(form: bytes, where: str) -> None:
+def test_unknown_or_duplicate_field_is_refused(form: bytes, where: str) -> None:
     with pytest.raises(FieldError) as caught:
         parse_form(form, KNOWN)
     assert caught.value.where == where

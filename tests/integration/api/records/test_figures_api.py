@@ -118,7 +118,7 @@ async def test_figures_grow_with_the_chain(api):
     assert (await figures(api))["total"]["records"] == 330
 
 
-async def test_what_there_is_nothing_to_group_by_is_told(api):
+async def test_invalid_grouping_is_refused(api):
     assert (await figures(api, "by=carrier,codek", 400))["detail"] == (
         "by: unknown grouping (expected codec, found codek)"
     )
@@ -132,7 +132,7 @@ async def test_a_chain_without_records_adds_up_to_nothing():
         assert (await download(api, "calls.csv")) == ",".join(EXPORTED_COLUMNS) + "\n"
 
 
-async def test_a_file_has_what_the_pages_have(api, monkeypatch):
+async def test_download_matches_the_pages(api, monkeypatch):
     """In parts, of which a reader sees nothing."""
     monkeypatch.setattr(downloads, "PART_RECORDS", 100)
     wanted = sorted((r["tx_id"], r["index"]) for r in await api.walk(leg="originating"))

@@ -110,7 +110,7 @@ FILTERS: list[tuple[dict[str, Any], Callable[[CallRecord], bool]]] = [
 ]
 
 
-async def test_filters_find_what_a_look_at_every_record_finds(api):
+async def test_filters_agree_with_a_full_scan(api):
     for query, is_wanted in FILTERS:
         wanted = [(tx, index) for tx, index, record in api.kept[:290] if is_wanted(record)]
         assert len(wanted) < 290, query
@@ -209,7 +209,7 @@ SENSELESS: list[tuple[dict[str, Any], str]] = [
 ]
 
 
-async def test_what_makes_no_sense_is_told_in_a_sentence(api):
+async def test_invalid_query_gets_a_readable_error(api):
     for query, detail in SENSELESS:
         assert (await api.ask(400, **query))["detail"] == detail
 
