@@ -226,7 +226,8 @@ def _estimate_growth(node: NodeAnswers, answers: Answers) -> tuple[int, str] | N
     passed_ms = recent.slots * answers.slot_ms if recent is not None else 0
     if recent is None or passed_ms < RECENT_KNOWN_MS:
         return None
-    return recent.records * RECORD_BYTES * DAY_MS // passed_ms, f"by the records of the last {duration_text(passed_ms)}"
+    growth = recent.records * RECORD_BYTES * DAY_MS // passed_ms
+    return growth, f"based on the records of the last {duration_text(passed_ms)}"
 
 
 # -- peers -----------------------------------------------------------------------------------------------------------

@@ -32,10 +32,10 @@ def check_disk(
     estimate: the growth in bytes a day and what it is derived from, for use until the files have shown theirs.
     """
     if disk.growth_bytes_per_day is not None and disk.grown_ms >= GROWTH_KNOWN_MS:
-        estimate = disk.growth_bytes_per_day, f"by its files in the last {duration_text(disk.grown_ms)}"
+        estimate = disk.growth_bytes_per_day, f"based on its files in the last {duration_text(disk.grown_ms)}"
     growth = max(0, estimate[0]) if estimate else 0
     what = f"{bytes_text(disk.free_bytes)} free, {bytes_text(disk.store_bytes)} stored, "
-    what += f"grows {bytes_text(growth)} a day {estimate[1]}" if estimate else "how fast it grows is not known yet"
+    what += f"grows {bytes_text(growth)} a day {estimate[1]}" if estimate else "growth rate not known yet"
     days = disk.free_bytes // growth if growth else None
     if days is not None:
         what += f": full in {'more than ten years' if days > 3_650 else format_count(days, 'day')}"
