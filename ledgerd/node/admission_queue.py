@@ -1,6 +1,6 @@
 """Queues and checks new transactions from submitters and peers before they are written.
 
-Source: docs/develop/architecture.md, "The way of one record".
+Source: docs/develop/architecture.md, "Life of a record".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Packs submitted records into signed transactions, and reports when they are on disk.
 
-Source: docs/develop/architecture.md, "The way of one record".
+Source: docs/develop/architecture.md, "Life of a record".
 """
 
 from __future__ import annotations

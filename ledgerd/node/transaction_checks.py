@@ -2,7 +2,7 @@
 
 For keys that sign often, precomputed tables speed up the verification of their signatures.
 
-Source: docs/develop/architecture.md, "The way of one record".
+Source: docs/develop/architecture.md, "Life of a record".
 """
 
 from __future__ import annotations
