@@ -105,7 +105,7 @@ class _NodeCollector(Collector):
         yield _gauge("ledgerd_quorum", "Producers needed for a quorum.", engine.quorum)
         governed = engine.head.chain.state
         yield _gauge(
-            "ledgerd_voting_set", "Number of the voting set; rises by one with each change.", governed.voting.set_id
+            "ledgerd_voting_set", "ID of the voting set; increases by one with each change.", governed.voting.set_id
         )
         is_changing = governed.voting.pending is not None
         yield _gauge(
@@ -117,7 +117,7 @@ class _NodeCollector(Collector):
         yield _gauge("ledgerd_members_struck", "Members proven faulty and not readmitted.", len(governed.struck))
         yield _gauge(
             "ledgerd_proposals",
-            "Proposals that were not carried out yet; expired ones are removed with the next proposal.",
+            "Pending proposals; expired ones are removed when the next proposal is made.",
             len(governed.proposals),
         )
 
@@ -127,8 +127,8 @@ class _NodeCollector(Collector):
         """Yield the member's daily allowance and how much of it is used; without values if it has none."""
         limit = GaugeMetricFamily(
             "ledgerd_allowance_bytes",
-            "What this node's member may add to the chain in a day, by `part`: `records`, and `other` for "
-            'encrypted messages and all else; see docs/operate/members.md, "Daily allowance". Absent on '
+            "Daily allowance of this node's member in bytes, by `part`: `records`, and `other` for "
+            'all other transactions; see docs/operate/members.md, "Daily allowance". Absent on '
             "chains without allowances.",
             labels=["part"],
         )
@@ -156,10 +156,8 @@ class _NodeCollector(Collector):
             SYNC_STATES,
             sync.state,
         )
-        yield _gauge("ledgerd_sync_behind_blocks", "Blocks that this node lacks.", sync.behind_blocks)
-        yield _gauge(
-            "ledgerd_sync_target_height", "Height that its most reliable peers have reached.", sync.target_height
-        )
+        yield _gauge("ledgerd_sync_behind_blocks", "Number of blocks this node is behind.", sync.behind_blocks)
+        yield _gauge("ledgerd_sync_target_height", "Height reached by the most reliable peers.", sync.target_height)
         yield _gauge("ledgerd_pool_transactions", "Transactions that are not final yet.", status.pool_transactions)
         yield _gauge("ledgerd_pool_records", "Records that are not final yet.", status.pool_records)
 
@@ -167,7 +165,7 @@ class _NodeCollector(Collector):
         yield _gauge("ledgerd_disk_full", "1 while the disk has no space.", status.is_disk_full)
         yield _gauge(
             "ledgerd_store_damaged",
-            '1 while something in the store is damaged; see docs/operate/troubleshooting.md, "The store is damaged".',
+            '1 while any part of the store is damaged; see docs/operate/troubleshooting.md, "The store is damaged".',
             status.is_store_damaged,
         )
         if status.disk is not None:
@@ -184,7 +182,7 @@ class _NodeCollector(Collector):
         archive = status.archive or ArchiveStatus(1 if status.joined is None else status.joined.height + 1, "")
         yield _gauge(
             "ledgerd_whole_from_height",
-            "The lowest block that the node has whole; with `--retention`, earlier ones are in its archive. "
+            "Height of the lowest complete block; with `--retention`, earlier blocks are in the archive. "
             'See docs/operate/archive.md, "Keep a year, archive the rest".',
             archive.from_height,
         )
@@ -197,17 +195,15 @@ class _NodeCollector(Collector):
         finished = (scrub.finished_ms or 0) / MS_PER_S
         yield _gauge(
             "ledgerd_scrub_finished_timestamp_seconds",
-            "When the node had last read its whole disk, in seconds since 1970; 0 if it never had. See "
+            "Unix time of the last completed disk scrub; 0 if none has completed. See "
             'docs/operate/troubleshooting.md, "The store is damaged".',
             finished,
         )
-        yield _gauge(
-            "ledgerd_scrub_damaged", "Damaged places on the disk that have not been repaired.", len(scrub.found)
-        )
+        yield _gauge("ledgerd_scrub_damaged", "Damaged disk locations not yet repaired.", len(scrub.found))
         if (export := status.handing_on) is not None:
             yield _gauge(
                 "ledgerd_handed_on_height",
-                "Block up to which final records are in the Kafka topic; only with `publish_to`. See "
+                "Height up to which final records are published to Kafka; only with `publish_to`. See "
                 'docs/connect/kafka.md, "Final records".',
                 export.height,
             )
@@ -222,9 +218,7 @@ class _NodeCollector(Collector):
 
     def _signing_metrics(self, status: NodeStatus) -> Iterator[Metric]:
         skew = status.clock_skew_ms / MS_PER_S
-        yield _gauge(
-            "ledgerd_clock_skew_seconds", "How far the clocks of the peers are ahead of this one (median).", skew
-        )
+        yield _gauge("ledgerd_clock_skew_seconds", "Median offset of peer clocks; positive if they are ahead.", skew)
         yield _state_metric(
             "ledgerd_signing",
             "1 for the current `state` of signing, 0 for the others: `clear` (it votes and seals), `asking`, "
@@ -261,8 +255,7 @@ class _NodeCollector(Collector):
         )
         missed = CounterMetricFamily(
             "ledgerd_slots_missed",
-            "Slots that each `producer` left unused while votes were due, up to the final block; starts at 0 "
-            "with each epoch.",
+            "Slots missed by each `producer` while votes were due, up to the final block; starts at 0 with each epoch.",
             labels=["producer"],
         )
         # Only final blocks count: others may be replaced, and Prometheus would read a lower count as a restart.
@@ -337,7 +330,7 @@ class _NodeCollector(Collector):
         yield _counter("ledgerd_blocks_final", "Blocks that became final.", counters.blocks_final)
         yield _counter("ledgerd_votes_cast", "Votes cast by this node.", counters.votes_cast)
         yield _counter(
-            "ledgerd_reorganisations", "Times that the best chain moved to another branch.", counters.reorganisations
+            "ledgerd_reorganisations", "Switches of the best chain to another branch.", counters.reorganisations
         )
         yield _labelled_counter(
             "ledgerd_faults_proven",
@@ -351,7 +344,7 @@ class _NodeCollector(Collector):
         )
         requests = CounterMetricFamily(
             "ledgerd_ingest_requests",
-            "Requests that submit something, by `route` and HTTP `status`.",
+            "Submission requests, by `route` and HTTP `status`.",
             labels=["route", "status"],
         )
         routes = {route for route, _ in counters.ingest_requests}
@@ -366,31 +359,27 @@ class _NodeCollector(Collector):
             (
                 "ledgerd_finality_seconds",
                 (
-                    "Time from the start of a block's slot until it was final here; only blocks with transactions "
-                    "that arrived while the node was in step."
+                    "Time from the start of a block's slot to its finality on this node; only blocks with transactions "
+                    "that arrived while the node was in sync."
                 ),
                 counters.finality_s,
             ),
-            ("ledgerd_block_records", "Records in each new block, while in step.", counters.block_records),
+            ("ledgerd_block_records", "Records in each new block, while in sync.", counters.block_records),
             (
                 "ledgerd_block_bytes",
-                "Bytes of the transactions in each new block, while in step.",
+                "Bytes of the transactions in each new block, while in sync.",
                 counters.block_bytes,
             ),
             (
                 "ledgerd_event_loop_lag_seconds",
-                (
-                    "How late the program does what is due, sampled every second; delays here also delay blocks and "
-                    "votes."
-                ),
+                ("Event loop lag, sampled every second; high values delay blocks and votes."),
                 counters.loop_lag_s,
             ),
         ):
             yield HistogramMetricFamily(name, text, buckets=histogram.buckets(), sum_value=histogram.sum)
         ingest = HistogramMetricFamily(
             "ledgerd_ingest_seconds",
-            "Time from the head of a request until everything was on disk and answered, by `route`; without "
-            "refused requests.",
+            "Time from the request headers to the durable write and response, by `route`; excludes rejected requests.",
             labels=["route"],
         )
         for route, histogram in sorted(counters.ingest_s.items()):
@@ -402,14 +391,14 @@ class _NodeCollector(Collector):
         counters = figures.counters
         yield _labelled_counter(
             "ledgerd_calls",
-            "Calls from other carriers for which a proxy asked for a verdict, by `verdict`. See "
+            "Inbound calls for which a proxy requested a verdict, by `verdict`. See "
             'docs/develop/api.md, "Call verification".',
             "verdict",
             counters.verdicts,
         )
         yield HistogramMetricFamily(
             "ledgerd_call_verdict_seconds",
-            "Time from the proxy's question to the verdict, including up to 30 ms in which the node waits for "
+            "Time from the proxy's request to the verdict, including up to 30 ms spent waiting for "
             "a late announcement.",
             buckets=counters.verdict_s.buckets(),
             sum_value=counters.verdict_s.sum,
@@ -417,31 +406,30 @@ class _NodeCollector(Collector):
         announced = {"told": counters.announced, "unreachable": counters.not_announced}
         yield _labelled_counter(
             "ledgerd_calls_announced",
-            "Own calls to numbers of other members, by `outcome`: `told`, or `unreachable` if none of the "
+            "Outbound calls to other members' numbers, by `outcome`: `told`, or `unreachable` if none of the "
             "member's nodes could be reached.",
             "outcome",
             announced,
         )
         yield _gauge(
-            "ledgerd_call_announcements", "Calls that others announced within the last minute.", figures.announcements
+            "ledgerd_call_announcements", "Calls announced by other members in the last minute.", figures.announcements
         )
         yield _gauge(
             "ledgerd_call_connections",
-            "Peers that tell this node of calls directly. If some are missing, `calls_api` is not set "
+            "Peers that announce calls directly to this node. If some are missing, `calls_api` is not set "
             "on them, or a firewall blocks the port. 0 without that option. See "
             'docs/operate/network.md, "Ports to open".',
             figures.direct,
         )
         yield _labelled_counter(
             "ledgerd_call_alarms",
-            'Alarms about calls, by `kind`. See docs/connect/calls.md, "Alarms" and '
-            'docs/develop/api.md, "Call verification".',
+            'Call alarms, by `kind`. See docs/connect/calls.md, "Alarms" and docs/develop/api.md, "Call verification".',
             "kind",
             self._node.calls.actions.alarms.counts,
         )
         yield _labelled_counter(
             "ledgerd_call_messages_dropped",
-            "Messages of other members about calls that the node dropped, by `reason`. `too many lookups`: a "
+            "Call messages from other members that were dropped, by `reason`. `too many lookups`: a "
             "member asked for the SIP addresses of too many numbers that it did not call. `too many status "
             "questions`: it asked whether too many different numbers were genuine.",
             "reason",

@@ -44,7 +44,7 @@ class AsyncClient(BaseClient):
         retry_s: float = RETRY_S,
         ca_file: str | os.PathLike[str] | None = None,
     ) -> None:
-        """Check the arguments. Raises WrongArgument."""
+        """Validate the arguments without connecting."""
         super().__init__(url, token, genesis=genesis, timeout_s=timeout_s, retry_s=retry_s)
         self._http = AsyncioHttp(self._token, timeout_s=timeout_s, ca_file=ca_file)
 
@@ -57,7 +57,7 @@ class AsyncClient(BaseClient):
         await self.close()
 
     async def close(self) -> None:
-        """Close the open connections. The client can still be used."""
+        """Close all open connections. The client remains usable."""
         await self._http.close()
 
     # -- records in ------------------------------------------------------------------------------------------------
@@ -65,13 +65,20 @@ class AsyncClient(BaseClient):
     async def submit(
         self, records: Iterable[Any], *, path: str = RECORDS_PATH, progress: bool = False
     ) -> list[SubmitResult]:
-        """Submit any number of records; return the result of each, in order.
+        """Submit any number of records.
 
-        records: dictionaries or CallRecords; or ``{"record": ..., "private": ...}`` with the private fields; or CDRs
-        of Kamailio, with the path ``/v1/ingest/kamailio``.
-        progress: print how many were submitted, once a second.
-        Raises NodeError if the nodes cannot accept them; the error's ``handed`` has the results so far. All records may
-        then be submitted again, because the ledger counts each only once.
+        Args:
+            records: Dictionaries or ``CallRecord`` objects, ``{"record": ..., "private": ...}`` pairs, or Kamailio
+                CDRs.
+            path: The API route; use ``/v1/ingest/kamailio`` for CDRs.
+            progress: Print a running count once a second.
+
+        Returns:
+            The result for each record, in order.
+
+        Raises:
+            NodeError: The nodes could not accept the records. The error's ``handed`` has the results so far. It is safe
+                to resubmit everything, because the ledger counts each record once.
         """
         handed: list[SubmitResult] = []
         line = ProgressLine(records, is_shown=progress)
@@ -87,43 +94,100 @@ class AsyncClient(BaseClient):
         return handed
 
     async def submit_each(self, records: Iterable[Any], *, path: str = RECORDS_PATH) -> AsyncIterator[SubmitResult]:
-        """Submit records like ``submit``, but yield each result as soon as it is known, in constant memory."""
+        """Submit records like ``submit``, but in constant memory.
+
+        Args:
+            records: Dictionaries or ``CallRecord`` objects, ``{"record": ..., "private": ...}`` pairs, or Kamailio
+                CDRs.
+            path: The API route; use ``/v1/ingest/kamailio`` for CDRs.
+
+        Yields:
+            The result for each record, as soon as it is known.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+        """
         for group in split_batches(encode_records(records, path)):
             for result in await self._run(submit_batch(self._nodes, group, path)):
                 yield result
 
     async def submit_transaction(self, raw: bytes) -> dict[str, Any]:
-        """Submit a signed transaction; return the node's answer. Raises NodeError."""
+        """Submit a signed transaction.
+
+        Args:
+            raw: The encoded transaction.
+
+        Returns:
+            The node's response.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+        """
         return await self._run(self._submit_transaction(raw))
 
     async def submit_transactions(self, raws: Sequence[bytes]) -> list[dict[str, Any]]:
-        """Submit any number of signed transactions; return the result of each, in order.
+        """Submit any number of signed transactions.
 
-        Each result has ``outcome``, and ``problem`` if the transaction was refused. Raises NodeError if a whole request
-        is refused or not answered.
+        Args:
+            raws: The encoded transactions.
+
+        Returns:
+            The result for each, in order: ``outcome``, plus ``problem`` if it was rejected.
+
+        Raises:
+            NodeError: A whole request was rejected, or no node responded.
         """
         return await self._run(self._submit_transactions(raws))
 
     async def wait_for(self, handed: SubmitResult, state: str = "final", *, timeout_s: float | None = None) -> State:
-        """Wait until a submitted record has reached ``state``, or its state cannot change any more; return its state.
+        """Wait until a submitted record reaches ``state`` or can no longer change state.
 
-        handed: the record's result from ``submit``. timeout_s: return the state reached after this time; without it,
-        WaitTimeout (a TimeoutError) is raised after 30 seconds.
+        Args:
+            handed: The record's result from ``submit``.
+            state: The state to wait for.
+            timeout_s: Return the current state after this many seconds, instead of raising an error.
+
+        Returns:
+            The record's state.
+
+        Raises:
+            WaitTimeout: ``timeout_s`` was not given and 30 seconds have passed.
         """
         return (await self.wait_for_all([handed], state, timeout_s=timeout_s))[0]
 
     async def wait_for_all(
         self, handed: Iterable[SubmitResult], state: str = "final", *, timeout_s: float | None = None
     ) -> list[State]:
-        """Wait for any number of submitted records like ``wait_for``; return their states, in order."""
+        """Wait for any number of submitted records, like ``wait_for``.
+
+        Args:
+            handed: The results from ``submit``.
+            state: The state to wait for.
+            timeout_s: Return the current state after this many seconds, instead of raising an error.
+
+        Returns:
+            Each record's state, in order.
+
+        Raises:
+            WaitTimeout: ``timeout_s`` was not given and 30 seconds have passed.
+        """
         return await self._run(wait_for(self._nodes, handed, state, timeout_s=timeout_s, now_s=time.monotonic))
 
     # -- the chain out ---------------------------------------------------------------------------------------------
 
     def records(self, *, limit: int | None = None, **filters: Unpack[Filters]) -> AsyncIterator[FoundRecord]:
-        """Yield the final records that match all filters, the newest call first. Raises NodeError, WrongArgument.
+        """Search the records that were final at the time of the first request.
 
-        Records that become final after the first request are left out.
+        Args:
+            limit: The maximum number of records; by default, all.
+            **filters: Conditions that every record must match; see docs/settle/records.md, "Filters".
+
+        Yields:
+            Matching records, by default the newest call first.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+            WrongArgument: A filter or the limit is invalid.
         """
         return self._iterate(RecordPages(self._nodes, filters, limit))
 
@@ -135,32 +199,68 @@ class AsyncClient(BaseClient):
     async def find(
         self, *, number: str = "", call_id: str = "", from_: Moment | None = None, until: Moment | None = None
     ) -> list[RecordAnswer]:
-        """Return the carrier's own records of calls with a phone number or a Call-ID: the newest, at most 50.
+        """Find your own calls by phone number or Call-ID. Requires a token with the ``private`` role.
 
-        The records include their private fields, so the token needs the role private.
+        Args:
+            number: A phone number, in any format.
+            call_id: A SIP Call-ID.
+            from_: The start of the period to search.
+            until: The end of the period to search.
+
+        Returns:
+            The newest matching records, at most 50, with their private fields.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
         """
         return await self._run(self._find(number, call_id, {"from_": from_, "until": until}))
 
     async def record(self, tx_id: str, index: int) -> RecordAnswer:
-        """Return a record with its status, given its transaction's id and its index in it. Raises NodeError."""
+        """Fetch one record.
+
+        Args:
+            tx_id: The ID of the record's transaction.
+            index: The record's index in that transaction.
+
+        Returns:
+            The record and its status.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+        """
         return await self._run(self._record(tx_id, index))
 
     async def receipt(self, tx_id: str, index: int, *, reveal: str | Sequence[str] = ()) -> Receipt:
-        """Return the receipt of a final record (the proof that it is on the chain), checked with the genesis file.
+        """Fetch a final record's receipt and verify it against the genesis file.
 
-        reveal: private fields to show in the receipt, such as ``caller``, or "all"; the token then needs the role
-        private.
-        Raises NotFound for a record that is not final yet, InvalidReceipt for an invalid receipt.
+        Args:
+            tx_id: The ID of the record's transaction.
+            index: The record's index in that transaction.
+            reveal: Private fields to include, such as ``caller``, or ``all``. Requires the ``private`` role.
+
+        Returns:
+            The verified receipt, which proves that the record is on the chain.
+
+        Raises:
+            NotFound: The record is unknown or not yet final.
+            InvalidReceipt: Verification failed.
+            WrongArgument: The client has no genesis file.
         """
         return await self._run(self._receipt(tx_id, index, reveal))
 
     async def events(self, *, after: int | None = None) -> AsyncIterator[dict[str, Any]]:
-        """Yield events as they happen, without end: new and final blocks, dropped transactions, faulty producers.
+        """Follow the chain indefinitely: new and final blocks, dropped transactions and faulty producers.
 
-        The key ``event`` has the kind of an event, such as ``final``; see docs/develop/api.md, "Events". Each final
-        block comes once and in order, also after a lost connection or a restart of the node. after: height of the last
-        final block that the program has processed; None: begin with the next one. Raises NodeError if no node answers
-        at the beginning.
+        Each final block arrives once and in order, even across lost connections and node restarts.
+
+        Args:
+            after: The height of the last final block already processed; by default, start with the next one.
+
+        Yields:
+            Events, with their type in the ``event`` key; see docs/develop/api.md, "Events".
+
+        Raises:
+            NodeError: No node responded at the start.
         """
         follower = EventFollower(self._nodes, after)
         while True:
@@ -178,25 +278,69 @@ class AsyncClient(BaseClient):
     # -- anything else ---------------------------------------------------------------------------------------------
 
     async def get(self, path: str) -> Any:
-        """Send a GET request for ``path``, such as ``/v1/head``; return the JSON of the answer. Raises NodeError."""
+        """Send a GET request.
+
+        Args:
+            path: The API route, e.g. ``/v1/head``.
+
+        Returns:
+            The decoded JSON response.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+        """
         return await self._run(self._get(path))
 
     async def get_bytes(self, path: str, *, bytes_max: int = RESPONSE_BYTES_MAX) -> bytes:
-        """Send a GET request for ``path``; return the answer's body, at most ``bytes_max`` bytes. Raises NodeError."""
+        """Send a GET request without decoding the response.
+
+        Args:
+            path: The API route, e.g. ``/v1/head``.
+            bytes_max: The maximum size of the response body.
+
+        Returns:
+            The response body.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+        """
         return await self._run(self._get_bytes(path, bytes_max))
 
     async def get_response(self, path: str, *, bytes_max: int = RESPONSE_BYTES_MAX) -> tuple[int, bytes]:
-        """Send one GET request for ``path``; return HTTP status and body, also for an error status. Raises NoAnswer."""
+        """Send a GET request without retrying.
+
+        Args:
+            path: The API route, e.g. ``/v1/head``.
+            bytes_max: The maximum size of the response body.
+
+        Returns:
+            The HTTP status and body, even for an error status.
+
+        Raises:
+            NoAnswer: No node responded.
+        """
         return await self._run(self._get_response(path, bytes_max))
 
     look = get_response  # its name in earlier releases
 
     async def post(self, path: str, body: bytes, *, content_type: str = "application/json") -> Any:
-        """Post ``body``; return the JSON answer. Raises NodeError."""
+        """Send a POST request.
+
+        Args:
+            path: The API route.
+            body: The request body.
+            content_type: The media type of the body.
+
+        Returns:
+            The decoded JSON response.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+        """
         return await self._run(self._post(path, body, content_type))
 
     async def is_ready(self) -> bool:
-        """Return whether at least one of the client's nodes answers."""
+        """Return whether at least one node responds."""
         return await self._run(self._is_ready())
 
     async def _run(self, steps: Steps[T]) -> T:

@@ -31,15 +31,19 @@ T = TypeVar("T")
 
 
 class Client(BaseClient):
-    """Sends requests to one node or several. Thread-safe; ``with`` closes its connections.
+    """A thread-safe client for one or more nodes. Use ``with`` to close its connections.
 
-    url: a node's address, or several: if one is down, the next is asked. By default, address and token are taken from
-    the environment variables LEDGERCTL_URL and LEDGERCTL_TOKEN.
-    token: from the node's operator (``ledgerctl token new``); not needed for reading, except of private fields.
-    genesis: the chain's genesis file, as a path or its contents, to check receipts.
-    timeout_s: time limit for an answer.
-    retry_s: how long a request is repeated while no node accepts it; 0: each node is asked once.
-    ca_file: PEM file with the certificate authorities to trust, instead of the system's.
+    Args:
+        url: A node's URL, or several for failover. By default, the URL and token come from the LEDGERCTL_URL and
+            LEDGERCTL_TOKEN environment variables.
+        token: An access token (``ledgerctl token new``). Not needed for reading, except for private fields.
+        genesis: The chain's genesis file, as a path or its contents, for verifying receipts.
+        timeout_s: The response timeout in seconds.
+        retry_s: How long to keep retrying a request; 0 tries each node once.
+        ca_file: A PEM file of certificate authorities to trust instead of the system's.
+
+    Raises:
+        WrongArgument: An argument is invalid.
     """
 
     def __init__(
@@ -52,7 +56,7 @@ class Client(BaseClient):
         retry_s: float = RETRY_S,
         ca_file: str | os.PathLike[str] | None = None,
     ) -> None:
-        """Check the arguments. Raises WrongArgument."""
+        """Validate the arguments without connecting."""
         super().__init__(url, token, genesis=genesis, timeout_s=timeout_s, retry_s=retry_s)
         self._http = BlockingHttp(self._token, timeout_s=timeout_s, ca_file=ca_file)
 
@@ -65,19 +69,26 @@ class Client(BaseClient):
         self.close()
 
     def close(self) -> None:
-        """Close the open connections. The client can still be used."""
+        """Close all open connections. The client remains usable."""
         self._http.close()
 
     # -- records in ------------------------------------------------------------------------------------------------
 
     def submit(self, records: Iterable[Any], *, path: str = RECORDS_PATH, progress: bool = False) -> list[SubmitResult]:
-        """Submit any number of records; return the result of each, in order.
+        """Submit any number of records.
 
-        records: dictionaries or CallRecords; or ``{"record": ..., "private": ...}`` with the private fields; or CDRs
-        of Kamailio, with the path ``/v1/ingest/kamailio``.
-        progress: print how many were submitted, once a second.
-        Raises NodeError if the nodes cannot accept them; the error's ``handed`` has the results so far. All records may
-        then be submitted again, because the ledger counts each only once.
+        Args:
+            records: Dictionaries or ``CallRecord`` objects, ``{"record": ..., "private": ...}`` pairs, or Kamailio
+                CDRs.
+            path: The API route; use ``/v1/ingest/kamailio`` for CDRs.
+            progress: Print a running count once a second.
+
+        Returns:
+            The result for each record, in order.
+
+        Raises:
+            NodeError: The nodes could not accept the records. The error's ``handed`` has the results so far. It is safe
+                to resubmit everything, because the ledger counts each record once.
         """
         handed: list[SubmitResult] = []
         line = ProgressLine(records, is_shown=progress)
@@ -93,42 +104,99 @@ class Client(BaseClient):
         return handed
 
     def submit_each(self, records: Iterable[Any], *, path: str = RECORDS_PATH) -> Iterator[SubmitResult]:
-        """Submit records like ``submit``, but yield each result as soon as it is known, in constant memory."""
+        """Submit records like ``submit``, but in constant memory.
+
+        Args:
+            records: Dictionaries or ``CallRecord`` objects, ``{"record": ..., "private": ...}`` pairs, or Kamailio
+                CDRs.
+            path: The API route; use ``/v1/ingest/kamailio`` for CDRs.
+
+        Yields:
+            The result for each record, as soon as it is known.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+        """
         for group in split_batches(encode_records(records, path)):
             yield from self._run(submit_batch(self._nodes, group, path))
 
     def submit_transaction(self, raw: bytes) -> dict[str, Any]:
-        """Submit a signed transaction; return the node's answer. Raises NodeError."""
+        """Submit a signed transaction.
+
+        Args:
+            raw: The encoded transaction.
+
+        Returns:
+            The node's response.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+        """
         return self._run(self._submit_transaction(raw))
 
     def submit_transactions(self, raws: Sequence[bytes]) -> list[dict[str, Any]]:
-        """Submit any number of signed transactions; return the result of each, in order.
+        """Submit any number of signed transactions.
 
-        Each result has ``outcome``, and ``problem`` if the transaction was refused. Raises NodeError if a whole request
-        is refused or not answered.
+        Args:
+            raws: The encoded transactions.
+
+        Returns:
+            The result for each, in order: ``outcome``, plus ``problem`` if it was rejected.
+
+        Raises:
+            NodeError: A whole request was rejected, or no node responded.
         """
         return self._run(self._submit_transactions(raws))
 
     def wait_for(self, handed: SubmitResult, state: str = "final", *, timeout_s: float | None = None) -> State:
-        """Wait until a submitted record has reached ``state``, or its state cannot change any more; return its state.
+        """Wait until a submitted record reaches ``state`` or can no longer change state.
 
-        handed: the record's result from ``submit``. timeout_s: return the state reached after this time; without it,
-        WaitTimeout (a TimeoutError) is raised after 30 seconds.
+        Args:
+            handed: The record's result from ``submit``.
+            state: The state to wait for.
+            timeout_s: Return the current state after this many seconds, instead of raising an error.
+
+        Returns:
+            The record's state.
+
+        Raises:
+            WaitTimeout: ``timeout_s`` was not given and 30 seconds have passed.
         """
         return self.wait_for_all([handed], state, timeout_s=timeout_s)[0]
 
     def wait_for_all(
         self, handed: Iterable[SubmitResult], state: str = "final", *, timeout_s: float | None = None
     ) -> list[State]:
-        """Wait for any number of submitted records like ``wait_for``; return their states, in order."""
+        """Wait for any number of submitted records, like ``wait_for``.
+
+        Args:
+            handed: The results from ``submit``.
+            state: The state to wait for.
+            timeout_s: Return the current state after this many seconds, instead of raising an error.
+
+        Returns:
+            Each record's state, in order.
+
+        Raises:
+            WaitTimeout: ``timeout_s`` was not given and 30 seconds have passed.
+        """
         return self._run(wait_for(self._nodes, handed, state, timeout_s=timeout_s, now_s=time.monotonic))
 
     # -- the chain out ---------------------------------------------------------------------------------------------
 
     def records(self, *, limit: int | None = None, **filters: Unpack[Filters]) -> Iterator[FoundRecord]:
-        """Yield the final records that match all filters, the newest call first. Raises NodeError, WrongArgument.
+        """Search the records that were final at the time of the first request.
 
-        Records that become final after the first request are left out.
+        Args:
+            limit: The maximum number of records; by default, all.
+            **filters: Conditions that every record must match; see docs/settle/records.md, "Filters".
+
+        Yields:
+            Matching records, by default the newest call first.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+            WrongArgument: A filter or the limit is invalid.
         """
         return self._iterate(RecordPages(self._nodes, filters, limit))
 
@@ -139,32 +207,68 @@ class Client(BaseClient):
     def find(
         self, *, number: str = "", call_id: str = "", from_: Moment | None = None, until: Moment | None = None
     ) -> list[RecordAnswer]:
-        """Return the carrier's own records of calls with a phone number or a Call-ID: the newest, at most 50.
+        """Find your own calls by phone number or Call-ID. Requires a token with the ``private`` role.
 
-        The records include their private fields, so the token needs the role private.
+        Args:
+            number: A phone number, in any format.
+            call_id: A SIP Call-ID.
+            from_: The start of the period to search.
+            until: The end of the period to search.
+
+        Returns:
+            The newest matching records, at most 50, with their private fields.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
         """
         return self._run(self._find(number, call_id, {"from_": from_, "until": until}))
 
     def record(self, tx_id: str, index: int) -> RecordAnswer:
-        """Return a record with its status, given its transaction's id and its index in it. Raises NodeError."""
+        """Fetch one record.
+
+        Args:
+            tx_id: The ID of the record's transaction.
+            index: The record's index in that transaction.
+
+        Returns:
+            The record and its status.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+        """
         return self._run(self._record(tx_id, index))
 
     def receipt(self, tx_id: str, index: int, *, reveal: str | Sequence[str] = ()) -> Receipt:
-        """Return the receipt of a final record (the proof that it is on the chain), checked with the genesis file.
+        """Fetch a final record's receipt and verify it against the genesis file.
 
-        reveal: private fields to show in the receipt, such as ``caller``, or "all"; the token then needs the role
-        private.
-        Raises NotFound for a record that is not final yet, InvalidReceipt for an invalid receipt.
+        Args:
+            tx_id: The ID of the record's transaction.
+            index: The record's index in that transaction.
+            reveal: Private fields to include, such as ``caller``, or ``all``. Requires the ``private`` role.
+
+        Returns:
+            The verified receipt, which proves that the record is on the chain.
+
+        Raises:
+            NotFound: The record is unknown or not yet final.
+            InvalidReceipt: Verification failed.
+            WrongArgument: The client has no genesis file.
         """
         return self._run(self._receipt(tx_id, index, reveal))
 
     def events(self, *, after: int | None = None) -> Iterator[dict[str, Any]]:
-        """Yield events as they happen, without end: new and final blocks, dropped transactions, faulty producers.
+        """Follow the chain indefinitely: new and final blocks, dropped transactions and faulty producers.
 
-        The key ``event`` has the kind of an event, such as ``final``; see docs/develop/api.md, "Events". Each final
-        block comes once and in order, also after a lost connection or a restart of the node. after: height of the last
-        final block that the program has processed; None: begin with the next one. Raises NodeError if no node answers
-        at the beginning.
+        Each final block arrives once and in order, even across lost connections and node restarts.
+
+        Args:
+            after: The height of the last final block already processed; by default, start with the next one.
+
+        Yields:
+            Events, with their type in the ``event`` key; see docs/develop/api.md, "Events".
+
+        Raises:
+            NodeError: No node responded at the start.
         """
         follower = EventFollower(self._nodes, after)
         while True:
@@ -182,25 +286,69 @@ class Client(BaseClient):
     # -- anything else ---------------------------------------------------------------------------------------------
 
     def get(self, path: str) -> Any:
-        """Send a GET request for ``path``, such as ``/v1/head``; return the JSON of the answer. Raises NodeError."""
+        """Send a GET request.
+
+        Args:
+            path: The API route, e.g. ``/v1/head``.
+
+        Returns:
+            The decoded JSON response.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+        """
         return self._run(self._get(path))
 
     def get_bytes(self, path: str, *, bytes_max: int = RESPONSE_BYTES_MAX) -> bytes:
-        """Send a GET request for ``path``; return the answer's body, at most ``bytes_max`` bytes. Raises NodeError."""
+        """Send a GET request without decoding the response.
+
+        Args:
+            path: The API route, e.g. ``/v1/head``.
+            bytes_max: The maximum size of the response body.
+
+        Returns:
+            The response body.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+        """
         return self._run(self._get_bytes(path, bytes_max))
 
     def get_response(self, path: str, *, bytes_max: int = RESPONSE_BYTES_MAX) -> tuple[int, bytes]:
-        """Send one GET request for ``path``; return HTTP status and body, also for an error status. Raises NoAnswer."""
+        """Send a GET request without retrying.
+
+        Args:
+            path: The API route, e.g. ``/v1/head``.
+            bytes_max: The maximum size of the response body.
+
+        Returns:
+            The HTTP status and body, even for an error status.
+
+        Raises:
+            NoAnswer: No node responded.
+        """
         return self._run(self._get_response(path, bytes_max))
 
     look = get_response  # its name in earlier releases
 
     def post(self, path: str, body: bytes, *, content_type: str = "application/json") -> Any:
-        """Post ``body``; return the JSON answer. Raises NodeError."""
+        """Send a POST request.
+
+        Args:
+            path: The API route.
+            body: The request body.
+            content_type: The media type of the body.
+
+        Returns:
+            The decoded JSON response.
+
+        Raises:
+            NodeError: The request was rejected, or no node responded.
+        """
         return self._run(self._post(path, body, content_type))
 
     def is_ready(self) -> bool:
-        """Return whether at least one of the client's nodes answers."""
+        """Return whether at least one node responds."""
         return self._run(self._is_ready())
 
     def _run(self, steps: Steps[T]) -> T:

@@ -80,9 +80,18 @@ class _VotingSet(NamedTuple):
 
 
 def check_receipt(receipt: Source, genesis: Source | Genesis) -> Receipt:
-    """Check a receipt; both arguments are paths or contents of files.
+    """Verify a receipt without contacting a node.
 
-    Raises InvalidReceipt, whose ``where`` names the failed step, or WrongArgument for an unreadable file.
+    Args:
+        receipt: The receipt file, as a path or its contents.
+        genesis: The chain's genesis file, as a path or its contents.
+
+    Returns:
+        The verified receipt.
+
+    Raises:
+        InvalidReceipt: Verification failed; ``where`` names the step.
+        WrongArgument: A file is unreadable.
     """
     data = read_source(receipt, "receipt")
     trusted = genesis if isinstance(genesis, Genesis) else read_genesis(genesis)
