@@ -95,7 +95,7 @@ async def receipt_of(page: Page, phones: Phones, folder: Path) -> str:
     return done.stdout
 
 
-async def test_both_sign_what_they_talked(phones: Phones, tmp_path: Path) -> None:
+async def test_both_parties_sign_the_call_duration(phones: Phones, tmp_path: Path) -> None:
     anna, ben = phones.anna, phones.ben
     await dial(anna, BEN)
     await expect(ben.locator("[data-verdict=announced]")).to_contain_text("alpha confirms that this number is calling.")
@@ -130,7 +130,7 @@ async def test_a_forged_caller_is_labelled(phones: Phones) -> None:
         forger.close()
 
 
-async def test_whom_one_refuses_does_not_make_it_ring(phones: Phones) -> None:
+async def test_blocked_caller_does_not_ring(phones: Phones) -> None:
     anna, ben = phones.anna, phones.ben
     await ben.get_by_text("Settings").click()
     await ben.get_by_label("Block numbers").fill(ANNA.prefix)

@@ -55,7 +55,7 @@ def test_a_record_and_a_quorum_that_knows_of_no_more() -> None:
     assert guard.longest_wait(view(100)) == SigningWait(SigningStatus.ALLOWED)
 
 
-def test_the_word_of_somebody_without_a_seat_is_none() -> None:
+def test_report_of_a_non_producer_does_not_count() -> None:
     guard = begin(SigningStatus.AWAITING_REPORTS)
     tell(guard, 1, 7, 8, 9)
     assert guard.update_waits(view(100)) == []
@@ -133,7 +133,7 @@ def test_it_catches_up_first() -> None:
     assert guard.update_waits(view(100, head=60)) == [OWN]
 
 
-def test_a_liar_cannot_make_it_wait_for_blocks_that_are_not_there() -> None:
+def test_false_report_cannot_cause_a_wait_for_missing_blocks() -> None:
     guard = begin(SigningStatus.AWAITING_REPORTS)
     tell(guard, 1, final=2**60)
     tell(guard, 2, final=50)
@@ -171,7 +171,7 @@ def test_signed_elsewhere_while_running() -> None:
     assert not guard.may_seal(OWN, 105)
 
 
-def test_what_others_sign_is_no_matter() -> None:
+def test_signatures_of_other_keys_are_ignored() -> None:
     guard = begin(SigningStatus.AWAITING_REPORTS)
     assert not guard.note_signature(producer_key(1).key_id, is_beyond_record=True)
 
@@ -202,7 +202,7 @@ def test_a_new_key_waits_until_a_block_sealed_after_its_start_is_final() -> None
     assert guard.update_waits(view(103, final_slot=102)) == [OWN]
 
 
-def test_where_nothing_becomes_final_a_new_key_waits_an_epoch() -> None:
+def test_new_key_waits_an_epoch_without_finality() -> None:
     guard = begin(SigningStatus.NEW)
     tell(guard, 1, 2)
     assert [guard.update_waits(view(slot)) for slot in range(101, 110)] == [[]] * 9

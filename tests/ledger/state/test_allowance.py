@@ -110,7 +110,7 @@ def test_transactions_added_in_one_step_count_as_those_added_one_by_one() -> Non
         }
 
 
-def test_others_refuse_a_block_that_goes_beyond_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_others_refuse_a_block_over_the_allowance(monkeypatch: pytest.MonkeyPatch) -> None:
     """The producer leaves out the check; what it seals is right in all else."""
     tx = letter(1, 1_000)
     for begin, is_good in ((500_000 - tx.size, True), (500_001 - tx.size, False)):
@@ -172,7 +172,7 @@ def test_members_vote_for_all_and_for_one() -> None:
     assert allowance_of(removed, "dora") // 1_000_000 == 100
 
 
-def test_who_is_removed_leaves_no_usage_behind() -> None:
+def test_removed_member_leaves_no_usage() -> None:
     """Its last transaction may be in the very block that removes it."""
     usage, tx = BlockUsage(STATE, NOW_MS), letter(1, 1)
     usage.add(tx.envelope, tx.size)

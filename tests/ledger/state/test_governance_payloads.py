@@ -164,12 +164,12 @@ REJECTED: dict[str, tuple[Any, str]] = {
 
 
 @pytest.mark.parametrize("payload", GOOD.values(), ids=GOOD.keys())
-def test_what_is_right_is_read(payload: Any) -> None:
+def test_valid_payload_is_parsed(payload: Any) -> None:
     assert read(payload) == payload
 
 
 @pytest.mark.parametrize(("payload", "where"), REJECTED.values(), ids=REJECTED.keys())
-def test_what_is_wrong_by_itself_is_rejected(payload: Any, where: str) -> None:
+def test_malformed_payload_is_rejected(payload: Any, where: str) -> None:
     with pytest.raises((InvalidTransaction, FieldError)) as caught:
         read(payload)
     assert caught.value.where == where

@@ -107,7 +107,7 @@ def test_old_wishes_do_not_count() -> None:
     assert holders(granted(state, "cima", "44", "alba", NOW_MS + NUMBER_VOTE_MS - 1)) == {"44": "alba"}
 
 
-def test_whoever_holds_a_range_may_give_it_up_and_not_away() -> None:
+def test_holder_may_release_a_range_but_not_transfer_it() -> None:
     state = granted(registered(), "dora", "44", "alba")
     assert holders(granted(state, "alba", "44", "bora"))["44"] == "alba"
     assert holders(granted(state, "alba", "44", None)) == {"": "dora"}
@@ -133,7 +133,7 @@ def test_another_holder_announces_nothing_yet() -> None:
         (WarningChange("44", WarningReason.FORGED, NOW_MS + numbering.WARNING_MS_MAX + 1), "until_ms"),
     ],
 )
-def test_what_does_not_fit(payload: Any, where: str) -> None:
+def test_inapplicable_payload_is_refused(payload: Any, where: str) -> None:
     with pytest.raises(UnusableTransaction) as caught:
         apply(FOUNDED, "alba", payload, NOW_MS)
     assert caught.value.where == where
@@ -141,7 +141,7 @@ def test_what_does_not_fit(payload: Any, where: str) -> None:
         apply(FOUNDED, "nobody", payload, NOW_MS)
 
 
-def test_what_is_wrong_by_itself() -> None:
+def test_malformed_payload_is_refused() -> None:
     for prefixes in (["49", "44"], ["44", "44"]):
         with pytest.raises(InvalidTransaction, match="sorted"):
             check_prefixes(Grant(prefixes, None))

@@ -44,7 +44,7 @@ def shown(network: Network, following: EventFollower, *heights: int) -> list[int
     return [one if isinstance(one, int) else one["height"] for one in events_after]
 
 
-def test_only_what_comes_is_of_interest_at_first() -> None:
+def test_only_new_events_are_delivered_at_first() -> None:
     network = Network({URL: Chain(10)})
     following = EventFollower(network.client_of(), None)
     assert network.run(following.wait_for_node()) == URL
@@ -52,7 +52,7 @@ def test_only_what_comes_is_of_interest_at_first() -> None:
     assert shown(network, following, 11, 12) == [11, 12]
 
 
-def test_what_a_program_has_seen_does_not_come_again() -> None:
+def test_seen_events_are_not_repeated() -> None:
     network = Network({URL: Chain(10)})
     following = EventFollower(network.client_of(), 7)
     network.run(following.wait_for_node())
@@ -60,7 +60,7 @@ def test_what_a_program_has_seen_does_not_come_again() -> None:
     assert shown(network, following, 9, 10, 11) == [11]
 
 
-def test_what_became_final_while_a_node_was_down_comes_first() -> None:
+def test_events_missed_during_an_outage_come_first() -> None:
     chain = Chain(10)
     network = Network({URL: chain})
     following = EventFollower(network.client_of(), None)
@@ -124,7 +124,7 @@ def test_a_node_that_was_never_there_is_told_and_one_that_was_is_waited_for(capl
     assert list(network.run(following.missed_heights())) == [4, 5]
 
 
-def test_another_chain_at_the_same_address_is_told() -> None:
+def test_other_chain_at_the_same_address_is_reported() -> None:
     network = Network({URL: Chain(3)})
     following = EventFollower(network.client_of(), None)
     network.run(following.wait_for_node())
@@ -134,7 +134,7 @@ def test_another_chain_at_the_same_address_is_told() -> None:
         network.run(following.wait_for_node())
 
 
-def test_nonsense_is_told() -> None:
+def test_invalid_event_is_reported() -> None:
     network = Network({URL: lambda _request: (200, [1])})
     with pytest.raises(NodeError, match="the response is not from a ledgerd node"):
         network.run(EventFollower(network.client_of(), None).wait_for_node())

@@ -57,14 +57,14 @@ def test_a_node_without_room_says_when_to_come_back(status: int) -> None:
     assert network.waits == [7, 5]
 
 
-def test_nobody_waits_longer_than_there_is_time() -> None:
+def test_waits_never_exceed_the_timeout() -> None:
     network = Network({A: lambda _request: (*problem(503, "overloaded", hint="Wait"), "3600")})
     with pytest.raises(Busy, match=r"overloaded\. Wait") as caught:
         network.run(network.client_of().ask(HEAD))
     assert (caught.value.status, caught.value.code, network.waits) == (503, "overloaded", [])
 
 
-def test_what_only_its_operator_can_mend_is_not_waited_for() -> None:
+def test_error_that_needs_the_operator_is_not_retried() -> None:
     network = Network({A: lambda _request: (*problem(503, "not-configured"), "5")})
     assert network.run(network.client_of().ask(HEAD)).status == 503
     assert network.waits == []
@@ -72,7 +72,7 @@ def test_what_only_its_operator_can_mend_is_not_waited_for() -> None:
     assert network.run(network.client_of().ask(HEAD)).url == B
 
 
-def test_who_waits_is_told_once_what_for(caplog: pytest.LogCaptureFixture) -> None:
+def test_reason_for_waiting_is_reported_once(caplog: pytest.LogCaptureFixture) -> None:
     is_up = iter([False, False, False, True, False, True])
     network = Network({A: lambda request: fine(request) if next(is_up) else silent(request)})
     nodes = network.client_of()

@@ -70,7 +70,7 @@ def test_a_bare_record_gets_its_place() -> None:
     assert list(encode_records(RECORD, RECORDS_PATH)) == list(encode_records([RECORD], RECORDS_PATH))
 
 
-def test_a_cdr_is_no_record() -> None:
+def test_cdr_is_refused_as_a_record() -> None:
     """As a record, it is refused for its first field; as it stands, the node names the path for CDRs."""
     cdr = {"call_id": "1@pbx", "leg": "transit", "sip_code": "200", "start_time": "1795219200"}
     assert [json.loads(one) for one in encode_records([cdr], RECORDS_PATH)] == [cdr]
@@ -93,7 +93,7 @@ def test_objects_in_a_record_get_their_defaults_too() -> None:
 
 
 @pytest.mark.parametrize("records", [5, None, "calls.csv", b"{}"])
-def test_what_are_no_records_is_said_in_a_sentence(records: Any) -> None:
+def test_invalid_records_get_a_readable_error(records: Any) -> None:
     with pytest.raises(WrongArgument, match="records: invalid records"):
         list(encode_records(records, RECORDS_PATH))
 
@@ -130,7 +130,7 @@ def test_a_record_that_stays_too_early_is_refused() -> None:
         (datetime(2026, 1, 1), "a datetime must have a time zone"),  # noqa: DTZ001
     ],
 )
-def test_what_is_no_json_is_named_by_its_number(value: object, message: str) -> None:
+def test_invalid_json_is_reported_by_its_number(value: object, message: str) -> None:
     with pytest.raises(WrongArgument, match=f"^record 1: {message}"):
         list(encode_records([{}, {"x": value}], "/x"))
 
@@ -162,7 +162,7 @@ def test_each_record_has_its_own_outcome() -> None:
 
 
 @pytest.mark.parametrize("body", [b"<html>", {"results": []}, {"results": [1, 2]}, {"results": None}, []])
-def test_nonsense_is_no_answer(body: object) -> None:
+def test_invalid_response_is_an_error(body: object) -> None:
     with pytest.raises(
         Exception, match=r"http://a:1/v1/ingest/x: the response is not from a ledgerd node \(found status 201"
     ):

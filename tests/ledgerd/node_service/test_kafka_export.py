@@ -107,7 +107,7 @@ async def test_every_record_that_counts_leaves_once_with_its_receipt(chain: tupl
     assert b"revealed" not in topic.messages[0].value
 
 
-async def test_a_member_hands_on_its_own(chain: tuple[Genesis, Store]) -> None:
+async def test_member_exports_its_own_records(chain: tuple[Genesis, Store]) -> None:
     topic = Topic()
     await all_of(started(chain, topic, "alfa"))
     assert {json.loads(message.value)["envelope"]["member_id"] for message in topic.messages} == {"alfa"}
@@ -151,7 +151,7 @@ async def test_it_may_begin_at_the_end_which_is_noted_at_once(chain: tuple[Genes
     assert started(chain, topic, begins_at_end=True)._last_height_to_skip() == final() - 2
 
 
-async def test_it_goes_on_with_other_brokers_and_begins_anew_with_another_topic(chain: tuple[Genesis, Store]) -> None:
+async def test_export_continues_with_new_brokers_and_restarts_with_a_new_topic(chain: tuple[Genesis, Store]) -> None:
     topic = Topic()
     await all_of(started(chain, topic))
     count = len(topic.messages)
