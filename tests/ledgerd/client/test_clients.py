@@ -132,17 +132,17 @@ def test_address_and_token_that_are_set(monkeypatch: pytest.MonkeyPatch) -> None
 WRONG = {
     "timeout_s: invalid number of seconds": lambda: Client(URL, timeout_s="30"),  # type: ignore[arg-type]
     "retry_s: invalid number of seconds": lambda: Client(URL, retry_s=-1),
-    "url: not an address": lambda: Client(8080),  # type: ignore[arg-type]
+    "url: invalid URL": lambda: Client(8080),  # type: ignore[arg-type]
     "handed: expected the result": lambda: Client(URL).wait_for("ab"),  # type: ignore[arg-type]
     "handed: expected the result of a submission": lambda: Client(URL).wait_for_all(5),  # type: ignore[arg-type]
     "timeout_s: invalid number of seconds .found 3": lambda: Client(URL).wait_for_all([], timeout_s="3"),  # type: ignore[arg-type]
     "path: invalid path": lambda: Client(URL).get(None),  # type: ignore[arg-type]
-    "body: not bytes": lambda: Client(URL).post("/v1/records", {}),  # type: ignore[arg-type]
+    "body: must be bytes": lambda: Client(URL).post("/v1/records", {}),  # type: ignore[arg-type]
     "after: invalid block height": lambda: next(Client(URL).events(after="5")),  # type: ignore[arg-type]
     "raws: expected a list of transactions, got a single one": lambda: Client(URL).submit_transactions(b"\x93"),  # type: ignore[arg-type]
     "limit: invalid limit": lambda: next(Client(URL).records(limit="5")),  # type: ignore[arg-type]
     "tx_id: invalid transaction id": lambda: Client(URL).record(None, 0),  # type: ignore[arg-type]
-    "index: not a place": lambda: Client(URL).record("ab", "0"),  # type: ignore[arg-type]
+    "index: invalid record index": lambda: Client(URL).record("ab", "0"),  # type: ignore[arg-type]
 }
 
 
