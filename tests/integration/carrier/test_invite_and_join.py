@@ -238,7 +238,7 @@ def test_a_shared_chain_is_founded_and_admits_a_member_as_the_page_says(tmp_path
         delta.until(lambda: delta.chain("settlement-1").get("sync") == "joining")
         findings = examine_service(carriers["delta"], timeout_s=WAIT_S)
         assert [each.what for each in findings if each.about.startswith("chain")] == ["waiting for admission"]
-        assert "Carried out" in type_on(carriers["beta"], f"ledgerctl approve {proposal}").result()
+        assert "Applied at height" in type_on(carriers["beta"], f"ledgerctl approve {proposal}").result()
         delta.until(lambda: delta.request("GET", "/chains/settlement-1/v1/members/delta")[0] == 200)
         assert "mailbox is open" in type_on(carriers["delta"], joined.splitlines()[-1]).result()
         log = delta.log.read_text()

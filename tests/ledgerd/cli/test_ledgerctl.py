@@ -72,7 +72,7 @@ def test_keygen_never_overwrites(ctl, tmp_path: Path) -> None:
     before = path.read_bytes()
     run = ctl("keygen", path)
     assert (run.status, run.out, path.read_bytes()) == (1, "", before)
-    assert run.err.splitlines()[:2] == ["error: exists already", f"  where: {path}"]
+    assert run.err.splitlines()[:2] == ["error: the file already exists", f"  where: {path}"]
 
 
 def test_keygen_on_a_full_disk_leaves_no_empty_key(ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -84,7 +84,7 @@ def test_keygen_on_a_full_disk_leaves_no_empty_key(ctl, tmp_path: Path, monkeypa
         patch.setattr(os, "fdopen", no_room)
         done = ctl("keygen", tmp_path / "node.pem")
     assert done.status == 1
-    assert "cannot be written: No space left on device" in done.err
+    assert "cannot write the file: No space left on device" in done.err
     assert str(tmp_path / "node.pem") in done.err
     assert ctl("keygen", tmp_path / "node.pem").status == 0
 
@@ -117,7 +117,7 @@ def test_keygen_of_a_log_key(ctl, tmp_path: Path) -> None:
     assert ctl("keygen", path, "--log").status == 1
     other = tmp_path / "node.pem"
     assert ctl("keygen", other).status == 0
-    with pytest.raises(ConfigError, match=r"node\.pem: not a log key"):
+    with pytest.raises(ConfigError, match=r"node\.pem: invalid log key"):
         read_transparency_log_key(other)
 
 
@@ -178,7 +178,7 @@ def test_a_token_that_root_adds_leaves_the_file_to_the_service(ctl, tmp_path: Pa
 
 @pytest.mark.parametrize(
     ("arguments", "what"),
-    [(["x", "--role", "root"], "unknown role"), (["had"], "there is a token of this name")],
+    [(["x", "--role", "root"], "unknown role"), (["had"], "a token with this name already exists")],
 )
 def test_token_refuses(ctl, tmp_path: Path, arguments: list[str], what: str) -> None:
     path = tmp_path / "tokens.json"
@@ -241,17 +241,17 @@ def test_genesis_new_takes_keys_for_each_role(ctl, tmp_path: Path) -> None:
         (["--name", "X y"], "invalid format", "name"),
         (["--slot-ms", "3"], "Expected int >= 100", "parameters.slot_ms"),
         (["--record-window-days", "9" * 30], "Expected int <=", "parameters.record_window_ms"),
-        (["--member", "b:1"], "not a member", "--member"),
-        (["--member", "b:x:02"], "not a member", "--member"),
+        (["--member", "b:1"], "invalid member", "--member"),
+        (["--member", "b:x:02"], "invalid member", "--member"),
         (["--member", "b:1:"], "a member needs a node key", "--member b"),
         (["--member", "b:1:/no/such/file"], "cannot read the public key", "--member b"),
         (["--member", "B:1:{a}"], "invalid format", "members[0].member_id"),
         (["--member", "b:1:{a}"], "each key must be listed once, under one member", "members.b.keys[0]"),
-        (["--endpoint", "a"], "not a pair", "--endpoint"),
+        (["--endpoint", "a"], "invalid ID=VALUE pair", "--endpoint"),
         (["--endpoint", "a=http://x"], "invalid format", "members[0].candidate.endpoint"),
         (["--zone", "b=GB"], "no such member", "--endpoint, --zone or --observer"),
         (["--observer", "a"], "the genesis has no producer candidates", "members"),
-        (["--start", "soon"], "not a time", "--start"),
+        (["--start", "soon"], "invalid time", "--start"),
     ],
 )
 def test_genesis_new_names_what_does_not_fit(ctl, tmp_path: Path, arguments: list[str], what: str, where: str) -> None:
@@ -335,7 +335,7 @@ def test_a_sentence_that_stands_alone_is_shown_whole(capsys: pytest.CaptureFixtu
 def test_records_are_no_signed_transaction(ctl, tmp_path: Path) -> None:
     (tmp_path / "calls.jsonl").write_text('{"record": {}}\n')
     run = ctl("submit-transaction", tmp_path / "calls.jsonl")
-    assert (run.status, run.err.splitlines()[0]) == (1, "error: not a signed transaction: Expected array, got int")
+    assert (run.status, run.err.splitlines()[0]) == (1, "error: invalid signed transaction: Expected array, got int")
     assert f"  where: {tmp_path / 'calls.jsonl'}" in run.err.splitlines()
 
 
@@ -416,7 +416,7 @@ def test_a_fault_of_the_program_is_no_traceback(ctl, monkeypatch: pytest.MonkeyP
 
     monkeypatch.setattr("ledgerd.remote.Client.get", fail)
     run = ctl("show", "head")
-    assert (run.status, run.err.splitlines()[0]) == (1, "error: this program failed: ZeroDivisionError: oops")
+    assert (run.status, run.err.splitlines()[0]) == (1, "error: internal error: ZeroDivisionError: oops")
     assert "Traceback" not in run.err
 
 
@@ -435,7 +435,7 @@ def test_a_token_cannot_smuggle_a_header() -> None:
 @pytest.mark.parametrize("place", ["", "x/0", "00/0", "00" * 32, "00" * 32 + "/", "00" * 32 + "/-1", "AA" * 32 + "/0"])
 def test_a_place_that_is_none_is_named(ctl, place: str) -> None:
     run = ctl("receipt", place)
-    assert (run.status, run.err.splitlines()[0]) == (1, "error: not the place of a record")
+    assert (run.status, run.err.splitlines()[0]) == (1, "error: invalid record position")
 
 
 # -- pure parts ----------------------------------------------------------------------------------------------------
@@ -478,7 +478,7 @@ def test_any_bytes_are_documents_or_an_encoding_error(data: bytes) -> None:
 def test_a_cdr_of_kamailio_is_no_record() -> None:
     for other in ({"setup_ms": 1}, {"record": {}}, {"x": 1}, 3, None):
         refuse_kamailio(other)
-    with pytest.raises(ConfigError, match="Say so with --kamailio"):
+    with pytest.raises(ConfigError, match="Use --kamailio"):
         refuse_kamailio({"start_time": "1795242769.323", "call_id": "x@h"})
 
 

@@ -83,7 +83,7 @@ def test_what_becomes_of_each_row(run, table):
                 "(expected ISO 8601, found xxxxxxxxx)"
             ),
             "left out: line 8: a totals row, not a call",
-            "again: line 7: the same call as before: the ledger counts one of them",
+            "again: line 7: duplicate of an earlier call: the ledger counts it once",
             "MOS: line 3, 7: reported by the platform, method measured",
             "",
             "6 rows: 2 calls, 2 refused, 1 left out, 1 again",
@@ -109,7 +109,7 @@ def test_where_each_mos_comes_from_or_why_there_is_none(run, table):
     reasons = [
         "reported by the platform, method measured",
         "calculated by G.107 from round trip, jitter and loss",
-        "none: the platform reported no MOS, and not all of round trip, jitter and loss",
+        "none: the platform reported no MOS, and round-trip time, jitter or loss is missing",
         "none: no MOS was reported, and codec opus has no confirmed parameters for computing one",
     ]
     assert [line for line in output.splitlines() if line.startswith("MOS: ")] == [
@@ -163,7 +163,7 @@ def test_json_has_every_call_whole(run, table):
 )
 def test_whose_calls_they_are_is_told_by_the_file(run, file, platform):
     _, output, _ = run(FIXTURES / file)
-    assert output.splitlines()[0] == f"read as {platform}, which it looks like (--source NAME reads it as another's)"
+    assert output.splitlines()[0] == f"read as {platform}, detected automatically (override with --source NAME)"
 
 
 def test_parts_of_calls_are_put_together(run):
@@ -171,7 +171,7 @@ def test_parts_of_calls_are_put_together(run):
     _, output, _ = run(FIXTURES / "kamailio-5.6.3-acc_json-transactions.jsonl", "--rows", 0)
     assert " calls, 0 refused" in output.splitlines()[-1]
     _, output, _ = run(FIXTURES / "cucm/cmr_StandAloneCluster_01_202611211506_18")
-    assert "a quality report: it is added to its call" in output
+    assert "a quality report, which is added to its call" in output
 
 
 def test_sessions_show_their_mos(run, tmp_path):
@@ -212,7 +212,7 @@ def test_a_table_of_nobody_known_shows_its_columns(run, table):
 def test_what_is_wrong_with_all_of_it_is_an_error(run, table, tmp_path):
     (tmp_path / "renamed.csv").write_text(TABLE.replace("Seconds", "Length"))
     assert "expected: Seconds" in run(tmp_path / "renamed.csv", "--source", table / "our-pbx.toml")[2]
-    assert "no such platform" in run(table / "calls.csv", "--source", "nobody")[2]
+    assert "unknown platform" in run(table / "calls.csv", "--source", "nobody")[2]
     assert "cannot be read" in run(table / "none.csv")[2]
 
 

@@ -41,7 +41,7 @@ def test_in_words(rule: str, words: str) -> None:
     ("rule", "what", "place"),
     [
         ('service == "vioce"', "must be one of: voice", 13),
-        ('codec == "opus"', "codec is a number", 11),
+        ('codec == "opus"', "codec must be compared with a number", 11),
         ("end_ms", "must be a condition", 1),
     ],
 )
@@ -61,7 +61,7 @@ def test_a_mistake_and_its_place(ctl: Any, rule: str, what: str, place: int) -> 
         ("service == 'voice'", "Write \" instead of '"),
         ('servise == "voice" and end_ms >= 1', "Write service instead of servise"),
         ("answer_ms > 0 AND sip_code != 200", "Write and instead of AND"),
-        ('service == "a = b"', 'docs/spec/rules.md, "Written rules"'),
+        ('service == "a = b"', 'For the syntax and fields, see docs/spec/rules.md, "Written rules"'),
     ],
 )
 def test_what_to_do_about_a_mistake(ctl: Any, rule: str, advice: str) -> None:
@@ -84,4 +84,4 @@ def test_calls_that_nobody_answered_are_not_forgotten(ctl: Any, rule: str, is_no
     """They would seem to have lasted since 1970."""
     done = ctl("rule", "check", rule)
     assert done.status == 0
-    assert ("answer_ms is 0 for a call that nobody answered" in done.err) == is_noted
+    assert ("answer_ms is 0 for unanswered calls" in done.err) == is_noted

@@ -43,8 +43,8 @@ def test_only_levels_that_there_are_can_be_logged(tmp_path: Path, monkeypatch: p
     ("options", "said"),
     [
         (["--webhook-file", "{hook}"], "invalid webhook URL"),
-        (["--alert-over", "much"], "not an amount"),
-        (["--metrics", "everywhere"], "not an address"),
+        (["--alert-over", "much"], "invalid amount"),
+        (["--metrics", "everywhere"], "invalid address"),
     ],
 )
 def test_what_is_said_of_alerts_has_to_make_sense(
@@ -67,8 +67,8 @@ def test_options_that_mean_nothing_are_named(tmp_path: Path, monkeypatch: pytest
     idle = ["--tolerance", "5.00", "--agent-token-file", str(token)]
     said = CliRunner().invoke(app, ["run", *keys, *idle]).stderr.splitlines()
     assert said == [
-        "--tolerance has no effect: nothing is agreed without --balances",
-        "--agent-token-file has no effect: no agent is asked without --agent",
+        "--tolerance has no effect: it only applies with --balances",
+        "--agent-token-file has no effect: it only applies with --agent",
     ]
     used = ["--balances", "day", "--agent", "http://127.0.0.1:1"]
     assert CliRunner().invoke(app, ["run", *keys, *idle, *used]).stderr == ""

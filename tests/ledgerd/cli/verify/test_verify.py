@@ -100,7 +100,7 @@ def test_a_receipt(run: Run, receipt: Path, genesis_file: Path, tmp_path: Path) 
     record = json.loads(report.read_bytes())["record"]
     talk_ms = record["end_ms"] - record["answer_ms"]
     assert f"the call: {record['leg']} leg, set up 2026-" in err
-    assert f" UTC, {talk_ms / 1000:.3f} s of talk, SIP {record['sip_code']}\n" in err
+    assert f" UTC, duration {talk_ms / 1000:.3f} s, SIP {record['sip_code']}\n" in err
 
 
 def test_a_receipt_of_another_chain(run: Run, receipt: Path, genesis: Genesis, tmp_path: Path) -> None:
@@ -122,7 +122,7 @@ def test_a_receipt_that_another_program_saved(run: Run, receipt: Path, genesis_f
     assert read_seen_state(receipt.read_bytes(), genesis_from_json(genesis_file.read_bytes()), where="").height == H
     receipt.write_bytes(text.encode("utf-16"))
     status, _, err = run("receipt", receipt, "--genesis", genesis_file)
-    assert (status, err.endswith(". It is text in UTF-16: save it as UTF-8\n")) == (2, True)
+    assert (status, err.endswith(". The file is UTF-16 text: save it as UTF-8\n")) == (2, True)
 
 
 def test_a_forged_receipt(run: Run, receipt: Path, genesis_file: Path, tmp_path: Path) -> None:
@@ -167,7 +167,7 @@ def test_a_cut_export(run: Run, export: Path) -> None:
     for size, begin in ((len(data) // 2, "NOT OK: damaged store at height "), (40, "NOT OK: damaged: ")):
         export.write_bytes(data[:size])
         status, out, _ = run("chain", export)
-        assert (status, out.startswith(begin), "ends too early" in out) == (1, True, True)
+        assert (status, out.startswith(begin), "is truncated" in out) == (1, True, True)
 
 
 def test_another_genesis(run: Run, export: Path, genesis: Genesis, tmp_path: Path) -> None:
@@ -256,26 +256,26 @@ def test_the_genesis_file_beside_the_target_is_found(
         (["chain", "missing"], "cannot be read: No such file"),
         (["chain", "127.0.0.1:8080"], "The address of a node begins with http://"),
         (["chain", "EMPTY"], "no store found"),
-        (["chain", "ARCHIVED"], "these are archive files. Name one"),
-        (["chain", "TEXT"], "nothing that can be audited"),
+        (["chain", "ARCHIVED"], "these are archive files. Specify one"),
+        (["chain", "TEXT"], "unrecognised audit target"),
         (["chain", "RECEIPT"], "Use ledger-verify receipt"),
-        (["chain", "BACKUP"], "It is a backup: put it into a new directory with ledgerctl restore"),
-        (["chain", "DATA"], "no genesis file"),
+        (["chain", "BACKUP"], "This is a backup: restore it to a new directory with ledgerctl restore"),
+        (["chain", "DATA"], "a genesis file is required"),
         (["chain", "DATA", "--genesis", "missing.json"], "missing.json: cannot be read"),
         (["chain", "DATA", "--genesis", "TEXT"], "invalid JSON"),
         (
             ["chain", "EXPORT", "--since", "12"],
-            "--since: no such file, and not a block (expected HEIGHT:ID or FILE, found 12). --save-checkpoint FILE",
+            "--since: not a file or a block reference (expected HEIGHT:ID or FILE, found 12). Create one with",
         ),
-        (["chain", "EXPORT", "--since", "12:zz"], "--since: not a block"),
-        (["chain", "EXPORT", "--since", f"-1:{'00' * 32}"], "--since: not a block"),
-        (["chain", "EXPORT", "--since", "TEXT"], "not something seen of this chain"),
-        (["chain", "EXPORT", "--dask", "tcp://127.0.0.1:1", "--jobs", "2"], "--jobs: a cluster has as many workers"),
+        (["chain", "EXPORT", "--since", "12:zz"], "--since: invalid block reference"),
+        (["chain", "EXPORT", "--since", f"-1:{'00' * 32}"], "--since: invalid block reference"),
+        (["chain", "EXPORT", "--since", "TEXT"], "invalid reference to this chain"),
+        (["chain", "EXPORT", "--dask", "tcp://127.0.0.1:1", "--jobs", "2"], "--jobs: this option has no effect"),
         (["chain", "EXPORT", "--json", "missing/report.json"], "cannot be written"),
-        (["chain", "VERSION"], "another format version"),
+        (["chain", "VERSION"], "unsupported export format version"),
         (["chain", "http://127.0.0.1:1"], "cannot connect to the node"),
-        (["chain", "http://"], "not an address"),
-        (["chain", "http://[bad"], "not an address"),
+        (["chain", "http://"], "invalid API URL"),
+        (["chain", "http://[bad"], "invalid API URL"),
         (["chain", "EXPORT", "--nonsense"], "No such option"),
         (["receipt", "missing"], "cannot be read: No such file"),
         (["receipt", "EXPORT"], "not a receipt. Use ledger-verify chain"),
@@ -284,8 +284,8 @@ def test_the_genesis_file_beside_the_target_is_found(
         (["compare", "http://a"], "nothing to compare"),
         (["compare", "EXPORT", "EXPORT"], "invalid API URL"),
         (["compare", "http://127.0.0.1:1", "http://127.0.0.1:2", "--genesis", "GENESIS"], "the node does not answer"),
-        (["consistency", "http://127.0.0.1:1"], "say what you saw earlier"),
-        (["consistency", "http://127.0.0.1:1", "--since", f"1:{'00' * 32}"], "no genesis file"),
+        (["consistency", "http://127.0.0.1:1"], "--since is required"),
+        (["consistency", "http://127.0.0.1:1", "--since", f"1:{'00' * 32}"], "a genesis file is required"),
         (
             ["consistency", "http://127.0.0.1:1", "--since", f"1:{'00' * 32}", "--genesis", "GENESIS"],
             "the node does not answer",
@@ -322,7 +322,7 @@ def test_what_cannot_be_said_is_status_2(
         "GENESIS": genesis_file,
     }
     status, _, err = run(*(names.get(argument, argument) for argument in arguments))
-    assert (status, said in " ".join(err.split())) == (2, True)
+    assert (status, said in " ".join(err.split())) == (2, True), err
 
 
 def test_a_genesis_file_that_may_not_be_read(
@@ -356,7 +356,7 @@ def test_a_running_nodes_directory(run: Run, data_dir: Path, genesis_file: Path,
 def test_a_bug_is_said_in_one_line(run: Run, export: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.cli.verify.subcommands.run_audit", lambda *_a, **_k: 1 / 0)
     status, _, err = run("chain", export)
-    assert (status, "an error of the program itself" in err) == (2, True)
+    assert (status, "internal error" in err) == (2, True)
 
 
 def test_progress_in_plain_lines(run: Run, export: Path, monkeypatch: pytest.MonkeyPatch, ok: str) -> None:
@@ -382,7 +382,7 @@ def test_an_interruption_is_no_verdict(run: Run, export: Path, monkeypatch: pyte
 
     monkeypatch.setattr(where, interrupt)
     status, out, err = run("chain", export)
-    hint = " after height 0. With --resume FILE an audit can go on" if where.startswith("ledgerd.audit") else ""
+    hint = " after height 0. Use --resume FILE to make an audit resumable" if where.startswith("ledgerd.audit") else ""
     assert (status, out, err.splitlines()[-1]) == (2, "", f"ledger-verify: interrupted{hint}")
 
 
@@ -391,7 +391,7 @@ def test_an_audit_is_gone_on_with(run: Run, export: Path, genesis_file: Path, tm
     for _ in range(2):
         status, out, err = run("chain", export, "--genesis", genesis_file, "--resume", state)
         assert (status, out) == (0, ok)
-    assert f"goes on after height 14, as {state} says; what is below is not looked at again" in err
+    assert f"resuming after height 14 from {state}; earlier blocks are not checked again" in err
     state.write_bytes(b"no state")
     status, _, err = run("chain", export, "--genesis", genesis_file, "--resume", state)
     assert (status, err.splitlines()[-1].startswith(f"ledger-verify: {state}: invalid resume file")) == (2, True)

@@ -180,8 +180,8 @@ def test_another_history_than_the_one_seen(
     report = json.loads(Path("verdict").read_bytes())
     assert (status, report["ok"], out.startswith("NOT OK: http://a: height ")) == (1, False, True)
     what = {
-        "checkpoint": "height 44, field history_root: block 41 is not shown to be in its history",
-        "plain note": "it is not shown to extend the history up to block 44",
+        "checkpoint": "height 44, field history_root: its history does not include block 41",
+        "plain note": "the history does not extend the one seen at block 44",
     }.get(seen, "the final block differs from the one seen earlier")
     assert what in out
 
@@ -212,7 +212,7 @@ def test_two_histories_of_one_voting_set_are_blamed(run: Run, sources: dict[str,
     assert run("consistency", B, "--since", f"0:{chain_id_of(genesis).hex()}", "--save-checkpoint", "far")[0] == 0
     status, out, _ = run("consistency", A, "--since", "far", "--json", "verdict")
     # Of the history seen there is one certificate left: that of the checkpoint.
-    assert (status, "Proven to have voted for both: alfa, bravo. The chain bears 1 faulty" in out) == (1, True)
+    assert (status, "Proven to have voted for both: alfa, bravo. The chain tolerates 1 faulty" in out) == (1, True)
     assert accused(json.loads(Path("verdict").read_bytes())) == ["alfa", "bravo"]
 
 
@@ -236,7 +236,7 @@ def test_a_lie_and_no_answer(run: Run, sources: dict[str, PeerSource]) -> None:
     Path("note").write_bytes(make_note(sources[A].final(), LogKey.generate()).to_bytes())
     sources[A].forge = lambda question, answer: [*answer, bytes(32)] if question == "consistency" else answer
     status, out, _ = run("consistency", A, "--since", "note")
-    assert (status, "is not shown to extend the history up to block 59: the path is too long" in out) == (1, True)
+    assert (status, "does not extend the one seen at block 59" in out) == (1, True)
 
 
 @pytest.mark.parametrize("change", ["other chain", "damaged", "cut", "no receipt", "other log"])
@@ -256,13 +256,13 @@ def test_what_was_not_seen_of_this_chain(change: str, run: Run, sources: dict[st
     }[change]
     Path("seen").write_text(text)
     status, out, err = run("consistency", A, "--since", "seen")
-    assert (status, out, "seen: not something seen of this chain" in err) == (2, "", True)
+    assert (status, out, "seen: invalid reference to this chain" in err) == (2, "", True)
 
 
 @given(st.binary(max_size=300) | st.builds("".join, st.lists(st.sampled_from(SCRAPS), max_size=9)).map(str.encode))
 def test_anything_else_was_not_seen(data: bytes) -> None:
     genesis = make_genesis(name="governed", members=FIVE, seats=4)
-    with pytest.raises(ConfigError, match="not something seen of this chain") as caught:
+    with pytest.raises(ConfigError, match="invalid reference to this chain") as caught:
         read_seen_state(data, genesis, where="seen")
     assert caught.value.where == "seen"
 
@@ -292,9 +292,11 @@ def test_where_two_histories_part(run: Run, sources: dict[str, PeerSource], fork
     a, c = (block_at(sources[url], 21).partition(":")[2] for url in (A, "http://c"))
     assert status == 1
     assert lines[0].startswith("NOT OK: http://c and http://")
-    assert lines[1] == f"The histories part at height 21: {c} and {a}."
+    assert lines[1] == f"The histories diverge at height 21: {c} and {a}."
     # The voters of height 21, though on one side bravo has another key since, and charlie was struck.
-    assert lines[2].startswith("Proven to have voted for both: alfa, bravo, charlie, echo. The chain bears 1 faulty")
+    assert lines[2].startswith(
+        "Proven to have voted for both: alfa, bravo, charlie, echo. The chain tolerates 1 faulty"
+    )
     report = json.loads(Path("report").read_bytes())
     parting = report["conflict"]["first_difference"]
     assert (parting["height"], [side["block_id"] for side in parting["sides"]]) == (21, [c, a])
@@ -319,9 +321,12 @@ def test_a_node_of_another_chain(run: Run, sources: dict[str, PeerSource]) -> No
     govern(other, slots=5)
     sources[B] = PeerSource(other.peers[0], other.genesis, name=B)
     status, out, _ = run("compare", A, B)
-    assert (status, out.startswith("NOT OK: http://b: height 4, field header.chain_id: of another chain")) == (1, True)
+    assert (
+        status,
+        out.startswith("NOT OK: http://b: height 4, field header.chain_id: the proof is for a different chain"),
+    ) == (1, True)
     status, out, _ = run("consistency", B, "--since", block_at(sources[A], 3))
-    assert (status, "field header.chain_id: of another chain" in out) == (1, True)
+    assert (status, "field header.chain_id: the proof is for a different chain" in out) == (1, True)
 
 
 def test_a_node_that_will_not_show_where_it_parted(
@@ -331,7 +336,7 @@ def test_a_node_that_will_not_show_where_it_parted(
     sources[B] = PeerSource(forked.peers[0], genesis, name=B)
     sources[B].forge = lambda question, answer: [] if question == "headers" else answer
     status, out, _ = run("compare", A, B)
-    assert (status, "two different blocks are final at the same height" in out, "part at height" in out) == (
+    assert (status, "two different blocks are final at the same height" in out, "diverge at height" in out) == (
         1,
         True,
         False,
@@ -413,7 +418,7 @@ def test_a_note_by_its_certificate_and_by_keys(
     keys = [log.note_key(origin).to_text(), witness.note_key("witness.example/w1", COSIGNATURE).to_text()]
     # Voting set 4: it is known by whoever kept a checkpoint of it.
     status, _, err = run("note", "note")
-    assert (status, "its certificate is of voting set 4, which is not known here" in err) == (2, True)
+    assert (status, "its certificate is from unknown voting set 4" in err) == (2, True)
     assert run("consistency", A, "--since", block_at(sources[A], 5), "--save-checkpoint", "far")[0] == 0
     status, out, _ = run("note", "note", "--since", "far", "--key", keys[0], "--key", keys[1], "--json", "report")
     root = sources[A].peer.engine.final.block.sealed.header.history_root.hex()
@@ -441,7 +446,7 @@ def test_a_note_of_another_block_than_the_one_seen(run: Run, sources: dict[str, 
     text = TreeHead(origin, 59, bytes(32)).to_text()
     Path("note").write_bytes(Note(text, (log.sign(text, origin),)).to_bytes())
     status, out, _ = run("note", "note", "--since", "far", "--key", log.note_key(origin).to_text())
-    assert (status, out.startswith("NOT OK: height 59, field history_root: another history")) == (1, True)
+    assert (status, out.startswith("NOT OK: height 59, field history_root: the history differs")) == (1, True)
     seen, note = (SeenState("", 59, block_id, bytes(32)) for block_id in (b"1" * 32, b"2" * 32))
     with pytest.raises(InvalidProof, match="height 59, field block_id"):
         check_same_block(note, [seen])

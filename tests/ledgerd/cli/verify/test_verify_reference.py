@@ -66,7 +66,7 @@ def test_a_difference(run: Run, parts: Parts, genesis_file: Path, tmp_path: Path
     status, out, _ = run("reference", path, "--genesis", genesis_file, "--json", report)
     assert (status, out) == (
         1,
-        f"NOT OK: height {H}, field tx_count: the value does not match the chain: expected 2, found 7\n",
+        f"NOT OK: height {H}, field tx_count: does not match the chain: expected 2, found 7\n",
     )
     found = json.loads(report.read_bytes())
     assert (found["ok"], found["implementation"], found["height"], found["where"]) == (
@@ -85,7 +85,10 @@ def test_another_genesis(run: Run, export: Path, tmp_path: Path, genesis: Genesi
     path = tmp_path / "another.json"
     path.write_bytes(genesis_to_json(replace(genesis, name="another")))
     status, out, _ = run("reference", export, "--genesis", path)
-    assert (status, out) == (1, "NOT OK: height 0, field genesis: the genesis carried is not the one given\n")
+    assert (status, out) == (
+        1,
+        "NOT OK: height 0, field genesis: the export's genesis differs from the given one\n",
+    )
 
 
 def test_damage(run: Run, export: Path, genesis_file: Path, data_dir: Path, tmp_path: Path) -> None:

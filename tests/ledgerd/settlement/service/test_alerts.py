@@ -152,7 +152,7 @@ def test_invalid_webhook_is_refused_and_not_quoted(tmp_path: Path, text: str) ->
     with pytest.raises(ConfigError, match="invalid webhook URL") as caught:
         read_webhook(file)
     assert not text or text not in str(caught.value)
-    with pytest.raises(ConfigError, match="cannot be read"):
+    with pytest.raises(ConfigError, match="cannot read the webhook URL"):
         read_webhook(tmp_path / "none")
 
 
