@@ -76,20 +76,20 @@ class AgentSettings:
     why_not_trusted: Callable[[str, str], str] = lambda _url, reason: reason
     """Returns what to log about a node whose certificate was refused, from its address and the reason; may block."""
     collect: Callable[[], Awaitable[None]] | None = None
-    """Returns when the documents that have arrived are to be built; None: after ``PACK_S``."""
+    """Returns when the documents that have arrived are to be built; None: after ``BATCH_DELAY_S``."""
     is_admitted: Callable[[], bool] = lambda: True
     """Returns False while the member is known to await admission, so that the chain cannot have its key yet."""
 
 
-PACK_S: Final = 0.05
+BATCH_DELAY_S: Final = 0.05
 """How long documents are collected, so that their records share a transaction, its signature and its disk syncs."""
 PACK_DOCUMENTS: Final = 1_000
 """The number of documents for a full transaction. If there are as many, building begins at once."""
-AWAY_S: Final = 5.0
+OFFLINE_BATCH_DELAY_S: Final = 5.0
 """How long documents are collected while no node answers. A backlog in few full transactions is delivered faster."""
 REST_WORKERS_S: Final = 30.0
 """The idle time after which the worker processes are stopped."""
-REST_S: Final = 0.1
+RESUME_POLL_S: Final = 0.1
 """How often the agent checks whether it may continue to build records, after it had to pause."""
 IDLE_S: Final = 1.0
 """The longest pause without new CDRs. After it, the documents that wait for others of their call are checked."""
@@ -268,7 +268,7 @@ class Agent(SpoolService):
                     self._delivery.notify()
                 elif self._unbuilt_count:
                     # No node has reported its time yet, or the outbox is full.
-                    await asyncio.sleep(REST_S)
+                    await asyncio.sleep(RESUME_POLL_S)
             except StoreError as error:
                 self._log.error("building records failed", error=error.sentence())
                 await asyncio.sleep(BACKOFF_MS_MAX / 1000)
@@ -278,7 +278,7 @@ class Agent(SpoolService):
         collect = self._settings.collect
         if collect is None:
             if 0 < self._unbuilt_count < PACK_DOCUMENTS:
-                await asyncio.sleep(PACK_S)
+                await asyncio.sleep(BATCH_DELAY_S)
         elif self._unbuilt_count and self._builder.position.sequence >= self._collected_until:
             await collect()
             self._collected_until = self._spool.end.sequence
@@ -308,22 +308,22 @@ class Agent(SpoolService):
         return is_idle
 
     async def _wait_for_full_transaction(self) -> None:
-        """While no node answers, wait until there are enough documents for a full transaction, or for ``AWAY_S``.
+        """While no node answers, wait for a full transaction of documents, or for ``OFFLINE_BATCH_DELAY_S``.
 
         Nothing can be delivered meanwhile anyway, and later, few full transactions are delivered faster than many small
         ones.
         """
-        until_ms = steady_ms() + round(AWAY_S * 1000)
+        until_ms = steady_ms() + round(OFFLINE_BATCH_DELAY_S * 1000)
         # There is no single event for the end of all three conditions.
         while self._node_selector.is_offline and self._unbuilt_count < PACK_DOCUMENTS and steady_ms() < until_ms:  # noqa: ASYNC110
-            await asyncio.sleep(REST_S)
+            await asyncio.sleep(RESUME_POLL_S)
 
     async def _pause_for_intake(self) -> None:
         """Pause building while many CDR senders wait for an answer, unless worker processes build on other cores."""
         while self._intake_priority.is_building_paused(steady_ms(), self.intake.counters.posts, self._unbuilt_count):
             if await asyncio.get_running_loop().run_in_executor(self._build_thread, self._builder.has_workers):
                 break
-            await asyncio.sleep(REST_S)
+            await asyncio.sleep(RESUME_POLL_S)
 
     def _build_batch(self) -> bool:
         """Build the records of the next batch; return whether there was one. Raises StoreError, or StoreFull."""

@@ -34,7 +34,7 @@ from ledgerd.cdr.platforms.base import ANY_TYPES, BODY_BYTES_MAX
 from ledgerd.http import errors
 from ledgerd.http.errors import ApiError, Internal, SomeRecordsRefused, TooLarge, UnsupportedMediaType, status_of
 from ledgerd.http.messages import Head, KnownToken, Reply, TokenCheck, check_query
-from ledgerd.runtime.histogram import ANSWER_S, Histogram
+from ledgerd.runtime.histogram import LATENCY_BUCKETS_S, Histogram
 from ledgerd.runtime.logs import log_refusal
 from ledgerd.runtime.program_version import program_version
 
@@ -99,7 +99,7 @@ class AgentHttpApi:
         self._token_check = TokenCheck(tokens)
         self._registry = CollectorRegistry()
         ProcessCollector(registry=self._registry)
-        self.answer_s = Histogram(ANSWER_S)
+        self.answer_s = Histogram(LATENCY_BUCKETS_S)
         self.metrics = Metrics(agent, watches, self.answer_s)
         self._registry.register(self.metrics)
         self._pages = {b"/healthz": self.health, b"/metrics": self.metrics_page}
@@ -239,7 +239,7 @@ class Metrics:
         """``answer_s`` has how long answers to posts took, in seconds."""
         self._agent = agent
         self._watches = watches
-        self._answer_s = answer_s or Histogram(ANSWER_S)
+        self._answer_s = answer_s or Histogram(LATENCY_BUCKETS_S)
 
     def collect(self) -> Iterator[Metric]:
         """Return the current metrics."""

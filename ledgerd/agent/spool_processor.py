@@ -465,9 +465,9 @@ def align_spool_with_outbox(spool: Spool, outbox: Outbox, spool_id: bytes) -> No
 
 BUSY_PER_S: Final = 2_000
 """The number of posts per second from which building may be paused. Fewer take only a seventh of a core."""
-TURN_S: Final = 30
+PAUSE_MAX_S: Final = 30
 """The longest pause of building, and the shortest time between two pauses."""
-SEEN_MS: Final = 50
+RATE_WINDOW_MS: Final = 50
 """The shortest time over which the rate of posts is measured."""
 
 
@@ -484,15 +484,15 @@ class IntakePriority:
         """Return whether building should pause for now, so that CDRs can be received."""
         then_ms, taken_then, unbuilt_then = self._seen
         took_ms = now_ms - then_ms
-        if took_ms < SEEN_MS:
+        if took_ms < RATE_WINDOW_MS:
             return self._intake_until_ms is not None
         self._seen = now_ms, taken, unbuilt
         is_busy = (taken - taken_then) * 1000 >= BUSY_PER_S * took_ms
         if not is_busy or unbuilt <= unbuilt_then or now_ms < self._building_until_ms:
             self._intake_until_ms = None
         elif self._intake_until_ms is None:
-            self._intake_until_ms = now_ms + TURN_S * 1000
+            self._intake_until_ms = now_ms + PAUSE_MAX_S * 1000
         elif now_ms >= self._intake_until_ms:
             self._intake_until_ms = None
-            self._building_until_ms = now_ms + TURN_S * 1000
+            self._building_until_ms = now_ms + PAUSE_MAX_S * 1000
         return self._intake_until_ms is not None

@@ -23,7 +23,7 @@ CLIENT_NAME: Final = "ledgerd"
 """Client id in the logs of brokers, unless ``client.properties`` has another one."""
 REQUEST_TIMEOUT_MS: Final = 20_000
 """Time limit for an answer of a broker."""
-ANSWER_S: Final = 2 * REQUEST_TIMEOUT_MS / 1000
+CALL_TIMEOUT_S: Final = 2 * REQUEST_TIMEOUT_MS / 1000
 """Time limit for a method of aiokafka, which may send several requests."""
 STOP_TIMEOUT_S: Final = 5.0
 """Time limit for logging off from the brokers. They also notice by themselves that a client is gone."""
@@ -70,11 +70,11 @@ def import_aiokafka() -> Any:
 
 
 async def wait_for_answer(request: Awaitable[Any]) -> Any:
-    """Wait for a method of aiokafka, and return its result. Raises TimeoutError after ANSWER_S.
+    """Wait for a method of aiokafka, and return its result. Raises TimeoutError after CALL_TIMEOUT_S.
 
     Without this time limit, many methods of aiokafka would repeat their requests for ever if no broker answers.
     """
-    async with asyncio.timeout(ANSWER_S):
+    async with asyncio.timeout(CALL_TIMEOUT_S):
         return await request
 
 

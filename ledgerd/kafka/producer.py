@@ -9,8 +9,8 @@ from typing import Any, Final, NamedTuple
 
 from ledgerd.kafka.client_properties import read_client_properties
 from ledgerd.kafka.clients import (
-    ANSWER_S,
     BATCH_BYTES,
+    CALL_TIMEOUT_S,
     CLIENT_NAME,
     REQUEST_TIMEOUT_MS,
     check_topic_exists,
@@ -105,13 +105,13 @@ class Producer:
 
 
 async def _wait_acknowledged(messages: Collection[asyncio.Future[Any]]) -> None:
-    """Wait until the brokers have acknowledged all messages. Raises their error, or TimeoutError after ANSWER_S.
+    """Wait until the brokers have acknowledged all messages. Raises their error, or TimeoutError after CALL_TIMEOUT_S.
 
     The time limit applies to each acknowledgement. Without it, an idempotent producer would try for ever.
     """
     waiting = set(messages)
     while waiting:
-        done, waiting = await asyncio.wait(waiting, timeout=ANSWER_S, return_when=asyncio.FIRST_EXCEPTION)
+        done, waiting = await asyncio.wait(waiting, timeout=CALL_TIMEOUT_S, return_when=asyncio.FIRST_EXCEPTION)
         if not done:
             raise TimeoutError
         for message in done:

@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 from prometheus_client.utils import floatToGoString
 
-ANSWER_S: Final = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0)
+LATENCY_BUCKETS_S: Final = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0)
 """Buckets for response times: from a fast disk, over the promised 20 ms, to the time-outs of proxies."""
 
 

@@ -14,7 +14,7 @@ import aiohttp
 from ledgerd.agent.delivery.node_answers import NodeAnswer
 from ledgerd.client.tls import make_tls_context
 
-ANSWER_S: Final = 30.0
+RESPONSE_TIMEOUT_S: Final = 30.0
 """The longest time to wait for a node's answer."""
 CONNECT_S: Final = 5.0
 ANSWER_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -31,7 +31,7 @@ class NodeClient:
 
     def open(self, urls: Iterable[str]) -> None:
         """Open the HTTP session for the nodes at ``urls``. Call it from the event loop's thread."""
-        timeout = aiohttp.ClientTimeout(total=ANSWER_S, sock_connect=CONNECT_S)
+        timeout = aiohttp.ClientTimeout(total=RESPONSE_TIMEOUT_S, sock_connect=CONNECT_S)
         # Loading the authorities takes tens of milliseconds and a megabyte for each agent.
         uses_tls = any(url.lower().startswith("https:") for url in urls)
         connector = aiohttp.TCPConnector(ssl=make_tls_context() if uses_tls else True)
@@ -75,5 +75,5 @@ def _reason_of(error: Exception) -> str:
     if isinstance(cause, OSError) and not isinstance(cause, ssl.SSLError) and (cause.errno or 0) > 0:
         return os.strerror(cause.errno or 0).lower()
     if isinstance(error, TimeoutError) and not str(error):
-        return f"no response within {ANSWER_S:.0f} s"
+        return f"no response within {RESPONSE_TIMEOUT_S:.0f} s"
     return str(cause) or type(cause).__name__

@@ -19,9 +19,9 @@ from ledgerd.agent.delivery.node_answers import NodeAnswer
 from ledgerd.agent.delivery.node_selection import NodeSelector
 from ledgerd.agent.delivery.outbox import Signer
 
-LOOK_S: Final = 60.0
-FIRST_S: Final = 1.0
-"""The interval at which nodes are asked about the key until one has answered; then it is LOOK_S."""
+POLL_INTERVAL_S: Final = 60.0
+STARTUP_POLL_S: Final = 1.0
+"""The interval at which nodes are asked about the key until one has answered; then it is POLL_INTERVAL_S."""
 HINT: Final = (
     "Add a key with the submit role (ledgerctl key add), or configure the agent with the correct key. "
     "Records are queued until then"
@@ -43,7 +43,7 @@ class SubmitKeyCheck:
         """Check the key at intervals until cancelled, but not before the member is admitted."""
         while True:
             is_known = is_admitted() and await self.ask_node_about_key()
-            await asyncio.sleep(LOOK_S if is_known else FIRST_S)
+            await asyncio.sleep(POLL_INTERVAL_S if is_known else STARTUP_POLL_S)
 
     async def ask_node_about_key(self) -> bool:
         """Ask a node about the key, and log a problem once; return whether the node answered."""

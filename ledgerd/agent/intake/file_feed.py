@@ -29,10 +29,10 @@ from ledgerd.client.errors import NoAnswer, WrongArgument
 from ledgerd.client.node_requests import Request
 from ledgerd.client.nodes import base_url
 
-PATIENCE_S: Final = 30.0
+RETRY_TIMEOUT_S: Final = 30.0
 """How long posts are retried if the agent's disk is slow or full, or the agent restarts."""
 PAUSE_S: Final = 1.0
-ANSWER_S: Final = 60.0
+RESPONSE_TIMEOUT_S: Final = 60.0
 ANSWER_BYTES_MAX: Final = 4 * 1024 * 1024
 FAULTS_NAMED_MAX: Final = 20
 LATER: Final = frozenset({0, 408, 429, 500, 502, 503, 504, 507})
@@ -188,7 +188,7 @@ class HttpSink:
         """Post a chunk, and retry until the agent accepts or rejects it. Raises StoreError if it never does."""
         if not chunk.found:
             return
-        patient_until_s = self._steady_s() + PATIENCE_S
+        patient_until_s = self._steady_s() + RETRY_TIMEOUT_S
         while True:
             answered = self._post(chunk.body, self._media_type)
             if answered.status not in LATER or not answered.is_trusted:
@@ -244,7 +244,7 @@ class AgentConnection:
         except WrongArgument as error:
             raise ConfigError("invalid agent URL", where="--url", expected=error.expected, actual=url) from None
         self._path = f"/v1/ingest/{source}"
-        self._http = BlockingHttp(token, timeout_s=ANSWER_S)
+        self._http = BlockingHttp(token, timeout_s=RESPONSE_TIMEOUT_S)
 
     def __call__(self, body: bytes, media_type: str) -> AgentAnswer:
         """Post CDRs. media_type: their Content-Type."""

@@ -29,7 +29,7 @@ from ledgerd.tables.encodings import BYTE_ORDER_MARK, decode_file
 
 TURN_RECORDS: Final = 50
 """The most documents of a post that is processed at once, without a task of its own."""
-TURN_S: Final = 0.002
+TIME_SLICE_S: Final = 0.002
 """How long a longer post is processed before other requests have their turn."""
 BATCH_RECORDS: Final = 1000
 """A post with up to so many documents is stored completely or not at all; a longer one is stored in batches."""
@@ -369,12 +369,12 @@ class Intake:
 async def _validate_all(adapter: Adapter, found: Sequence[FoundDocument]) -> list[FoundDocument]:
     """Parse each document with its adapter, and let the event loop handle other requests in between."""
     validated = []
-    until_s = time.monotonic() + TURN_S
+    until_s = time.monotonic() + TIME_SLICE_S
     for one in found:
         validated.append(validate_document(adapter, one))
         if time.monotonic() > until_s:
             await asyncio.sleep(0)
-            until_s = time.monotonic() + TURN_S
+            until_s = time.monotonic() + TIME_SLICE_S
     return validated
 
 

@@ -18,7 +18,7 @@ from typing import Any, Final
 import structlog
 
 from ledger.errors import ConfigError, EncodingError, LedgerError, StoreError
-from ledgerd.agent.intake.intake import BATCH_RECORDS, TURN_S
+from ledgerd.agent.intake.intake import BATCH_RECORDS, TIME_SLICE_S
 from ledgerd.agent.intake.kafka_messages import MessageReader
 from ledgerd.agent.intake.watches import StoreDocuments, WatchCounters, check_options
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
@@ -54,7 +54,7 @@ messages."""
 REFUSED_S: Final = 60.0
 """If the agent's disk has refused all messages for this time, it leaves the group, and other agents get its
 partitions."""
-AWAY_S: Final = 60.0
+REJOIN_DELAY_S: Final = 60.0
 """How long an agent that left the consumer group because of its disk waits, at least, before it joins again. The time
 doubles whenever the agent has to leave again soon."""
 AWAY_S_MAX: Final = 960.0
@@ -210,7 +210,7 @@ class KafkaTopicReader:
             self._update_counters()
             return
         is_soon = now_s - self._away_until_s < AWAY_S_MAX
-        self._away_s = min(2 * self._away_s, AWAY_S_MAX) if is_soon else AWAY_S
+        self._away_s = min(2 * self._away_s, AWAY_S_MAX) if is_soon else REJOIN_DELAY_S
         self._away_until_s = now_s + self._away_s
         await self._commit_before_leaving()
         await self._leave()
@@ -370,7 +370,7 @@ class KafkaTopicReader:
             turn, batch = self._turn, self._batch
             waiting: list[FoundDocument] = []
             size = 0
-            until_s = time.monotonic() + TURN_S
+            until_s = time.monotonic() + TIME_SLICE_S
             for partition, messages in batch.items():
                 for message in messages:
                     place = place_of(partition, message.offset)
@@ -382,7 +382,7 @@ class KafkaTopicReader:
                             waiting, size = [], 0
                     if time.monotonic() > until_s:
                         await asyncio.sleep(0)
-                        until_s = time.monotonic() + TURN_S
+                        until_s = time.monotonic() + TIME_SLICE_S
             await self._store(waiting)
             if turn == self._turn:
                 self._next.update({one: messages[-1].offset + 1 for one, messages in batch.items() if messages})

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 import structlog
 
 from ledger.errors import ConfigError, EncodingError
-from ledgerd.agent.intake.intake import BATCH_RECORDS, TURN_S
+from ledgerd.agent.intake.intake import BATCH_RECORDS, TIME_SLICE_S
 from ledgerd.agent.intake.radius_packets import (
     AccountingRequest,
     RadiusClients,
@@ -153,7 +153,7 @@ class RadiusServer:
     async def _store_and_answer(self, received: Sequence[tuple[Datagram, bytes]]) -> None:
         """Store the documents of requests, and answer all of them. Raises StoreError; then none is answered."""
         requests: list[tuple[AccountingRequest, Datagram]] = []
-        until_s = time.monotonic() + TURN_S
+        until_s = time.monotonic() + TIME_SLICE_S
         for datagram, secret in received:
             try:
                 requests.append((parse_request(datagram.data, secret, self._names, int(time.time())), datagram))
@@ -162,7 +162,7 @@ class RadiusServer:
                 self._warn_once(datagram.host, error.sentence())
             if time.monotonic() > until_s:
                 await asyncio.sleep(0)
-                until_s = time.monotonic() + TURN_S
+                until_s = time.monotonic() + TIME_SLICE_S
         new = {
             datagram.host.encode() + request.digest: request.document
             for request, datagram in requests

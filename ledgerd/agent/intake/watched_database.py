@@ -35,12 +35,12 @@ from ledgerd.runtime.threads import run_in_thread
 
 T = TypeVar("T")
 
-FAILED_S: Final = 180
+FAILED_CALL_DELAY_S: Final = 180
 """How long the row of a failed call waits before it is stored. Proxies write a row for each gateway that they try, and
 the next gateway may still answer."""
 STOP_S: Final = 5.0
 """How long a query may take to finish when the agent stops."""
-COUNT_S: Final = 10
+COUNT_INTERVAL_S: Final = 10
 """The interval at which the unread rows are counted."""
 
 _OPTIONS: Final = frozenset({"database", "source"})
@@ -163,7 +163,7 @@ class DatabaseWatch:
             table,
             TableProgress(place, str(known_by)),
             begin=self._address.begin,
-            delay_s=0 if calls_table is None else FAILED_S,
+            delay_s=0 if calls_table is None else FAILED_CALL_DELAY_S,
             choose=list if calls_table is None else partial(final_failures, session, calls_table, table),
         )
 
@@ -214,6 +214,6 @@ class DatabaseWatch:
         """Update the counter of rows that are not read yet."""
         if not has_more:
             self.counters.waiting = 0
-        elif time.monotonic() - self._counted_s >= COUNT_S:
+        elif time.monotonic() - self._counted_s >= COUNT_INTERVAL_S:
             self._counted_s = time.monotonic()
             self.counters.waiting = sum([await self._run_in_thread(table.count_unread) for table in self._tables])

@@ -19,7 +19,7 @@ from ledgerd.agent.intake.table_reconciliation import Reconciliation
 from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.sip.tracker import MessageCounts
 
-LOOK_S: Final = 1.0
+POLL_INTERVAL_S: Final = 1.0
 """Pause before a source that had nothing new is read again."""
 SAMPLE_S: Final = 0.2
 """Pause between two readings while a sample is collected."""
@@ -145,7 +145,7 @@ class Watches:
                 logged_error = ""
                 self._log.info("watch: reading works again", watch=watch.name)
             watch.counters.is_failing, watch.counters.error = False, ""
-            await asyncio.sleep(0 if has_more else LOOK_S)
+            await asyncio.sleep(0 if has_more else POLL_INTERVAL_S)
 
 
 class DocumentSample:

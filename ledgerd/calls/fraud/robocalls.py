@@ -13,12 +13,12 @@ from ledgerd.calls.fraud.detector_types import SURPRISE_MIN, Finding, LRUTable, 
 
 COLD_CALLS: Final = "cold-calls"
 CALLERS_MAX: Final = 200_000
-TIME_MS: Final = 30 * MINUTE_MS
+WINDOW_MS: Final = 30 * MINUTE_MS
 CALLS_MIN: Final = 40
 ANSWERED_SHARE_MAX: Final = 0.5
 TALK_MS_MAX: Final = 30_000
 CALLS_EXPECTED: Final = 1.0
-"""Calls in ``TIME_MS`` that are expected even from a customer who calls for the first time."""
+"""Calls in ``WINDOW_MS`` that are expected even from a customer who calls for the first time."""
 
 
 class CustomerCallStatistics(msgspec.Struct, gc=False):
@@ -47,19 +47,19 @@ class RobocallDetector:
         if not call.caller:
             return ()
         now_ms, line = call.ended_ms, self.lines[call.line]
-        count = line.over.add(1, now_ms, TIME_MS)
+        count = line.over.add(1, now_ms, WINDOW_MS)
         # To compute what is expected takes time.
         expected = (
-            self._week.expected_sum(line.usual, now_ms, TIME_MS) + CALLS_EXPECTED if count >= CALLS_MIN else count
+            self._week.expected_sum(line.usual, now_ms, WINDOW_MS) + CALLS_EXPECTED if count >= CALLS_MIN else count
         )
         line.usual.add(1, now_ms, BASELINE_MS)
         if call.answered_ms:
-            line.answered.add(1, now_ms, TIME_MS)
-            line.talk.add(call.talk_ms, now_ms, TIME_MS)
+            line.answered.add(1, now_ms, WINDOW_MS)
+            line.talk.add(call.talk_ms, now_ms, WINDOW_MS)
         if count < CALLS_MIN:
             return ()
         line.latest = add_example(line.latest, call.call_id)
-        answered, talk_ms = line.answered.value_at(now_ms, TIME_MS), line.talk.value_at(now_ms, TIME_MS)
+        answered, talk_ms = line.answered.value_at(now_ms, WINDOW_MS), line.talk.value_at(now_ms, WINDOW_MS)
         are_robocalls = answered <= ANSWERED_SHARE_MAX * count and talk_ms <= TALK_MS_MAX * answered
         if not are_robocalls or surprise(count, expected) < SURPRISE_MIN:
             return ()

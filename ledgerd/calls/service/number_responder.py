@@ -20,7 +20,7 @@ from ledgerd.calls.sent_calls import SentCalls
 from ledgerd.runtime.clock import steady_ms
 from ledgerd.runtime.logs import get_log
 
-ANSWER_S: Final = 4.0
+RESPONSE_TIMEOUT_S: Final = 4.0
 """After this time, an answer is no longer sent, because nobody waits for it."""
 RESTART_MS: Final = 60_000
 """How long a node denies no call after a restart.
@@ -95,14 +95,14 @@ class NumberResponder:
         task.add_done_callback(self._tasks.discard)
 
     async def answer(self, sender: str, questions: list[NumberQuestion]) -> list[NumberAnswer]:
-        """Return the answers to a member's questions; none if they are not known within ``ANSWER_S``.
+        """Return the answers to a member's questions; none if they are not known within ``RESPONSE_TIMEOUT_S``.
 
         Beyond the member's limit, the answer is ``unknown``, so that no call is refused.
         """
         asked = dict.fromkeys(question.number for question in questions)
         numbers = [number for number in asked if self._count_question(sender, number)]
         try:
-            async with asyncio.timeout(ANSWER_S):
+            async with asyncio.timeout(RESPONSE_TIMEOUT_S):
                 statuses = await asyncio.gather(*(self.find_status(number) for number in numbers))
                 # [order] Then all calls that proxies have sent by now are known.
                 is_late = await self._may_lack_calls()

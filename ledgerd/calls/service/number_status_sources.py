@@ -25,7 +25,7 @@ from ledgerd.runtime.clock import steady_ms
 from ledgerd.runtime.logs import get_log, run_in_background
 
 SQLITE_HEAD: Final = b"SQLite format 3\0"
-LOOK_S: Final = 2.0
+POLL_INTERVAL_S: Final = 2.0
 """How often a file is looked at for changes."""
 LOOKUP_S: Final = 1.0
 """How long a lookup may take; the phone rings meanwhile."""
@@ -89,7 +89,7 @@ class NumberStatusFile:
     async def watch(self) -> None:
         """Read the file again whenever it changes; if it has a fault, the previous contents stay in use."""
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
             state = _file_version(self._path)
             if state == self._state:
                 continue

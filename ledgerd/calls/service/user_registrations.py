@@ -45,7 +45,7 @@ from ledgerd.runtime.logs import get_log
 
 LOOKUP_S: Final = 0.040
 """How long a proxy waits for another carrier's answer. A later answer is used for the next request."""
-FOUND_MS: Final = 30_000
+CACHE_TTL_MS: Final = 30_000
 """How long another carrier's answer is cached. A user who registers elsewhere meanwhile may miss calls."""
 NOT_FOUND_MS: Final = 5_000
 """How long it is remembered that nobody has registered, or that no answer came."""
@@ -255,7 +255,7 @@ class UserRegistrations:
             lookup.user = UserLocation(
                 location.address, location.member_id, location.until_ms, is_by_user=location.is_by_user == 1
             )
-            self._lookups.set_expiry(key, steady_ms() + FOUND_MS)
+            self._lookups.set_expiry(key, steady_ms() + CACHE_TTL_MS)
         lookup.is_done.set()
 
     def _register_for(self, member_id: str, registration: Registration) -> bool:

@@ -19,7 +19,7 @@ from ledgerd.runtime.keyfile import read_small_file
 from ledgerd.tables.encodings import decode_lenient
 
 CONNECT_S: Final = 10
-ANSWER_S: Final = 60
+QUERY_TIMEOUT_S: Final = 60
 """The longest time for a query, in seconds. Each query reads a thousand rows by an index, so it should be fast."""
 MYSQL_TIMESTAMP: Final = 7
 """The number of the column type TIMESTAMP in MySQL's protocol. Its values are moments, which are read in UTC."""
@@ -65,7 +65,7 @@ class Session:
                 "SET default_transaction_read_only = on",
                 "SET TimeZone = 'UTC'",
                 "SET DateStyle = 'ISO'",
-                f"SET statement_timeout = '{ANSWER_S}s'",
+                f"SET statement_timeout = '{QUERY_TIMEOUT_S}s'",
                 # This makes PostgreSQL read rows by an index, even before the table has statistics.
                 "SET enable_seqscan = off",
                 "SET enable_bitmapscan = off",
@@ -173,7 +173,7 @@ def _connect_mysql(address: DatabaseAddress) -> Any:
         database=address.database,
         autocommit=True,
         connect_timeout=CONNECT_S,
-        read_timeout=ANSWER_S,
+        read_timeout=QUERY_TIMEOUT_S,
         charset="utf8mb4",
         program_name="ledger-agent",
         ssl=context,

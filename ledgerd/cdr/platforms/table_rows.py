@@ -87,7 +87,7 @@ def why_not_a_call(text: str, delimiter: str, *, is_row: bool, is_whole: bool) -
 
 FILLED_MAX: Final = 3
 """The most filled cells of a total. Calls of all platforms have more."""
-WIDE: Final = 16
+WIDE_TABLE_COLUMNS: Final = 16
 """The fewest columns of a table in which FILLED_MAX filled cells are unusual for a call."""
 SEVERAL_CELLS_MAX: Final = 400
 """The most cells that are examined if a row may contain several calls. Two rows of the widest table have fewer, and the
@@ -263,7 +263,9 @@ class TableRowReader:
     def _is_total(self, cells: list[str]) -> bool:
         if self._table.is_raw:
             filled = [cell for cell in cells if cell.strip()]
-            return len(cells) >= WIDE and len(filled) <= FILLED_MAX and not any(map(MOMENT.search, filled))
+            return (
+                len(cells) >= WIDE_TABLE_COLUMNS and len(filled) <= FILLED_MAX and not any(map(MOMENT.search, filled))
+            )
 
         def is_empty(places: list[int]) -> bool:
             return bool(places) and not any(cells[place].strip() for place in places if place < len(cells))

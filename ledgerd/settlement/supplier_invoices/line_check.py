@@ -42,7 +42,7 @@ LISTED_PRICES_MAX: Final = 100
 """Number of prices of a destination that are compared with the invoice's price."""
 NAMES_MAX: Final = 3
 """Number of names or line numbers that are shown of a long list."""
-CLEARER: Final = 3
+BETTER_FIT_FACTOR: Final = 3
 """Another reading of the invoice's durations replaces the likeliest one if it is this many times closer."""
 ROUNDING_S_MAX: Final = 60
 """Billing increments add at most this to a call."""
@@ -190,7 +190,7 @@ class LineCheck:
             gap = sum(abs(total - sums.billed) for total, (_, sums) in zip(invoiced, paired, strict=True))
             gaps.append(float(gap / max(sum(invoiced), sum(sums.billed for _, sums in paired), 1)))
         best = min(gaps)
-        chosen = readings[gaps.index(best)] if best * CLEARER < gaps[0] else first
+        chosen = readings[gaps.index(best)] if best * BETTER_FIT_FACTOR < gaps[0] else first
         is_trusted = chosen.is_certain or (
             table.columns.is_named("talk", chosen.column) and not table.columns.is_quantity(chosen.column)
         )

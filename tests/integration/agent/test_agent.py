@@ -57,7 +57,7 @@ def no_long_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.programs.ledger_agent.STOP_S", 0.3)
     monkeypatch.setattr("ledgerd.agent.delivery.delivery.ASK_MS_MIN", 10)
     monkeypatch.setattr("ledgerd.agent.delivery.delivery.IDLE_S", 0.02)
-    monkeypatch.setattr("ledgerd.agent.agent.PACK_S", 0.01)
+    monkeypatch.setattr("ledgerd.agent.agent.BATCH_DELAY_S", 0.01)
     monkeypatch.setattr(node_selection, "BACKOFF_MS_MIN", 4)
     monkeypatch.setattr(node_selection, "BACKOFF_MS_MAX", 30)
 
@@ -193,7 +193,7 @@ def dead_letters(config: AgentConfig) -> list[Json]:
     return [json.loads(line) for line in lines]
 
 
-async def test_what_a_proxy_hands_in_becomes_final(tmp_path: Path) -> None:
+async def test_call_submitted_by_a_proxy_becomes_final(tmp_path: Path) -> None:
     node = FakeNode(World(tmp_path))
     async with serving(node) as url, agent_on(configure(tmp_path, url)) as (agent, proxy):
         assert await proxy.post(cdr(0)) == (202, {"status": 202, "outcome": "spooled"})
@@ -276,7 +276,7 @@ async def test_tokens_that_change_hold_without_a_restart(tmp_path: Path, monkeyp
         assert (answer[0], answer[1]["detail"]) == (401, "Authorization: invalid token")
 
 
-async def test_a_full_disk_is_said_before_it_is_too_late(tmp_path: Path) -> None:
+async def test_nearly_full_disk_is_reported_early(tmp_path: Path) -> None:
     async with agent_on(configure(tmp_path, reserve_mib=2**30)) as (agent, proxy):
         for documents in (cdr(1), [cdr(1), cdr(2)], {"bad": 1}, b"nonsense"):
             status, problem = await proxy.post(documents)
@@ -289,7 +289,7 @@ async def test_a_full_disk_is_said_before_it_is_too_late(tmp_path: Path) -> None
         assert "ledger_agent_has_room 0.0" in metrics
 
 
-async def test_whoever_sees_no_backlog_sees_all_of_it_final(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_empty_backlog_means_everything_is_final(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The thread that empties the outbox was done some time before the event loop counted what was in it."""
     settle = Outbox.delete_final
 
@@ -349,7 +349,7 @@ async def test_a_node_that_fails_in_all_ways_gets_everything_in_the_end(tmp_path
         )
 
 
-async def test_what_no_node_will_ever_take_becomes_a_dead_letter_with_its_reason(tmp_path: Path) -> None:
+async def test_permanently_refused_record_becomes_a_dead_letter_with_its_reason(tmp_path: Path) -> None:
     node = FakeNode(World(tmp_path, refuse=lambda record: record.sip_code == 603))
     documents = [cdr(number, sip_code="603" if number in {3, 5, 7} else "486") for number in range(10)]
     async with serving(node) as url, agent_on(config := configure(tmp_path, url)) as (agent, proxy):
@@ -403,10 +403,10 @@ async def test_calls_that_come_one_by_one_while_no_node_answers_are_few_transact
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A backlog of small ones would be as many signatures for the nodes to check when they are back."""
-    monkeypatch.setattr("ledgerd.agent.agent.AWAY_S", 60.0)
+    monkeypatch.setattr("ledgerd.agent.agent.OFFLINE_BATCH_DELAY_S", 60.0)
     monkeypatch.setattr("ledgerd.agent.agent.PACK_DOCUMENTS", 20)
     monkeypatch.setattr("ledgerd.agent.building.read_ahead.BATCH_DOCUMENTS", 20)
-    monkeypatch.setattr("ledgerd.agent.agent.REST_S", 0.01)
+    monkeypatch.setattr("ledgerd.agent.agent.RESUME_POLL_S", 0.01)
     world = World(tmp_path)
     async with serving(FakeNode(world)) as url, agent_on(configure(tmp_path, url)) as (agent, proxy):
         await proxy.post(cdr(0))
@@ -429,14 +429,14 @@ async def test_calls_that_come_one_by_one_while_no_node_answers_are_few_transact
 
 
 @pytest.mark.parametrize("is_end_of_turn", [True, False])
-async def test_what_comes_in_goes_before_building(
+async def test_intake_takes_priority_over_building(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_end_of_turn: bool
 ) -> None:
     """Nothing is built while it is intake's turn, unless worker processes do it."""
     is_for_intake, has_workers = True, False
     monkeypatch.setattr(IntakePriority, "is_building_paused", lambda *_: is_for_intake)
     monkeypatch.setattr(SpoolProcessor, "has_workers", lambda _: has_workers)
-    monkeypatch.setattr("ledgerd.agent.agent.REST_S", 0.01)
+    monkeypatch.setattr("ledgerd.agent.agent.RESUME_POLL_S", 0.01)
     world = World(tmp_path)
     async with serving(FakeNode(world)) as url, agent_on(configure(tmp_path, url)) as (agent, proxy):
         await proxy.post(cdr(1))
@@ -648,7 +648,7 @@ async def test_a_node_behind_tls_is_trusted_by_the_authorities_that_are_named(tm
             assert await agent.end(signal.SIGTERM) == 0
 
 
-async def test_dead_letters_are_listed_shown_mended_and_dropped(tmp_path: Path) -> None:
+async def test_dead_letters_are_listed_shown_repaired_and_dropped(tmp_path: Path) -> None:
     node = FakeNode(World(tmp_path, refuse=lambda record: record.sip_code == 603))
     async with serving(node) as url:
         config = configure(tmp_path, url)

@@ -77,7 +77,7 @@ def that_night(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.programs.ledger_agent.STOP_S", 0.3)
     monkeypatch.setattr("ledgerd.agent.delivery.delivery.ASK_MS_MIN", 10)
     monkeypatch.setattr("ledgerd.agent.delivery.delivery.IDLE_S", 0.02)
-    monkeypatch.setattr("ledgerd.agent.agent.PACK_S", 0.01)
+    monkeypatch.setattr("ledgerd.agent.agent.BATCH_DELAY_S", 0.01)
 
 
 def freeswitch(name: str, content_type: str, body: bytes) -> Post:
@@ -288,7 +288,7 @@ def watch_of(document: str, name: str, **changes: Any) -> dict[str, Any]:
 
 async def test_freeswitchs_failed_posts_are_taken_in(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """One whose answer was lost is there although it was taken: it is known. A file that is no CDR is put aside."""
-    monkeypatch.setattr("ledgerd.agent.intake.watches.LOOK_S", 0.02)
+    monkeypatch.setattr("ledgerd.agent.intake.watches.POLL_INTERVAL_S", 0.02)
     (folder := tmp_path / "json_cdr").mkdir()
     world = World(tmp_path, ledger_ms=LEDGER_MS)
     watch = watch_of("freeswitch.md", "freeswitch-failed", directory=str(folder), settle_s=0)
@@ -316,7 +316,7 @@ async def test_freeswitchs_failed_posts_are_taken_in(tmp_path: Path, monkeypatch
 
 async def test_asterisks_file_is_followed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rows come while the agent runs and while it does not; a row half written waits for its end."""
-    monkeypatch.setattr("ledgerd.agent.intake.watches.LOOK_S", 0.02)
+    monkeypatch.setattr("ledgerd.agent.intake.watches.POLL_INTERVAL_S", 0.02)
     rows = (FIXTURES / "asterisk" / "Master.csv").read_bytes()
     half = rows.index(b"second line")
     master, world = tmp_path / "Master.csv", World(tmp_path, ledger_ms=LEDGER_MS)

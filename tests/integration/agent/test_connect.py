@@ -39,7 +39,7 @@ def row(number: int) -> str:
 
 async def test_an_asterisk_is_connected_by_its_configuration(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """From /etc/asterisk to records on a ledger; a second source keeps what the first wrote."""
-    monkeypatch.setattr("ledgerd.agent.intake.watches.LOOK_S", 0.05)
+    monkeypatch.setattr("ledgerd.agent.intake.watches.POLL_INTERVAL_S", 0.05)
     etc, log = tmp_path / "asterisk", tmp_path / "log" / "cdr-csv"
     etc.mkdir()
     log.mkdir(parents=True)

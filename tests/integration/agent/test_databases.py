@@ -299,14 +299,14 @@ async def test_attempts_that_failed_count_once(
     )
     reader = Reader(server, "attempts", tmp_path, timezone="Europe/Vienna")
     assert await reader.read() == ["two 200"]
-    now_s += watched_database.FAILED_S
+    now_s += watched_database.FAILED_CALL_DELAY_S
     assert await reader.read() == ["one 486", "three 404"]
     assert await reader.read() == []
     await reader.watch.close()
     # An agent that begins at the end has none of them.
     later = Reader(server, "attempts", tmp_path / "later", timezone="Europe/Vienna", begin="end")
     assert await later.read() == []
-    now_s += watched_database.FAILED_S
+    now_s += watched_database.FAILED_CALL_DELAY_S
     assert await later.read() == []
     await later.watch.close()
 
@@ -360,7 +360,7 @@ def test_the_server_is_verified(kind: type[Server], servers: dict[str, Server]) 
 
 
 @KINDS
-def test_what_cannot_be_read_is_named(kind: type[Server], servers: dict[str, Server]) -> None:
+def test_unreadable_source_is_named(kind: type[Server], servers: dict[str, Server]) -> None:
     server = server_of(kind, servers)
     time = "TIMESTAMP" if kind is PostgreSQL else "DATETIME"
     plain = f"CREATE TABLE calls (call_id VARCHAR(40), began {time}, seconds INT)"
@@ -382,7 +382,7 @@ def test_what_cannot_be_read_is_named(kind: type[Server], servers: dict[str, Ser
 
 
 @KINDS
-async def test_whoever_is_killed_each_call_counts_once(
+async def test_each_call_counts_once_despite_kills(
     kind: type[Server], servers: dict[str, Server], tmp_path: Path
 ) -> None:
     """Agent and database are killed while rows arrive, whose transactions overlap: all calls reach the ledger."""

@@ -333,7 +333,7 @@ async def test_transactions_leave_no_lag_and_a_dead_broker_is_reported(
         # As after messages that are stored when the brokers die: their offset is to be committed.
         topic._committed = {}
         with monkeypatch.context() as short, pytest.raises(KafkaRequestFailed, match="cannot connect to any broker"):
-            short.setattr(clients, "ANSWER_S", 2.0)
+            short.setattr(clients, "CALL_TIMEOUT_S", 2.0)
             async with asyncio.timeout(30):
                 while True:
                     await topic.poll()

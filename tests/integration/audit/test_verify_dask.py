@@ -73,7 +73,7 @@ def test_without_a_scheduler_or_workers_a_sentence_says_so(parts: Parts, genesis
     assert "Traceback" not in done.stderr
 
 
-def test_what_a_killed_worker_had_another_does(parts: Parts, dask: DaskCluster) -> None:
+def test_work_of_a_killed_worker_is_reassigned(parts: Parts, dask: DaskCluster) -> None:
     batches = [
         PrecheckBatch([block.sealed], [tx for tx in block.transactions if tx])
         for _ in range(20)

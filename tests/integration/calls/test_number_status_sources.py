@@ -33,7 +33,7 @@ def responder() -> NumberResponder:
 
 
 async def test_a_file_is_read_again_when_it_changes(responder, tmp_path: Path, monkeypatch):
-    monkeypatch.setattr(number_status_sources, "LOOK_S", 0.01)
+    monkeypatch.setattr(number_status_sources, "POLL_INTERVAL_S", 0.01)
     path = tmp_path / "numbers.csv"
     path.write_text(f"number,status,member\n+4420,exclusive,\n+{PORTED},ported,beta\n")
     async with AsyncExitStack() as stack:

@@ -174,7 +174,7 @@ async def test_other_programs_use_the_service_as_the_standard_says(network, monk
     # It proves nothing, and would only hide others.
     await until(lambda: len(placed) == 1)
     monkeypatch.setattr(placement_service, "AT_ONCE", 1)
-    monkeypatch.setattr(placement_service, "PER_S", 0)
+    monkeypatch.setattr(placement_service, "SIGNATURES_PER_S", 0)
     assert [(await ask("bravo", path, *kind, "-d", token))[0] for _ in range(2)] == [201, 429]
 
 

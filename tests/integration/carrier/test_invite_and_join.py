@@ -173,7 +173,7 @@ async def test_both_commands_continue_after_an_interruption_at_each_wait(alpha, 
 
 
 @pytest.mark.parametrize("who", ["inviter", "guest", "--cancel"])
-async def test_either_side_can_refuse_and_the_other_is_told(alpha, beta, type_on, who):
+async def test_either_side_can_refuse_and_the_other_is_informed(alpha, beta, type_on, who):
     def play():
         inviting = type_on(alpha, "ledgerctl invite beta")
         joining = type_on(beta, f"ledgerctl join {inviting.read(CODE)}")

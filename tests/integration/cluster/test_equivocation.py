@@ -59,7 +59,7 @@ def ledgerctl(node: LocalNode, *arguments: str) -> subprocess.CompletedProcess[s
         (signal.SIGUSR2, (), "double-block"),
     ],
 )
-def test_a_producer_that_equivocates_is_struck(
+def test_equivocating_producer_is_ejected(
     tmp_path: Path, number: signal.Signals, options: tuple[str, ...], fault: str
 ) -> None:
     """Records go on becoming final all the while, and the three others keep the chain."""

@@ -114,7 +114,7 @@ def test_a_dry_run_sends_nothing(chain: Chain, walked: list[str]) -> None:
     assert before["dev"] in {4, 5}  # as the guide left it, or as signed elsewhere
 
 
-def test_signed_elsewhere_and_handed_in_here(chain: Chain, walked: list[str], tmp_path: Path) -> None:
+def test_transaction_signed_elsewhere_can_be_submitted(chain: Chain, walked: list[str], tmp_path: Path) -> None:
     assert walked
     out = tmp_path / "signed.tx"
     offline = ["--genesis", chain.data / "dev" / "genesis.json", "--member", "dev", "--node", "http://127.0.0.1:1"]
@@ -159,7 +159,9 @@ def test_the_second_node_is_tried_where_the_first_does_not_answer(chain: Chain, 
         (["delegate", "dev=1", "--wait", "soon"], "not a status"),
     ],
 )
-def test_what_does_not_fit_is_said_in_words(chain: Chain, walked: list[str], arguments: list[str], words: str) -> None:
+def test_inapplicable_change_gets_a_readable_error(
+    chain: Chain, walked: list[str], arguments: list[str], words: str
+) -> None:
     assert walked
     new = PrivateKey.from_seed(b"unknown").public_key.hex()
     assert words in chain.refused(*(part.replace("{new}", new) for part in arguments), *chain.govern)

@@ -90,7 +90,7 @@ def test_a_process_that_stops_meanwhile_leaves_no_backup(node, tmp_path, monkeyp
         write_backup(node.directory, Stopping(), with_chain=True, now_ms=NOW_MS)
 
 
-def test_who_gives_up_holds_nobody_up(node, tmp_path):
+def test_abandoned_backup_blocks_no_other(node, tmp_path):
     class Full(io.BytesIO):
         def write(self, data):
             raise OSError(28, "No space left on device")
@@ -104,7 +104,7 @@ def test_who_gives_up_holds_nobody_up(node, tmp_path):
     assert not (tmp_path / "new" / "FORMAT").exists()
 
 
-def test_the_door_goes_with_the_process(tmp_path):
+def test_backup_socket_is_removed_on_exit(tmp_path):
     store = LevelStore(tmp_path / "data")
     with serve_backups(BackupParts("node", tmp_path / "data", store)):
         assert (tmp_path / "data" / SOCKET_NAME).is_socket()
@@ -112,7 +112,7 @@ def test_the_door_goes_with_the_process(tmp_path):
     store.close()
 
 
-def test_a_directory_that_takes_no_socket_is_told_of(tmp_path):
+def test_directory_that_cannot_hold_a_socket_is_reported(tmp_path):
     """Everything else works there."""
     (tmp_path / SOCKET_NAME).mkdir()
     with capture_logs() as logs, serve_backups(BackupParts("agent", tmp_path)):

@@ -86,7 +86,7 @@ def serving(answer_to: Callable[[str], Answer]) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("name", STRANGERS)
-def test_what_listens_and_is_no_ledgerd_is_named(name: str) -> None:
+def test_other_program_on_the_port_is_named(name: str) -> None:
     answer, what = STRANGERS[name]
     with serving(lambda _: answer) as url:
         status, findings = examine(url, "--timeout", "5")
@@ -131,7 +131,7 @@ def test_one_that_answers_a_byte_at_a_time_is_given_up() -> None:
     assert findings[0]["what"] == "it responds, but did not finish within 1200 ms"
 
 
-def test_what_is_no_address_is_refused() -> None:
+def test_invalid_address_is_refused() -> None:
     done = CliRunner().invoke(app, ["doctor", "127.0.0.1:8080"])
     assert "invalid API URL" in str(done.exception)
 
@@ -231,7 +231,7 @@ def test_a_network_that_is_well_and_one_node_that_stops(tmp_path: Path) -> None:
             agent.wait_stopped()
 
 
-def test_a_clock_that_is_off_and_a_node_cut_off_are_told(tmp_path: Path) -> None:
+def test_clock_skew_and_an_isolated_node_are_reported(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "net", slot_ms=1_000) as (cluster, nodes):
         feeder = Feeder(cluster)
         make_final(feeder, nodes[0])

@@ -87,7 +87,7 @@ async def test_a_file_has_every_record_in_units_of_people(served, tmp_path):
     assert [path.name for path in tmp_path.iterdir()] == ["calls.parquet"]
 
 
-async def test_calls_that_the_node_has_not_seen_are_told_of(monkeypatch, tmp_path):
+async def test_calls_that_the_node_has_not_seen_are_reported(monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     node = ApiNode()
     await node.submit_transactions([encode(sign([encode(record) for record in RECORDS[:20]]))])
@@ -131,7 +131,7 @@ async def test_a_folder_has_a_file_for_each_day(served, tmp_path):
     assert len(list((tmp_path / "calls").glob("*.csv"))) == 2
 
 
-async def test_what_was_cut_off_goes_on_and_never_looks_whole(served, tmp_path, monkeypatch):
+async def test_interrupted_export_resumes_and_never_looks_complete(served, tmp_path, monkeypatch):
     get, asked = Client.get_bytes, []
 
     def cut(client: Client, path: str, **bounds: int) -> bytes:
@@ -151,7 +151,7 @@ async def test_what_was_cut_off_goes_on_and_never_looks_whole(served, tmp_path, 
     assert [path.name for path in tmp_path.iterdir()] == ["calls.parquet"]
 
 
-async def test_what_cannot_be_done_is_told_before_anything_is_fetched(served, tmp_path, monkeypatch):
+async def test_impossible_export_is_refused_before_any_download(served, tmp_path, monkeypatch):
     monkeypatch.setattr(Client, "get_bytes", None)
     (tmp_path / "calls.parquet").touch()
     assert await served.refusal("calls.parquet") == (
@@ -234,7 +234,7 @@ async def verify(served: Served, name: str) -> tuple[int, str]:
     return result.exit_code, result.stdout
 
 
-async def test_whoever_gets_a_file_can_check_it(served, tmp_path):
+async def test_recipient_can_verify_an_export(served, tmp_path):
     """Files were made from an edited table, and a bill was wrong by 360,000 s."""
     assert (await served.export("calls.parquet")).exit_code == 0
     last = read(tmp_path / "calls.parquet")[-1]["height"]
@@ -270,7 +270,7 @@ async def test_files_of_some_calls_and_for_spreadsheets_can_be_checked(served, t
     assert (status, f"column carrier: expected {MEMBER}, found other" in verdict) == (1, True)
 
 
-async def test_what_is_no_export_is_refused(served, tmp_path):
+async def test_invalid_export_is_refused(served, tmp_path):
     (tmp_path / "bill.csv").write_text("caller,seconds\n1,2\n")
     (tmp_path / "bill.xlsx").write_text("")
     (tmp_path / "bill.parquet").write_text("")

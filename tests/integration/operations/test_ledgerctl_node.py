@@ -199,7 +199,7 @@ def test_show_a_record_for_people(node: LocalNode, handed: list[dict[str, Any]])
 @pytest.mark.parametrize(
     "arguments", [("block", "999999"), ("block", "xyz"), ("tx", "../status"), ("record", "00" * 32 + "/0")]
 )
-def test_what_is_not_there_is_an_error_with_status_one(node: LocalNode, arguments: tuple[str, ...]) -> None:
+def test_missing_item_exits_with_status_one(node: LocalNode, arguments: tuple[str, ...]) -> None:
     done = run(node, "show", *arguments)
     assert (done.returncode, done.stdout, done.stderr.splitlines()[0].startswith("error: no")) == (1, "", True)
 

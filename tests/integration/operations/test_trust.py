@@ -110,7 +110,7 @@ def test_the_authorities_of_a_file_are_trusted(capsys, monkeypatch, serve: Serve
         (["other.test"], (-1, 9), "IP address mismatch", "Use a host name that the certificate was issued for"),
     ],
 )
-def test_what_is_wrong_with_a_certificate_is_said(
+def test_certificate_fault_is_explained(
     capsys, monkeypatch, serve: Serve, authority: Pair, tmp_path, hosts, days, reason, hint
 ) -> None:
     url = serve(write_certificate(tmp_path, "node", hosts=hosts, signer=authority, days=days))

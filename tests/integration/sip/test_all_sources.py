@@ -242,7 +242,7 @@ def summarise(results: Iterable[TrialResult]) -> list[tuple[Outcome, int]]:
 async def test_four_sources_give_the_same_records(
     database: MariaDB, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(watched_database, "FAILED_S", 0)
+    monkeypatch.setattr(watched_database, "FAILED_CALL_DELAY_S", 0)
     hep_port = free_udp_port()
     hep = parse_hep_settings("hep", {"hep": f"127.0.0.1:{hep_port}", "senders": ["127.0.0.1"]})
     mirroring = asyncio.create_task(sample_calls(hep, ADAPTERS["hep"], wait_s=90, calls_max=len(OUTCOMES)))

@@ -98,7 +98,7 @@ class Desk:
         return reply, json.loads(reply.body)
 
 
-async def test_what_is_on_disk_is_accepted() -> None:
+async def test_cdr_is_accepted_once_it_is_on_disk() -> None:
     desk = Desk()
     for body, answer in (
         (CDR, {"status": 202, "outcome": "spooled"}),
@@ -150,13 +150,13 @@ async def test_how_long_posts_take_is_counted_whatever_the_answer(monkeypatch: p
 
 
 @pytest.mark.parametrize("headers", [{"content_length": "67108864"}, {"transfer_encoding": "chunked"}])
-async def test_who_needs_no_token_may_send_no_body(headers: dict[str, str]) -> None:
+async def test_request_without_a_token_may_have_no_body(headers: dict[str, str]) -> None:
     """It would take the memory that CDRs need."""
     reply, problem = await Desk().ask(b"", "/healthz", method="GET", **headers)
     assert (reply.status, problem["detail"]) == (413, "body: this endpoint does not accept a body (expected 0 bytes)")
 
 
-async def test_a_parameter_that_means_nothing_is_told_and_costs_no_record() -> None:
+async def test_unknown_parameter_is_reported_and_loses_no_record() -> None:
     """A proxy keeps what is answered 404, and gives up what is answered 400."""
     desk = Desk()
     assert (await desk.ask(CDR, "/v1/ingest/kamailio?uuid=a_6b8e"))[0].status == 202
@@ -182,7 +182,7 @@ async def test_a_bad_one_of_several_is_a_dead_letter_and_the_others_are_kept() -
     assert (desk.writer.written, desk.dead) == ([(1, CDR)], [(1, BAD)])
 
 
-async def test_missing_parties_are_told_with_the_likely_reason() -> None:
+async def test_missing_parties_are_reported_with_the_likely_reason() -> None:
     desk = Desk()
     _, found = await desk.ask(CDR.replace(b'"from"', b'"form"'))
     (warning,) = found["warnings"]
@@ -326,7 +326,7 @@ async def test_a_bad_one_alone_names_its_field(body: bytes, field_: str) -> None
     ("failure", "status"), [(StoreFull("full"), 507), (StoreError("slow"), 503), (RuntimeError("bug"), 500)]
 )
 @pytest.mark.parametrize("body", [CDR, b"[" + CDR + b"," + BAD + b"]"])
-async def test_what_the_disk_refuses_stays_with_the_sender(failure: Exception, status: int, body: bytes) -> None:
+async def test_cdr_refused_by_the_disk_stays_with_the_sender(failure: Exception, status: int, body: bytes) -> None:
     """Nothing of the post is kept, neither in the spool nor among the dead letters."""
     desk = Desk()
     desk.writer.failure = failure
@@ -394,7 +394,7 @@ async def test_who_is_let_in(authorization: str, status: int) -> None:
         ({"path": "/healthz"}, 405, "method"),
     ],
 )
-async def test_what_is_not_asked_rightly(changes: dict[str, str], status: int, field_: str) -> None:
+async def test_malformed_request_is_refused(changes: dict[str, str], status: int, field_: str) -> None:
     reply, found = await Desk().ask(CDR, **changes)
     assert (reply.status, found["field"]) == (status, field_)
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledgerd.agent.spool_processor import SEEN_MS, TURN_S, IntakePriority
+from ledgerd.agent.spool_processor import PAUSE_MAX_S, RATE_WINDOW_MS, IntakePriority
 
 LOOK_MS = 100
 BUILT_PER_S = 3_000
@@ -52,23 +52,23 @@ def test_what_can_be_built_as_it_comes_is_built(per_s: int) -> None:
 @pytest.mark.parametrize("per_s", [3_300, 13_000])
 def test_a_flood_that_does_not_end_shares_the_core(per_s: int) -> None:
     play = Play()
-    assert play.run(20 * TURN_S, per_s) == pytest.approx(0.5, abs=0.02)
-    assert play.built == pytest.approx(10 * TURN_S * BUILT_PER_S, rel=0.05)
+    assert play.run(20 * PAUSE_MAX_S, per_s) == pytest.approx(0.5, abs=0.02)
+    assert play.built == pytest.approx(10 * PAUSE_MAX_S * BUILT_PER_S, rel=0.05)
 
 
 def test_after_a_flood_the_next_burst_goes_first_again() -> None:
     play = Play()
-    play.run(TURN_S + 5, 13_000)
-    play.run(10 * TURN_S, 0)
+    play.run(PAUSE_MAX_S + 5, 13_000)
+    play.run(10 * PAUSE_MAX_S, 0)
     assert play.run(10, 13_000) > 0.97
 
 
 def test_a_look_that_comes_at_once_says_the_same_again() -> None:
     play = Play()
     play.run(1, 13_000)
-    for ms in range(SEEN_MS):
+    for ms in range(RATE_WINDOW_MS):
         assert play.turns.is_building_paused(play.now_ms + ms, play.taken, play.taken - play.built)
-    assert not IntakePriority(0, 0, 0).is_building_paused(SEEN_MS - 1, 10_000, 10_000)
+    assert not IntakePriority(0, 0, 0).is_building_paused(RATE_WINDOW_MS - 1, 10_000, 10_000)
 
 
 @given(st.lists(st.tuples(st.integers(0, 5_000), st.integers(0, 10**6), st.integers(0, 10**6)), max_size=60))
@@ -82,4 +82,4 @@ def test_building_is_never_kept_for_longer_than_a_turn(steps: list[tuple[int, in
         elif since_ms is None:
             since_ms = now_ms
         # A look that comes at once says what the one before said.
-        assert since_ms is None or now_ms - since_ms < TURN_S * 1000 + SEEN_MS
+        assert since_ms is None or now_ms - since_ms < PAUSE_MAX_S * 1000 + RATE_WINDOW_MS

@@ -74,7 +74,7 @@ def rows(path: Path) -> Iterator[tuple[bytes, bytes]]:
     store.close()
 
 
-def test_what_is_restored_is_what_there_was(node: Path, backup: bytes, tmp_path: Path) -> None:
+def test_restore_reproduces_the_original(node: Path, backup: bytes, tmp_path: Path) -> None:
     restored(backup, tmp_path / "new")
     assert files(tmp_path / "new") == files(node)
     changed = set(rows(node)) ^ set(rows(tmp_path / "new"))
@@ -152,7 +152,7 @@ def test_a_directory_of_something_else_is_refused(tmp_path: Path, name: str) -> 
         write_backup(tmp_path / name, io.BytesIO(), with_chain=True, now_ms=NOW_MS)
 
 
-def test_what_is_there_is_never_replaced(node: Path, backup: bytes, tmp_path: Path) -> None:
+def test_existing_files_are_never_replaced(node: Path, backup: bytes, tmp_path: Path) -> None:
     shutil.copytree(node, tmp_path / "data")
     before = files(tmp_path / "data")
     (tmp_path / "data" / RESTORING).mkdir()

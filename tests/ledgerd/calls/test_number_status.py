@@ -42,7 +42,7 @@ def test_a_number_may_be_shared_with_several():
         ([], "numbers.csv", "header row"),
     ],
 )
-def test_what_cannot_be_read_is_refused_with_its_line(lines, place, reason):
+def test_unreadable_entry_is_refused_with_its_line(lines, place, reason):
     with pytest.raises(ConfigError) as raised:
         read_statuses(lines, where="numbers.csv")
     assert raised.value.where == place

@@ -38,7 +38,7 @@ def test_one_prefix_in_many_spellings(text: str) -> None:
         ("+45 12 34 56 78", "complete telephone number"),  # Danish numbers have no more digits than that
     ],
 )
-def test_what_is_none(text: str, why: str) -> None:
+def test_invalid_prefix_is_refused(text: str, why: str) -> None:
     with pytest.raises(EncodingError, match=why) as caught:
         parse_prefix(text, where="here")
     assert caught.value.where == "here"

@@ -291,7 +291,7 @@ def test_codec_nobody_knows():
 @pytest.mark.parametrize(
     ("codec", "told"), [("+447700900123", "+000000000000"), ("sip:anna@host.test", "xxx:xxxx@xxxx.xxxx"), ("7x", "0x")]
 )
-def test_a_private_value_in_the_column_of_the_codec_is_not_told(codec: str, told: str) -> None:
+def test_private_value_in_the_codec_column_is_not_disclosed(codec: str, told: str) -> None:
     _, _, warnings = build_record(replace(parse_cdr(SAMPLES[0]), codec=codec), CarrierProfile(KEY), SALTS)
     assert f"codec {told} is not in the registry: recorded as unknown" in warnings
 

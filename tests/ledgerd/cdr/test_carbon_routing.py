@@ -84,7 +84,7 @@ def test_a_clean_grid_beats_a_good_building_and_the_other_way_round() -> None:
         "x=GB,1.2,sip:a b",
     ],
 )
-def test_what_is_no_place(text: str) -> None:
+def test_invalid_place_is_refused(text: str) -> None:
     with pytest.raises(ConfigError, match="invalid point of presence"):
         parse_pop(text)
 

@@ -110,7 +110,7 @@ def test_both_carriers_say_the_same_of_one_call() -> None:
         (2, {"from": "sip:+33123456789@example.net"}, 0),
     ],
 )
-def test_where_the_caller_was_is_said_since_version_3(version: int, fields: dict[str, str], origin: int) -> None:
+def test_caller_location_is_included_since_version_3(version: int, fields: dict[str, str], origin: int) -> None:
     linked = linking("bora", {"address": "192.0.2.1"})
     (sent,) = records_by("alba", linked, cdr(1, dst_ip="192.0.2.1", src_ip="10.0.0.1", **fields), version=version)
     tokens = tokens_in("alba", sent)
@@ -118,7 +118,7 @@ def test_where_the_caller_was_is_said_since_version_3(version: int, fields: dict
     assert tokens.origin == origin
 
 
-def test_nothing_is_said_of_a_sensitive_caller() -> None:
+def test_nothing_is_disclosed_about_a_sensitive_caller() -> None:
     linked = linking("bora", {"address": "192.0.2.1"})
     call = (
         Adapters({})

@@ -123,7 +123,7 @@ def test_an_extreme_or_r_beyond_its_loss_is_left_out_alone():
     assert [text.split(":")[0] for text in warnings] == ["best left out", "r_milli left out"]
 
 
-def test_a_figure_left_out_of_several_readings_is_said_once():
+def test_figure_omitted_from_several_readings_is_reported_once():
     beyond = replace(NONE_GIVEN, loss_ppm=2**32 - 1)
     unrated = heard(QualityMethod.G107, average=NONE_GIVEN, lowest=beyond, highest=beyond)
     rated = heard(QualityMethod.MEASURED, observer=Observer.CALLEE, average=replace(beyond, mos_milli=4_200))
@@ -274,7 +274,7 @@ COMPLETE = {"average": NONE_GIVEN, "one_way_us": 120_000, "packets_expected": 29
         ),
     ],
 )
-def test_what_cannot_be_rated_says_why_and_leaves_it_to_another_observer(figures, codec, warning):
+def test_unratable_reading_gives_the_reason_and_defers_to_another_observer(figures, codec, warning):
     found = heard(QualityMethod.MEASURED, **figures)
     record, warnings = built(found, codec=codec)
     assert record.quality is None
@@ -361,7 +361,7 @@ def test_a_reported_mos_goes_before_a_calculated_one():
         (NETWORK, {**SHORT, "end_ms": CALL.answer_ms + 4_000}, "4000 ms of talk time is too short to compute one"),
     ],
 )
-def test_what_g107_cannot_rate_says_why(average, changes, why):
+def test_reading_that_g107_cannot_rate_gives_the_reason(average, changes, why):
     record, (warning,) = built(heard(QualityMethod.MEASURED, average=average), **LONG | changes)
     assert record.quality is None
     assert why in warning
@@ -413,7 +413,7 @@ def test_levels_that_contradict_others_are_left_out(changes, missing, warning):
     assert warnings[0].startswith(warning)
 
 
-def test_what_the_document_says_goes_before_the_profile():
+def test_document_values_take_precedence_over_the_profile():
     record, _ = built(leg=Leg.ORIGINATING)
     assert (record.leg, record.service) == (Leg.ORIGINATING, Service.VOICE)
     call = replace(CALL, leg=Leg.TERMINATING, service=Service.VIDEO, notes=("a field was left out",), codec="QCELP")

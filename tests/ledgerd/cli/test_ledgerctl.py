@@ -527,13 +527,13 @@ def test_a_problem_document_becomes_an_error_with_its_facts() -> None:
 
 
 @pytest.mark.parametrize(("status", "advice"), [(401, "--token-file FILE"), (403, "token new NAME --role ROLE")])
-def test_who_lacks_a_token_is_told_how_to_get_one(status: int, advice: str) -> None:
+def test_missing_token_error_says_how_to_get_one(status: int, advice: str) -> None:
     hint = response_fault(status, json.dumps({"title": "No", "detail": "not known"}).encode(), "http://h").hint
     assert (advice in hint, "ledgerctl token new" in hint) == (True, True)
 
 
 @pytest.mark.parametrize("body", [b"", b"<html>", b"[]", b"{}", b"\xff"])
-def test_an_answer_that_is_not_a_nodes_is_said_to_be_none(body: bytes) -> None:
+def test_response_of_another_program_is_reported_as_not_a_node(body: bytes) -> None:
     assert response_fault(502, body, "http://h").what == "the response is not from a ledgerd node"
 
 
@@ -619,7 +619,7 @@ def test_values_are_shown_on_one_line() -> None:
     assert flatten({"a": {"b": 1, "c": {"d": None}}, "e": [1]}) == {"a.b": 1, "a.c.d": None, "e": [1]}
 
 
-def test_times_are_told_as_people_read_them() -> None:
+def test_times_are_shown_in_readable_form() -> None:
     facts = {"record": {"setup_ms": 1_795_231_127_900, "answer_ms": 0, "jitter_buffer_ms": 60}, "index": 0}
     told = {"setup_ms": "1795231127900  2026-11-21 03:18:47 UTC", "answer_ms": "0  never", "jitter_buffer_ms": 60}
     assert add_readable_times(facts) == {"record": told, "index": 0}
@@ -642,7 +642,7 @@ def test_ids_side_by_side_are_abridged_and_one_alone_is_whole(capsys: pytest.Cap
     assert capsys.readouterr().out.split() == ["one", "two", "chain_id", short, short, "height", "3", "3"]
 
 
-def test_a_name_that_does_not_resolve_is_said_in_words(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unresolvable_name_gets_a_readable_error(monkeypatch: pytest.MonkeyPatch) -> None:
     def resolve(*_args: object, **_kwargs: object) -> None:
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 

@@ -184,7 +184,7 @@ def test_which_blocks_are_archived() -> None:
         assert "archive" in {each.check for each in findings}
 
 
-def test_what_is_not_well_says_what_to_do() -> None:
+def test_every_problem_comes_with_a_fix() -> None:
     findings = told(Answers(four(status={"is_disk_full": True}), silent=[NoAnswer("http://x", "silence", "start it")]))
     assert findings
     assert [each for each in findings if not each.todo] == []
@@ -292,7 +292,7 @@ def test_a_node_of_another_chain_than_the_file_is_not_what_was_meant() -> None:
     assert [(each.level, each.check) for each in found] == [(Level.BAD, "chain")] * 4
 
 
-def test_two_histories_are_told_above_all() -> None:
+def test_two_histories_are_reported_first() -> None:
     found = told(
         Answers(
             four(),
@@ -350,7 +350,7 @@ def test_a_chain_that_has_not_begun_is_not_well_and_not_late() -> None:
 # -- votes -----------------------------------------------------------------------------------------------------------
 
 
-def test_who_does_not_vote_is_named_with_the_height() -> None:
+def test_non_voting_member_is_named_with_the_height() -> None:
     (found,) = told(Answers(everywhere(votes_of(delta=HEIGHT - 4))))
     assert (found.level, found.check, found.about) == (Level.BAD, "votes", "delta")
     assert found.what == "has not voted since block 997; the chain tolerates no further failure"
@@ -383,7 +383,7 @@ def test_while_nothing_becomes_final_the_newest_block_tells_who_votes() -> None:
     assert found[1].what == "has not voted since block 1,002; too many are silent for blocks to become final"
 
 
-def test_a_chain_that_tolerates_no_failure_is_told_while_all_is_well() -> None:
+def test_chain_without_fault_tolerance_is_reported_while_healthy() -> None:
     three = producers(
         faults_tolerated=0, voting=answer_of(CurrentVotingSet, set_id=2, producers=PRODUCERS.voting.producers[:3])
     )
@@ -391,7 +391,7 @@ def test_a_chain_that_tolerates_no_failure_is_told_while_all_is_well() -> None:
     assert (found.level, found.what) == (Level.WARN, "all 3 producers vote, but the chain tolerates no failure")
 
 
-def test_that_the_next_election_leaves_too_few_is_told_before() -> None:
+def test_too_few_producers_after_the_next_election_is_reported_in_advance() -> None:
     """A member revoked its only node key, and all was well until one of the other three was restarted."""
     keys = [
         answer_of(Key, key_id="ab" * 20, member_id="delta", standing="retiring", roles=["node"]),
@@ -509,7 +509,7 @@ def test_certificates_tell_who_signed_them_as_far_as_the_set_is_known() -> None:
 
 
 @pytest.mark.parametrize(("sealed", "missed", "is_said"), [(2, 3, True), (3, 3, False), (0, 2, False), (0, 3, True)])
-def test_who_misses_more_than_half_of_its_slots_is_named(sealed: int, missed: int, *, is_said: bool) -> None:
+def test_producer_that_misses_more_than_half_of_its_slots_is_named(sealed: int, missed: int, *, is_said: bool) -> None:
     seats = [*PRODUCERS.producers[:3], answer_of(Seat, member_id="delta", sealed=sealed, missed=missed)]
     expected = [(Level.WARN, "slots", "delta")] if is_said else []
     assert said(Answers(everywhere(producers(producers=seats)))) == expected
@@ -527,7 +527,7 @@ def test_too_few_peers_are_bad_and_one_that_is_not_there_is_a_warning() -> None:
     assert found.what == "2 peers, with 3 of 4 voters in reach; not connected: delta"
 
 
-def test_a_connection_that_only_one_side_has_is_told() -> None:
+def test_one_sided_connection_is_reported() -> None:
     nodes = [node("alpha"), with_peers("beta", "gamma", "delta"), node("gamma"), node("delta")]
     found = [(each.about, each.what) for each in told(Answers(nodes)) if "but not the other way round" in each.what]
     assert found == [("alpha http://alpha:8080", "it lists beta as a peer, but not the other way round")]
@@ -561,7 +561,7 @@ def proposals(left_ms: int) -> list[NodeAnswers]:
     return [node(name, proposals=[proposal]) for name in NAMES]
 
 
-def test_a_proposal_about_to_expire_is_told_a_day_before() -> None:
+def test_expiring_proposal_is_reported_a_day_before() -> None:
     assert told(Answers(proposals(86_400_000))) == []
     (found,) = told(Answers(proposals(86_399_999)))
     assert (found.level, found.about) == (Level.WARN, "proposal 3f21c000")
@@ -576,7 +576,7 @@ def test_a_proposal_about_to_expire_is_told_a_day_before() -> None:
         (267, ["delta"], Level.WARN, "on the rules, is approved; may not be supported by: delta"),
     ],
 )
-def test_whose_node_would_stop_is_told_before_the_rules_change(
+def test_node_that_would_stop_is_reported_before_the_rules_change(
     weight: int, not_able: list[str], level: Level, what: str
 ) -> None:
     decided = answer_of(
@@ -598,7 +598,7 @@ def test_a_change_of_the_voting_set_that_takes_too_long(minutes: int, level: Lev
     assert said(Answers(nodes)) == ([] if level is None else [(level, "governance", "chain")])
 
 
-def test_members_struck_and_keys_that_retire_are_named() -> None:
+def test_ejected_members_and_retiring_keys_are_named() -> None:
     keys = [
         answer_of(Key, key_id="ab" * 20, member_id="beta", standing="retiring", roles=["node"]),
         answer_of(Key, key_id="cd" * 20, member_id="beta", standing="active", roles=["node"]),
@@ -610,7 +610,7 @@ def test_members_struck_and_keys_that_retire_are_named() -> None:
 
 
 @pytest.mark.parametrize(("used", "level"), [(799, Level.OK), (800, Level.WARN), (1_000, Level.WARN)])
-def test_who_nears_its_daily_allowance_is_named(used: int, level: Level) -> None:
+def test_member_near_its_daily_allowance_is_named(used: int, level: Level) -> None:
     parts = {"records": AllowanceUse(used * 10_000, 10_000_000), "other": AllowanceUse(0, 500_000)}
     members = [MemberAnswer("beta", parts), MemberAnswer("gamma")]
     (found,) = [one for one in examine(Answers([node("alpha", members=members)])) if one.check == "allowance"]
@@ -652,7 +652,7 @@ def test_a_watch_that_fails_is_named() -> None:
     assert (found.level, found.what) == (Level.BAD, "nothing can be read from watch.cdrs, watch.log")
 
 
-def test_ports_are_told_with_what_is_lost() -> None:
+def test_port_problems_are_reported_with_the_losses() -> None:
     """And with whoever sends in vain."""
     counts = {"a": {"read": 70, "lost": 1, "refused": 0}, "b": {"read": 0, "lost": 0, "refused": 3}}
     watches = {name: CdrSourceAnswer(2, "calls", "", packets=packets) for name, packets in counts.items()}
@@ -687,7 +687,7 @@ def test_doubts_about_mirrored_calls_are_reported(messages: int, level: Level) -
     ]
 
 
-def test_topics_are_told_with_what_is_wrong() -> None:
+def test_topic_problems_are_reported() -> None:
     watches = {
         "a": CdrSourceAnswer(12, "messages", "", 3),
         "b": CdrSourceAnswer(0, "messages", "", 0),
@@ -717,7 +717,7 @@ def test_a_topic_that_lacks_most_final_records_is_not_well() -> None:
     assert (first.level, first.what.endswith(f"up to block 0, {HEIGHT:,} blocks behind")) == (Level.WARN, True)
 
 
-def test_a_damaged_vault_is_told() -> None:
+def test_damaged_vault_is_reported() -> None:
     (found,) = told(Answers([], agents=[AgentAnswers("http://agent:8090", HEALTH, vault_damaged=2)]))
     assert (found.level, found.what) == (Level.WARN, "2 places in its vault cannot be read")
 
@@ -729,12 +729,12 @@ leaves = st.none() | st.booleans() | st.integers() | st.text()
 
 
 @given(st.recursive(leaves, lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner), max_leaves=8))
-def test_what_is_no_status_is_no_answer(document: Any) -> None:
+def test_invalid_status_counts_as_no_response(document: Any) -> None:
     with pytest.raises(EncodingError):
         read_answer(document, StatusAnswer)
 
 
-def test_what_an_answer_has_beyond_is_passed_over() -> None:
+def test_unknown_response_fields_are_ignored() -> None:
     document = msgspec.to_builtins(STATUS)
     assert read_answer({**document, "of_tomorrow": 1}, StatusAnswer) == STATUS
 

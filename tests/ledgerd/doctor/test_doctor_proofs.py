@@ -56,7 +56,7 @@ def test_a_final_block_is_proven_over_every_change_of_the_voting_set(cluster: Cl
     assert "headers" not in source.asked
 
 
-def test_what_does_not_hold_is_a_lie_and_what_is_not_answered_silence(cluster: Cluster, genesis: Genesis) -> None:
+def test_false_proof_is_distinguished_from_no_response(cluster: Cluster, genesis: Genesis) -> None:
     one, source = follower(cluster, genesis)
     source.forge = lambda question, answer: answer[:-1] if question == "history" else answer
     proof = _follow_with_proofs(one)
@@ -85,7 +85,7 @@ def test_nodes_of_two_histories_do(cluster: Cluster, forked: Cluster, genesis: G
     assert "two different blocks are final at the same height" in conflict.what
 
 
-def test_a_node_that_is_silent_when_compared_is_told_of(cluster: Cluster, young: Cluster, genesis: Genesis) -> None:
+def test_node_that_is_silent_during_comparison_is_reported(cluster: Cluster, young: Cluster, genesis: Genesis) -> None:
     """It may have proven its own final block before, and have signed another history as well."""
     (low, _), (high, source) = follower(young, genesis, "http://b"), follower(cluster, genesis)
     for each in (low, high):

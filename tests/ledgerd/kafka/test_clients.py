@@ -67,7 +67,7 @@ def test_a_fault_of_the_program_stays_one() -> None:
 
 async def test_unacknowledged_messages_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """An idempotent producer of the library would send them for ever."""
-    monkeypatch.setattr(producer, "ANSWER_S", 0.01)
+    monkeypatch.setattr(producer, "CALL_TIMEOUT_S", 0.01)
 
     class Unanswered:
         client = SimpleNamespace(close=well)

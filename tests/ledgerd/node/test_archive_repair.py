@@ -146,7 +146,7 @@ async def test_files_that_hold_are_read_whole(place: Place) -> None:
 
 
 @pytest.mark.parametrize("how", ["altered", "cut", "empty", "missing"])
-async def test_a_damaged_file_is_made_anew(place: Place, how: str) -> None:
+async def test_damaged_file_is_rebuilt(place: Place, how: str) -> None:
     path = place.folder / SECOND
     good = path.read_bytes()
     spoil(path, how)
@@ -161,7 +161,7 @@ async def test_a_damaged_file_is_made_anew(place: Place, how: str) -> None:
     assert read_block(place.store, read_final_id(place.store, 5) or b"") is None, "it is dropped again"
 
 
-async def test_what_is_left_of_a_file_is_not_asked_for(place: Place) -> None:
+async def test_intact_parts_of_a_file_are_not_requested(place: Place) -> None:
     """Only what its proof or its end had is gone."""
     spoil(place.folder / SECOND, "missing")
     await place.keeper.repair(1)
@@ -175,7 +175,7 @@ async def test_what_is_left_of_a_file_is_not_asked_for(place: Place) -> None:
     assert (place.folder / SECOND).read_bytes() == data
 
 
-async def test_what_no_peer_has_is_named_and_nothing_is_left_behind(place: Place) -> None:
+async def test_data_that_no_peer_has_is_named_and_nothing_is_left_behind(place: Place) -> None:
     block = read_block(place.peer.store, read_final_id(place.peer.store, 6) or b"")
     assert block is not None
     place.peer.lacks = {item.tx_id for item in block.body}
@@ -189,7 +189,7 @@ async def test_what_no_peer_has_is_named_and_nothing_is_left_behind(place: Place
     assert place.archive.names() == [f"{0:011d}1-{3:012d}.archive", f"{8:012d}-{11:012d}.archive"]
 
 
-async def test_a_liar_brings_nothing_in(place: Place) -> None:
+async def test_forged_data_is_not_stored(place: Place) -> None:
     place.peer.is_liar = True
     spoil(place.folder / SECOND, "missing")
     with pytest.raises(StoreError, match="no peer has a block"):
@@ -228,7 +228,7 @@ class PowerCut(StoreError):
     """The machine stops at this write."""
 
 
-async def test_a_crash_while_a_file_is_mended_loses_nothing(place: Place) -> None:
+async def test_crash_during_repair_loses_nothing(place: Place) -> None:
     """Before each write: what came back meanwhile goes again, and the next attempt finishes it."""
     good = (place.folder / SECOND).read_bytes()
     keeper, done = place.keeper, 0

@@ -248,7 +248,9 @@ async def test_nothing_goes_where_the_archive_is_not_mounted(
     assert await all_steps(keeper(store, genesis, place, tmp_path)) == 2
 
 
-async def test_what_is_young_stays(store: LevelStore, genesis: Genesis, place: ArchiveStorage, tmp_path: Path) -> None:
+async def test_recent_blocks_are_not_archived(
+    store: LevelStore, genesis: Genesis, place: ArchiveStorage, tmp_path: Path
+) -> None:
     """The last block of the second file is seven seconds old, the third file's eleven."""
     now_ms = GENESIS_MS + 3_600_000 + 8_500
     assert await all_steps(keeper(store, genesis, place, tmp_path, now_ms=lambda: now_ms)) == 2

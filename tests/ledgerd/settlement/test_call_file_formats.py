@@ -287,7 +287,7 @@ def test_a_date_that_may_be_two_is_provisional_if_the_rate_depends_on_it(tmp_pat
         ("%PDF-1.7\n", "this is a PDF"),
     ],
 )
-def test_what_is_no_file_of_calls_is_refused_in_a_sentence(text: str, words: str, tmp_path: Path) -> None:
+def test_non_call_file_gets_a_readable_error(text: str, words: str, tmp_path: Path) -> None:
     ours, theirs = tmp_path / "a.csv", tmp_path / "b.csv"
     ours.write_text(PLAIN)
     theirs.write_text(text)
@@ -300,7 +300,7 @@ def test_what_is_no_file_of_calls_is_refused_in_a_sentence(text: str, words: str
     [gzip.compress(PLAIN.encode())[:60], b"PK\x03\x04" + bytes(300), b"\xd0\xcf\x11\xe0" + bytes(300)],
     ids=["gzip cut off", "zip", "legacy Excel"],
 )
-def test_what_is_damaged_is_refused_in_a_sentence(data: bytes, tmp_path: Path) -> None:
+def test_damaged_file_gets_a_readable_error(data: bytes, tmp_path: Path) -> None:
     ours, theirs = tmp_path / "a.csv", tmp_path / "b.bin"
     ours.write_text(PLAIN)
     theirs.write_bytes(data)
@@ -327,7 +327,7 @@ def test_columns_whose_names_say_nothing_are_named_by_the_user(tmp_path: Path) -
         assert comparison.summary.matched == 4
 
 
-def test_a_file_of_answered_calls_alone_is_told_of(tmp_path: Path) -> None:
+def test_file_of_answered_calls_only_is_reported(tmp_path: Path) -> None:
     ours, theirs = tmp_path / "a.csv", tmp_path / "b.csv"
     ours.write_text("".join(line for line in PLAIN.splitlines(keepends=True) if ",a2" not in line))
     theirs.write_text(PLAIN)
@@ -337,7 +337,7 @@ def test_a_file_of_answered_calls_alone_is_told_of(tmp_path: Path) -> None:
         assert note == "a.csv has answered calls only; b.csv also has 1 unanswered call"
 
 
-def test_a_file_that_ends_early_is_told_of(tmp_path: Path) -> None:
+def test_file_that_ends_early_is_reported(tmp_path: Path) -> None:
     ours, theirs = tmp_path / "a.csv", tmp_path / "b.csv"
     rows = [f"2026-12-10 {hour:02}:00:00,60,+4420794600{hour:02}\n" for hour in range(24)]
     for file, some in ((ours, rows), (theirs, rows[:13])):
@@ -347,7 +347,7 @@ def test_a_file_that_ends_early_is_told_of(tmp_path: Path) -> None:
     assert note == "b.csv ends at 2026-12-10T12:00:00Z: 11 calls of the other file are later"
 
 
-def test_a_file_of_another_day_is_told_of(tmp_path: Path) -> None:
+def test_file_of_another_day_is_reported(tmp_path: Path) -> None:
     ours, theirs = tmp_path / "a.csv", tmp_path / "b.csv"
     ours.write_text(PLAIN)
     theirs.write_text(PLAIN.replace("2026-12", "2026-11").replace(",a", ",b"))

@@ -81,7 +81,7 @@ def test_users_text_stays_text(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_what_is_wrong_is_said_in_four_lines(day: tuple[Path, dict[str, object]], tmp_path: Path) -> None:
+def test_error_is_shown_in_four_lines(day: tuple[Path, dict[str, object]], tmp_path: Path) -> None:
     folder, _ = day
     missing = run("--ours", tmp_path / "none.csv", "--theirs", folder / "theirs.csv")
     assert (missing.returncode, missing.stdout) == (1, "")

@@ -90,7 +90,7 @@ def test_date_there_is_not(text):
 @pytest.mark.parametrize(
     "text", ["", "x", "24.11.2026", "46350", "46350.4", "11:00:05", "24 Foo 2026 11:00", "442079460101"]
 )
-def test_what_is_no_date(text):
+def test_invalid_date_is_refused(text):
     """A day alone is none: when on it is what counts."""
     assert parse_date(text, "start") is None
 

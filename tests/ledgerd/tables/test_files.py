@@ -40,7 +40,7 @@ def test_an_archive_has_its_tables_alone(tmp_path: Path) -> None:
     assert [title for title, _ in extract_tables(file, tmp_path)] == ["may.csv"]
 
 
-def test_what_is_damaged_or_no_table_is_refused(tmp_path: Path) -> None:
+def test_damaged_or_non_table_file_is_refused(tmp_path: Path) -> None:
     for content, why in ((gzip.compress(ROWS.encode())[:-9], "cannot be decompressed"), (b"%PDF-1.7", "a PDF")):
         file = tmp_path / "calls.csv"
         file.write_bytes(content)
@@ -49,9 +49,7 @@ def test_what_is_damaged_or_no_table_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("kind", ["gzip", "zip"])
-def test_what_grows_without_bound_is_unpacked_up_to_a_bound(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
-) -> None:
+def test_decompression_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
     monkeypatch.setattr(files, "UNPACKED_BYTES_MAX", 3_000)
     monkeypatch.setattr(sparse_sheets, "CHUNK_BYTES", 1_000)
     file, folder = tmp_path / "calls.csv.gz", tmp_path / "temporary"

@@ -506,7 +506,7 @@ async def test_a_forwarded_call_is_vouched_for_by_its_callers_carrier(carriers, 
     assert await verdict(f"{CHARLIE}2", other) == ("CONTRADICTED", "bravo")
 
 
-async def test_what_is_wrong_with_a_question_is_said(carriers):
+async def test_invalid_query_is_explained(carriers):
     alfa, _ = carriers
     number = "0" * 32
     owner = {"Authorization": f"Bearer {PRIVATE}"}

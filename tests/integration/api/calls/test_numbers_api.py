@@ -100,7 +100,7 @@ async def test_two_members_settle_who_serves_what(api: Api, say: Say) -> None:
     assert (listed["points"], listed["warnings"], [one["prefix"] for one in listed["wishes"]]) == ({}, [], ["49"])
 
 
-async def test_what_a_range_cannot_be(say: Say) -> None:
+async def test_invalid_range_is_refused(say: Say) -> None:
     for text, why in (
         ("020 7183", "missing country code"),
         ("+44 20 7183 8750", "never be stored on the chain"),

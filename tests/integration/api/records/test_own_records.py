@@ -74,7 +74,7 @@ async def test_a_span_of_time_narrows_it_down(api):
         assert problem["detail"].startswith("until: must be greater than from (expected more than ")
 
 
-async def test_what_was_forgotten_stays_so(api):
+async def test_erased_data_stays_erased(api):
     """It is not found by the number. The command says what it is: nobody takes an empty cell for an unknown caller."""
     (before,) = (await find(api, number=OTHER))["records"]
     api.vault.erasure.erase_party(OTHER, reason="letter 5", now_ms=NOW_MS)
@@ -85,7 +85,7 @@ async def test_what_was_forgotten_stays_so(api):
     assert own_calls._table_row(record)["caller"] == "forgotten"
 
 
-async def test_what_is_left_is_compared_with_the_chain(api):
+async def test_remaining_data_is_compared_with_the_chain(api):
     url = str(api.client.make_url("")).rstrip("/")
 
     async def ask() -> vault_verify.VerificationResult:
@@ -135,7 +135,7 @@ async def test_a_call_id_is_found_whatever_came_later(api, monkeypatch):
     assert (await find(api, call_id="nobody's"))["has_more"] is False
 
 
-async def test_who_may_not_ask_learns_nothing(api):
+async def test_unauthorised_client_learns_nothing(api):
     await find(api, 401, headers={}, number=CALLER)
     await find(api, 403, headers=AUTH, number=CALLER)
     for query, field in (({}, "number"), ({"numbr": CALLER}, "numbr"), ({"number": " "}, "number")):

@@ -91,9 +91,7 @@ async def test_all_that_differs_comes_part_by_part(tmp_path: Path, folder: Path)
         assert (second["differences_before"], second["differences_total"]) == (2, len(whole["differences"]))
 
 
-async def test_what_takes_long_to_sign_is_waited_for_again(
-    tmp_path: Path, folder: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_slow_signing_is_awaited_again(tmp_path: Path, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     is_final = threading.Event()
 
     monkeypatch.setattr(page_signing, "open_dispute", lambda *_, **_more: is_final.wait(30) and OPENED)
@@ -173,7 +171,7 @@ async def test_nobody_else_sees_any_of_it(tmp_path: Path, folder: Path, token: s
             assert (found[0], said in str(found[1]["detail"])) == (status, True), found
 
 
-async def test_what_is_missing_is_said_in_a_sentence(tmp_path: Path) -> None:
+async def test_missing_input_gets_a_readable_error(tmp_path: Path) -> None:
     async with serving(tmp_path, tokens=TOKENS) as api:
         status, found = await ask(api, DAY, "")
         assert (status, found["type"]) == (503, "urn:ledgerd:problem:not-configured")

@@ -149,7 +149,7 @@ async def test_beyond_the_daily_allowance_everything_is_kept_and_goes_on_once_th
     assert set(world.counted.values()) == {1}
 
 
-async def test_what_expired_is_signed_anew_and_never_before(tmp_path: Path) -> None:
+async def test_transaction_is_signed_again_only_after_expiry(tmp_path: Path) -> None:
     world = World(tmp_path)
     with opened(world) as parts:
         spooled(parts.spool, cdr(1))
@@ -168,7 +168,7 @@ async def test_what_expired_is_signed_anew_and_never_before(tmp_path: Path) -> N
     assert first not in world.final
 
 
-async def test_what_a_key_signed_that_was_rotated_since_is_signed_anew(tmp_path: Path) -> None:
+async def test_transaction_of_a_rotated_key_is_signed_again(tmp_path: Path) -> None:
     """It was handed in for ever, and refused for ever: also what was final already."""
     world = World(tmp_path)
     with opened(world) as parts:
@@ -246,7 +246,7 @@ async def test_a_node_that_is_back_does_not_count_as_failing(tmp_path: Path, sta
     assert sum(world.counted.values()) == 1
 
 
-async def test_what_a_node_calls_void_is_settled_without_another_block(tmp_path: Path) -> None:
+async def test_void_record_is_settled_without_another_block(tmp_path: Path) -> None:
     world = World(tmp_path, unfinal=1)
     with opened(world) as parts:
         spooled(parts.spool, cdr(1))
@@ -269,7 +269,7 @@ async def test_a_node_that_is_not_able_to_take_them_costs_no_record(tmp_path: Pa
     assert sum(world.counted.values()) == 1
 
 
-async def test_a_transaction_too_large_for_the_nodes_is_signed_anew_in_halves(tmp_path: Path) -> None:
+async def test_oversized_transaction_is_signed_again_in_halves(tmp_path: Path) -> None:
     world = World(tmp_path, items_max=3)
     with opened(world) as parts:
         spooled(parts.spool, *map(cdr, range(10)))
@@ -295,7 +295,7 @@ async def test_records_that_grew_too_old_on_the_way_are_dead_letters_and_the_oth
     assert list(world.counted.values()) == [1]
 
 
-async def test_what_is_too_early_for_a_node_is_handed_in_later_as_it_is(tmp_path: Path) -> None:
+async def test_early_transaction_is_resubmitted_later_unchanged(tmp_path: Path) -> None:
     """The node that told the time went ahead of this one."""
     world = World(tmp_path)
     with opened(world) as parts:
@@ -307,7 +307,7 @@ async def test_what_is_too_early_for_a_node_is_handed_in_later_as_it_is(tmp_path
         assert (list(world.final), parts.delivery.counters.resigned) == (before, 0)
 
 
-async def test_many_transactions_are_handed_in_and_followed_with_few_requests(tmp_path: Path) -> None:
+async def test_many_transactions_are_submitted_and_tracked_with_few_requests(tmp_path: Path) -> None:
     world = World(tmp_path)
     with opened(world) as parts:
         for number in range(70):
@@ -506,7 +506,7 @@ async def test_a_call_that_ends_a_little_in_the_future_waits_for_its_time(tmp_pa
     assert sum(world.counted.values()) == 1
 
 
-async def test_what_contradicts_itself_is_left_out_and_counted(tmp_path: Path) -> None:
+async def test_contradictory_records_are_skipped_and_counted(tmp_path: Path) -> None:
     """A MOS that no codec of this kind reaches: the call is a record all the same, and somebody can see it happen."""
     world = World(tmp_path)
     heard = {"mos_avg_a": "4.9", "loss_avg_a": "0", "jitter_avg_a": "8", "rtt_avg_a": "20", "mos_samples_a": "2"}

@@ -39,7 +39,7 @@ def test_what_an_answer_says(answer: NodeAnswer, expected: str | None) -> None:
     assert key_fault_if_known(answer, KEY.key_id) == expected
 
 
-async def test_it_is_said_once_and_when_it_is_mended() -> None:
+async def test_problem_is_logged_once_and_again_when_resolved() -> None:
     answers = [NodeAnswer(0, b"gone"), keys("govern"), keys("govern"), keys("submit"), keys("submit")]
     asked: list[str] = []
 

@@ -85,7 +85,7 @@ def test_kamailio_counts_only_what_is_defined(tmp_path: Path) -> None:
         find_call_source(str(tmp_path), VIENNA)
 
 
-def test_what_the_documents_configure_is_found(tmp_path: Path) -> None:
+def test_documented_configurations_are_discovered(tmp_path: Path) -> None:
     assert watch(DOCS / "opensips" / "opensips.cfg")["follow"] == "/var/spool/opensips/cdrs.jsonl"
     posting = find_call_source(str(DOCS / "kamailio" / "kamailio.cfg"), VIENNA)
     assert (posting.found, posting.watch) == ("Kamailio posts its calls", {})

@@ -98,7 +98,7 @@ def test_json_however_it_stands() -> None:
     assert documents_in(kamailio, b" \n") == []
 
 
-def test_what_a_call_has_within_is_no_call_of_its_own() -> None:
+def test_nested_object_is_not_a_separate_call() -> None:
     """A bad call with the one that it came from: that one is not handed in."""
     bad = {"call_id": "", "from_tag": "f", "start_time": "10", "end_time": "11", "before": json.loads(CDR % 1)}
     document = json.dumps(bad).encode()
@@ -195,7 +195,7 @@ def test_another_kind_of_file_is_no_file_of_bad_rows() -> None:
         documents_in(ADAPTERS["kamailio"], b"a,b\n1,2\n3,4\n")
 
 
-def test_what_must_be_read_whole_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_non_streamable_input_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(document_reader, "WHOLE_BYTES_MAX", 100)
     assert documents_in(ADAPTERS["kamailio"], b"[" + CDR % 1 + b"]") == [CDR % 1]
     with pytest.raises(EncodingError, match="at most 100 bytes"):

@@ -13,7 +13,7 @@ from ledger.errors import ConfigError, EncodingError, StoreFull
 from ledgerd.agent.dead_letters.queue import DeadLetterQueue
 from ledgerd.agent.intake import document_reader
 from ledgerd.agent.intake.file_feed import (
-    PATIENCE_S,
+    RETRY_TIMEOUT_S,
     AgentAnswer,
     AgentConnection,
     FeedResult,
@@ -53,7 +53,7 @@ def test_all_are_in_the_spool(tmp_path: Path) -> None:
     assert disk.documents() == [CDR % number for number in range(250)]
 
 
-def test_what_cannot_be_read_is_a_dead_letter(tmp_path: Path) -> None:
+def test_unreadable_input_becomes_a_dead_letter(tmp_path: Path) -> None:
     disk = Disk(tmp_path)
     outcome = feed_lines(disk.sink, CDR % 1, BAD, b"{x", CDR % 2)
     assert (outcome.kept, outcome.dead, outcome.left, len(outcome.faults)) == (2, 2, 0, 2)
@@ -166,7 +166,7 @@ def test_an_agent_that_is_busy_is_asked_again(status: int) -> None:
     agent = Agent(*[AgentAnswer(status, b"x")] * 100)
     outcome = feed_lines(agent.sink(), CDR % 1, CDR % 2)
     assert (outcome.kept, outcome.left) == (0, 2)
-    assert agent.now_s == PATIENCE_S
+    assert agent.now_s == RETRY_TIMEOUT_S
     assert "temporarily unable to accept records" in outcome.failure
 
 

@@ -47,7 +47,7 @@ def test_documents_are_found_whatever_the_form(name: str) -> None:
     assert len({adapter.parse(one.document).call_id for one in found}) == count  # type: ignore[union-attr]
 
 
-def test_what_cannot_be_read_says_where_it_is_and_costs_itself_alone() -> None:
+def test_unreadable_message_is_located_and_affects_no_other() -> None:
     reader = MessageReader(Adapters().by_name["kamailio"])
     bad = json.dumps(cdr() | {"start_time": "yesterday"}).encode()
     good, refused = reader.read(ONE + b"\n" + bad, PLACE)

@@ -93,7 +93,7 @@ async def test_messages_are_committed_when_they_are_on_disk() -> None:
     assert (topic.counters.documents, topic.counters.waiting, topic.counters.partitions) == (3, 0, 2)
 
 
-async def test_what_cannot_be_read_is_a_dead_letter_and_the_partition_goes_on() -> None:
+async def test_unreadable_message_becomes_a_dead_letter_and_the_partition_continues() -> None:
     cluster, disk = Cluster(1), Disk()
     cluster.put(0, cdr("a"), b"nonsense", cdr("b"))
     await read_all(await joined(cluster, disk))
@@ -128,7 +128,7 @@ async def test_nothing_is_lost_whatever_happens(seed: int, monkeypatch: pytest.M
     if seed % 2:
         # They leave the group at once when their disk is full.
         monkeypatch.setattr(kafka_topic, "REFUSED_S", 0.0)
-        monkeypatch.setattr(kafka_topic, "AWAY_S", 0.0)
+        monkeypatch.setattr(kafka_topic, "REJOIN_DELAY_S", 0.0)
     chance, cluster, disk = random.Random(seed), Cluster(3), Disk()
     agents = [agent(cluster, disk)]
     sent = 0
@@ -202,9 +202,9 @@ async def test_an_agent_with_a_full_disk_makes_way_for_others(monkeypatch: pytes
     assert (len(full.kept), len(other.kept)) == (1, 3)
 
 
-async def test_a_commit_that_no_broker_answers_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unanswered_commit_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """The library would try for ever. The agent says so, and goes on when the brokers are back."""
-    monkeypatch.setattr(clients, "ANSWER_S", 0.01)
+    monkeypatch.setattr(clients, "CALL_TIMEOUT_S", 0.01)
     cluster, disk = Cluster(1), Disk()
     topic = await joined(cluster, disk)
     cluster.put(0, cdr("a"))
@@ -238,7 +238,7 @@ async def test_all_is_read_where_producers_use_transactions() -> None:
     assert (disk.kept[2:], topic.counters.waiting, cluster.committed[partition]) == ([cdr("c")], 0, 5)
 
 
-async def test_messages_that_the_topic_dropped_are_told() -> None:
+async def test_messages_that_the_topic_dropped_are_reported() -> None:
     cluster, disk = Cluster(1), Disk()
     cluster.put(0, *map(cdr, range(5)))
     (partition,) = cluster.logs
@@ -276,7 +276,7 @@ FAULTS = {
 
 
 @pytest.mark.parametrize("what", FAULTS)
-async def test_what_the_cluster_refuses_is_told_and_tried_again(what: str) -> None:
+async def test_cluster_refusal_is_reported_and_retried(what: str) -> None:
     cluster, disk = Cluster(1), Disk()
     cluster.put(0, cdr("a"))
     topic = await joined(cluster, disk)

@@ -56,7 +56,7 @@ def test_attributes_have_the_names_of_their_makers() -> None:
     }
 
 
-def test_what_is_sent_again_is_known_whatever_its_delay() -> None:
+def test_retransmission_is_recognised_whatever_its_delay() -> None:
     first, again, other = (
         parse_request(packet(Acct_Session_Id=name, Acct_Delay_Time=delay).RequestPacket(), b"secret", NAMES, 17 + delay)
         for name, delay in (("a", 0), ("a", 5), ("b", 0))

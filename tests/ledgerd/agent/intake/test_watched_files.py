@@ -160,7 +160,7 @@ async def test_a_name_that_comes_again_overwrites_nothing(tmp_path: Path) -> Non
     assert (tmp_path / "done/a.json.1").read_bytes() == CDR % 1
 
 
-async def test_what_is_wrong_stands_beside_the_file(tmp_path: Path) -> None:
+async def test_errors_are_written_beside_the_file(tmp_path: Path) -> None:
     place = Place(tmp_path, settle_s=0)
     place.write("a.json", b"\n".join([CDR % 1, BAD, CDR % 2]))
     place.write("b.json", b"no records at all")
@@ -294,7 +294,7 @@ async def test_cucm_leaves_cdrs_and_cmrs_in_one_folder(tmp_path: Path) -> None:
 
 
 async def test_one_watch_that_fails_ends_no_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ledgerd.agent.intake.watches.LOOK_S", 0.001)
+    monkeypatch.setattr("ledgerd.agent.intake.watches.POLL_INTERVAL_S", 0.001)
     monkeypatch.setattr("ledgerd.agent.intake.watches.RETRY_S", 0.001)
     (tmp_path / "good").mkdir()
     good, gone = Place(tmp_path / "good", settle_s=0), Place(tmp_path / "gone", settle_s=0)

@@ -137,13 +137,13 @@ def test_a_chain_that_changed_its_rules_is_archived_all_the_same() -> None:
     assert unjudged > 20
 
 
-def test_a_file_of_another_chain_is_told(second: bytes) -> None:
+def test_file_of_another_chain_is_detected(second: bytes) -> None:
     with pytest.raises(InvalidProof, match="belong to different chains"):
         verify_archive(opened(second), make_genesis(name="other"))
 
 
 @pytest.mark.parametrize("share", [0.02, 0.5, 0.9, 0.999])
-def test_a_file_cut_short_is_told(second: bytes, genesis: Genesis, share: float) -> None:
+def test_truncated_file_is_detected(second: bytes, genesis: Genesis, share: float) -> None:
     with pytest.raises(StoreDamaged, match="unexpected end of archive"):
         verify_archive(opened(second[: int(len(second) * share)]), genesis)
 
@@ -159,14 +159,14 @@ def test_a_changed_byte_is_found(second: bytes, genesis: Genesis, data: st.DataO
         list(opened(changed).verify_checksums())
 
 
-def test_other_files_and_versions_are_told(second: bytes) -> None:
+def test_other_file_types_and_versions_are_detected(second: bytes) -> None:
     with pytest.raises(StoreDamaged, match="invalid archive"):
         opened(b"ledgerd export\n\x00\x01")
     with pytest.raises(StoreVersion, match="unsupported archive format version"):
         opened(second[:16] + b"\x00\x02" + second[18:])
 
 
-def test_bytes_behind_the_end_are_told(second: bytes, genesis: Genesis) -> None:
+def test_trailing_bytes_are_detected(second: bytes, genesis: Genesis) -> None:
     with pytest.raises(StoreDamaged):
         verify_archive(opened(second + b"\x00"), genesis)
 

@@ -45,7 +45,7 @@ def test_a_file_is_there_whole_under_its_name(place: ArchiveStorage, tmp_path: P
         assert file.read(10) == b"other"
 
 
-def test_what_is_not_there_is_told(place: ArchiveStorage) -> None:
+def test_missing_object_is_reported(place: ArchiveStorage) -> None:
     with pytest.raises(StoreError, match="not found"), place.open_file("a.archive"):
         pass
 
@@ -58,7 +58,7 @@ def test_a_store_that_keeps_other_bytes_is_found_out(tmp_path: Path, monkeypatch
         put(place, "a.archive", b"whole", tmp_path)
 
 
-def test_a_store_that_is_away_is_told_in_one_sentence(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreachable_store_is_reported_in_one_sentence(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     place = open_storage(f"memory://{tmp_path.name}")
 
     def refuse(*_args: object, **_options: object) -> None:
@@ -91,9 +91,7 @@ def test_object_stores_get_each_file_once_and_no_bucket(tmp_path: Path, monkeypa
         put(open_storage("memory://mistyped"), "a.archive", b"12345", tmp_path)
 
 
-def test_a_store_that_never_answers_is_told_and_left_alone_for_a_while(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_unresponsive_store_is_reported_and_retried_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     place, asked, over = open_storage(f"memory://{tmp_path.name}"), [], threading.Event()
 
     def hang(_self: object, path: str) -> bool:
@@ -137,7 +135,7 @@ def test_nodes_that_share_a_folder_do_not_write_to_one_draft(tmp_path: Path) -> 
     assert not second.exists()
 
 
-def test_a_folder_whose_disk_fails_is_told_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_directory_on_a_failing_disk_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever archives tries again then; another kind of error would end that for good."""
 
     def fail(*_: object) -> None:

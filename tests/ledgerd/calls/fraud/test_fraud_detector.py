@@ -107,7 +107,7 @@ def test_recorded_voices(customers):
     assert kinds(found) == [("cold-calls", "441614960001", "")]
 
 
-def test_who_withholds_the_number_is_not_taken_for_one_customer(customers):
+def test_withheld_numbers_are_not_counted_as_one_customer(customers):
     for place in range(300):
         at_ms = NIGHT_MS + place * 6_000
         assert customers.call(at_ms, f"44113{place * 31:07}", 8 * (place % 4 == 0), "") == []
@@ -129,7 +129,7 @@ def test_nothing_is_unusual_before_the_usual_is_known():
     assert not any(customers.call(at_ms + place * 1000, f"{FAR}12{place:03}", 900, end=False) for place in range(50))
 
 
-def test_what_was_learned_outlasts_a_start(customers):
+def test_baseline_survives_a_restart(customers):
     data = b"".join(encode_baselines(customers.watch.baselines()))
     customers.watch = FraudDetector("44", began_ms=NIGHT_MS)
     customers.watch.restore(decode_baselines(data, "44"))
@@ -182,5 +182,5 @@ def fading() -> Iterator[float]:
         yield fade.add(1, hour * HOUR_MS, HOUR_MS)
 
 
-def test_what_is_counted_fades():
+def test_counts_decay():
     assert list(fading()) == pytest.approx([1, 1.368, 1.503], abs=0.001)

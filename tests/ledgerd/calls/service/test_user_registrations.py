@@ -17,7 +17,7 @@ from ledgerd.calls.numbering import HeldRange
 from ledgerd.calls.registrations import NumberCertificate, Registration, make_certificate, make_registration
 from ledgerd.calls.service import user_registrations
 from ledgerd.calls.service.certificate_keys import CertificateSigningKeys
-from ledgerd.calls.service.user_registrations import FOUND_MS, NOT_FOUND_MS, UserRegistrations
+from ledgerd.calls.service.user_registrations import CACHE_TTL_MS, NOT_FOUND_MS, UserRegistrations
 from ledgerd.http.errors import ServiceDown
 
 CHAIN, NUMBER, ADDRESS = bytes(32), "442071838750", "sip:anna@192.0.2.7"
@@ -136,7 +136,7 @@ async def test_an_answer_is_remembered_for_a_moment(network: Network) -> None:
     assert [one.address for one in found if one is not None] == [ADDRESS] * 3
     assert network.asked() == 2
     alfa.register(NUMBER, "sip:home.example", 60_000)
-    network.now_ms += FOUND_MS
+    network.now_ms += CACHE_TTL_MS
     moved = await bravo.find(NUMBER)
     assert moved is not None
     assert moved.address == "sip:home.example"
@@ -163,14 +163,12 @@ async def test_a_carrier_that_is_down_or_does_not_answer_keeps_no_call_waiting(
     with pytest.raises(ServiceDown, match="is not responding"):
         await bravo.register_signed(signed(network, "bravo"))
     network.down |= network.silent
-    network.now_ms += FOUND_MS
+    network.now_ms += CACHE_TTL_MS
     assert await bravo.find(NUMBER) is None
     assert bravo.user_key(NUMBER) is None
 
 
-async def test_who_asks_about_too_many_numbers_gets_no_answer(
-    network: Network, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_too_many_lookups_get_no_answer(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lookup_limits, "AT_ONCE", 3)
     alfa, bravo, charlie = (network.nodes[name] for name in ("alfa-1", "bravo-1", "charlie-1"))
     alfa.register(NUMBER, ADDRESS, 3_600_000)

@@ -48,7 +48,7 @@ def test_addresses(text: str, expected: DatabaseAddress) -> None:
         ("mysql://db/c?password_file=/nowhere/at/all", "no such file"),
     ],
 )
-def test_what_is_wrong_is_named(text: str, words: str) -> None:
+def test_error_names_the_fault(text: str, words: str) -> None:
     with pytest.raises(ConfigError) as caught:
         parsed(text)
     assert words in caught.value.sentence()

@@ -111,7 +111,7 @@ def test_the_stop_of_an_opensips_dialog_has_the_time_of_its_answer() -> None:
     assert times_of(call) == (1798077879_000, 1798077883_000, 1798077948_000)
 
 
-def test_what_ends_no_call_is_left_out() -> None:
+def test_packet_that_ends_no_call_is_skipped() -> None:
     assert why_left_out(CISCO, Acct_Status_Type=3) == "an Interim-Update does not end a call"
     assert why_left_out(CISCO, h323_call_origin="originate") == "the other leg of a call"
     assert why_left_out(CISCO, Service_Type=2) == "a data session is not a call"

@@ -99,7 +99,7 @@ def test_a_plain_table() -> None:
         PLAIN.encode("utf-8-sig"),
     ],
 )
-def test_what_programs_make_of_a_table_changes_nothing(text: str | bytes) -> None:
+def test_table_saved_by_other_programs_reads_the_same(text: str | bytes) -> None:
     rows = rows_of(text)
     assert [row for row in rows if "*" not in row][:2] == EXPECTED
     assert [row for row in rows if row not in EXPECTED] == [row for row in rows if "*" in row]
@@ -255,7 +255,7 @@ def test_types_with_blanks_behind_the_commas_and_a_comment_are_no_calls() -> Non
     assert [int(json.loads(row)["globalCallID_callId"]) for row in rows] == [7]
 
 
-def test_what_is_no_table_is_named() -> None:
+def test_non_table_input_is_named() -> None:
     adapter = Adapters().by_name["asterisk"]
     for body, words in ((b"PK\x03\x04...", "Save the sheet as CSV"), (b"\x1f\x8b...", "gunzip")):
         with pytest.raises(EncodingError, match=words):

@@ -229,7 +229,7 @@ def test_holds_and_retention(commands: Commands) -> None:
     assert "for ever" in commands.said("retention", "--days", "0", "--apply")
 
 
-def test_what_is_over_is_shredded(commands: Commands, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expired_data_is_shredded(commands: Commands, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.cli.agent.vault.now_ms", lambda: NOVEMBER_MS + 400 * 86_400_000)
     assert "due: 2026-11" in commands.said("retention", "--days", "365")
     assert "3 records of period 2026-11 forgotten" in commands.said("retention", "--apply")
@@ -311,7 +311,7 @@ def test_nothing_of_a_forgotten_subject_is_left_in_the_agents_directory(agents: 
     assert f"  {no_text}  {PERHAPS_NO_TEXT}\n" in again
 
 
-def test_what_waits_in_the_spool_is_told(agents: Commands, tmp_path: Path) -> None:
+def test_records_waiting_in_the_spool_are_reported(agents: Commands, tmp_path: Path) -> None:
     spool = Spool(tmp_path, reserve_bytes=0)
     spool.append(
         [(DocumentKind.KAMAILIO, cdr(number)) for number in (ANNA, "+12025550123", "020 7183 8750")],
@@ -383,11 +383,11 @@ def test_the_spool_is_named_or_in_the_configuration_where_the_vault_is_elsewhere
         ("retention", "--days", "-1"),
     ],
 )
-def test_what_makes_no_sense_is_said(commands: Commands, arguments: tuple[str, ...]) -> None:
+def test_invalid_arguments_are_reported(commands: Commands, arguments: tuple[str, ...]) -> None:
     assert isinstance(commands.refused(*arguments), ConfigError)
 
 
-def test_a_vault_that_is_in_use_or_not_there_is_said(commands: Commands, tmp_path: Path) -> None:
+def test_locked_or_missing_vault_is_reported(commands: Commands, tmp_path: Path) -> None:
     running = Vault(commands.folder, SECRET)
     error = commands.refused("log")
     assert isinstance(error, StoreLocked)
@@ -415,7 +415,7 @@ def test_every_command_is_in_the_document() -> None:
     assert names == set(re.findall(r"^\| `vault (\w+)", DOCUMENT, re.MULTILINE))
 
 
-def test_what_was_forgotten_is_verified(agents: Commands, tmp_path: Path) -> None:
+def test_erasure_is_verified(agents: Commands, tmp_path: Path) -> None:
     assert "ok   vault: nothing has been erased\n" in agents.said("verify")
     backup = tmp_path.parent / f"{tmp_path.name}-backup"
     shutil.copytree(agents.folder, backup)

@@ -23,7 +23,7 @@ class Node:
         return {"erasures": [], "from_height": 1, "final_height": 3, "is_more": False}
 
 
-def test_who_mistypes_a_name_does_not_read_that_nothing_was_erased(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mistyped_name_is_not_reported_as_no_erasures(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.remote.Client", Node)
     assert CliRunner().invoke(app, ["erasures", "carrier-a"]).stdout == "no erasures on the chain for carrier-a\n"
     mistyped = CliRunner().invoke(app, ["erasures", "carrier-b"])

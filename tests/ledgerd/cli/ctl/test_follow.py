@@ -110,7 +110,7 @@ def test_one_that_does_not_answer(run: Run, sources: dict[str, PeerSource]) -> N
     assert run("http://b", "--once")[:2] == (3, [])
 
 
-def test_the_first_lie_ends_it(run: Run, sources: dict[str, PeerSource], tmp_path: Path) -> None:
+def test_first_false_proof_ends_the_command(run: Run, sources: dict[str, PeerSource], tmp_path: Path) -> None:
     def forge(question: str, answer: Any) -> Any:
         return answer[1:] if question == "set_changes" else answer
 
@@ -125,7 +125,7 @@ def test_the_first_lie_ends_it(run: Run, sources: dict[str, PeerSource], tmp_pat
     assert (status, json.loads(lines[-1])["event"], json.loads(lines[-1])["source"]) == (1, "not-ok", "http://b")
 
 
-def test_two_histories_are_told_with_their_proof(
+def test_two_histories_are_reported_with_their_proof(
     run: Run, sources: dict[str, PeerSource], genesis: Genesis, tmp_path: Path
 ) -> None:
     fork = Cluster(genesis)

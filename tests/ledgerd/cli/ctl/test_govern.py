@@ -323,7 +323,7 @@ def test_a_proposal_is_found_by_its_beginning() -> None:
         ("alpha beta gamma delta", "ab" * 20, ""),
     ],
 )
-def test_who_weakens_the_chain_is_told_and_asked(
+def test_weakening_the_chain_needs_confirmation(
     names: str, lost: str, warning: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     candidates = [

@@ -67,7 +67,7 @@ def test_a_token_that_is_revoked_is_gone(ctl, file: Path) -> None:
         (["new", "x", "--until", "2020-01-01"], "error: the time is in the past\n  where: --until\n"),
     ],
 )
-def test_what_cannot_be_done_changes_nothing(ctl, file: Path, arguments: list[str], message: str) -> None:
+def test_refused_command_changes_nothing(ctl, file: Path, arguments: list[str], message: str) -> None:
     before = file.read_bytes()
     run = ctl("token", *arguments, "--file", file)
     assert (run.status, run.err[: len(message)]) == (1, message.replace("FILE", str(file))[: len(message)])
@@ -91,9 +91,7 @@ def test_a_file_never_grows_beyond_what_a_node_reads(ctl, tmp_path: Path, monkey
     assert ctl("token", "new", "another", "--file", path).status == 0
 
 
-def test_a_file_that_an_earlier_release_made_too_large_can_be_mended(
-    ctl, file: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_oversized_file_of_an_earlier_release_can_be_repaired(ctl, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(keyfile, "FILE_BYTES_MAX", 200)
     with pytest.raises(ConfigError, match="the tokens file is too large") as caught:
         read_tokens(file, bytes_max=200)

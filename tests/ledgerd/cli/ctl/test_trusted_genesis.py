@@ -33,7 +33,7 @@ def test_the_development_chain_is_never_taken_silently(capsys: pytest.CaptureFix
     assert DEVELOPMENT_NAME in auditor_files.DEVELOPMENT_NAMES
 
 
-def test_a_node_of_another_chain_is_no_liar(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_of_another_chain_is_not_reported_as_dishonest(monkeypatch: pytest.MonkeyPatch) -> None:
     shutil.copy(DEVELOPMENT, "genesis.json")
     other = chain_id_of(make_genesis()).hex()
     monkeypatch.setattr(auditor_files, "_fetch_chain_id", {"http://silent": "", "http://other": other}.get)

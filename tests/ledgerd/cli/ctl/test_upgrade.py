@@ -221,7 +221,7 @@ def test_what_people_see() -> None:
     assert " and 9999-12-31 23:59:59 UTC; waits" in _decision_lines(one, state, weights)[3]
 
 
-def test_whoever_signs_sees_what_becomes_of_each_rule() -> None:
+def test_signer_sees_the_change_to_each_rule() -> None:
     old, same = WrittenRule("old", RuleEffect.FLAG, "end_ms < 9"), WrittenRule("same", RuleEffect.FLAG, "end_ms > 9")
     state = state_of(version=2) | {"written": [to_readable(old), to_readable(same)]}
 

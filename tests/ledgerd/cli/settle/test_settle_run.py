@@ -47,7 +47,7 @@ def test_only_levels_that_there_are_can_be_logged(tmp_path: Path, monkeypatch: p
         (["--metrics", "everywhere"], "invalid address"),
     ],
 )
-def test_what_is_said_of_alerts_has_to_make_sense(
+def test_alert_options_are_validated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: list[str], said: str
 ) -> None:
     monkeypatch.setattr("ledgerd.runtime.logs.set_up_logs", lambda *_: None)

@@ -293,7 +293,7 @@ def test_the_genesis_file_beside_the_target_is_found(
         ([], "Missing argument"),
     ],
 )
-def test_what_cannot_be_said_is_status_2(
+def test_no_verdict_exits_with_status_2(
     arguments: list[str],
     said: str,
     run: Run,
@@ -353,7 +353,7 @@ def test_a_running_nodes_directory(run: Run, data_dir: Path, genesis_file: Path,
     assert (status, "ledger-verify chain http://HOST:PORT" in err) == (2, True)
 
 
-def test_a_bug_is_said_in_one_line(run: Run, export: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bug_is_reported_in_one_line(run: Run, export: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.cli.verify.subcommands.run_audit", lambda *_a, **_k: 1 / 0)
     status, _, err = run("chain", export)
     assert (status, "internal error" in err) == (2, True)
@@ -424,7 +424,7 @@ def test_the_report_of_a_receipt_that_shows_private_fields_is_its_owners_alone(r
         ("receipt", "receipt.json", "--json"),
     ],
 )
-def test_a_verdict_is_said_even_where_nothing_can_be_written(
+def test_verdict_is_printed_even_if_nothing_can_be_written(
     subcommand: str, target: str, option: str, run: Run, export: Path, receipt: Path, genesis_file: Path
 ) -> None:
     """It may have taken hours."""

@@ -53,7 +53,7 @@ STATE = DisputeState(
 )
 
 
-class ReportedPrice:
+class FakeClient:
     """What the chain and the letters tell ``alfa``."""
 
     member_id = "alfa"
@@ -100,7 +100,7 @@ def letter(claim: Claim, sender: str = "alfa") -> tuple[str, MessageContents]:
 
 
 def test_silence_settles_a_dispute_as_the_agreement_says() -> None:
-    told = ReportedPrice(replace(STATE, due_ms=NOW_MS - 1), {OPENED: letter(CLAIM)})
+    told = FakeClient(replace(STATE, due_ms=NOW_MS - 1), {OPENED: letter(CLAIM)})
     case = told.case()
     assert (case.state.stage, case.result) == (DisputeStage.ACCEPTED, 215)
     ruling = make_ruling(case, told.mail)
@@ -112,7 +112,7 @@ def test_silence_settles_a_dispute_as_the_agreement_says() -> None:
 def test_an_offer_takes_the_place_of_a_claim() -> None:
     state = replace(STATE, said_by=1, document=COUNTERED)
     letters = {OPENED: letter(CLAIM), COUNTERED: letter(OFFER, "bravo")}
-    case = ReportedPrice(state, letters, ("bravo", "counter", COUNTERED)).case()
+    case = FakeClient(state, letters, ("bravo", "counter", COUNTERED)).case()
     shown = summarize_dispute("alfa", case)
     assert (shown.claimed, shown.standing, shown.result) == ("0.0215", "0.01", None)
     assert shown.turn == ["accept", "reject", "counter", "withdraw"]
@@ -132,17 +132,17 @@ def test_an_offer_takes_the_place_of_a_claim() -> None:
     ],
 )
 def test_a_claim_that_is_not_in_order_is_worth_nothing(claim: Claim) -> None:
-    case = ReportedPrice(replace(STATE, due_ms=NOW_MS - 1), {OPENED: letter(claim)}).case()
+    case = FakeClient(replace(STATE, due_ms=NOW_MS - 1), {OPENED: letter(claim)}).case()
     assert case.claim is None
     assert make_ruling(case, Correspondence([], {}, 0)) is None
     assert summarize_dispute("bravo", case).claimed is None
 
 
 def test_nobody_speaks_for_the_other() -> None:
-    assert ReportedPrice(STATE, {OPENED: letter(CLAIM, "bravo")}).case().claim is None
+    assert FakeClient(STATE, {OPENED: letter(CLAIM, "bravo")}).case().claim is None
     letters = {OPENED: letter(CLAIM), COUNTERED: letter(replace(OFFER, whole=50, amount=1), "bravo")}
     state = replace(STATE, said_by=1, document=COUNTERED, stage=DisputeStage.ACCEPTED, due_ms=None)
-    assert ReportedPrice(state, letters, ("bravo", "counter", COUNTERED)).case().result == 0
+    assert FakeClient(state, letters, ("bravo", "counter", COUNTERED)).case().result == 0
 
 
 def test_an_award_has_to_be_here() -> None:
@@ -153,24 +153,22 @@ def test_an_award_has_to_be_here() -> None:
     assert not is_signed_by(replace(signed, award=replace(award, amount=81)), ARBITER.public_key)
     state = replace(STATE, stage=DisputeStage.DECIDED, document=digest, due_ms=None)
     step = ("bravo", "decide", digest)
-    unknown = ReportedPrice(state, {OPENED: letter(CLAIM)}, step)
+    unknown = FakeClient(state, {OPENED: letter(CLAIM)}, step)
     assert (unknown.case().result, make_ruling(unknown.case(), unknown.mail).outcome) == (None, "open")
-    case = ReportedPrice(
-        state, {OPENED: letter(CLAIM), COUNTERED: ("bravo", MessageContents(award=signed))}, step
-    ).case()
+    case = FakeClient(state, {OPENED: letter(CLAIM), COUNTERED: ("bravo", MessageContents(award=signed))}, step).case()
     assert case.result == 80
 
 
 def test_disputes_are_found_by_the_beginning_of_their_ids() -> None:
-    told = cast("SettlementClient", ReportedPrice(STATE, {OPENED: letter(CLAIM)}))
+    told = cast("SettlementClient", FakeClient(STATE, {OPENED: letter(CLAIM)}))
     assert find_dispute(told, "0D0d").state == STATE
     for name in ("", "ff"):
         with pytest.raises(ConfigError, match="no such dispute"):
             find_dispute(told, name)
 
 
-def test_what_happens_next_is_said_in_words() -> None:
-    case = ReportedPrice(STATE, {OPENED: letter(CLAIM)}).case()
+def test_next_step_is_described() -> None:
+    case = FakeClient(STATE, {OPENED: letter(CLAIM)}).case()
     until = "If neither carrier acts by"
     assert describe_dispute(summarize_dispute("bravo", case))[-1].startswith(
         f"You may accept, reject or counter. {until}"

@@ -73,7 +73,7 @@ def found(carrier: Carrier, ours: list[Call], theirs: list[Call], after_ms: int)
 
 
 @pytest.mark.slow
-def test_each_difference_is_told_once_and_by_its_name() -> None:
+def test_each_difference_is_reported_once_by_name() -> None:
     carrier = Carrier("alfa", "bravo", [], Leg.ORIGINATING)
     assert found(carrier, [call(0, 60)], [], 70_000) == []
     assert found(carrier, [], [call(1, 90)], 71_000) == [("differs", "talk", "0.0021")]
@@ -220,7 +220,7 @@ def test_a_step_that_failed_can_be_made_again() -> None:
     assert found(carrier, [call(0, 60)], [call(0, 90)], 70_000) == [("differs", "talk", "0.0021")]
 
 
-def test_who_is_killed_goes_on_where_it_was(tmp_path: Path) -> None:
+def test_matching_resumes_after_a_kill(tmp_path: Path) -> None:
     path = tmp_path / "calls.duckdb"
     carrier = Carrier("alfa", "bravo", [], Leg.ORIGINATING)
     carrier.tables = CallDatabase(path, bytes(32), "alfa", WAIT_MS)

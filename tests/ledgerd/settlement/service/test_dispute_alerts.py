@@ -33,7 +33,7 @@ from tests.ledgerd.settlement.ledger.test_dispute_history import (
     OPENED,
     RULES,
     STATE,
-    ReportedPrice,
+    FakeClient,
     letter,
 )
 
@@ -68,7 +68,7 @@ def test_each_step_alerts_once_and_again_on_the_last_day() -> None:
     assert [notes_at(time_ms, offer) for time_ms in (DUE_MS, DUE_MS + 1)] == [[LAST_DAY_ALERT], []]
 
 
-class Node(ReportedPrice):
+class Node(FakeClient):
     """A node that says what time it is, and what the disputes are."""
 
     @property
@@ -98,7 +98,7 @@ def test_claim_alerts_once_even_across_a_restart(tmp_path: Path) -> None:
 def test_offer_alert_states_the_effect_of_no_response(silence: OverdueOutcome, said: str) -> None:
     state = replace(STATE, said_by=1, document=COUNTERED, due_ms=DUE_MS, rules=replace(RULES, silence=silence))
     letters = {OPENED: letter(CLAIM), COUNTERED: letter(OFFER, "bravo")}
-    case = ReportedPrice(state, letters, ("bravo", "counter", COUNTERED)).case()
+    case = FakeClient(state, letters, ("bravo", "counter", COUNTERED)).case()
     (one,) = pending_answers("alfa", {"bravo": [state]}, NOW_MS)
     text = describe_pending_answer("alfa", one, case, LAST_DAY_ALERT).text
     assert text.startswith("Less than a day is left: bravo offers 0.01 EUR")
@@ -139,7 +139,7 @@ OURS = replace(STATE, due_ms=DUE_MS)
 )
 def test_dispute_outcome_is_described(state: Any, step: str, said: str) -> None:
     opener = ("alfa", "bravo")[state.opened_by]
-    node = ReportedPrice(state, {OPENED: letter(CLAIM, opener)}, *([("bravo", step, None)] if step else []))
+    node = FakeClient(state, {OPENED: letter(CLAIM, opener)}, *([("bravo", step, None)] if step else []))
     node._steps[0] |= {"sender": opener}
     (one,) = find_dispute_changes("alfa", {"bravo": [state]}, NOW_MS)
     assert describe_change("alfa", one, node.case()).text.startswith(said)

@@ -213,7 +213,7 @@ def test_the_suppliers_calls_show_which_ones(folder: Path) -> None:
     assert dict(found) == {"talk": 255, "price": 235, "calls only you have": -45, "calls you do not have": 45}
 
 
-def test_what_cannot_be_compared_is_refused(folder: Path) -> None:
+def test_incomparable_input_is_refused(folder: Path) -> None:
     dollars = write(folder / "usd.csv", [["Destination", "Minutes", "Amount USD"], ["Germany", 15, "4.50"]])
     with pytest.raises(ConfigError, match="not in the currency"):
         check_of(folder, dollars)

@@ -366,7 +366,7 @@ def test_file_that_is_no_cdr_file(body):
         split_documents(CDR, body)
 
 
-def test_what_cannot_be_read_is_refused_at_once():
+def test_unreadable_input_is_refused_at_once():
     """Who hands a row in was answered 202, and the row was among the dead letters later."""
     for wrong in (
         {"dateTimeDisconnect": "x"},
@@ -396,7 +396,7 @@ def test_damaged_cmr_never_crashes(changes):
 
 
 @given(st.binary(max_size=200), st.integers(0, len(CDR_FILE)), st.sampled_from([(CDR, CDR_FILE), (CMR, CMR_FILE)]))
-def test_files_with_bytes_struck_never_crash(noise, place, of):
+def test_corrupted_files_never_crash(noise, place, of):
     """Whatever is written into a file, each row is parsed or refused, or the file is."""
     adapter, body = of
     try:

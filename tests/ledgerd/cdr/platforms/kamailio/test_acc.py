@@ -114,7 +114,7 @@ def test_a_refusal_is_a_call_of_its_own_where_nothing_tells_of_another():
         ({"to": "NON-UTF8"}, "to left out: expected UTF-8"),
     ],
 )
-def test_what_cannot_be_read_beside_the_core_costs_no_call(changes, note):
+def test_unreadable_optional_field_loses_no_call(changes, note):
     call = parsed(minimal(**changes)).call
     assert (call.call_id, call.invite_cseq, call.caller, call.callee, call.notes) == ("c", 0, "", "", (note,))
     assert call.setup_ms == call.answer_ms

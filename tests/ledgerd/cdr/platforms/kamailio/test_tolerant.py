@@ -95,7 +95,7 @@ def test_null_is_unset_however_it_is_spelled(null):
         ("setup_ts", "1795231999", "at most 179523112"),
     ],
 )
-def test_what_cannot_be_read_beside_the_core_costs_no_call(name, value, expected):
+def test_unreadable_optional_field_loses_no_call(name, value, expected):
     """Setup is then the answer, a cseq 0, and what is left is read."""
     call = read(minimal(**{"to_tag": "t", "duration": "2.250", name: value}))
     assert (call.setup_ms, call.answer_ms, call.to_tag) == (1795231128500, 1795231128500, "t")
@@ -305,14 +305,14 @@ def test_generation_of_rtpengine():
         assert caught.value.where == f"sources.kamailio.{where}"
 
 
-def test_what_is_no_object_is_refused():
+def test_non_object_is_refused():
     for body in (b"[]", b"7", b"{", b'{"a":1}}', b'{"a":' * 5000):
         with pytest.raises(EncodingError):
             ADAPTER.parse(body)
 
 
 @given(damaged([json.dumps(recorded("answered")).encode(), json.dumps(minimal(x=[1], y=None)).encode()]))
-def test_what_is_let_in_can_be_read_however_damaged(document):
+def test_accepted_input_parses_however_damaged(document):
     """Cut, joined and overwritten bytes: the door and the whole reading agree."""
     checked, parsed = outcome_of(ADAPTER.validate_or_parse, document), outcome_of(ADAPTER.parse, document)
     # A CDR without a caller or callee is read at once.

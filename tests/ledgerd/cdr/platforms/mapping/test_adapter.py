@@ -889,7 +889,7 @@ def test_a_line_that_is_no_json_is_refused_alone():
 
 
 @given(st.sampled_from(PRESETS), st.binary(max_size=60), st.integers(0, 5000))
-def test_files_with_bytes_struck_never_crash(of, noise, place):
+def test_corrupted_files_never_crash(of, noise, place):
     """Whatever is written into a file, each row is parsed or refused, or the file is."""
     adapter, body = of
     place %= len(body)

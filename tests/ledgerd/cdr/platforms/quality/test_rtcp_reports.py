@@ -103,7 +103,7 @@ def test_the_reports_show_the_clock() -> None:
 
 
 @pytest.mark.parametrize("report", ["", "zz", "80c8", "81c9000700000001", 7, None, {"report_blocks": "none"}])
-def test_what_is_no_report_is_named(report: object) -> None:
+def test_invalid_report_is_named(report: object) -> None:
     with pytest.raises(FieldError, match="the report contains no measurements"):
         parsed(reports=[report])
     part = parsed(reports=[*CAPTURED["reports"], report])

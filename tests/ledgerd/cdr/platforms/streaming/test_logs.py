@@ -225,7 +225,7 @@ def test_a_stretch_as_earlier_releases_kept_it_counts():
     assert (figures.switches, figures.stalls.count, figures.played_ms) == (1, 2, 12_000)
 
 
-def test_a_player_without_sid_is_told_once():
+def test_player_without_sid_is_reported_once():
     text = "\n".join([line("br=3200,ot=v")] * 3 + [line('sid="a"')]).encode()
     part = ADAPTER.text_reader().read_part(text, 1, is_end=True)
     assert [(found.line, found.fault and found.fault.what) for found in part.found] == [

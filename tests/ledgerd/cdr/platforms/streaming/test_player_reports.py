@@ -140,7 +140,7 @@ def test_a_session_that_never_began():
         ({"end": 1_795_514_000}, "end", "earlier than the start of the session"),
     ],
 )
-def test_what_cannot_be_read_names_the_cause(changes, where, what):
+def test_unreadable_report_error_names_the_cause(changes, where, what):
     with pytest.raises(FieldError) as caught:
         parsed(OWN, **changes)
     assert (caught.value.where, what in caught.value.what) == (where, True)
