@@ -48,7 +48,7 @@ def test_each_fault_names_its_file(tmp_path: Path, pair: Pair) -> None:
     )
     missing = tmp_path / "missing"
     for certificate, key_file, where, what in (
-        (missing, pair.key, missing, "the certificate cannot be read: No such file or directory"),
+        (missing, pair.key, missing, "cannot read the certificate: No such file or directory"),
         (text, pair.key, text, "invalid certificate"),
         (pair.certificate, missing, missing, "the certificate's key cannot be read: No such file or directory"),
         (pair.certificate, text, text, "invalid private key"),
