@@ -6,6 +6,7 @@ Source: docs/operate/service.md, "Assign trunks".
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, cast
 
@@ -15,7 +16,7 @@ from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file, store_error_of
 from ledgerd.agent.routing.trunks import Direction, Trunk, direction_of, table_of, trunks_in
 from ledgerd.carrier.directory import Carrier, locked
-from ledgerd.cdr.partner_references import ADDRESS_FIELD, parse_partners
+from ledgerd.cdr.partner_references import ADDRESS_FIELD, INCOMING, parse_partners
 from ledgerd.config.option_values import parse_tables
 from ledgerd.config.options import read_toml
 
@@ -41,6 +42,17 @@ def format_trunk(trunk: Trunk) -> str:
     if trunk.field == ADDRESS_FIELD:
         return trunk.value
     return f"{trunk.direction}:" * bool(trunk.direction) + f"{trunk.field}={trunk.value}"
+
+
+def direction_warnings(partner: str, trunks: Iterable[Trunk]) -> list[str]:
+    """Return a warning for each of a partner's trunks that has no direction, saying what settlement assumes."""
+    return [
+        f"Warning: {format_trunk(trunk)} has no direction. Unless a CDR shows that its call is incoming, the call "
+        f"counts as outgoing and you pay {partner} for it. If this trunk only carries calls from {partner}, run this "
+        f"now: ledgerctl trunks assign {partner} {shlex.quote(f'{INCOMING}:{format_trunk(trunk)}')}"
+        for trunk in trunks
+        if trunk.field != ADDRESS_FIELD and not trunk.direction
+    ]
 
 
 def read_trunks(carrier: Carrier) -> dict[str, list[Trunk]]:

@@ -17,8 +17,8 @@ from ledger.time_units import DAY_MS
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.carrier.directory import Carrier, Chain
 from ledgerd.carrier.invitations.messages import Offer
-from ledgerd.carrier.trunks_file import write_trunks
-from ledgerd.cli.common.output import print_facts
+from ledgerd.carrier.trunks_file import direction_warnings, write_trunks
+from ledgerd.cli.common.output import escape_unprintable, print_facts
 from ledgerd.remote import ApiFault, Client
 from ledgerd.runtime.count_format import format_count
 from ledgerd.runtime.keyfile import read_key
@@ -45,7 +45,8 @@ Trunks = Annotated[
     typer.Option(
         "--trunk",
         metavar="TRUNK",
-        help="How your CDRs show the partner: an IP address or network, or FIELD=PATTERN; may be repeated.",
+        help="How your CDRs show the partner: an IP address or network, incoming:FIELD=PATTERN or "
+        "outgoing:FIELD=PATTERN; may be repeated.",
     ),
 ]
 GovernanceKey = Annotated[
@@ -104,6 +105,8 @@ def finish(chain: Chain, partner: str, trunks: Sequence[Trunk], key: Path | None
     """
     if trunks and partner:
         write_trunks(chain.carrier, partner, trunks, keep=True)
+        for warning in direction_warnings(partner, trunks):
+            typer.echo(escape_unprintable(warning), err=True)
     key = key or chain.carrier.govern_key
     if not key.exists():
         typer.echo(

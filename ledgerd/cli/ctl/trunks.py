@@ -12,8 +12,7 @@ import typer
 from ledger.errors import ConfigError
 from ledgerd.agent.routing.trunks import Trunk
 from ledgerd.carrier.directory import Carrier
-from ledgerd.carrier.trunks_file import format_trunk, parse_trunk, read_trunks, write_trunks
-from ledgerd.cdr.partner_references import ADDRESS_FIELD
+from ledgerd.carrier.trunks_file import direction_warnings, format_trunk, parse_trunk, read_trunks, write_trunks
 from ledgerd.cli.common.carrier_defaults import Home
 from ledgerd.cli.common.command_groups import CommandGroup
 from ledgerd.cli.common.file_owner import keep_owner
@@ -70,8 +69,9 @@ def assign(
     with keep_owner(carrier.path):
         write_trunks(carrier, partner, parsed, keep=True)
     _print_trunks(carrier, partner)
-    if partner != carrier.name and any(trunk.field != ADDRESS_FIELD and not trunk.direction for trunk in parsed):
-        typer.echo("A field without incoming: or outgoing: does not show which of you pays for a call", err=True)
+    if partner != carrier.name:
+        for warning in direction_warnings(partner, parsed):
+            typer.echo(escape_unprintable(warning), err=True)
     if partner != carrier.name and not any(
         chain.name == partner or chain.read_settings().shared for chain in carrier.chains()
     ):

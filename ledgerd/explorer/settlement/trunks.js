@@ -18,6 +18,8 @@ const ADDRESS = "address";
 const keyOf = ({ field: name, value, direction }) => JSON.stringify([name, value, name === ADDRESS ? "" : direction]);
 /** @param {Trunk} trunk */
 const trunkCell = (trunk) => [h("code", null, trunk.value), h("span", { class: "second" }, trunk.field === ADDRESS ? "IP address" : `CDR field ${trunk.field}`)];
+/** @param {Trunk} trunk */
+const lacksDirection = (trunk) => trunk.field !== ADDRESS && !trunk.direction;
 
 /** The page of a node whose agents run separately. A carrier's service has one such page for all its chains. */
 export const showTrunks = settlementPage("Trunks", async (page, { session }, signal) => {
@@ -60,7 +62,9 @@ export async function mountTrunks(page, { path, own, partners, mayEdit }) {
   async function assign(partner, { field: name, value, direction }) {
     const effect = partner === own ? `Mark ${value} as not belonging to a partner?`
       : `Assign ${value} to ${partner}? ${partner} will see the calls that use it${state.held ? ", including those that are being held" : " from now on"}. Calls cannot be taken back once they are shared.`;
-    return await ask(effect, "Assign") && change(partner, (trunks) => [...trunks, { field: name, value, direction }], `Assigned ${value}.`);
+    const assumed = partner === own || !lacksDirection({ field: name, value, direction }) ? ""
+      : ` This trunk has no direction. Unless a CDR shows that its call is incoming, the call counts as outgoing and you pay ${partner} for it. If the trunk only carries calls from ${partner}, cancel and add it as incoming in the form below.`;
+    return await ask(effect + assumed, "Assign") && change(partner, (trunks) => [...trunks, { field: name, value, direction }], `Assigned ${value}.`);
   }
 
   async function remove(partner, trunk) {
@@ -82,10 +86,11 @@ export async function mountTrunks(page, { path, own, partners, mayEdit }) {
 
   function draw() {
     const removeButton = (partner, trunk) => mayEdit && h("button", { type: "button", class: "plain", "aria-label": `Remove ${trunk.value}`, onclick: () => remove(partner, trunk) }, "Remove");
+    const directionCell = (partner, trunk) => (partner !== own && lacksDirection(trunk) ? tag("outgoing assumed", "warn-tag") : trunk.direction || "both");
     setContent(summary, explanation(state.held));
     setContent(seen, seenTable(state.seen, filter.value, ownerCell));
-    setContent(assigned, listing("Assigned trunks", [["Partner"], ["Trunk", "long"], ["Action", "n"]], Object.entries(state.assigned).flatMap(([partner, trunks]) =>
-      trunks.map((trunk) => [ownerName(partner), trunkCell(trunk), removeButton(partner, trunk)])), "No trunks are assigned yet."));
+    setContent(assigned, listing("Assigned trunks", [["Partner"], ["Trunk", "long"], ["Direction"], ["Action", "n"]], Object.entries(state.assigned).flatMap(([partner, trunks]) =>
+      trunks.map((trunk) => [ownerName(partner), trunkCell(trunk), directionCell(partner, trunk), removeButton(partner, trunk)])), "No trunks are assigned yet."));
   }
 
   draw();

@@ -1,15 +1,20 @@
 """What ``init``, ``invite`` and ``join`` do and refuse before any connection is made."""
 
+import shlex
+
 import pytest
 from typer.testing import CliRunner
 
 from ledgerd.carrier.directory import Carrier
+from ledgerd.carrier.trunks_file import parse_trunk
+from ledgerd.carrier_service.chain_settings import read_platform, read_routing
+from ledgerd.cli.carrier.pairing import finish
 from ledgerd.cli.ledgerctl import app
 from tests.carrier_kit import two_carriers
 
 
 def run(command, home):
-    return CliRunner().invoke(app, [*command.split(), "--home", str(home)])
+    return CliRunner().invoke(app, [*shlex.split(command), "--home", str(home)])
 
 
 @pytest.mark.parametrize(
@@ -53,3 +58,27 @@ def test_a_mistake_is_refused_before_an_invitation_exists(tmp_path, command, err
     alpha = two_carriers(tmp_path)[0].carrier
     assert error in str(run(command, alpha.path).exception)
     assert list(alpha.invitations_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    "words", ["beta 203.0.113.7", "beta channel=beta-*", "beta outgoing:trunk=beta-*", "alpha trunk=customer-*"]
+)
+def test_a_trunk_that_leaves_no_doubt_about_who_pays_gets_no_warning(tmp_path, words):
+    result = run(f"trunks assign {words}", two_carriers(tmp_path)[0].carrier.path)
+    assert (result.exit_code, result.stderr) == (0, "")
+
+
+def test_an_assumed_direction_is_stated_with_the_command_that_changes_it(tmp_path, capsys):
+    chain = two_carriers(tmp_path)[0]
+
+    def is_incoming():
+        references = read_routing(chain.carrier, read_platform(chain.carrier)).references
+        return references.is_from_partner("beta", "", '{"trunk": "beta 1"}')
+
+    finish(chain, "beta", [parse_trunk("trunk=beta *")], tmp_path / "offline.pem", "ledgerctl join")
+    warning = capsys.readouterr().err
+    assert "counts as outgoing and you pay beta" in warning
+    assert run("trunks assign beta 'trunk=beta *'", chain.carrier.path).stderr == warning
+    assert not is_incoming()
+    assert run(warning.partition("ledgerctl ")[2], chain.carrier.path).stderr == ""
+    assert is_incoming()
