@@ -69,7 +69,8 @@ class AccountTransfer:
         converter = RecordConverter(self._chain, self._successor.key_store.read_reference_keys())
         self._send_corrections(self._submit(converter.convert(selection, cut.first_day)))
         final, waiting = converter.counts["final"], converter.counts["waiting"]
-        yield f"Recorded on the successor: {format_count(final + waiting, 'record')} ({waiting:,} were not final)"
+        not_final = f"{waiting:,} {'was' if waiting == 1 else 'were'} not final"
+        yield f"Recorded on the successor: {format_count(final + waiting, 'record')} ({not_final})"
         for amount in open_calls(books, ALL_DAYS[cut.first_day :]):
             yield f"By the closed chain's rates, {stated_amount(amount, list(self._account.members)).sentence()}"
         yield from self._carry_adjustments(books)

@@ -121,6 +121,7 @@ def close(
     """
     from ledgerd.backup.files_to_copy import CLOSED_FILE
     from ledgerd.closing.close import close_chain
+    from ledgerd.config.options import NO_ENDPOINT
     from ledgerd.runtime.logs import set_up_logs
 
     files = at.find_files(is_closed=False)
@@ -132,20 +133,27 @@ def close(
     with keep_owner(files.node.data):
         result = close_chain(files, out)
     typer.echo(f"Closed the chain with {result.partner}. Wrote and verified {out}.")
-    for line in (*result.report.lines(), *(f"Warning: {text}" for text in result.left_behind), *_next_steps(result)):
+    steps = _next_steps(result, can_invite=files.node.endpoint != NO_ENDPOINT)
+    for line in (*result.report.lines(), *(f"Warning: {text}" for text in result.left_behind), *steps):
         typer.echo(line)
 
 
-def _next_steps(result: ClosingResult) -> list[str]:
+def _next_steps(result: ClosingResult, *, can_invite: bool) -> list[str]:
     from ledgerd.settlement.periods import format_day
 
     today = now_ms() // DAY_MS
     # In another time zone, or by the other clock, a call of that day may have begun on the day before in UTC.
     first_day = today if result.first_open_day is None else result.first_open_day - 1
     window = min(max(today - first_day + SPARE_WINDOW_DAYS, 35), WINDOW_DAYS_MAX)
+    pairing = (
+        f"ledgerctl invite {result.partner} --record-window-days {window}"
+        if can_invite
+        else f"ledgerctl join CODE  # you only dial out: ask {result.partner} to invite you with "
+        f"--record-window-days {window}"
+    )
     return [
         f"Make a new backup now. To continue with {result.partner} on a successor chain:",
-        f"  ledgerctl invite {result.partner} --record-window-days {window}",
+        f"  {pairing}",
         f"  ledger-settle agreement propose {result.partner} --from {format_day(first_day)} --prices ...",
         "  ledgerctl carry-over",
     ]

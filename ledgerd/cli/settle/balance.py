@@ -66,6 +66,18 @@ def account(partner: Partner, at: SettlementOptionsWithJson) -> None:
         _print_lines(found.adjustments)
     for gap in found.gaps:
         typer.echo(f"{gap.text}.")
+    _warn_if_stalled(settlement)
+
+
+def _warn_if_stalled(settlement: SettlementClient) -> None:
+    from ledgerd.cli.common.formatting import format_time
+
+    if settlement.signer.get("/v1/status")["sync"]["state"] in {"alone", "stalled"}:
+        since = format_time(settlement.signer.get("/v1/head")["final"]["time_ms"])
+        typer.echo(
+            f"Warning: no block has become final since {since}, so calls recorded after that are not in this account "
+            "yet. Run ledgerctl doctor to find the cause."
+        )
 
 
 def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) -> None:
