@@ -50,7 +50,7 @@ def test_each_fault_names_its_file(tmp_path: Path, pair: Pair) -> None:
     for certificate, key_file, where, what in (
         (missing, pair.key, missing, "cannot read the certificate: No such file or directory"),
         (text, pair.key, text, "invalid certificate"),
-        (pair.certificate, missing, missing, "the certificate's key cannot be read: No such file or directory"),
+        (pair.certificate, missing, missing, "cannot read the certificate's key: No such file or directory"),
         (pair.certificate, text, text, "invalid private key"),
         (pair.certificate, locked, locked, "the key is password-protected"),
         (pair.certificate, other.key, other.key, "the key does not match the certificate"),
