@@ -185,5 +185,5 @@ async def test_options_that_need_others_say_so(network):
     with pytest.raises(ConfigError, match="certificate"):
         await network.node("bare", "1")
     for missing in ({"stir_cps_list": network.folder / "cps.json"}, {"stir_cps_listen": Address("127.0.0.1", 0)}):
-        with pytest.raises(ConfigError, match="needs"):
+        with pytest.raises(ConfigError, match="option requires"):
             await set_up_stir_service(AsyncExitStack(), CallOptions.from_config(NodeConfig(**missing)), str.isdigit)

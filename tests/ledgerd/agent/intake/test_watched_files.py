@@ -359,7 +359,7 @@ def test_the_document_shows_tables_that_work_and_names_every_option() -> None:
 
 
 def test_a_watch_needs_a_platform_that_fits() -> None:
-    with pytest.raises(ConfigError, match="no such platform"):
+    with pytest.raises(ConfigError, match="unknown platform"):
         adapter_for(FolderSettings("a", "nobody", Path()), ADAPTERS)
     with pytest.raises(ConfigError, match="cannot be followed"):
         adapter_for(FollowedFileSettings("a", "freeswitch-xml", Path()), ADAPTERS)
