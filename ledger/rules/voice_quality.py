@@ -204,7 +204,7 @@ MODULE: Final = RuleModule(
             ),
             "samples": (
                 "Samples are at most one for each whole second from setup to end, plus one; twice that where both "
-                "sides (or nobody in particular) observed."
+                "sides (or an unknown observer) observed."
             ),
             "reading-time": (
                 "Worst and best readings are at most reading_slack_ms after the end (platforms report whole seconds); "

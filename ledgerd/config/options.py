@@ -222,7 +222,7 @@ class NodeConfig:
     submit_key: Path | None = option(
         None, parse_path, "PEM file of the key that signs records submitted here.", secret=True
     )
-    """It needs the role ``submit``."""
+    """It must have the ``submit`` role."""
     member_secret: Path | None = option(None, parse_path, "File with the member's secret.", secret=True)
     """Used for call commitments and the vault."""
     region: str = option("", parse_country_code, _REGION)
@@ -230,7 +230,7 @@ class NodeConfig:
     docs/operate/numbers.md.
     """
     tokens: Path | None = option(None, parse_path, "JSON file of API tokens, created with ledgerctl token new.")
-    """Without it, nobody can submit records."""
+    """Without it, all submissions are refused."""
     allowed_hosts: tuple[str, ...] = option(
         (), parse_list, "Host names under which the API may be used, besides loopback."
     )
@@ -402,7 +402,7 @@ class AgentConfig:
     member: str = option("", parse_text, "Member that the submit key belongs to, if the genesis file lacks the key.")
     """Needed if the key was added to the chain after genesis."""
     submit_key: Path | None = option(None, parse_path, "PEM file of the key that signs records.", secret=True)
-    """Required. It needs the role ``submit``."""
+    """Required. It must have the ``submit`` role."""
     member_secret: Path | None = option(None, parse_path, "File with the member's secret.", secret=True)
     """Required."""
     vault: Path | None = option(
@@ -434,7 +434,7 @@ class AgentConfig:
     )
     """See docs/connect/agent.md, "Calls with partners"."""
     links_on: str = option("partners", parse_choice("partners", "all"), "partners | all: which records to mark.")
-    """With ``all``, nobody can count the records of calls with partners."""
+    """With ``all``, other members cannot tell which records are of calls with partners."""
     reserve_mib: int = option(64, parse_count, "MiB to leave free on the disk.")
     """With less, CDRs are answered with 507 and stay with the proxy."""
     incomplete_call_timeout_s: int = option(86_400, parse_count, "Seconds to wait for the missing parts of a call.")

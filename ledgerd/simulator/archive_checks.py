@@ -59,7 +59,7 @@ class ArchiveChecker:
         """Check that each stored transaction with a valid checksum is one that was signed. Raises Violation."""
         for tx_id, body in node.store.undamaged_transactions().items():
             if body != self._chain.raws[tx_id]:
-                raise Violation(f"n{node.number} keeps a transaction that nobody signed")
+                raise Violation(f"n{node.number} keeps a transaction that no member signed")
 
     def find_lost_block(self, node: ArchivingNode) -> int | None:
         """Return the height of a final block that a node has lost, None if it has them all."""
@@ -74,7 +74,7 @@ class ArchiveChecker:
     def check_sent_data(self, node: SimNode, message: object) -> None:
         """Check that transactions and block bodies that a node sends to a peer are unaltered. Raises Violation."""
         if isinstance(message, Transactions) and not self._chain.good.issuperset(message.raws):
-            raise Violation(f"n{node.number} serves a transaction that nobody signed")
+            raise Violation(f"n{node.number} serves a transaction that no member signed")
         if isinstance(message, Bodies):
             for body in message.bodies:
                 if self._bodies.get(body.block_id, encode(body.items)) != encode(body.items):

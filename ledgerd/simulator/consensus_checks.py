@@ -171,7 +171,7 @@ class RuleChangeChecker:
         if not decision.first_epoch <= after.epoch.epoch <= decision.last_epoch:
             raise Violation(f"height {height} carries out a decision out of its time")
         if (after.protocol.version, after.protocol.decisions) != (decision.version, before.protocol.decisions + 1):
-            raise Violation(f"height {height} is at another version than decided")
+            raise Violation(f"height {height} has a different version from the one decided")
         if after.rules != (decision.rules or before.rules) or decision.parameters not in {None, after.parameters}:
             raise Violation(f"height {height} has other rules than decided")
 

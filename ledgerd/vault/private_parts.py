@@ -110,7 +110,7 @@ class PrivateView:
         Raises FieldError if the field was erased, or if the hashes of the other fields are missing.
         """
         if name not in PRIVATE_FIELDS:
-            raise FieldError("not a private field", where=name, expected=", ".join(PRIVATE_FIELDS))
+            raise FieldError("unknown private field", where=name, expected=", ".join(PRIVATE_FIELDS))
         if name not in self.fields:
             raise FieldError("this field was erased", where=name, expected=", ".join(self.fields) or "nothing")
         if self.leaves is None:

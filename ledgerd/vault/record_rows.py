@@ -107,7 +107,7 @@ def split_content_hash(data: bytes) -> tuple[bytes, bytes]:
     """
     begin = len(data) - 1 - (data[-1] if data else 0)
     if begin < 0:
-        raise ValueError("not a private part")
+        raise ValueError("invalid private part")
     return data[:begin], data[begin:-1]
 
 

@@ -102,7 +102,7 @@ def without_letters(desk: Desk) -> None:
 
 def with_numbers(desk: Desk) -> None:
     """Hold the range of the page."""
-    desk.govern(desk.alpha, "numbers", "grant", "alpha", "+4420", or_not="so already")
+    desk.govern(desk.alpha, "numbers", "grant", "alpha", "+4420", or_not="already assigned")
 
 
 def without_numbers(desk: Desk) -> None:

@@ -242,7 +242,7 @@ def test_transactions_taken_from_peers_unseen(monkeypatch: pytest.MonkeyPatch) -
         return tx_id if tx_id in wanted else b""
 
     monkeypatch.setattr(PeerFetcher, "id_if_requested_and_valid", id_alone)
-    assert "keeps a transaction that nobody signed" in first_violation(ALL_FAULTS, archiving=True)
+    assert "keeps a transaction that no member signed" in first_violation(ALL_FAULTS, archiving=True)
 
 
 def test_damaged_transactions_served_as_they_are(monkeypatch: pytest.MonkeyPatch) -> None:

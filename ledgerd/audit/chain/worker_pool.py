@@ -153,7 +153,7 @@ def _lost_error(worker: _Worker) -> WorkInterrupted:
     with contextlib.suppress(subprocess.TimeoutExpired):
         worker.process.wait(EXIT_TIMEOUT_S)
     status = worker.process.returncode
-    how = f"by {signal.Signals(-status).name}" if status is not None and status < 0 else f"with status {status}"
+    how = f"on {signal.Signals(-status).name}" if status is not None and status < 0 else f"with status {status}"
     return WorkInterrupted(
         f"a worker process exited {how} before it finished",
         where="--jobs",

@@ -37,7 +37,7 @@ def evidence(
     if node.as_json:
         print_json(answer)
     elif not answer["evidence"]:
-        print_line(f"no evidence against {member}" if member else "no evidence: nobody was ejected")
+        print_line(f"no evidence against {member}" if member else "no evidence: no member has been ejected")
     failed = 0
     for number, case in enumerate(answer["evidence"]):
         if number and not node.as_json:

@@ -176,7 +176,7 @@ def _parse_public_key(text: str) -> bytes:
     try:
         check_public_key(point)
     except BadSignature:
-        raise ConfigError("not a point on P-256", where="PUBLIC-KEY", expected=expected, actual=text) from None
+        raise ConfigError("invalid P-256 public key", where="PUBLIC-KEY", expected=expected, actual=text) from None
     return point
 
 

@@ -85,7 +85,7 @@ def list_tokens(file: File = None, as_json: Json = False, home: Home = None) -> 
         }
         for one in tokens
     ]
-    print_rows(rows, empty="no tokens: nobody can write")
+    print_rows(rows, empty="no tokens: all writes are refused")
 
 
 @token_app.command("expire")

@@ -24,7 +24,7 @@ export async function showRecord(main, { tx, index }, signal) {
       ["Index", found.index],
       ["Record key", fullId(found.record_key)],
       ["Call commitment", fullId(record.call_commitment)],
-      ["Link", /[^0]/.test(record.link ?? "") ? [fullId(record.link), muted(" Lets the partner, and nobody else, identify this call.")] : null],
+      ["Link", /[^0]/.test(record.link ?? "") ? [fullId(record.link), muted(" Lets only the partner identify this call.")] : null],
       ["Party commitment", [fullId(record.party_commitment), muted(" The chain stores this commitment instead of numbers, names and addresses.")]],
     )),
     proofPanel(found, tx, index));

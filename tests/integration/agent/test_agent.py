@@ -683,7 +683,7 @@ def test_the_command_line_explains_itself(tmp_path: Path) -> None:
     for arguments, said in (
         (("run",), "at least one node is required"),
         (("run", "--nodes", "ftp://x"), "invalid node URL"),
-        (("run", "--nodes", "http://a:8080", "--listen", "here"), "not an address"),
+        (("run", "--nodes", "http://a:8080", "--listen", "here"), "invalid address"),
         (("run", "--config", str(tmp_path / "none.toml")), "cannot be read"),
         (("dead", "list", "--spool", str(tmp_path / "none")), "spool not found"),
     ):

@@ -129,7 +129,7 @@ def test_a_worker_that_is_killed(stalled: Stalled) -> None:
     stalled.go_on()
     status, out, err = stalled.end()
     assert (status, out) == (2, "")
-    assert "a worker process ended by SIGKILL before its work was done" in err
+    assert "a worker process exited on SIGKILL before it finished" in err
     assert "If memory is low, use --jobs 1" in err
 
 

@@ -156,7 +156,7 @@ def test_the_second_node_is_tried_where_the_first_does_not_answer(chain: Chain, 
         (["propose", "admit", "Upper", "--weight", "1", "--node-key", "{new}"], "member_id"),
         (["candidate", "stand", "--node-key", "{new}"], "not a node key of this member"),
         (["candidate", "stand", "--node-key", "{new}", "--endpoint", "http://x"], "endpoint"),
-        (["delegate", "dev=1", "--wait", "soon"], "not a status"),
+        (["delegate", "dev=1", "--wait", "soon"], "invalid status"),
     ],
 )
 def test_inapplicable_change_gets_a_readable_error(

@@ -169,8 +169,8 @@ def test_no_configuration_file(start: Start, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "value", "parts"),
     [
-        ("LEDGERD_API", "8080", ("LEDGERD_API: not an address", "expected HOST:PORT", "found 8080")),
-        ("LEDGERD_LOG_LEVEL", "loud", ("LEDGERD_LOG_LEVEL: not a choice", "debug | info | warning | error")),
+        ("LEDGERD_API", "8080", ("LEDGERD_API: invalid address", "expected HOST:PORT", "found 8080")),
+        ("LEDGERD_LOG_LEVEL", "loud", ("LEDGERD_LOG_LEVEL: invalid choice", "debug | info | warning | error")),
         ("LEDGERD_DEV", "perhaps", ("LEDGERD_DEV: invalid boolean", "found perhaps")),
         ("LEDGERD_ENDPOINT", "here:1", ("LEDGERD_ENDPOINT: invalid peer address", "wss://HOST:PORT", "found here:1")),
     ],

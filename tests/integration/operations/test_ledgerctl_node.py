@@ -288,7 +288,7 @@ def test_tail_says_that_it_waits(node: LocalNode) -> None:
             said = tail.stderr.readline()
         finally:
             tail.terminate()
-    assert re.fullmatch(r"Block \d+ is final\. Waiting for the next one; Ctrl-C ends it\.\n", said)
+    assert re.fullmatch(r"Block \d+ is final\. Waiting for the next one; press Ctrl-C to stop\.\n", said)
 
 
 def test_follow_verifies_what_is_final(node: LocalNode, handed: list[dict[str, Any]], tmp_path: Path) -> None:

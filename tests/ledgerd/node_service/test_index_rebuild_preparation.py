@@ -154,8 +154,8 @@ def test_of_nodes_that_are_all_damaged_a_quorum_always_stays(voters: int, away_s
     ("others", "reason"),
     [
         (VotingSetView(0, 5, 0, 4, {b"a": 5, b"b": 5, b"c": 5}), "no block has become final"),
-        (VotingSetView(0, 6, 0, 4, {b"a": 6, b"b": 6, b"c": 5}), "2 of them vote"),
-        (VotingSetView(0, 6, 0, 4, {b"a": 6, b"b": 7}), "2 of them vote"),
+        (VotingSetView(0, 6, 0, 4, {b"a": 6, b"b": 6, b"c": 5}), "2 are voting"),
+        (VotingSetView(0, 6, 0, 4, {b"a": 6, b"b": 7}), "2 are voting"),
         (
             VotingSetView(HEARTBEAT, 6, 0, 4, {b"a": 6, b"b": 6, b"c": 6}),
             "another node's turn, and its own begins in 110 s",

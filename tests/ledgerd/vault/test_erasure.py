@@ -118,7 +118,7 @@ def test_erased_party_is_gone_and_the_other_stays_provable(keeper: Keeper) -> No
         assert keeper.vault.private_part(key(3)) == keeper.parts[3]
         with pytest.raises(FieldError, match="was erased"):
             view.prove("caller")
-        with pytest.raises(FieldError, match="not a private field"):
+        with pytest.raises(FieldError, match="unknown private field"):
             view.prove("name")
         keeper.reopen()
     # The records still count once, but whose they were nobody finds out; the other party's are found as before.

@@ -69,7 +69,7 @@ async def show(api: Api, *arguments: str) -> tuple[int, str]:
 
 async def test_nobody_is_struck(api: Api) -> None:
     assert await api.get("/v1/evidence") == (200, {"chain_id": api.node.chain_id.hex(), "evidence": []})
-    assert await show(api) == (0, "no evidence: nobody was ejected\n")
+    assert await show(api) == (0, "no evidence: no member has been ejected\n")
     assert await show(api, MEMBER) == (0, f"no evidence against {MEMBER}\n")
 
 
