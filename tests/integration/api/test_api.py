@@ -168,8 +168,8 @@ async def test_a_record_is_shown_with_what_is_suspicious_in_it(api):
             "field": "sip_code",
             "value": 486,
             "bound": "200..299 for an answered call",
-            "message": "The call was answered, but its final response is the failure 486: confirm that the call took place"
-            " before charging for it",
+            "message": "The call was answered, but its final response is the failure 486: confirm that the call"
+            " took place before charging for it",
         }
     ]
 

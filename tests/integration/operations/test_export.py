@@ -163,8 +163,8 @@ async def test_impossible_export_is_refused_before_any_download(served, tmp_path
     assert "no_such_kind" in await served.refusal("no_such_kind://bucket/calls.parquet")
     monkeypatch.setitem(sys.modules, "fsspec", None)
     assert await served.refusal("memory://calls.parquet") == (
-        "memory://calls.parquet: object stores require fsspec. Run pip install fsspec, plus the package for your store: "
-        "s3fs, gcsfs or adlfs"
+        "memory://calls.parquet: object stores require fsspec. Run pip install fsspec, plus the package for your "
+        "store: s3fs, gcsfs or adlfs"
     )
 
 
