@@ -164,7 +164,10 @@ def test_what_a_user_forgets(node: LocalNode) -> None:
         ledger.submit(make_records(1))
     with Client(f"http://{node.place.listen}") as ledger, pytest.raises(NodeError, match="not its peer address"):
         ledger.get("/v1/head")
-    with Client(node.place.url.replace("http", "https"), retry_s=0) as ledger, pytest.raises(NoAnswer, match="no TLS"):
+    with (
+        Client(node.place.url.replace("http", "https"), retry_s=0) as ledger,
+        pytest.raises(NoAnswer, match="does not speak TLS"),
+    ):
         ledger.get("/v1/head")
     with Client(node.place.url) as ledger, pytest.raises(WrongArgument, match="expected carrier"):
         ledger.records(carier="alpha")  # type: ignore[call-arg]

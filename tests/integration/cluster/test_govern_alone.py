@@ -150,7 +150,7 @@ def test_the_second_node_is_tried_where_the_first_does_not_answer(chain: Chain, 
         (["approve", "ab" * 32], "no such open proposal"),
         (["key", "revoke", "ab" * 20], "not an active key of this member"),
         (["key", "add", "{new}", "--role", "king"], "unknown role"),
-        (["key", "add", "nowhere.pub", "--role", "node"], "cannot be read"),
+        (["key", "add", "nowhere.pub", "--role", "node"], "cannot read the"),
         (["propose", "remove", "dev"], "the last member cannot be removed"),
         (["propose", "readmit", "dev"], "the member has not been ejected"),
         (["propose", "admit", "Upper", "--weight", "1", "--node-key", "{new}"], "member_id"),
@@ -174,9 +174,9 @@ def test_the_wrong_key_is_named_before_anything_is_signed(chain: Chain, walked: 
         "delegate", "dev=1", "--key", tmp_path / "mine.pem"
     )
     submit = chain.data / "dev" / "submit.pem"
-    assert "this key may not govern" in chain.refused("delegate", "dev=1", "--key", submit)
+    assert "does not have the govern role" in chain.refused("delegate", "dev=1", "--key", submit)
     assert "where: Authorization" in chain.refused("delegate", "dev=1", *chain.govern, token="")
-    assert "cannot be read" in chain.refused("delegate", "dev=1", "--key", tmp_path / "none.pem")
+    assert "cannot read the" in chain.refused("delegate", "dev=1", "--key", tmp_path / "none.pem")
 
 
 def test_keys_of_nobody(chain: Chain) -> None:

@@ -103,7 +103,7 @@ def test_a_call_handed_in_with_other_content_is_told_its_place(
     path.write_text(json.dumps({"record": {**records[0], "sip_code": 299}}))
     done = run(node, "submit", path)
     place = f"/v1/records/{handed[0]['tx_id']}/{handed[0]['index']}"
-    assert (done.returncode, done.stdout.rstrip().endswith(f"It is at {place}")) == (1, True)
+    assert (done.returncode, done.stdout.rstrip().endswith(f"The existing record is at {place}")) == (1, True)
 
 
 def test_a_bad_record_does_not_hold_up_the_good_ones(
@@ -197,11 +197,17 @@ def test_show_a_record_for_people(node: LocalNode, handed: list[dict[str, Any]])
 
 
 @pytest.mark.parametrize(
-    "arguments", [("block", "999999"), ("block", "xyz"), ("tx", "../status"), ("record", "00" * 32 + "/0")]
+    ("arguments", "error"),
+    [
+        (("block", "999999"), "no block at this height"),
+        (("block", "xyz"), "invalid path"),
+        (("tx", "../status"), "invalid path"),
+        (("record", "00" * 32 + "/0"), "transaction not found"),
+    ],
 )
-def test_missing_item_exits_with_status_one(node: LocalNode, arguments: tuple[str, ...]) -> None:
+def test_missing_item_exits_with_status_one(node: LocalNode, arguments: tuple[str, ...], error: str) -> None:
     done = run(node, "show", *arguments)
-    assert (done.returncode, done.stdout, done.stderr.splitlines()[0].startswith("error: no")) == (1, "", True)
+    assert (done.returncode, done.stdout, done.stderr.splitlines()[0].startswith(f"error: {error}")) == (1, "", True)
 
 
 def test_a_receipt_is_proven_without_the_node(node: LocalNode, handed: list[dict[str, Any]], tmp_path: Path) -> None:

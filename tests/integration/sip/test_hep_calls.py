@@ -33,7 +33,8 @@ LOST_S = 3
 PROXY = """
 debug=1
 log_stderror=yes
-children=2
+# Two workers could relay a 200 before its 180, at which SIPp gives up.
+children=1
 listen=udp:127.0.0.1:{proxy}
 mpath="/usr/lib/x86_64-linux-gnu/kamailio/modules:/usr/lib/aarch64-linux-gnu/kamailio/modules"
 loadmodule "tm.so"

@@ -18,7 +18,7 @@ def set_change_left_out(f: Forgery) -> None:
     f.answers["set_changes"] = lambda changes: changes[1:]
 
 
-@variant("", "without proof")
+@variant("", "without a proof")
 def set_changes_withheld(f: Forgery) -> None:
     f.answers["set_changes"] = lambda _changes: []
 
@@ -124,11 +124,11 @@ def certificate_beside_a_header_changed(f: Forgery) -> None:
     f.answers["headers"] = lambda page: [*page[:-1], with_fields(page[-1], certificate=None)]
 
 
-@variant("", "the requested headers")
+@variant("", "unexpected headers")
 def no_headers(f: Forgery) -> None:
     f.answers["headers"] = lambda _page: []
 
 
-@variant("", "the requested headers")
+@variant("", "unexpected headers")
 def more_headers_than_asked_for(f: Forgery) -> None:
     f.answers["headers"] = lambda page: page * 200

@@ -172,7 +172,7 @@ def test_a_row_that_cannot_be_read(home: Home) -> None:
     own = KEY.sign(other.text, log_name_of(CHAIN_ID))
     data = other.with_signatures(own).to_bytes()
     home.rows[NOTES_ROW] = encode(SavedCheckpoints(1, 0, data, data))
-    with pytest.raises(EncodingError, match="of another tree head"):
+    with pytest.raises(EncodingError, match="a different tree head"):
         home.start()
 
 

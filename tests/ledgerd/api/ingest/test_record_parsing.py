@@ -21,4 +21,4 @@ def test_a_method_that_the_chain_does_not_have_yet_is_named_by_its_place_in_the_
     with pytest.raises(FieldError) as caught:
         parse_json_record(document, node=node, content_hash=lambda data: data, now_ms=0)
     assert caught.value.where == "record.quality.method"
-    assert "from version 3" in caught.value.hint
+    assert "requires protocol version 3" in caught.value.hint
