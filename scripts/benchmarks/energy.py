@@ -50,7 +50,8 @@ def run() -> list[Figure]:
         genesis = cluster.genesis
     before_j, began = counted_j(), time.monotonic()
     mined = mine(genesis, transactions, miners=NODES, per_s=RECORDS_PER_S / TOGETHER, seconds=LOAD_S)
-    mined_records = TOGETHER * mined.transactions
+    # In the two seconds of a smoke run, a busy machine may find no block.
+    mined_records = TOGETHER * scaled(mined.transactions, max(mined.transactions, 1))
     counted = _counted(before_j, mined_records, time.monotonic() - began)
     ledger, work = _wh(used_s, load.final_records), _wh(mined.cpu_s, mined_records)
     return [

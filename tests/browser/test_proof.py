@@ -104,7 +104,7 @@ async def test_a_file_is_taken_as_its_bytes(
         (tmp_path / name).write_bytes(data)
         await page.get_by_label("Receipt").set_input_files(tmp_path / name)
         await expect(verdict(page)).to_have_text(f"{name}: {'Proven' if holds else 'Not proven'}.")
-        with nullcontext() if holds else pytest.raises(InvalidProof, match=r"^receipt: not valid JSON"):
+        with nullcontext() if holds else pytest.raises(InvalidProof, match=r"^receipt: invalid JSON"):
             verify_receipt(data, world.genesis)
 
 

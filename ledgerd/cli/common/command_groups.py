@@ -75,8 +75,8 @@ def _load_command(name: str, import_path: str) -> Any:
     else:
         app.command(name)(found)
     add_ca_file_option(app)
-    protect_input_files(app)
     add_carrier_defaults(app)
+    protect_input_files(app)  # last, so that it sees the added --token-file
     return typer.main.get_group(app).commands[name]
 
 

@@ -100,7 +100,7 @@ def mos(
         rating = rate_call_quality(row, chosen, network)
     except FieldError as error:
         where = f"--{error.where.replace('_', '-')}"
-        hint = error.hint.replace("it requires your own Ie and Bpl", "specify your own with --ie and --bpl; see --list")
+        hint = error.hint.replace("specify Ie and Bpl", "specify --ie and --bpl; see --list")
         raise ConfigError(error.what, where=where, expected=error.expected, actual=error.actual, hint=hint) from None
     if as_json:
         print_json(_rating_to_json(rating, row, network))

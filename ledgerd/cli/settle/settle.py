@@ -121,8 +121,8 @@ def files(
     at.write_profile(choices)
 
 
-protect_input_files(app)
 add_carrier_defaults(app)
+protect_input_files(app)
 
 
 def main() -> None:

@@ -63,8 +63,8 @@ app = typer.Typer(
 for _subcommand in (chain, receipt, export, consistency, compare, archive, note, reference):
     app.command()(_subcommand)
 add_ca_file_option(app)
-protect_input_files(app)
 add_carrier_defaults(app)
+protect_input_files(app)
 
 
 @app.callback()

@@ -293,8 +293,8 @@ async def test_empty_backlog_means_everything_is_final(tmp_path: Path, monkeypat
     """The thread that empties the outbox was done some time before the event loop counted what was in it."""
     settle = Outbox.delete_final
 
-    def settle_late(outbox: Outbox, sent: list[OutboxEntry], count: Callable[[], None]) -> None:
-        settle(outbox, sent, count)
+    def settle_late(outbox: Outbox, *arguments) -> None:
+        settle(outbox, *arguments)
         time.sleep(0.1)
 
     monkeypatch.setattr(Outbox, "delete_final", settle_late)

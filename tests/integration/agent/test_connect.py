@@ -123,7 +123,7 @@ async def test_calls_that_arrive_are_shown_and_not_answered(tmp_path: Path) -> N
     command = start_speaking(*CONNECT, f"radius://127.0.0.1:{port}", *options)
     assert command.stdout is not None
     with command.stdout:
-        assert "found what arrives" in await asyncio.to_thread(command.stdout.readline)
+        assert "found the traffic received" in await asyncio.to_thread(command.stdout.readline)
         status, _ = await radclient(port, stop("a@cisco"), SECRET, "-r", "4")
         shown = await asyncio.to_thread(command.stdout.read)
     assert await asyncio.to_thread(command.wait, 30) == 0, shown

@@ -344,7 +344,7 @@ def post_cdr(agent: WarmAgent, cdr: dict[str, str]) -> None:
 
 def test_what_is_looked_up_is_told(network: Network) -> None:
     operator, _, _ = network
-    assert "nobody" in operator.follow("A producer is proven faulty")[0].lower()
+    assert "no member has been ejected" in operator.follow("A producer is proven faulty")[0].lower()
     health, status = operator.follow("A node refuses or delays records")
     assert '"ok"' in health
     assert "pool_records" in status

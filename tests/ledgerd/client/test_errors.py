@@ -83,7 +83,7 @@ def certificate_fault(message: str) -> ssl.SSLCertVerificationError:
         (certificate_fault("Hostname mismatch, certificate is not valid for 'a'."), "Use a host name"),
         (ssl.SSLError(1, "wrong version number"), "Use http://"),
         (TimeoutError("timed out"), "timed out after 3 s"),
-        (ConnectionRefusedError(111, "x"), "Connection refused. Is it running"),
+        (ConnectionRefusedError(111, "x"), "Connection refused. Check that the node is running"),
         (http.client.BadStatusLine("SSH-2.0"), "does not speak HTTP"),
         (http.client.IncompleteRead(b"{"), "the response was incomplete"),
         (http.client.RemoteDisconnected("x"), "the connection was closed"),

@@ -123,7 +123,7 @@ async def test_an_agent_tells_a_node(api: Api, tmp_path: Path) -> None:
         return found
 
     (late,) = (await verify()).open
-    assert "no receipt yet of 1 erasure;" in late
+    assert "no receipt yet for 1 erasure;" in late
     while await telling.report_next():
         await node.tick()
     await asking.close()

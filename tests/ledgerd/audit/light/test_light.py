@@ -276,7 +276,7 @@ def test_a_fork_by_producers_of_old() -> None:
     check_conflict(caught.value, 59, set(MEMBERS))
     assert [each.producer.member_id for each in caught.value.conflict.accused] == sorted(MEMBERS)
     a.source = b.source
-    with pytest.raises(InvalidProof, match="the current set is another"):
+    with pytest.raises(InvalidProof, match="the current voting set differs"):
         list(a.poll())
 
 

@@ -136,7 +136,7 @@ def test_a_session_that_never_began():
         ({"session": "[object Object]"}, "session", "invalid session ID"),
         ({"start": None}, "start", "missing"),
         ({"start": "yesterday"}, "start", "invalid time"),
-        ({"start": 0}, "start", "time out of range"),
+        ({"start": 0}, "start", "invalid time"),
         ({"end": 1_795_514_000}, "end", "earlier than the start of the session"),
     ],
 )
