@@ -14,7 +14,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from hashlib import sha256
@@ -31,7 +31,7 @@ from ledger.errors import ConfigError, StoreLocked
 from ledger.genesis import genesis_to_json
 from ledgerd.agent.agent import Agent, AgentSettings
 from ledgerd.agent.delivery import node_selection
-from ledgerd.agent.delivery.outbox import Outbox, OutboxEntry
+from ledgerd.agent.delivery.outbox import Outbox
 from ledgerd.agent.spool_processor import IntakePriority, SpoolProcessor
 from ledgerd.cdr.builder import CarrierProfile
 from ledgerd.cdr.platforms.base import BODY_BYTES_MAX

@@ -124,6 +124,7 @@ async def test_no_clock_decides_alone(tmp_path: Path, monkeypatch: pytest.Monkey
     async with agent_on(configure(tmp_path)) as (agent, _):
         if who == "its own":
             monkeypatch.setattr("ledgerd.agent.agent.now_ms", lambda: now_ms() - 380 * DAY_MS)
+            monkeypatch.setattr("ledgerd.agent.spool_service.now_ms", lambda: now_ms() - 380 * DAY_MS)
         if who != "no node":
             agent._clock.set_to_node_time(now_ms() if who == "its own" else now_ms() - 380 * DAY_MS)
         agent._delete_expired()

@@ -22,7 +22,7 @@ BAD = {
     "kafka://b1/a/b": "invalid topic name",
     "kafka://b1/a?group=x": "invalid topic name",
     "kafka://b1/..": "invalid topic name",
-    "kafka://me:hunter2@b1/cdrs": "must not contain a password",
+    "kafka://me:hunter2@b1/cdrs": "the address must not contain a password",
 }
 
 

@@ -119,7 +119,7 @@ async def test_every_metric_is_in_the_document(tmp_path: Path) -> None:
     found |= {"ledger_agent_node_failures", "ledger_agent_watch_waiting_bytes"}
     found |= {"ledger_agent_watch_waiting_messages", "ledger_agent_watch_partitions"}
     found |= {"ledger_agent_watch_waiting_rows", "ledger_agent_watch_waiting_calls"}
-    found |= {"ledger_agent_watch_packets_total"}
+    found |= {"ledger_agent_watch_packets_total", "ledger_agent_window_left_seconds"}
     found |= {"ledger_agent_watch_sip_messages_total", "ledger_agent_watch_sip_doubts_total"}
     await agent.stop()
     table = (DOCS / "reference/metrics.md").read_text().partition("\n## ledger-agent\n")[2]
