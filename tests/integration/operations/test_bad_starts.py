@@ -148,7 +148,7 @@ def test_a_wrong_command_line_is_status_2() -> None:
     [
         ('chain = "x"', ("node.toml: chain: unknown option", "expected one of genesis, data")),
         ('log_lvl = "x"', ("node.toml: log_lvl: unknown option", "expected log_level")),
-        ("data = 5", ("node.toml: data: not text", "found 5")),
+        ("data = 5", ("node.toml: data: must be a string", "found 5")),
         ('data = "~nobody-here/x"', ("node.toml: data: home directory not found", "found ~nobody-here/x")),
         ("data = ", ("node.toml: invalid TOML: Invalid value",)),
         ('peers = ["http://127.0.0.1:1"]', ("node.toml: peers: invalid peer address", "ws://HOST:PORT")),
@@ -188,9 +188,7 @@ def test_no_genesis(start: Start) -> None:
 
 def test_a_genesis_that_is_not_there(start: Start, tmp_path: Path) -> None:
     missing = tmp_path / "none.json"
-    assert_refused(
-        start("--genesis", missing), f"{missing}: the genesis file cannot be read: No such file or directory"
-    )
+    assert_refused(start("--genesis", missing), f"{missing}: cannot read the genesis file: No such file or directory")
 
 
 def _as_text(change: Callable[[dict], None]) -> Callable[[dict], str]:
@@ -204,7 +202,7 @@ def _as_text(change: Callable[[dict], None]) -> Callable[[dict], str]:
 @pytest.mark.parametrize(
     ("edit", "parts"),
     [
-        (lambda document: "{", ("genesis.json: not valid JSON",)),
+        (lambda document: "{", ("genesis.json: invalid JSON",)),
         (lambda document: "[" * 100_000, ("genesis.json: ",)),
         (
             _as_text(lambda d: d["parameters"].update(slot_ms=1.5)),
@@ -259,7 +257,7 @@ def test_no_key(start: Start, network: Cluster, tmp_path: Path) -> None:
 def test_a_key_that_is_not_there(start: Start, place: ClusterNode, tmp_path: Path) -> None:
     missing = tmp_path / "none.pem"
     done = start(*alone(place, tmp_path), "--key", missing)
-    assert_refused(done, f"{missing}: the private key cannot be read: No such file", f"ledgerctl keygen {missing}")
+    assert_refused(done, f"{missing}: cannot read the private key: No such file", f"ledgerctl keygen {missing}")
 
 
 def test_a_key_of_another_kind(start: Start, place: ClusterNode, tmp_path: Path) -> None:
@@ -311,7 +309,7 @@ def test_a_log_key_that_is_none(start: Start, place: ClusterNode, tmp_path: Path
     done = start(*alone(place, tmp_path), "--checkpoint-key", place.home / "node.pem")
     assert_refused(done, "node.pem: invalid log key", "an unencrypted PEM key on Ed25519", "ledgerctl keygen --log")
     done = start(*alone(place, tmp_path), "--checkpoint-key", tmp_path / "missing.pem")
-    assert_refused(done, "the log key cannot be read", "ledgerctl keygen --log")
+    assert_refused(done, "cannot read the log key", "ledgerctl keygen --log")
 
 
 def test_a_witness_that_is_none(start: Start, place: ClusterNode, tmp_path: Path) -> None:
@@ -386,7 +384,7 @@ def test_a_data_directory_that_cannot_be_written(start: Start, place: ClusterNod
     (tmp_path / "file").write_text("x")
     for data in (tmp_path / "file", tmp_path / "file" / "below", Path("/proc/ledgerd")):
         done = start(*alone(place, tmp_path), "--data", data)
-        assert_refused(done, f"{data}: the directory cannot be made", "Choose a directory that this user can write to")
+        assert_refused(done, f"{data}: cannot create the directory", "Choose a directory that this user can write to")
 
 
 def test_a_read_only_disk(start: Start, place: ClusterNode, tmp_path: Path) -> None:
@@ -413,9 +411,7 @@ def test_a_disk_without_room(start: Start, place: ClusterNode, tmp_path: Path) -
 
 def test_a_development_chain_that_cannot_be_written(start: Start, tmp_path: Path) -> None:
     done = start("--dev", "--data", "/proc/ledgerd", "--api", "127.0.0.1:0", "--listen", "127.0.0.1:0")
-    assert_refused(
-        done, "/proc/ledgerd: the directory cannot be made", "Choose a directory that this user can write to"
-    )
+    assert_refused(done, "/proc/ledgerd: cannot create the directory", "Choose a directory that this user can write to")
 
 
 @pytest.fixture(scope="module")

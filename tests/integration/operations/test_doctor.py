@@ -55,7 +55,7 @@ STRANGERS: dict[str, tuple[Answer, str]] = {
     "list": ((200, "application/json", b"[]"), "HTTP 200 with 2 bytes, not a ledgerd response"),
     "bytes": ((200, "application/json", b"\xff\x00"), "HTTP 200 with 2 bytes, not a ledgerd response"),
     "deep": ((200, "application/json", b"[" * 100_000), "HTTP 200 with 100000 bytes, not a ledgerd response"),
-    "name": ((421, "application/problem+json", PROBLEM), "it answers 421: not that name"),
+    "name": ((421, "application/problem+json", PROBLEM), "it returned 421: not that name"),
 }
 
 
@@ -210,7 +210,7 @@ def test_a_network_that_is_well_and_one_node_that_stops(tmp_path: Path) -> None:
                     break
             assert (status, not_well(findings)) == (0, set())
             # Nothing is archived here, or handed on to Kafka, and no proxy tells of calls.
-            assert {each["check"] for each in findings} == set(CHECKS) - {"archive", "calls", "topic"}
+            assert {each["check"] for each in findings} == set(CHECKS) - {"archive", "calls", "routing", "topic"}
             for url in (*urls, agent.url):
                 has_metrics_as_documented(url)
 

@@ -165,7 +165,7 @@ async def test_an_agent_logs_whose_certificate_its_node_has(serve: Serve, tmp_pa
     (line, *_) = (line for line in logs if line["event"] == "delivery failed, records kept")
     assert re.fullmatch(
         r"the certificate is not trusted: self-signed certificate \(found CN=node for 127\.0\.0\.1, signed by itself, "
-        r"valid .+ to .+\)\. --ca-file FILE names the authorities to trust, .+",
+        r"valid .+ to .+\)\. Use --ca-file FILE to trust a certificate authority .+",
         line["why"],
     )
 
