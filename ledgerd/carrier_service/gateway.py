@@ -113,9 +113,8 @@ async def get_trunks(request: web.Request) -> Trunks:
     """Return the assigned trunks, those seen in recent calls, and how many calls are held."""
     service = request.app[SERVICE]
     service.tokens.require(request, "settle-read")
-    router = service.router
-    seen, counts, waiting = await asyncio.to_thread(
-        lambda: (router.seen_trunks(), router.held.counts(), router.held.waiting())
+    seen, counts, waiting = await service.read_router(
+        lambda router: (router.seen_trunks(), router.held.counts(), router.held.waiting())
     )
     held = HeldCalls(counts[UNASSIGNED], {partner: each.calls for partner, each in waiting.items()})
     assigned = {partner: trunks_in(table) for partner, table in service.trunks.tables.items()}

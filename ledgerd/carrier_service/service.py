@@ -8,11 +8,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from aiohttp import web
 
@@ -34,6 +34,7 @@ from p2p.transport import Transport
 
 POLL_S: Final = 1.0
 """How often the directory is checked for changes."""
+T = TypeVar("T")
 
 
 class _Started(NamedTuple):
@@ -77,6 +78,7 @@ class CarrierService:
         self.trunks = read_routing(self.carrier, self.platform)
         self._started: dict[str, _Started] = {}
         self._intake_stack = AsyncExitStack()
+        self._intake_lock = asyncio.Lock()
         self._log = get_log("service")
 
     @property
@@ -88,6 +90,11 @@ class CarrierService:
     def local_url(self) -> str:
         """The URL at which the service's own parts reach its API."""
         return f"{self.carrier.api_url.rpartition(':')[0]}:{self.api.port}"
+
+    async def read_router(self, read: Callable[[Router], T]) -> T:
+        """Return ``read(router)``, called in a thread. Waits while the router is being replaced."""
+        async with self._intake_lock:
+            return await asyncio.to_thread(read, self.router)
 
     async def wait_until_routed(self) -> None:
         """Wait for the calls that are on their way to a chain's agent."""
@@ -182,12 +189,13 @@ class CarrierService:
         """Restart the intake with the new ``agent.toml``. The chains follow, unless only its sources have changed."""
         fresh = read_platform(self.carrier)
         trunks = read_routing(self.carrier, fresh)
-        await self._intake_stack.aclose()
-        try:
-            await self._open_intake(fresh)
-        except LedgerError:
-            await self._open_intake(self.platform)
-            raise
+        async with self._intake_lock:
+            await self._intake_stack.aclose()
+            try:
+                await self._open_intake(fresh)
+            except LedgerError:
+                await self._open_intake(self.platform)
+                raise
         self.platform, self.trunks = fresh, trunks
 
     async def _open_intake(self, platform: AgentConfig) -> None:

@@ -28,10 +28,10 @@ from ledgerd.setup.founding import DEFAULT_PARAMETERS
 
 async def service_status(service: CarrierService) -> ServiceStatus:
     """Return the state of the service. Raises StoreError."""
-    held, carrier, facts = service.router.held, service.carrier, list(service.chain_facts())
-    counts, waiting, unassigned_end_ms = await asyncio.to_thread(
-        lambda: (held.counts(), held.waiting(), held.earliest_unassigned_end_ms())
+    counts, waiting, unassigned_end_ms = await service.read_router(
+        lambda router: (router.held.counts(), router.held.waiting(), router.held.earliest_unassigned_end_ms())
     )
+    carrier, facts = service.carrier, list(service.chain_facts())
     time_ms, windows_ms = now_ms(), {name: runner.record_window_ms for name, runner in service.chains.items()}
     chains = [_chain_status(runner) for runner in service.chains.values() if runner.chain.name not in service.closed]
     chains += [

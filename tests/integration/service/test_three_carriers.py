@@ -7,6 +7,7 @@ import shlex
 import ssl
 import subprocess
 import sys
+import time
 from collections import Counter
 from contextlib import ExitStack
 from typing import NamedTuple
@@ -29,7 +30,7 @@ from p2p.messages import VERSIONS, Close, Hello, decode_message, encode_message
 from tests.carrier_kit import make_carrier, make_chain
 from tests.integration.documented_commands import blocks_of, logical_lines
 from tests.integration.openapi_check import faults
-from tests.service_kit import Served, kamailio_cdr, serving
+from tests.service_kit import WAIT_S, Served, kamailio_cdr, serving
 
 ALPHA, BETA, GAMMA, CUSTOMER = "192.0.2.1", "192.0.2.2", "192.0.2.3", "10.0.0.7"
 
@@ -263,7 +264,7 @@ def test_the_commands_in_the_manual_work(carriers):
         # On a busy machine the doctor may need longer, and report missed slots.
         options, statuses = (("--timeout", 60), (0, 1, 3)) if "doctor" in line else ((), (0,))
         said += run(ledgerctl, alpha, *shlex.split(line)[1:], *options, statuses=statuses)
-    assert re.search(rf"^{GAMMA} +[0-9]+ +gamma$", said, re.MULTILINE)
+    assert re.search(rf"^{GAMMA} +(incoming|outgoing) +[0-9]+ +gamma$", said, re.MULTILINE)
     assert f"beta: {BETA}, 203.0.113.0/24\n" in said
     assert re.search(r"^OK +proof +chain beta", said, re.MULTILINE)
     assert "tolerates no failure" not in said
@@ -288,6 +289,23 @@ def test_a_connected_platform_is_read_without_a_restart(carriers, tmp_path):
     alpha.until(lambda: len(records(alpha, "gamma")) == before + 3)
     alpha.carrier.agent_config.write_text(good)
     alpha.until(lambda: alpha.get("/v1/chains")["problems"] == [])
+
+
+def test_status_is_served_while_the_intake_restarts(carriers):
+    alpha = carriers.alpha
+    good = alpha.carrier.agent_config.read_text()
+
+    def reloads():
+        for path in ("/v1/chains", "/v1/trunks", "/metrics"):
+            alpha.get(path)
+        return alpha.log.read_text().count("file reloaded")
+
+    for text in (good + "\n", good):
+        before, deadline = reloads(), time.monotonic() + WAIT_S
+        alpha.carrier.agent_config.write_text(text)
+        # No pause: the router is closed for a few milliseconds only.
+        while reloads() == before:
+            assert time.monotonic() < deadline
 
 
 def test_a_failed_chain_and_an_absent_partner_delay_no_other(carriers):
