@@ -282,7 +282,7 @@ def test_the_genesis_file_beside_the_target_is_found(
         (["archive", "RECEIPT"], "not an archive file. Use ledger-verify receipt"),
         (["note", "TEXT"], "not a note of a ledgerd log"),
         (["compare", "http://a"], "nothing to compare"),
-        (["compare", "EXPORT", "EXPORT"], "invalid URL"),
+        (["compare", "EXPORT", "EXPORT"], "invalid API URL"),
         (["compare", "http://127.0.0.1:1", "http://127.0.0.1:2", "--genesis", "GENESIS"], "the node does not answer"),
         (["consistency", "http://127.0.0.1:1"], "--since is required"),
         (["consistency", "http://127.0.0.1:1", "--since", f"1:{'00' * 32}"], "a genesis file is required"),
