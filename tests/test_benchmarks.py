@@ -200,7 +200,7 @@ def test_every_key_is_measured_by_a_part_and_explained() -> None:
         key
         for source in sources
         for key in re.findall(
-            r'"(\w+_(?:per_s|p99|ms|us_per_record|agent_us|node_us|percent|slots|mb|2_jobs|million_s|join_s|start_s|seen_s|bytes_per_record)(?:_\d+)?|link_bytes|link_us|fraud_\w+|energy_\w+records|forged_passed|held_up|everyday_\w+)"',
+            r'"(\w+_(?:per_s|p99|ms|us_per_record|agent_us|node_us|call_us|percent|slots|mb|2_jobs|million_s|month_s|join_s|start_s|seen_s|bytes_per_record)(?:_\d+)?|link_bytes|link_us|fraud_\w+|energy_\w+records|forged_passed|held_up|everyday_\w+)"',
             source,
         )
     }
@@ -215,7 +215,7 @@ def test_records_are_distinct_ordered_by_their_ends_and_signed(tmp_path: Path, m
     monkeypatch.setattr(traffic, "CHUNK_RECORDS", 1_500)
     paths = [tmp_path / "0", tmp_path / "1"]
     for index, path in enumerate(paths):
-        traffic._make_chunk((index, path), traffic.yesterday_ms())
+        traffic._make_chunk((index, path), traffic.yesterday_ms(), per_s=1_000)
     batches = list(traffic.read_batches(paths, 2_200))
     assert [len(batch) for batch in batches] == [1_000, 500, 700]
     records = [decode(item, CallRecord) for batch in batches for item in batch]
