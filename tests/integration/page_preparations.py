@@ -245,7 +245,7 @@ PREPARE: dict[tuple[str, str], Callable[[Desk], None]] = {
     ("docs/connect/cucm.md", "Configure the agent"): files(
         "cucm/cdr_StandAloneCluster_01_202611211506_17 as cdr_Cluster1_01_202611211506_17"
     ),
-    ("docs/settle/disputes.md", "1. Is their receipt good?"): with_receipt,
+    ("docs/settle/disputes.md", "1. Verify their receipt"): with_receipt,
     ("docs/start/explorer.md", "A record of my own call"): with_receipt,
     ("docs/start/explorer.md", "Verify in the browser"): with_receipt,
     ("docs/connect/freeswitch.md", "4. Recover failed posts (10 minutes)"): with_failed_posts,

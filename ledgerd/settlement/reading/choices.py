@@ -54,7 +54,7 @@ class CallFileChoices(NamedTuple):
 
 
 class Choices(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """How to read call files, rate decks and an invoice. docs/settle/settlement.md describes each option."""
+    """How to read call files, rate decks and an invoice. `ledger-settle invoice --help` describes each option."""
 
     # Column names by field, such as ``called``.
     columns: dict[str, str] = {}

@@ -87,7 +87,7 @@ NOT_TYPED = {
 OTHER_ANSWERS = {
     ("docs/audit/light-client.md", "Following a chain"): "of a chain whose voters change",
     ("docs/audit/large-audits.md", "Interrupt and resume"): "after Ctrl-C",
-    ("docs/settle/disputes.md", "1. Is their receipt good?"): "of a partner's call",
+    ("docs/settle/disputes.md", "1. Verify their receipt"): "of a partner's call",
     ("docs/operate/troubleshooting.md", "The node does not sign"): "of a node that lost its disk",
     ("docs/operate/privacy.md", "To forget"): "of other calls",
     ("docs/operate/privacy.md", "To prove that it is forgotten"): "where something was deleted",
