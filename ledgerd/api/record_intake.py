@@ -5,7 +5,7 @@ ledger; the vault gets each record's position on the ledger (transaction and ind
 confirmed. After a crash between the first two steps, the sender repeats the request, and the vault's row is replaced.
 After a crash between the last two, ``add_missing_positions`` adds the positions at the next start.
 
-Source: docs/develop/api.md, "Records in".
+Source: docs/develop/api.md, "Submit records".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Encodes records and CDRs as JSON for a node.
 
-Source: docs/develop/api.md, "Records in".
+Source: docs/develop/api.md, "Submit records".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The ledger counts a call and leg only once, so a request without an answer can be repeated.
 
-Source: docs/develop/api.md, "Records in" and "From stored to final".
+Source: docs/develop/api.md, "Submit records" and "From stored to final".
 """
 
 from __future__ import annotations

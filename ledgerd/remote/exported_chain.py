@@ -1,6 +1,6 @@
 """Reads the chain from a node's export, beginning at a height or a time.
 
-Source: docs/develop/api.md, "The chain out".
+Source: docs/develop/api.md, "Read the chain".
 """
 
 from __future__ import annotations

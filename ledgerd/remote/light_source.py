@@ -1,6 +1,6 @@
 """Reads a node's answers for a light client over its HTTP API.
 
-Source: docs/develop/api.md, "Following without trust".
+Source: docs/develop/api.md, "Light clients".
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ If a node refuses a transaction because of one record, because its calls are too
 records are signed again in other transactions. All other refusals concern the agent's key, the node or the time, and
 the same transaction is submitted again later.
 
-Source: docs/develop/api.md, "Records in".
+Source: docs/develop/api.md, "Submit records".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Endpoints for phone numbers: the members that serve ranges, requests to change that, points of interconnection.
 
-Source: docs/develop/api.md, "The chain out".
+Source: docs/develop/api.md, "Read the chain".
 """
 
 from __future__ import annotations

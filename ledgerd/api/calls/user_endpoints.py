@@ -2,7 +2,7 @@
 
 Requests are authenticated by the user's signature instead of a token.
 
-Source: docs/develop/api.md, "Calls to one's own number".
+Source: docs/develop/api.md, "Calls to a user's own number".
 """
 
 from __future__ import annotations

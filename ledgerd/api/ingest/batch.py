@@ -1,6 +1,6 @@
 """Stores the records of one request, which may be a hundred thousand, and reports the result of each.
 
-Source: docs/develop/api.md, "Several at once".
+Source: docs/develop/api.md, "Batches".
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Endpoints for settlement with partners: forward requests to the settlement service, ``ledger-settle run``.
 
-Source: docs/operate/settlement-service.md, "In the browser"; docs/develop/api.md, "The chain out".
+Source: docs/operate/settlement-service.md, "In the browser"; docs/develop/api.md, "Read the chain".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Only sender and addressee can decrypt a message.
 
-Source: docs/develop/api.md, "The chain out".
+Source: docs/develop/api.md, "Read the chain".
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Proxies do not wait for users, but for programs that screen calls, which have some milliseconds to decide.
 
-Source: docs/develop/api.md, "Calls to one's own number".
+Source: docs/develop/api.md, "Calls to a user's own number".
 """
 
 from __future__ import annotations
