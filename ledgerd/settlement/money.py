@@ -56,7 +56,7 @@ def parse_amount(amount: str, where: str = "--amount") -> int:
     except InvalidOperation:
         units = Decimal("NaN")
     if not units.is_finite() or units < 0 or units != units.to_integral_value() or units >= 2**63:
-        expected = "a number such as 12.50, with at most four decimals"
+        expected = "a number such as 12.50, with at most four decimal places"
         raise ConfigError("invalid amount", where=where, expected=expected, actual=amount)
     return int(units)
 

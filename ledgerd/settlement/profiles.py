@@ -63,12 +63,14 @@ def parse_profile(data: bytes, name: str) -> Profile:
         # Windows editors write a byte order mark, and some write UTF-16.
         table = tomllib.loads(data.decode("utf-16" if data[:2] in {b"\xff\xfe", b"\xfe\xff"} else "utf-8-sig"))
     except (ValueError, RecursionError) as error:
-        raise ConfigError("not a supplier profile", where=name, expected="TOML in UTF-8", actual=error) from None
+        raise ConfigError("invalid supplier profile", where=name, expected="TOML in UTF-8", actual=error) from None
     letter = table.pop(_LETTER, {})
     known = [field for field in Choices.__struct_fields__ if field not in NOT_SAVED]
     for key in table:
         if key in NOT_SAVED:
-            raise ConfigError(f"{key} belongs to a single check, not in a profile", where=name, hint="Remove it")
+            raise ConfigError(
+                f"{key} applies to a single check and cannot be set in a profile", where=name, hint="Remove it"
+            )
         if key not in known:
             raise ConfigError("unknown key", where=name, expected=suggest_name(key, known), actual=key)
     try:

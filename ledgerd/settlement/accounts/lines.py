@@ -29,9 +29,9 @@ _CAUSE_WORDS: Final = {
 }
 _GAP_WORDS: Final = {
     "unpriced": "Calls without a price, counted as zero",
-    "waiting": "Calls that are waiting for the other carrier's record",
-    "no-partner": "Records left out because they name no partner",
-    "streaming": "Records left out because they are streaming sessions",
+    "waiting": "Calls waiting for the other carrier's record",
+    "no-partner": "Records excluded because they specify no partner",
+    "streaming": "Records excluded because they are streaming sessions",
     "frozen": "Backdated rates are not applied to calls whose keys you or the partner reported as deleted",
 }
 UNREAD_GAP: Final = Gap("unread", 0, 0, "The settlement service has not read all final records yet")
@@ -88,7 +88,7 @@ def _make_line(entry: Entry, members: Sequence[str], amount: str) -> Line:
         period=period,
         causes=[str(cause.name).lower() for cause in causes],
         reference=reference,
-        text=f"{words} {reference[:ID_DIGITS_SHOWN]} about {period}" if reference else f"{words} of {period}",
+        text=f"{words} {reference[:ID_DIGITS_SHOWN]} for {period}" if reference else f"{words} for {period}",
         charged_by=members[entry.charged_by],
         currency=entry.currency,
         calls=entry.calls,

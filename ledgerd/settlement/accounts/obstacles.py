@@ -41,22 +41,22 @@ def find_overlap(books: Books, days: Days) -> Obstacle | None:
     if not closed:
         return None
     rest = " and ".join(map(format_period, books.open_parts(days)))
-    hint = f"Settle the remaining days: {rest}" if rest else "Later changes are adjustments on the next statement"
+    hint = f"Settle the remaining days: {rest}" if rest else "Later changes appear as adjustments on the next statement"
     names = closed[0] if len(closed) == 1 else f"{closed[0]} and {len(closed) - 1} more"
-    return Obstacle("overlap", f"a statement of {names} is already agreed", hint)
+    return Obstacle("overlap", f"a statement for {names} is already agreed", hint)
 
 
 def find_gaps(draft: Draft) -> Iterator[Obstacle]:
     """Yield the obstacles that apply both to sending a statement and to agreeing to one."""
     if draft.lacks_terms:
-        text = "calls of this period have no prices: the terms could not be read"
-        yield Obstacle("terms", text, "The log of the settlement service gives the reason")
+        text = "calls in this period cannot be priced because the agreed terms could not be read"
+        yield Obstacle("terms", text, "See the settlement service log for the reason")
     if draft.waiting.calls:
         text = make_gap("waiting", draft.waiting.calls, draft.waiting.seconds).text
         yield Obstacle("waiting", text[0].lower() + text[1:], "Retry in a few minutes")
     if draft.unpriced.calls and not draft.lacks_terms:
         text = make_gap("unpriced", draft.unpriced.calls, draft.unpriced.seconds).text
-        hint = "Add the missing rates, or accept this: the calls are billed once they have a price"
+        hint = "Add the missing rates, or approve anyway: the calls will be billed once they have a price"
         yield Obstacle("unpriced", text[0].lower() + text[1:], hint, "unpriced", str(draft.unpriced.calls))
 
 
@@ -65,13 +65,16 @@ def find_unconfirmed(draft: Draft, threshold: Threshold) -> Iterator[Obstacle]:
     for currency, amount in sorted(draft.repriced.items()):
         if round_total(amount) > round_total(threshold.limit(draft.entries, currency)):
             value = format_total(amount)
-            text = f"new prices add {Decimal(value):,} {currency} to differences for which the partner's records count"
-            yield Obstacle("difference", text, "Dispute the calls, or accept this", "difference", value)
+            text = (
+                f"rate changes add {Decimal(value):,} {currency} to differences that are billed from the "
+                "partner's records"
+            )
+            yield Obstacle("difference", text, "Dispute the calls, or accept the difference", "difference", value)
     for currency, amount in sorted(draft.unconfirmed.items()):
         if round_total(amount):
             value = format_total(amount)
-            text = f"your records do not confirm {Decimal(value):,} {currency} in the calls of the partner's claims"
-            yield Obstacle("unexplained", text, "Check the calls of the disputes, or accept this", "unexplained", value)
+            text = f"{Decimal(value):,} {currency} in the partner's claims is not supported by your call records"
+            yield Obstacle("unexplained", text, "Check the disputed calls, or accept the amount", "unexplained", value)
 
 
 def known_differences(draft: Draft, threshold: Threshold) -> list[KnownDifference]:
@@ -92,20 +95,25 @@ def find_disagreements(
     for currency, amount in deviation(draft.entries, stated).items():
         money = f"{Decimal(format_amount(amount)):,} {currency}"
         if is_outdated:
-            text = f"the statement is out of date: calls, rates or disputes worth {money} have changed since"
+            text = (
+                f"the statement is out of date: calls, rates or disputes worth {money} have changed since it "
+                "was created"
+            )
             yield Obstacle("stale", text, "Ask the partner for a new statement, or send yours")
         else:
-            text = f"the statement deviates by {money} from the records of its sender"
+            text = f"the statement differs from the sender's own records by {money}"
             hint = (
-                "Check on both sides that the trunks show the right direction. Send your own statement, or accept the "
-                "deviation: it stays in your account as an open item"
+                "Check that both carriers' trunks have the correct direction. Send your own statement, "
+                "or accept the deviation, which then remains in your account as an open item"
             )
             yield Obstacle("unexplained", text, hint, "unexplained", format_amount(amount))
     for currency, (calls, amount) in sorted(draft.differences.items()):
         if round_total(amount) > round_total(threshold.limit(draft.entries, currency)):
-            what = "a call of this period differs" if calls == 1 else f"{calls:,} calls of this period differ"
+            what = "one call in this period differs" if calls == 1 else f"{calls:,} calls in this period differ"
             text = f"{what} by {Decimal(format_total(amount)):,} {currency} in total"
-            yield Obstacle("difference", text, "Dispute the calls, or accept this", "difference", format_total(amount))
+            yield Obstacle(
+                "difference", text, "Dispute the calls, or accept the difference", "difference", format_total(amount)
+            )
 
 
 def is_lifted(obstacle: Obstacle, approval: Approval) -> bool:

@@ -144,7 +144,7 @@ def _read_deck(path: Path | None, currency: str, proposed: ProposedTerms) -> Dec
         has_conditions = bool(deck.conditions or deck.has_more_terms)
         rows = price_rows_for_terms(db, str(path), has_conditions=has_conditions)
     if not rows:
-        raise ConfigError("the file has no rates", where=str(path))
+        raise ConfigError("the file contains no rates", where=str(path))
     conditions = PriceListConditions(
         deck.conditions, deck.region, zone or CURRENCY_TIME_ZONES.get(deck.currency, "UTC"), holidays
     )

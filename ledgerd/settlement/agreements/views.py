@@ -42,7 +42,7 @@ LISTED_RATES: Final = 50
 _COLUMNS: Final = (
     "prefix", "destination", "rate", "fee", "minimum", "increment", "valid from", "valid to", "currency",
 )  # fmt: skip
-_CONDITION_COLUMNS: Final = ("price a minute in the minimum", "minimum charge", "calls")
+_CONDITION_COLUMNS: Final = ("rate during the minimum duration", "minimum charge", "calls")
 _ADVICE_ON_OPTIONS: Final = re.compile(r"[,:;] [^,:;]* --[a-z][^;]*")
 """A clause of a note that names a command-line option."""
 

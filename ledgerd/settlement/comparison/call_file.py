@@ -72,7 +72,7 @@ class CallFile:
         named = find_columns(self.sheet.names, CALL_COLUMNS._replace(needed=()), self.own.columns, self.sheet.name)
         self.sample = Sample(db, self.sheet, f"{name}_head")
         if not self.sample.size:
-            raise ConfigError("the file has no calls", where=self.sheet.name, expected="rows below the header")
+            raise ConfigError("the file contains no calls", where=self.sheet.name, expected="rows below the header")
         self.roles = ColumnRoles(self.sample.columns, named, self.own.columns)
         self.columns = self.roles.chosen
         self._check_columns([self.sample.columns[place] for place in named.get("called", ())])
@@ -85,7 +85,7 @@ class CallFile:
             self.roles, self.own.duration_unit, is_given="talk" in self.own.columns, is_by_minute=self.is_by_minute
         )
         if not self.talk_sources:
-            raise self._missing("no column with the calls' duration or end", "talk")
+            raise self._missing("no duration or end time column found", "talk")
         self.numbering = Numbering(DialPlan())
         self.callers_plan, self.callers_country = DialPlan(), ""
 
@@ -97,20 +97,20 @@ class CallFile:
         """Raise ConfigError if the called number or the time is missing, or a column that the user named is unfit."""
         if "called" not in self.columns and named_called:
             raise ConfigError(
-                "no telephone numbers in the column of called numbers",
+                "the called number column contains no telephone numbers",
                 where=f"{self.sheet.name}, column {named_called[0].name}",
                 expected="+442079460101",
                 actual=next(iter(named_called[0].filled), "nothing"),
-                hint="Specify the correct one with --columns called=NAME",
+                hint="Specify the correct column with --columns called=NAME",
             )
         if "called" not in self.columns:
-            raise self._missing("no column with called numbers", "called")
+            raise self._missing("no called number column found", "called")
         for field in CALL_TIMES:
             if field in self.own.columns and field not in self.columns and (cells := self.roles.named(field)[0].filled):
                 where = f"{self.sheet.name}, column {self.own.columns[field]}"
                 raise ConfigError("invalid time", where=where, expected="2026-12-10 10:00:00", actual=cells[0])
         if not any(field in self.columns and self.columns[field].is_time for field in CALL_TIMES):
-            raise self._missing("no column with the calls' date and time", "start")
+            raise self._missing("no date and time column found", "start")
 
     # -- times -------------------------------------------------------------------------------------------------------
 
@@ -256,9 +256,9 @@ class CallFile:
         spans = [(max(days) - min(days)).days for days in self.date_orders.values()]
         evidence = self.evidence.get("dates", "")
         if len(set(days)) >= CONSECUTIVE_DAYS_MIN and spans[0] <= min(BILLING_DAYS_MAX, min(spans[1:]) // 4):
-            evidence = evidence or "in any other order they would be months apart"
-        reading = f"dates in {self.file} are read {order.replace('-', ' ')}, beginning with {min(days)}"
-        alternatives = tuple(Alternative(f"they begin with {min(days)}", {"dates": name}) for name, days in others)
+            evidence = evidence or "any other order would spread them over several months"
+        reading = f"dates in {self.file} are read {order.replace('-', ' ')}, starting on {min(days)}"
+        alternatives = tuple(Alternative(f"they start on {min(days)}", {"dates": name}) for name, days in others)
         yield Guess(DATE_ORDER, reading, alternatives, evidence, {"dates": order})
 
     def _called_guesses(self) -> Iterator[Guess]:
@@ -285,7 +285,7 @@ class CallFile:
             return
         evidence = self.evidence.get("talk", "")
         if all(is_longer for _, is_longer in rivals):
-            evidence = evidence or "its other durations are never shorter, and so include ringing or rounding"
+            evidence = evidence or "the other duration columns are never shorter, so they include ringing or rounding"
         alternatives = tuple(
             Alternative(f"they are in {source.column.name}", self.column_option("talk", source.column))
             for source, is_longer in rivals[:3]
@@ -304,7 +304,7 @@ class CallFile:
             is_duration = is_named or sum(abs(talk - span) <= 1000 for span, talk in pairs) > len(pairs) / 2
             if source.column is not None and is_duration and shorter > len(pairs) // 50:
                 other = Alternative(f"they are in {source.column.name}", self.column_option("talk", source.column))
-                reading = f"durations in {self.file} are taken from the times of answer and end"
+                reading = f"durations in {self.file} are calculated from the answer and end times"
                 end = self.columns["end"]
                 yield Guess(COLUMN, reading, (other,), confirm={} if end.is_joined else self.column_option("end", end))
 
@@ -321,7 +321,7 @@ class CallFile:
         if alternatives and not source.evidence:
             yield Guess(DURATION_UNIT, reading, alternatives, confirm={field: source.unit_option})
         elif alternatives or source.unit_option not in {"seconds", "as written", "hours"}:
-            evidence = source.evidence or "no other unit gives calls of a usual length"
+            evidence = source.evidence or "any other unit would give implausible call durations"
             yield Guess(DURATION_UNIT, reading, evidence=evidence)
 
     def reading(self) -> FileReading:

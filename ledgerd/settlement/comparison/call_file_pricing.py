@@ -99,7 +99,9 @@ class PricedFiles:
         except duckdb.IOException as error:
             self.close()
             raise ConfigError(
-                "cannot be read, or there is no space for temporary files", where=str(self._folder), actual=error
+                "cannot read the input files, or there is no space for temporary files",
+                where=str(self._folder),
+                actual=error,
             ) from None
         except BaseException:
             self.close()
@@ -109,7 +111,7 @@ class PricedFiles:
         choices = self.choices
         self.db.execute(f"""SET memory_limit = '{choices.memory_mib or _default_memory_mib()}MiB'; SET TimeZone = 'UTC';
             SET threads = {os.cpu_count() or 1}; SET temp_directory = '{self._folder}/spill'""")
-        report_progress("Recognising the columns")
+        report_progress("Detecting the columns")
         opened = {}
         for name, paths in files.items():
             with name_option_in_hints(f"--{name}-columns"):
@@ -175,14 +177,16 @@ class PricedFiles:
         """Return whether calls are rated by their location routing number. Raises ConfigError if no file has it."""
         having = [name for name, side in self.sides.items() if "lrn" in side.file.columns]
         choice, is_stated = self.choices.rate_by, self.price_list.is_by_lrn
-        advice = "name the column with --columns lrn=NAME"
+        advice = "specify the column with --columns lrn=NAME"
         if choice == "lrn" and not having:
-            raise ConfigError("no call file has a column with the LRN", where="--rate-by", hint=advice.capitalize())
+            raise ConfigError("no call file has an LRN column", where="--rate-by", hint=advice.capitalize())
         if not choice and is_stated and not having:
-            reading = "the rate deck is by LRN, but the calls have none, so ported numbers may be rated wrongly"
+            reading = (
+                "the rate deck is based on LRNs, but the calls have none, so ported numbers may be rated incorrectly"
+            )
             self._guesses.append(Guess(RATING_BY_LRN, f"{reading}: {advice}, or confirm with --rate-by number"))
         elif not choice and is_stated:
-            self._guesses.append(Guess(RATING_BY_LRN, "calls are rated by LRN", evidence="the rate deck says so"))
+            self._guesses.append(Guess(RATING_BY_LRN, "calls are rated by LRN", evidence="the rate deck specifies it"))
         elif not choice and having and self.price_list.lengths:
             other = Alternative("the supplier rates by LRN", {"rate_by": "lrn"})
             reading = "calls are rated by the dialled number"
@@ -203,7 +207,7 @@ class PricedFiles:
         count, talk_ms, total_ms = self.first_row(f"""SELECT count(*) FILTER ({is_unknown}),
             sum(talk_ms) FILTER ({is_unknown}), sum(talk_ms) FROM {name} WHERE talk_ms > 0""")
         if count and talk_ms * PORTED_RATE_FACTOR > MATERIAL_SHARE * total_ms:
-            calls = f"{format_count(count, 'call')} that only {self.sides[name].file.file} has"
+            calls = f"{format_count(count, 'call')} found only in {self.sides[name].file.file}"
             self._guesses.append(Guess(RATING_BY_LRN, f"the LRN is unknown for {calls}, so the dialled number is used"))
 
     # -- results -----------------------------------------------------------------------------------------------------
@@ -246,8 +250,8 @@ class PricedFiles:
         if has_rate_change or self._has_period or not set(self.price_list.conditions).isdisjoint(HOURS):
             guesses += zone_guesses(files, self.choices, self._zone_offset_ms, has_rate_change=has_rate_change)
         if self.has_callers and not any("caller" in file.columns for file in files.values()):
-            reading = "the rates depend on the caller, but no call file has the callers' numbers"
-            guesses.append(Guess("callers", f"{reading}: name the column with --columns caller=NAME"))
+            reading = "the rates depend on the caller, but no call file contains caller numbers"
+            guesses.append(Guess("callers", f"{reading}: specify the column with --columns caller=NAME"))
         return [*guesses, *self.price_list.guesses, *find_doubts(self)]
 
     def _has_rate_change(self) -> bool:
@@ -284,7 +288,7 @@ class PricedFiles:
         names = " and ".join(side.file.file for side in self.sides.values())
         first, last = self.first_row(f"SELECT min({begun}), max({begun}) FROM ours")
         days = "" if first is None else " to ".join(dict.fromkeys((format_utc(first)[:10], format_utc(last)[:10])))
-        return f"{names}: calls of {days}" if days else names
+        return f"{names}: calls from {days}" if days else names
 
     def first_row(self, query: str) -> Any:
         """Return the first row of a query's result."""

@@ -134,8 +134,8 @@ def select_own_calls(db: DuckDBPyConnection, side: CallTable, direction: str, wh
             return [Guess(DIRECTION, f"all calls in {side.file.file} are marked as inbound, and were rated: {advice}")]
         _exclude_direction(db, name, OUTBOUND if direction == INBOUND else INBOUND, is_matched=False)
         if not direction and any(map(AMBIGUOUS_DIRECTION.fullmatch, column.values)):
-            other = Alternative("those are the supplier's", {"direction": INBOUND})
-            reading = f"terminating calls in {side.file.file} are left out as inbound"
+            other = Alternative("they are the supplier's calls", {"direction": INBOUND})
+            reading = f"terminating calls in {side.file.file} are excluded as inbound"
             guesses.append(Guess(DIRECTION, reading, (other,), confirm={"direction": OUTBOUND}))
     if not (column or direction):
         guesses += islice(_inbound_guesses(db, side, where), 1)
@@ -150,17 +150,19 @@ def _inbound_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[st
         inbound = [group for group in groups if INBOUND_CONTEXT.fullmatch(group.value)]
         if 0 < len(inbound) < len(groups):
             other = Alternative("they are inbound", {"where": tuple(f"{name}!={group.value}" for group in inbound)})
-            reading = f"calls in {file.file} with these values of {name} are rated ({_list_groups(inbound)})"
+            reading = f"calls in {file.file} with the following {name} values are rated ({_list_groups(inbound)})"
             yield Guess(DIRECTION, reading, (other,), confirm=confirm)
         elif "caller" not in file.columns and 1 < len(groups) <= DIRECTIONS_MAX and not _is_named(side, name, "trunk"):
             # A file with one number in each row has the other party there, whichever way the call went.
             only = (Alternative(f"only {g.value} is outbound", {"where": (f"{name}={g.value}",)}) for g in groups)
-            reading = f"the calls of every {name} in {file.file} are rated ({_list_groups(groups)})"
+            reading = f"all calls in {file.file} are rated, regardless of {name} ({_list_groups(groups)})"
             yield Guess(DIRECTION, reading, tuple(only), confirm=confirm)
     called = file.columns["called"].name
     if not any(parse_condition(text).column == called for text in where) and (endings := _own_endings(db, file.name)):
         other = Alternative("they are inbound", {"where": tuple(f"{called}!=*{ending}" for ending in endings)})
-        reading = f"calls in {file.file} to numbers that are frequent callers, such as ...{endings[0]}, are rated"
+        reading = (
+            f"calls in {file.file} are rated even if the called number is a frequent caller, such as ...{endings[0]}"
+        )
         yield Guess(DIRECTION, reading, (other,), confirm=confirm)
 
 
@@ -203,11 +205,12 @@ def _trunk_guesses(db: DuckDBPyConnection, side: CallTable, where: Sequence[str]
         if len(groups) > 1:
             alternatives = tuple(
                 Alternative(
-                    f"only {group.value or 'the unnamed one'} is the supplier's", {"where": (f"{name}={group.value}",)}
+                    f"only {group.value or 'the unnamed trunk'} belongs to the supplier",
+                    {"where": (f"{name}={group.value}",)},
                 )
                 for group in groups[:TRUNKS_MAX]
             )
-            reading = f"the calls of every {name} in {side.file.file} are rated ({_list_groups(groups)})"
+            reading = f"all calls in {side.file.file} are rated, regardless of {name} ({_list_groups(groups)})"
             yield Guess(TRUNK, reading, alternatives, confirm={"where": (f"{name}=*",)})
             return
 
@@ -245,17 +248,17 @@ def _select_trunks(db: DuckDBPyConnection, side: CallTable, where: Sequence[str]
         is_divided = present and 2 * sum(group.matched for group in present) > sum(group.calls for group in present)
         if not is_divided or max((group.calls for group in absent), default=0) < ABSENT_CALLS_MIN:
             if len(present) > 1 and _is_named(side, name, "trunk"):
-                reading = f"the calls of every {name} in {file.file} count ({_list_groups(groups)})"
-                yield Guess(TRUNK, reading, evidence="the other file has them too")
+                reading = f"all calls in {file.file} are included, regardless of {name} ({_list_groups(groups)})"
+                yield Guess(TRUNK, reading, evidence="they also appear in the other file")
             continue
         # The supplier may well bill calls that we do not have, so its own are never left out without the user's word.
         if file.name == "ours" and _is_named(side, name, "trunk", "account"):
             rows = _rows_with("ours", column, [group.value for group in absent])
             exclude_calls(db, "ours", OTHER_TRUNK, f"{rows} INTERSECT SELECT row FROM alone_ours", is_matched=True)
-            reading = f"the calls of another {name} in {file.file} are left out ({_list_groups(absent)})"
-            yield Guess(TRUNK, reading, evidence="the other file has none of them")
+            reading = f"calls in {file.file} with the following {name} values are excluded ({_list_groups(absent)})"
+            yield Guess(TRUNK, reading, evidence="none of them appear in the other file")
         elif len(absent) <= EXCLUDED_VALUES_MAX:
-            other = Alternative("they are left out", {"where": tuple(f"{name}!={group.value}" for group in absent)})
-            reading = f"only {file.file} has the calls with certain values of {name} ({_list_groups(absent)})"
+            other = Alternative("they are excluded", {"where": tuple(f"{name}!={group.value}" for group in absent)})
+            reading = f"calls with the following {name} values appear only in {file.file} ({_list_groups(absent)})"
             yield Guess(TRUNK, reading, (other,), confirm={"where": (f"{name}=*",)})
             return

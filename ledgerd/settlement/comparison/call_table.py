@@ -258,5 +258,5 @@ def _exclude_rows(db: DuckDBPyConnection, file: CallFile, *, has_selection: bool
             where=file.sheet.name,
             expected="a called number and a time",
             actual=", ".join(f"{count} {reason}" for count, reason in counts),
-            hint="Name the columns: --columns called=NAME --columns start=NAME",
+            hint="Specify the columns: --columns called=NAME --columns start=NAME",
         )

@@ -66,7 +66,7 @@ def _choose_date_orders(ours: CallFile, theirs: CallFile) -> None:
     for file, orders in zip((ours, theirs), zip(*fitting, strict=True), strict=True):
         file.use_date_order(orders[0])
         if len(set(orders)) == 1:
-            file.evidence["dates"] = "the other file has the same days"
+            file.evidence["dates"] = "the other file covers the same days"
 
 
 def _choose_called_columns(ours: CallFile, theirs: CallFile) -> None:
@@ -99,7 +99,7 @@ def _choose_called_columns(ours: CallFile, theirs: CallFile) -> None:
     for file, column in zip((ours, theirs), best, strict=True):
         file.roles.choose_called(column)
         if any(named) and 2 * len(endings[best[0]] & endings[best[1]]) >= min(len(endings[side]) for side in best):
-            file.evidence["called"] = "the other file has the same numbers"
+            file.evidence["called"] = "the other file contains the same numbers"
 
 
 def _choose_talk_sources(db: DuckDBPyConnection, ours: CallFile, theirs: CallFile) -> None:
@@ -124,10 +124,10 @@ def _choose_talk_sources(db: DuckDBPyConnection, ours: CallFile, theirs: CallFil
         return sum(source.column is not None and not _is_believable(source) for source in sources), sum(pair)
 
     places = min(near, key=unlikelihood)
-    _use_sources(ours, theirs, places, "the other file has the same durations")
+    _use_sources(ours, theirs, places, "the other file contains the same durations")
     for file, other in ((ours, theirs), (theirs, ours)):
         if "talk" not in other.roles.by_content or other.talk_sources[0].column is None:
-            file.evidence["talk"] = "the other file has the same durations"
+            file.evidence["talk"] = "the other file contains the same durations"
 
 
 def _is_believable(source: TalkSource) -> bool:
@@ -163,7 +163,7 @@ def _choose_unit_by_average(db: DuckDBPyConnection, ours: CallFile, theirs: Call
     }
     if factors.get((0, 0), 0) < WRONG_UNIT_FACTOR:
         if 0 < factors.get((0, 0), 0) < RIGHT_UNIT_FACTOR:
-            _use_sources(ours, theirs, (0, 0), "the calls of the other file are about as long")
+            _use_sources(ours, theirs, (0, 0), "the calls in the other file have similar durations")
         return
 
     def unlikelihood(pair: tuple[int, int]) -> tuple[bool, bool, float]:
@@ -171,7 +171,7 @@ def _choose_unit_by_average(db: DuckDBPyConnection, ours: CallFile, theirs: Call
         return changed[0].has_known_unit, not changed[max(pair)].is_plausible, factors[pair]
 
     if fitting := [pair for pair, factor in factors.items() if factor < RIGHT_UNIT_FACTOR]:
-        _use_sources(ours, theirs, min(fitting, key=unlikelihood), "the calls of the other file are about as long")
+        _use_sources(ours, theirs, min(fitting, key=unlikelihood), "the calls in the other file have similar durations")
 
 
 def _is_match_conclusive(file: CallFile, place: int, other: TalkSource) -> bool:

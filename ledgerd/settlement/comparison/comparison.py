@@ -253,7 +253,7 @@ class Comparison(PricedFiles):
         total = self.charges.total()
         if total.calls >= CONFIRMING_CALLS_MIN and not total.wrong and total.charge is not None and total.price:
             # Each call costs what the supplier charges for it, so it bills by the increments that were assumed.
-            evidence = "this gives the supplier's own charge for every call"
+            evidence = "this reproduces the supplier's own charge for every call"
             guesses = [guess._replace(evidence=evidence) if guess.subject == INCREMENT else guess for guess in guesses]
         return guesses + self.charges.guesses(self.price_list.currency)
 
@@ -350,5 +350,5 @@ def _check_two_files(ours: Files, theirs: Files) -> None:
         if is_same:
             where = "--theirs" if other in as_file_list(theirs) else "--ours"
             raise ConfigError(
-                "both arguments are the same file", where=where, expected="another file", actual=str(other)
+                "the same file was specified twice", where=where, expected="two different files", actual=str(other)
             )

@@ -49,11 +49,13 @@ def find_doubts(files: RatedCalls) -> Iterator[Guess]:
             yield from _impossible_numbers(files, side)
         file, source = side.file, side.file.talk_sources[0]
         if side.has_ringing and source.column is not None:
-            advice = f"if another column has the talk time, use --{file.name}-columns talk=NAME"
-            reading = f"unanswered calls in {file.file} have a {source.column.name} too, so ringing counts as talk"
+            advice = f"if the talk time is in another column, use --{file.name}-columns talk=NAME"
+            reading = (
+                f"unanswered calls in {file.file} also have a {source.column.name} value, so durations include ringing"
+            )
             yield Guess("ringing", f"{reading}: {advice}")
         if source.begun == "start" and not _has_same_durations(files):
-            yield Guess("ringing", f"{file.file} has only the start and end of calls, so ringing counts as talk")
+            yield Guess("ringing", f"{file.file} contains only start and end times, so durations include ringing")
 
 
 def _has_same_durations(files: RatedCalls) -> bool:
@@ -81,7 +83,7 @@ def _unreadable_rows(files: RatedCalls, side: CallTable) -> Iterator[Guess]:
             min(row) FROM {name}_excluded WHERE kind = '{UNREADABLE}' AND why <> '{NOT_A_CALL}'""")
     (others,) = files.first_row(f"SELECT count(*) FROM {name}_excluded WHERE why = '{NOT_A_CALL}'")
     if (seconds or 0) > MATERIAL_SHARE * total:
-        rows = f"{format_count(count, 'row')} of {side.file.file} cannot be read, first row {first + 1} of the table"
+        rows = f"{format_count(count, 'row')} of {side.file.file} cannot be read, starting at table row {first + 1}"
         yield Guess("unreadable rows", rows + _estimate(files, name, float(seconds)))
     elif others > max(side.rows // 5, 10):
         yield Guess("unreadable rows", f"{others:,} of the {side.rows:,} rows of {side.file.file} are not calls")
@@ -97,7 +99,10 @@ def _unrated_calls(files: RatedCalls, side: CallTable) -> Iterator[Guess]:
         SELECT count(*), count(*) FILTER (is_national AND number >= {10**EXTENSION_DIGITS_MAX}), mode(number),
             max(number) FROM {name} SEMI JOIN (FROM {name}_price WHERE price IS NULL) USING (row)""")
     if longest < 10**EXTENSION_DIGITS_MAX:
-        reading = f"{side.file.file} has {format_count(count, 'call')} to extensions such as {example}, without a cost"
+        reading = (
+            f"{side.file.file} contains {format_count(count, 'call')} to extensions such as {example}, which "
+            "are not charged"
+        )
         column = side.file.columns["called"].name
         advice = f"if the dialled numbers are not in {column}, use --{name}-columns called=NAME"
         yield Guess(f"{INTERNAL} calls", f"{reading}: {advice}")
@@ -153,7 +158,10 @@ def doubts_on_matches(files: RatedCalls) -> Iterator[Guess]:
             for name, (first, last) in ranges.items()
             if first
         )
-        yield Guess("matches", f"almost no calls are in both files: check their period and carrier ({spans})")
+        yield Guess(
+            "matches",
+            (f"the files have almost no calls in common: check that they cover the same period and carrier ({spans})"),
+        )
         return
     if pairs < INCOMPLETE_SHARE * fewest:
         columns = " and ".join(f"{file.columns['called'].name} of {file.file}" for file in call_files)
@@ -177,5 +185,5 @@ def _describe_misread_column(files: RatedCalls, why: str) -> str:
     (ratio,) = files.first_row("""SELECT median(b.talk_ms / a.talk_ms) FROM pair JOIN ours a ON a.row = pair.ours
         JOIN theirs b ON b.row = pair.theirs WHERE a.talk_ms > 0 AND b.talk_ms > 0""")
     factor = f", typically by a factor of {ratio:.3g}" if why == "talk" and ratio else ""
-    advice = f"if one is wrong, use --ours-columns {field}=NAME or --theirs-columns {field}=NAME"
+    advice = f"if either is wrong, use --ours-columns {field}=NAME or --theirs-columns {field}=NAME"
     return f"{factor}, so the amounts may be wrong. The columns compared are {columns}: {advice}"

@@ -39,7 +39,7 @@ def comparison_notes(comparison: Comparison) -> list[str]:
         rows = f"{format_count(count, 'repeated, inbound, internal or unreadable row')}"
         notes.append(f"{comparison.sides['theirs'].file.file} charges a further {amount} for {rows}")
     if not comparison.clocks.pairs:
-        notes.append("the difference between the clocks could not be measured: times are compared as they are")
+        notes.append("the clock offset could not be measured, so times are compared without correction")
     return notes
 
 
@@ -49,7 +49,7 @@ def notes_on_rows(files: PricedFiles) -> list[str]:
     for name, side in files.sides.items():
         query = f"SELECT count(*), why FROM {name}_excluded WHERE why IS NOT NULL GROUP BY why ORDER BY why"
         if reasons := [f"{format_count(count, 'row')} {why}" for count, why in files.db.execute(query).fetchall()]:
-            notes.append(f"left out of {side.file.file} as unreadable: {', '.join(reasons)}")
+            notes.append(f"unreadable rows excluded from {side.file.file}: {', '.join(reasons)}")
     return notes
 
 
@@ -73,7 +73,12 @@ def _notes_on_unanswered_calls(comparison: Comparison) -> list[str]:
         return []
     names = [side.file.file for side in comparison.sides.values()]
     without, other = names if theirs else reversed(names)
-    return [f"{without} has answered calls only; {other} also has {format_count(ours or theirs, 'unanswered call')}"]
+    return [
+        (
+            f"{without} contains only answered calls; {other} also contains "
+            f"{format_count(ours or theirs, 'unanswered call')}"
+        )
+    ]
 
 
 def _notes_on_time_ranges(comparison: Comparison) -> list[str]:
@@ -90,5 +95,7 @@ def _notes_on_time_ranges(comparison: Comparison) -> list[str]:
             (count,) = comparison.first_row(query)
             if count >= OUTSIDE_CALLS_MIN:
                 which = "earlier" if outside[0] == "<" else "later"
-                notes.append(f"{comparison.sides[name].file.file} {how}: {count:,} calls of the other file are {which}")
+                notes.append(
+                    f"{comparison.sides[name].file.file} {how}, and {count:,} calls in the other file are {which}"
+                )
     return notes

@@ -152,7 +152,7 @@ class NumberEvidence:
         callers = (digits for digits in self._callers[:SCORED_NUMBERS] if digits.startswith(plan.country))
         if self._fit(DialPlan(), numbers) < POSSIBLE or not complete_numbers(callers):
             return []
-        complete = Alternative("they are complete", {"country": NONE})
+        complete = Alternative("they already include a country code", {"country": NONE})
         return [Guess(COUNTRY, self._describe(plan.country, numbers[0]), (complete,))]
 
     def _has_prefix(self, plan: DialPlan, prefix: str) -> bool:
@@ -220,7 +220,7 @@ class NumberEvidence:
         ]
         suggested = []
         for country, least, evidence in (
-            (other_country, VALID, "the other file has the same numbers with that code"),
+            (other_country, VALID, "the other file contains the same numbers with that code"),
             (self.callers_country, POSSIBLE - RIVAL_MARGIN, "they fit the numbering plan of the callers' country"),
         ):
             if country and fit(country) >= least and fit(country) > as_written + RIVAL_MARGIN:
@@ -252,7 +252,7 @@ class NumberEvidence:
         return min(scores) >= POSSIBLE and max(scores) >= VALID and len(unassigned) <= 1
 
     def _describe(self, country: str, example: str) -> str:
-        reading = f"national numbers of country code {country}" if country else "written"
+        reading = f"national numbers with country code {country}" if country else "written"
         return f"numbers such as {example} in {self._file} are read as {reading}"
 
     def _country_guesses(self, rivals: Sequence[str], numbers: Sequence[str]) -> list[Guess]:
@@ -261,7 +261,8 @@ class NumberEvidence:
             return [Guess(COUNTRY, reading, evidence="they fit no other numbering plan")] if rivals[0] else []
         alternatives = tuple(
             Alternative(
-                f"they are of country code {rival}" if rival else "they are complete", {"country": rival or NONE}
+                f"their country code is {rival}" if rival else "they already include a country code",
+                {"country": rival or NONE},
             )
             for rival in rivals[1 : RIVALS_MAX + 1] or ([""] if rivals[0] else [])
         )
@@ -306,7 +307,7 @@ class NumberEvidence:
             return guess if is_plausible and is_varied and len(best.group) >= CERTAIN_NUMBERS else None
         reading = f"the prefix {best.prefix} is removed from {example}"
         if best.after > VALID:
-            return Guess(TECH_PREFIX, reading, evidence="the other file has the same numbers without it")
+            return Guess(TECH_PREFIX, reading, evidence="the other file contains the same numbers without it")
         result = best.plan.read(best.group[0])
         rivals = dict.fromkeys(
             gain.prefix
@@ -318,7 +319,7 @@ class NumberEvidence:
         alternatives = [Alternative(f"the prefix is {rival}", {"strip_prefix": (rival,)}) for rival in rivals]
         if len(best.group) < CERTAIN_NUMBERS:
             alternatives.append(Alternative("they have no prefix", {"strip_prefix": (NONE,)}))
-        evidence = "" if alternatives else "only then do they fit a numbering plan"
+        evidence = "" if alternatives else "they do not fit any numbering plan otherwise"
         return Guess(TECH_PREFIX, reading, tuple(alternatives[-RIVALS_MAX:]), evidence, strip.options)
 
 

@@ -64,7 +64,7 @@ def describe_clock_offset(comparison: Comparison) -> str:
     far = f"{abs(ahead_ms) / 1000:,.1f} s {'ahead of' if ahead_ms > 0 else 'behind'}"
     least, most = clocks.range_ms
     changes = f" ({least / 1000:+,.0f} to {most / 1000:+,.0f} s within the file)" if most - least > 2_000 else ""
-    return f"Their clock is {far} ours{changes}: corrected before matching."
+    return f"Their clock is {far} ours{changes}. This was corrected before matching."
 
 
 class ComparisonReport:
@@ -124,16 +124,14 @@ class ComparisonReport:
             return mark_provisional(
                 f"Their calls are {gap if theirs != ours else 'as long as'} ours; {matches}.", self.assumptions
             )
-        verdict = f"By the rate deck, their calls cost {self._compared(theirs, ours)} ours; {matches}."
+        verdict = f"According to the rate deck, their calls cost {self._compared(theirs, ours)} ours; {matches}."
         total = comparison.charges.total() if comparison.charges else None
         if total is not None and total.wrong and total.charge is not None:
-            charges = (
-                f"They charge {self._compared(total.charge, total.price)} the rate deck gives for their own calls."
-            )
+            charges = f"They charge {self._compared(total.charge, total.price)} the rate deck price of their own calls."
             verdict = f"{charges} {verdict}"
         elif total is not None and total.wrong:
             verdict = (
-                f"They bill {format_count(total.wrong, 'call')} for other durations than the deck gives. {verdict}"
+                f"Their billed duration differs from the rate deck for {format_count(total.wrong, 'call')}. {verdict}"
             )
         return mark_provisional(verdict, self.assumptions)
 
@@ -225,7 +223,13 @@ def _charge_tables(comparison: Comparison, rows: int) -> list[Table]:
     charges = comparison.charges
     if charges is None:
         return []
-    names = ("billed seconds", "by deck", f"charged {comparison.price_list.currency}".strip(), "by deck", "difference")
+    names = (
+        "billed seconds",
+        "per deck",
+        f"charged {comparison.price_list.currency}".strip(),
+        "per deck",
+        "difference",
+    )
 
     def cells(billed: ChargeTotals | WrongCharge, format_amount: Callable[[int], str]) -> tuple[str, ...]:
         charge, price = billed.charge or 0, billed.price or 0
@@ -241,9 +245,9 @@ def _charge_tables(comparison: Comparison, rows: int) -> list[Table]:
         for call in charges.wrong_calls(rows)
     ]
     unknown = [*(() if charges.has_billed else (-5, -4)), *(() if charges.has_charges else (-3, -2, -1))]
-    title = "Their charges against the rate deck"
+    title = "Their charges compared with the rate deck"
     return [
-        _without_columns(Table(title, ("destination", "calls", "that differ", *names), destinations), *unknown),
+        _without_columns(Table(title, ("destination", "calls", "differing", *names), destinations), *unknown),
         _without_columns(Table(f"{title}, by call", ("start", "called", "seconds", *names), calls, 2), *unknown),
     ]
 
@@ -287,7 +291,7 @@ def _outcomes_table(outcomes: Sequence[OutcomeTotals], currency: str) -> Table:
     for one in (outcome for outcome in outcomes if outcome.calls):
         rows.append((OUTCOME_WORDS[one.outcome], f"{one.calls:,}", *_format_amounts(one.price_ours, one.price_theirs)))
         if one.unanswered and one.outcome.startswith("only"):
-            rows.append(("of these, not answered", f"{one.unanswered:,}", *_format_amounts(0, 0)))
+            rows.append(("of which unanswered", f"{one.unanswered:,}", *_format_amounts(0, 0)))
     return Table("Calls by outcome", ("", "calls", *_amount_names(currency)), rows)
 
 

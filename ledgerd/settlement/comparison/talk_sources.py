@@ -117,7 +117,7 @@ def find_talk_sources(roles: ColumnRoles, unit: str, *, is_given: bool, is_by_mi
     if "end" not in roles.chosen or not begun:
         return sources
     if begun == "answer" and not is_by_minute and not (unit and sources):
-        return [TalkSource(begun=begun, evidence="the file has the times of answer and end"), *sources]
+        return [TalkSource(begun=begun, evidence="the file contains answer and end times"), *sources]
     return sources or [TalkSource(begun=begun)]
 
 

@@ -57,8 +57,8 @@ def move_to_other_zone(db: DuckDBPyConnection, file: CallFile, clocks: ClockOffs
         FROM zone_shift WHERE zone_shift.row = {name}.row
     """)
     hours = zone_offset_ms(clocks) * (1 if name == "ours" else -1) / HOUR_MS
-    reading = f"times in {file.file} are moved by {hours:+g} h"
-    return Guess(TIME_ZONE, reading, evidence="the other file has the same calls with a known time zone")
+    reading = f"times in {file.file} are shifted by {hours:+g} h"
+    return Guess(TIME_ZONE, reading, evidence="the other file contains the same calls in a known time zone")
 
 
 def zone_guesses(
@@ -68,7 +68,7 @@ def zone_guesses(
     names = " and ".join(file.file for file in files.values())
     if any(has_known_zone(file, choices) for file in files.values()):
         if offset_ms:
-            advice = "one of their time zones is wrong; check --timezone and --theirs-timezone"
+            advice = "one of the time zones is wrong; check --timezone and --theirs-timezone"
             yield Guess(TIME_ZONE, f"the same calls are {abs(offset_ms) / HOUR_MS:g} h apart in {names}: {advice}")
         return
     reading = f"times in {names} are read as UTC"

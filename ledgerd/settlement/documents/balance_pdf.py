@@ -57,7 +57,7 @@ def render_balance_pdf(
     page = _new_page(fonts)
     members = sorted(names)
     page.set_creation_date(datetime.fromisoformat(review.last_day).replace(tzinfo=UTC))
-    page.set_title(f"Statement of {' and '.join(members)}, {review.first_day} to {review.last_day}")
+    page.set_title(f"Statement between {' and '.join(members)}, {review.first_day} to {review.last_day}")
     _write_row(page, ["Interconnect statement"], _FULL, size=20, is_bold=True)
     _write_row(page, [f"Calls from {review.first_day} to {review.last_day}, {review.time_zone}"], _FULL, colour=_SOFT)
     _write_row(page, [STATES[review.state]], _FULL, is_bold=True, colour=_GOOD if review.state == "agreed" else _WARN)
@@ -71,13 +71,13 @@ def render_balance_pdf(
     for payment in review.payments:
         _write_payment(page, review, payment)
     _write_heading(page, "Not included in this amount")
-    for text in [gap.text for gap in review.gaps] or ["No calls were left out."]:
+    for text in [gap.text for gap in review.gaps] or ["No calls were excluded."]:
         _write_row(page, [text[:1].upper() + text[1:]], _FULL, colour=_WARN if review.gaps else _INK)
     if signatures:
         _write_signatures(page, signatures, actors)
     if review.state != "draft":
         _write_heading(page, "Verification")
-        _write_row(page, ["Search for the digest in the explorer of either carrier to find this statement."], _FULL)
+        _write_row(page, ["To find this statement, search for its digest in either carrier's explorer."], _FULL)
         _write_row(page, [f"Digest {review.digest}\nChain {chain_id.hex()}"], _FULL, size=8, colour=_SOFT)
     return bytes(page.output())
 

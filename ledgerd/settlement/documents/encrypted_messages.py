@@ -151,7 +151,7 @@ def encrypt_message(contents: MessageContents, key: bytes, salt: bytes) -> bytes
     text = encode_contents(contents)
     length = LENGTH_BYTES + len(text)
     if length > TEXT_BYTES_MAX:
-        raise FieldError("too long for a message", where="letter", expected=f"<= {TEXT_BYTES_MAX}", actual=length)
+        raise FieldError("the message is too large", where="letter", expected=f"<= {TEXT_BYTES_MAX}", actual=length)
     padded = (len(text).to_bytes(LENGTH_BYTES) + text).ljust(min(1 << (length - 1).bit_length(), TEXT_BYTES_MAX), b"\0")
     return salt + _key_hash(key) + AESGCM(_cipher_key(key)).encrypt(_NONCE, padded, None)
 
@@ -159,7 +159,7 @@ def encrypt_message(contents: MessageContents, key: bytes, salt: bytes) -> bytes
 def decrypt_message(sealed: bytes, key: bytes) -> MessageContents:
     """Return the content of a message. Raises UnreadableMessage."""
     if not compare_digest(sealed[SALT_BYTES:HEAD_BYTES], _key_hash(key)):
-        raise UnreadableMessage("encrypted with another key", where="letter")
+        raise UnreadableMessage("the message was encrypted with a different key", where="letter")
     try:
         padded = AESGCM(_cipher_key(key)).decrypt(_NONCE, sealed[HEAD_BYTES:], None)
         length = int.from_bytes(padded[:LENGTH_BYTES])
@@ -173,9 +173,9 @@ def decrypt_message(sealed: bytes, key: bytes) -> MessageContents:
             bytes([_ARRAY_TAG | _FIELD_COUNT]) + text[1:] + missing * _NULL if missing else text, MessageContents
         )
     except (InvalidTag, ValueError, LedgerError) as error:
-        raise UnreadableMessage(f"cannot be read: {error or 'damaged'}", where="letter") from None
+        raise UnreadableMessage(f"cannot read the message: {error or 'damaged'}", where="letter") from None
     if sum(getattr(contents, name) is not None for name in contents.__struct_fields__) != 1:
-        raise UnreadableMessage("unknown contents", where="letter")
+        raise UnreadableMessage("unsupported message type", where="letter")
     return contents
 
 

@@ -54,10 +54,10 @@ def find_fonts(text: str, user_fonts: Iterable[Path] = (), folders: Iterable[Pat
             return found
     letters_left = "".join(sorted(map(chr, wanted)))[:20]
     raise ConfigError(
-        "no font on this machine has these letters",
+        "no installed font supports these characters",
         where="--pdf",
         actual=letters_left,
-        hint="Name one with --font FILE, or install fonts-dejavu-core, fonts-noto-core or fonts-noto-cjk",
+        hint="Specify a font with --font FILE, or install fonts-dejavu-core, fonts-noto-core or fonts-noto-cjk",
     )
 
 

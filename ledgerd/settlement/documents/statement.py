@@ -180,7 +180,7 @@ def prove_calls(
 def verify_call_proof(proof: CallProof, statement: Statement) -> None:
     """Check a proof that a call is part of the total of a statement. Raises InvalidProof."""
     if proof.first_seconds > proof.seconds or proof.first_amount > proof.amount:
-        raise InvalidProof("part of a call exceeds the whole call", where="first_seconds, first_amount")
+        raise InvalidProof("a part of the call exceeds the call's total", where="first_seconds, first_amount")
     total = statement.charges[proof.charged_by].total
     content = proof.salt, proof.tx_id, proof.index, proof.destination
     leaves = make_leaves(content, (proof.seconds, proof.amount), (proof.first_seconds, proof.first_amount))
@@ -188,5 +188,8 @@ def verify_call_proof(proof: CallProof, statement: Statement) -> None:
         root = root_from_path(leaf, path)
         if root != total:
             raise InvalidProof(
-                "the call is not in this total", where=f"paths[{number}]", expected=total.digest, actual=root.digest
+                "the call is not included in this total",
+                where=f"paths[{number}]",
+                expected=total.digest,
+                actual=root.digest,
             )

@@ -131,7 +131,7 @@ def root_from_path(node: SumNode, path: Sequence[PathStep]) -> SumNode:
     for step in path:
         left, right = (step.node, node) if step.is_left else (node, step.node)
         if max(left.calls + right.calls, left.seconds + right.seconds, left.amount + right.amount) > INT_MAX:
-            raise InvalidProof("its sums are too large", where="path", expected=f"<= {INT_MAX}")
+            raise InvalidProof("the totals in the proof are too large", where="path", expected=f"<= {INT_MAX}")
         node = _parent(left, right)
     return node
 

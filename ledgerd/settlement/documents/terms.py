@@ -49,7 +49,7 @@ Condition = Annotated[
         pattern=r"^(inside|outside|no_number|interstate|intrastate|indeterminate|day|evening|weekend|"
         r"from [1-9][0-9]{0,3}(,[1-9][0-9]{0,3}){0,99})?\Z",
         max_length=500,
-        description="which calls a price is for",
+        description="the calls to which a rate applies",
     ),
 ]
 
@@ -164,14 +164,14 @@ def price_rows_for_terms(db: DuckDBPyConnection, where: str, *, has_conditions: 
     found = db.execute(f"""SELECT prefix, from_ms, until_ms, rate, fee, minimum_s, increment_s, destination{more}
         FROM price_list WHERE rate IS NOT NULL ORDER BY prefix, from_ms, condition""").fetchall()
     if len(found) > PRICE_ROWS_MAX:
-        raise ConfigError("too many prices", where=where, expected=f"<= {PRICE_ROWS_MAX}", actual=len(found))
+        raise ConfigError("too many rates", where=where, expected=f"<= {PRICE_ROWS_MAX}", actual=len(found))
     for row in found:
         if len(row[0]) > PREFIX_DIGITS_MAX:
             raise ConfigError(
-                "a prefix as long as a telephone number",
+                "a prefix is as long as a full telephone number",
                 where=where,
                 expected=f"at most {PREFIX_DIGITS_MAX} digits",
-                actual=f"{row[0][:4]}... with {len(row[0])}",
+                actual=f"{row[0][:4]}... with {len(row[0])} digits",
                 hint="Remove it: rate decks sent to a partner must not contain subscribers' numbers",
             )
     _check_blocked_prefixes(db, where)
@@ -179,9 +179,9 @@ def price_rows_for_terms(db: DuckDBPyConnection, where: str, *, has_conditions: 
         codes = re.findall("[0-9]+", condition)
         if len(codes) > CODES_MAX or any(len(code) > CODE_DIGITS_MAX for code in codes):
             raise ConfigError(
-                "prices for callers that records do not distinguish",
+                "the rates depend on caller prefixes that call records cannot distinguish",
                 where=where,
-                expected=f"up to {CODES_MAX} beginnings of callers' numbers, of at most {CODE_DIGITS_MAX} digits",
+                expected=f"up to {CODES_MAX} caller prefixes of at most {CODE_DIGITS_MAX} digits",
                 actual=condition[:100],
             )
     return [_make_price_row(row) for row in found]
@@ -201,9 +201,9 @@ def _check_blocked_prefixes(db: DuckDBPyConnection, where: str) -> None:
     if found is not None:
         blocked, priced = found
         raise ConfigError(
-            "an agreement cannot block a part of a prefix that has a price",
+            "an agreement cannot block part of a prefix that has a rate",
             where=where,
-            actual=f"{blocked} is blocked, and {priced} has a price",
+            actual=f"{blocked} is blocked, and {priced} has a rate",
             hint=(
                 f"Remove {blocked}, so that these calls are charged at the rate for {priced}, or replace "
                 f"{priced} with the longer prefixes that you have rates for"

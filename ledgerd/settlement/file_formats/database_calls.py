@@ -85,14 +85,14 @@ class _SkippedRows:
         self.reason = self.reason or fault.sentence()
 
     def notes(self) -> list[str]:
-        found = [f"{self.unreadable:,} rows cannot be read. The first one: {self.reason}"] if self.unreadable else []
-        return found + ([f"{self.half_calls:,} calls have no start row or no end row"] if self.half_calls else [])
+        found = [f"{self.unreadable:,} rows cannot be read. First error: {self.reason}"] if self.unreadable else []
+        return found + ([f"{self.half_calls:,} calls are missing a start row or an end row"] if self.half_calls else [])
 
 
 def _read_pages(reader: TableReader, table: CallTable, days: tuple[date, date]) -> Iterator[list[KeyedRow]]:
     """Yield the rows of a period, extended by TIME_MARGIN on both sides."""
     if not table.time:
-        raise ConfigError("no column has the time of the calls", where=table.name, expected="a date with time")
+        raise ConfigError("no call time column found", where=table.name, expected="a date and time")
     place = table.columns.index(table.time)
     after = (days[1] + 2 * TIME_MARGIN).isoformat()
     for page in reader.pages_since((days[0] - TIME_MARGIN).isoformat()):

@@ -67,7 +67,7 @@ def find_unfinished(calendar: Calendar, days: Days) -> Iterator[Obstacle]:
     if now_ms() < max(calendar.start_ms(days[1] + 1), (days[1] + 1) * DAY_MS):
         where = "UTC" if zone == "UTC" else f"{zone} and in UTC"
         yield Obstacle(
-            "not-over", f"this period is not over yet in {where}", "Wait until it ends, or settle single days"
+            "not-over", f"this period has not ended yet in {where}", "Wait until it ends, or settle individual days"
         )
 
 
@@ -197,10 +197,10 @@ class AccountState:
             is_outdated = self._has_changed_since(received, draft)
             obstacles += find_disagreements(draft, received.entries, threshold, is_outdated=is_outdated)
             if draft.billed_height > received.cut_off and all(obstacle.code != "stale" for obstacle in obstacles):
-                text = "the statement is out of date: some of its calls were recorded after it was made"
+                text = "the statement is out of date: some of its calls were recorded after it was created"
                 obstacles.append(Obstacle("stale", text, "Ask the partner for a new statement, or send yours"))
         elif len(draft.entries) == len(SIDES) and not any(days[0] <= one.day <= days[1] for one in self.books.groups):
-            obstacles.append(Obstacle("empty", "this period has no calls, and there are no adjustments"))
+            obstacles.append(Obstacle("empty", "there are no calls or adjustments in this period"))
         return sorted(obstacles, key=lambda obstacle: bool(obstacle.accept))
 
     def _find_billed_before(self, days: Days, basis: Basis) -> Iterator[Obstacle]:
@@ -211,15 +211,25 @@ class AccountState:
         for group in self.books.groups if billed else ():
             is_due = days[0] <= group.day <= days[1] or group.day in self.books.closed_by
             if is_due and group.counted(basis).calls and any(first <= group.day <= last for first, last in billed):
-                text = f"{format_day(group.day)} has calls, but was already billed on the closed chain"
-                yield Obstacle("overlap", text, "Withdraw these calls. Settle any that are really late with a note")
+                text = f"{format_day(group.day)} contains calls, but was already billed on the closed chain"
+                yield Obstacle(
+                    "overlap",
+                    text,
+                    (
+                        "Withdraw these calls. If any of them really arrived late, settle them with a credit or "
+                        "debit note"
+                    ),
+                )
                 return
 
     def _find_missing_awards(self) -> Iterator[Obstacle]:
         for case in self.cases:
             if is_over(case.state) and case.claim is not None and case.result is None:
-                text = f"the arbiter's award in dispute {case.state.dispute_id.hex()[:ID_DIGITS_SHOWN]} is unknown"
-                yield Obstacle("unread", text, "Ask the arbiter or the partner for the file, and submit it")
+                text = (
+                    f"the arbiter's award in dispute {case.state.dispute_id.hex()[:ID_DIGITS_SHOWN]} has not "
+                    "been received"
+                )
+                yield Obstacle("unread", text, "Ask the arbiter or the partner for the award file, and submit it")
 
     def _has_changed_since(self, sent: SentStatement, draft: Draft) -> bool:
         """Return whether anything that a statement depends on has changed since it was made."""

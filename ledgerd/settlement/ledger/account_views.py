@@ -187,7 +187,7 @@ def _review_agreed(
         return None
     review = _review_sent(history, partner, sent, "agreed")
     wider = [each.days for each in closed.in_force if overlaps(each.days, days) and each.days != days]
-    texts = [f"the agreed statement of {format_period(other)} supersedes this one" for other in wider]
+    texts = [f"the agreed statement for {format_period(other)} supersedes this one" for other in wider]
     obstacles = [Obstacle("overlap", text, "Pay only that statement") for text in texts]
     replaced = [
         each.days

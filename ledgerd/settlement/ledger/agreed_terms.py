@@ -53,7 +53,7 @@ def read_agreed_terms(
         entry, numbers = settlement.agreement_with(partner), {one.number for one in links if one.member_id == partner}
         if entry is not None and entry.number not in numbers:
             problems.append(
-                f"agreement {entry.number} with {partner}: its link keys are missing; restore the keys file"
+                f"agreement {entry.number} with {partner}: the link keys are missing; restore the keys file"
             )
         if not numbers:
             continue
@@ -116,19 +116,19 @@ def _find_offer(mail: Correspondence, number: int, agreed: bytes | None) -> Rece
     }
     if not offers:
         unread = f"; {mail.unread} messages cannot be read" if mail.unread else ""
-        return f"the message with the agreed terms is missing{unread}"
+        return f"the message containing the agreed terms is missing{unread}"
     if len(offers) > 1:
-        return "several offers were made, and the block that says which one was accepted has not been read yet"
+        return "several offers were made, and the block that identifies the accepted one has not been read yet"
     ((digest, received),) = offers.items()
     terms = received.offered.terms
     if terms_digest(terms) != digest:
         return "the terms in the message differ from the signed terms"
     if missing_price_lists(terms, mail) or (terms.version > 1 and mail.billing_of(terms) is None):
-        return "not all prices have been received"
+        return "not all rates have been received"
     if (billing := mail.billing_of(terms)) is not None and not is_known_zone(billing.zone):
-        return f"the time zone {billing.zone} is unknown on this machine"
+        return f"the time zone {billing.zone} is not available on this machine"
     if terms.call_places > CALL_PLACES:
-        return f"this release does not support call prices with {terms.call_places} decimals"
+        return f"this release does not support call prices with {terms.call_places} decimal places"
     return received
 
 

@@ -146,7 +146,7 @@ def sign_award(evidence: VerifiedEvidence, key: PrivateKey, amount: int, comment
         )
     if amount > evidence.claim.whole:
         raise ConfigError(
-            "exceeds the disputed amount",
+            "the amount exceeds the disputed amount",
             where="--award",
             expected=f"at most {format_price(evidence.claim.whole)}",
             actual=format_price(amount),
@@ -206,7 +206,7 @@ def _find_dispute_entry(entry: Any, dispute_id: bytes) -> DisputeState:
     found = [one for one in entry.disputes if one.dispute_id == dispute_id] if isinstance(entry, DisputeEntry) else []
     # [REJECT] The chain has this dispute
     if not found:
-        raise InvalidProof("the chain has no such dispute", where="entries", actual=dispute_id)
+        raise InvalidProof("the dispute was not found on the chain", where="entries", actual=dispute_id)
     return found[0]
 
 
@@ -230,7 +230,7 @@ def _verify_comment(signed: SignedComment, dispute_id: bytes, genesis: Genesis) 
         or key.member_id != sender
         or not is_valid_signature(key.public_key, tx_id, signed.signature)
     ):
-        raise InvalidProof("the comment is not signed, or is about another dispute", where="said")
+        raise InvalidProof("the comment is not signed, or belongs to another dispute", where="said")
     return sender, contents.said
 
 
@@ -240,7 +240,7 @@ def _find_claim(
     claim = letters[tx_id][1].claim if tx_id in letters else None
     # [REJECT] The letter that the chain names is there, and has a claim
     if claim is None or claim.dispute_id != dispute_id or claim.amount > claim.whole:
-        raise InvalidProof("the message with the claim is missing or was altered", where="letters")
+        raise InvalidProof("the message containing the claim is missing or was altered", where="letters")
     return claim
 
 
@@ -255,7 +255,7 @@ def _verify_calls(
     in_total = set[tuple[bytes, int]]()
     for proof in evidence.places:
         if evidence.statement is None:
-            raise InvalidProof("there is no statement with these calls", where="places")
+            raise InvalidProof("no statement contains these calls", where="places")
         verify_call_proof(proof, evidence.statement)
         in_total.add((proof.tx_id, proof.index))
     amounts = {(proof.tx_id, proof.index): (proof.charged_by, proof.seconds, proof.amount) for proof in evidence.places}
@@ -271,7 +271,7 @@ def _verify_calls(
             named = amounts.get((side.tx_id, side.index))
             # [REJECT] The statement has it as the claim says
             if named not in {None, (call.charged_by, side.seconds, side.amount)}:
-                raise InvalidProof("statement and claim differ for this call", where=f"calls[{number}]")
+                raise InvalidProof("the statement and the claim differ for this call", where=f"calls[{number}]")
         tokens = [None if one is None else _decrypt_partner_reference(one, keys, f"calls[{number}]") for one in sides]
         found.append(
             ProvedCall(
@@ -309,4 +309,4 @@ def _decrypt_partner_reference(verdict: ReceiptFacts, keys: dict[int, bytes], wh
         if tokens is not None:
             return tokens
     # [REJECT] Each record was made for the other of the two
-    raise InvalidProof("nothing proves that this record is about a call between the two carriers", where=where)
+    raise InvalidProof("there is no proof that this record describes a call between the two carriers", where=where)

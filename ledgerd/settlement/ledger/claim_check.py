@@ -124,7 +124,7 @@ def _find_deviation(ours: CallSide | None, theirs: CallSide | None, recorded: Re
         if (None if side is None else side.record_place) != record:
             return f"in your database, {name} record is {record or 'missing'}"
         if side is not None and side.seconds != seconds:
-            return f"in your database, {name} record has {seconds} s"
+            return f"in your database, {name} record shows {seconds} s"
         if side is not None and units is not None and side.amount != units:
-            return f"in your database, {name} record costs {format_price(units)}"
+            return f"in your database, {name} record is priced at {format_price(units)}"
     return ""

@@ -80,7 +80,7 @@ def read_changes(path: Path, kind: str) -> list[RecordChange]:
         try:
             rows = db.execute(f"SELECT {cells} FROM {table.rows_sql()} LIMIT {RECORDS_MAX + 1}").fetchall()
         except duckdb.Error as error:
-            raise ConfigError(f"cannot be read: {str(error).splitlines()[0]}", where=table.name) from None
+            raise ConfigError(f"cannot read the file: {str(error).splitlines()[0]}", where=table.name) from None
     return [
         RecordChange(record.lower(), call_id, _parse_seconds(seconds, record or call_id) if kind == "correct" else None)
         for record, call_id, seconds in rows
@@ -123,7 +123,9 @@ def send_corrections(
         if seconds is None or not 0 <= seconds <= TALK_MS_MAX // 1000:
             raise ConfigError("invalid duration", where=where, expected=f"0 to {TALK_MS_MAX // 1000:,} seconds")
         if record.start_ms < final_before_ms:
-            raise ConfigError("the keys of this call's day were deleted", where=where, hint="Agree a credit note")
+            raise ConfigError(
+                "the keys for the day of this call were deleted", where=where, hint="Propose a credit note instead"
+            )
         if (
             changed.setdefault(record.place, ChangedRecord(record.place, record.start_ms, 1000 * seconds)).value
             != 1000 * seconds
@@ -131,7 +133,9 @@ def send_corrections(
             raise ConfigError("this call is listed twice, with different durations", where=where)
     different = {record.place for record in records if changed[record.place].value != record.billed_ms}
     if not different:
-        raise ConfigError("there is nothing to correct: your records already say this", where=format_period(days))
+        raise ConfigError(
+            "there is nothing to correct: your records already have these durations", where=format_period(days)
+        )
     chosen = [record for record in changed.values() if record.place in different]
     return send_changed_records(settlement, partner, chosen, CorrectionKind[kind.upper()], reason, actor)
 
@@ -141,7 +145,9 @@ def check_size(count: int) -> None:
     if not count:
         raise ConfigError("no calls are listed")
     if count > RECORDS_MAX:
-        raise ConfigError("too many calls", expected=f"at most {RECORDS_MAX:,}", hint="Correct them in several parts")
+        raise ConfigError(
+            "too many calls", expected=f"at most {RECORDS_MAX:,}", hint="Split the correction into several parts"
+        )
 
 
 def _find_records(
@@ -162,7 +168,11 @@ def _find_records(
         # Failed attempts of a call have its Call-ID too.
         candidates = [record for record in candidates if record.was_answered] or candidates
         if len(candidates) != 1:
-            what = "several of your records have this Call-ID" if candidates else "you have no such call in this period"
+            what = (
+                "several of your records have this Call-ID"
+                if candidates
+                else "call not found in your records for this period"
+            )
             hint = (
                 "Identify the call by its record" if candidates else f"Check that it is a call with {account.partner}"
             )

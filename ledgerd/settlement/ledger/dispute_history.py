@@ -159,7 +159,7 @@ def find_dispute(settlement: SettlementClient, dispute_id: str, partner: str = "
     if len(found) != 1 or not dispute_id:
         expected = ", ".join(case.state.dispute_id.hex()[:8] for case in found or cases) or "a dispute"
         what = "ambiguous dispute id" if len(found) > 1 else "no such dispute"
-        hint = "ledger-settle dispute list shows them"
+        hint = "Run ledger-settle dispute list to see all disputes"
         raise ConfigError(what, where="ID", expected=expected, actual=dispute_id, hint=hint)
     return found[0]
 

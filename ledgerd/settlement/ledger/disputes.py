@@ -58,16 +58,16 @@ from ledgerd.settlement.money import format_amount, parse_amount
 from ledgerd.settlement.periods import Days, format_period
 
 REASONS: Final = {
-    DisputeReason.RATE: "a different price from the agreed one",
+    DisputeReason.RATE: "a price that differs from the agreed rate",
     DisputeReason.DESTINATION: "a different destination or called number",
     DisputeReason.SHORTFALL: "less traffic or revenue than expected",
-    DisputeReason.VOLUME: "calls that only one carrier recorded, or recorded as answered",
+    DisputeReason.VOLUME: "calls that only one carrier recorded, or that only one recorded as answered",
     DisputeReason.TIME_ZONE: "times in the wrong time zone",
     DisputeReason.MIDNIGHT: "calls that continue past midnight",
     DisputeReason.DECLARATION: "a negative amount in a statement",
     DisputeReason.DOUBLE_COUNT: "calls counted twice",
     DisputeReason.COMMITMENT: "a volume commitment",
-    DisputeReason.REVERSE_CHARGE: "charged in the wrong direction",
+    DisputeReason.REVERSE_CHARGE: "calls charged in the wrong direction",
     DisputeReason.DURATION: "calls with different durations",
 }
 """The reasons for disputes of ITU-T D.170 Supplement 1, in words."""
@@ -168,16 +168,16 @@ def open_dispute(
         if is_about_single_calls(why, choice, "" if records else amount):
             calls = _choose_calls(account, days, why, choice, records)
         elif not amount:
-            hint = "State the amount that you claim, or choose calls by their outcome or destination"
-            raise ConfigError("this reason does not select calls", where="--reason", actual=reason, hint=hint)
+            hint = "Specify the amount you are claiming, or select calls by outcome or destination"
+            raise ConfigError("calls cannot be selected by this reason", where="--reason", actual=reason, hint=hint)
         whole = sum(call.gain_for(account.own) for call in calls) if calls else parse_amount(amount)
         currency = _claim_currency(account, days, calls)
         if whole <= 0:
             raise ConfigError(
-                "there is nothing to claim: by the partner's records you are no worse off",
+                "there is nothing to claim: the partner's records are not to your disadvantage",
                 where=partner,
                 actual=f"{format_amount(whole)} {currency} in total",
-                hint="Choose calls by destination or direction, or agree to the statement",
+                hint="Select calls by destination or direction, or approve the statement",
             )
         claimed = parse_amount(amount) if amount else whole
         _check_claimed_amount(claimed, whole, currency)
@@ -213,8 +213,11 @@ def _claim_currency(account: AccountState, days: Days, calls: Sequence[DisputedC
     """Return the currency of a claim. Raises ConfigError if it is ambiguous: only the calls of a claim can tell it."""
     first, second = currencies = account.billing_on(days[1]).currencies
     if not calls and first != second:
-        text = f"a claim without calls cannot state its currency, and this period is billed in {first} and {second}"
-        hint = "Choose the calls of one direction, or propose a debit note in the currency that you claim"
+        text = (
+            f"this period is billed in both {first} and {second}, so a claim must include calls to determine "
+            "its currency"
+        )
+        hint = "Select the calls in one direction, or propose a debit note in the currency of your claim"
         raise ConfigError(text, where="--amount", hint=hint)
     return currencies[calls[0].charged_by if calls else 0]
 
@@ -286,7 +289,7 @@ def answer_dispute(
     if taken is Step.COUNTER:
         if case.claim is None:
             raise ConfigError(
-                "the claim cannot be read", where=dispute_id, hint="Reject it, and give this as the reason"
+                "the claim cannot be read", where=dispute_id, hint="Reject the claim, and give this as the reason"
             )
         offered = parse_amount(amount)
         _check_claimed_amount(offered, case.claim.whole, case.currency)
@@ -308,9 +311,9 @@ def submit_award(settlement: SettlementClient, dispute_id: str, signed: SignedAw
     case, award = find_dispute(settlement, dispute_id), signed.award
     state, where = case.state, dispute_id
     if (award.chain_id, award.dispute_id) != (settlement.signer.chain_id, state.dispute_id):
-        raise ConfigError("the award is about another dispute", where=where, actual=award.dispute_id.hex()[:8])
+        raise ConfigError("the award belongs to another dispute", where=where, actual=award.dispute_id.hex()[:8])
     if state.rules.arbiter is None or not is_signed_by(signed, state.rules.arbiter):
-        raise ConfigError("the award is not signed by the arbiter of your agreement", where=where)
+        raise ConfigError("the award is not signed by the arbiter named in your agreement", where=where)
     if case.claim is not None and award.amount > case.claim.whole:
         actual = f"{format_amount(award.amount)} {case.currency}"
         raise ConfigError("the award exceeds the disputed amount", where=where, actual=actual)
@@ -377,15 +380,15 @@ def check_step_is_allowed(case: DisputeCase, own: str, step: Step) -> None:
     if step in allowed:
         return
     if step is Step.REFER and case.state.rules.arbiter is None:
-        hint = "Name one in your next agreement"
-        raise ConfigError("your agreement names no arbiter", where=case.partner, hint=hint)
+        hint = "Name an arbiter in your next agreement"
+        raise ConfigError("your agreement does not name an arbiter", where=case.partner, hint=hint)
     stage = case.state.stage.name.lower()
-    expected = " or ".join(each.name.lower() for each in allowed) or f"nothing: wait for {case.partner}"
+    expected = " or ".join(each.name.lower() for each in allowed) or f"no action until {case.partner} responds"
     raise ConfigError(
-        "it is over" if is_over(case.state) else "it is not your turn",
+        "the dispute is closed" if is_over(case.state) else "you cannot take this action at this stage of the dispute",
         where=case.state.dispute_id.hex()[:8],
         expected="nothing" if is_over(case.state) else expected,
-        actual=f"{step.name.lower()}, and it is {stage}",
+        actual=f"{step.name.lower()} while the dispute is {stage}",
     )
 
 
@@ -412,7 +415,7 @@ def _find_calls_of_records(calls: Sequence[DisputedCall], records: Sequence[str]
     places = {side.record_place: call for call in calls for side in call.sides if side is not None}
     if missing := [record for record in records if record not in places]:
         hint = "Review the calls: they have changed, or are already disputed"
-        raise ConfigError("a chosen call cannot be claimed", where="records", actual=missing[0], hint=hint)
+        raise ConfigError("a selected call cannot be claimed", where="records", actual=missing[0], hint=hint)
     wanted = {id(places[record]) for record in records}
     return [call for call in calls if id(call) in wanted]
 
@@ -433,7 +436,7 @@ def _send_claim(settlement: SettlementClient, partner: str, claim: Claim, calls:
 def _check_dispute_limit(cases: Sequence[DisputeCase], own: str) -> None:
     count = sum(case.opener == own and not is_over(case.state) for case in cases)
     if count >= DISPUTES_PER_MEMBER_MAX:
-        hint = "Wait for an answer, or withdraw one"
+        hint = "Wait for a response, or withdraw a dispute"
         expected = f"fewer than {DISPUTES_PER_MEMBER_MAX}"
         raise ConfigError(
             "you have too many open disputes", where=cases[0].partner, expected=expected, actual=count, hint=hint
@@ -443,7 +446,7 @@ def _check_dispute_limit(cases: Sequence[DisputeCase], own: str) -> None:
 def _check_claimed_amount(amount: int, maximum: int, currency: str) -> None:
     if amount > maximum:
         raise ConfigError(
-            "exceeds the disputed amount",
+            "the amount exceeds the disputed amount",
             where="--amount",
             expected=f"at most {format_amount(maximum)} {currency}",
             actual=f"{format_amount(amount)} {currency}",
@@ -458,7 +461,5 @@ def _no_calls_error(partner: str, reason: DisputeReason, unpriced: int, *, has_d
             actual=f"{unpriced} calls",
             hint=f"Ask {partner} to send its statement, which includes them",
         )
-    hint = "Check the list of differences" + (
-        "; calls that are already in a dispute are left out" if has_disputes else ""
-    )
-    return ConfigError(f"no calls differ in this way: {REASONS[reason]}", where=partner, hint=hint)
+    hint = "Check the list of differences" + ("; calls that are already disputed are excluded" if has_disputes else "")
+    return ConfigError(f"no calls match this dispute reason: {REASONS[reason]}", where=partner, hint=hint)

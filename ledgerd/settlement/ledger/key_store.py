@@ -55,7 +55,7 @@ def lock_directory(path: Path) -> Iterator[None]:
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except OSError as error:
-        raise ConfigError(f"cannot be used: {error.strerror}", where=str(path)) from None
+        raise ConfigError(f"cannot use the directory: {error.strerror}", where=str(path)) from None
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)
         yield
@@ -153,14 +153,16 @@ class KeyStore:
         except FileNotFoundError:
             return _StoredKeys([], [])
         except OSError as error:
-            raise ConfigError(f"cannot be read: {error.strerror}", where=str(self._path)) from None
+            raise ConfigError(f"cannot read the key file: {error.strerror}", where=str(self._path)) from None
         try:
             return msgspec.msgpack.decode(
                 self._cipher.decrypt(data[:NONCE_BYTES], data[NONCE_BYTES:], None), type=_StoredKeys
             )
         except InvalidTag:
-            hint = "Use the secret that it was created with, or restore the file from a backup"
-            raise ConfigError("cannot be decrypted with this member secret", where=str(self._path), hint=hint) from None
+            hint = "Use the secret that the file was created with, or restore the file from a backup"
+            raise ConfigError(
+                "the key file cannot be decrypted with this member secret", where=str(self._path), hint=hint
+            ) from None
         except (msgspec.DecodeError, ValueError) as error:
             raise StoreDamaged(f"invalid key file: {error}", where=str(self._path)) from None
 

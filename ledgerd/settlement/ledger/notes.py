@@ -114,7 +114,7 @@ def propose_note(
     settlement.check_member(partner)
     units, words, own = parse_amount(amount), normalize_comment(comment), member_index(settlement.member_id, partner)
     if not 0 < units == round_total(units) <= AMOUNT_MAX:
-        expected = f"0.01 to {format_total(AMOUNT_MAX)}, with at most two decimals"
+        expected = f"0.01 to {format_total(AMOUNT_MAX)}, with at most two decimal places"
         raise ConfigError("invalid amount", where="--amount", expected=expected, actual=amount)
     if not words:
         raise ConfigError("a reason is required", where="--reason")
@@ -143,7 +143,9 @@ def answer_note(
     if step not in case.allowed_steps(own):
         state = summarize_note(own, partner, case).state
         expected = " or ".join(case.allowed_steps(own))
-        raise ConfigError(f"you cannot {step} this note", where=note_id, expected=expected, actual=f"it is {state}")
+        raise ConfigError(
+            f"you cannot {step} this note", where=note_id, expected=expected, actual=f"a note that is {state}"
+        )
     if amount and parse_amount(amount) != case.note.amount:
         expected = f"{format_amount(case.note.amount)} {case.note.currency}"
         raise ConfigError("the note has a different amount", where="--amount", expected=expected, actual=amount)

@@ -145,7 +145,7 @@ def draft_notice(
     terms, sent_ms = agreements[-1], now_ms() + DELIVERY_MS
     notice_days = notice_periods(agreements).get(partner)
     if notice_days is None:
-        hint = "Make a new agreement with a notice period and your own rate deck"
+        hint = "Create a new agreement with a notice period and your own rate deck"
         raise ConfigError("the agreement does not allow you to send rate notices", where=partner, hint=hint)
     first_day = sent_ms // DAY_MS + notice_days + 1
     day = _parse_effective_day(effective) if effective else first_day
@@ -153,9 +153,9 @@ def draft_notice(
     notice = RateNotice(terms.agreement, [], day * DAY_MS, is_complete, clean_actor(actor))
     applied = apply_notice(terms.ours, notice, rates, sent_ms=sent_ms, notice_days=notice_days)
     if applied.problem and applied.changes and day < first_day:
-        applied = applied._replace(problem=f"{applied.problem}; the earliest day for them is {format_day(first_day)}")
+        applied = applied._replace(problem=f"{applied.problem}; the earliest effective date is {format_day(first_day)}")
     elif not (applied.problem or applied.changes):
-        applied = applied._replace(problem="the file has the same rates as the agreement")
+        applied = applied._replace(problem="the file contains the same rates as the agreement")
     return DraftNotice(
         Notice(terms, SentNotice("", settlement.member_id, 0, sent_ms, notice, terms.ours, applied)), rates, notes
     )
@@ -269,7 +269,7 @@ def _read_rates(file: Path, terms: PartnerTerms, *, is_complete: bool) -> tuple[
             raise ConfigError("a prefix has no rate", where=str(file), actual=blocked, hint=hint)
         rows = price_rows_for_terms(db, str(file), has_conditions=bool(deck.conditions or deck.has_more_terms))
     if not rows:
-        raise ConfigError("the file has no rates", where=str(file))
+        raise ConfigError("the file contains no rates", where=str(file))
     if terms.conditions_ours is not None and not isinstance(rows[0], ConditionalPriceRow):
         rows = [ConditionalPriceRow(*astuple(row), row.rate, 0, "") for row in rows]  # type: ignore[call-arg]
     return rows, list(deck.notes)

@@ -162,7 +162,7 @@ class SettlementClient:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             (folder / "letters").mkdir(mode=0o700, exist_ok=True)
         except OSError as error:
-            raise ConfigError(f"cannot be used: {error.strerror}", where=str(folder)) from None
+            raise ConfigError(f"cannot use the directory: {error.strerror}", where=str(folder)) from None
         self.signer, self.submit_signer = signer, submit_signer
         self.key_store = KeyStore(folder, member_secret)
         self.folder, self._letters = folder, folder / "letters"
@@ -263,11 +263,11 @@ class SettlementClient:
         version = 1 if protocol is None else protocol.version
         if version < ORIGIN_SINCE:
             raise ConfigError(
-                "prices that depend on the call need a newer version of the protocol",
+                "conditional rates require a newer protocol version",
                 where="--prices",
                 expected=f"version {ORIGIN_SINCE}",
                 actual=version,
-                hint="The members can upgrade it with ledgerctl upgrade",
+                hint="The members can upgrade the protocol with ledgerctl upgrade",
             )
 
     def find_open_offer(self, partner: str, terms: str, mail: Correspondence) -> OfferWithTerms:
@@ -288,7 +288,9 @@ class SettlementClient:
         chosen = [one for one in standing if one.offer.terms.hex().startswith(terms.lower())]
         if not chosen or len(terms) < 8:
             names = ", ".join(one.offer.terms.hex()[:16] for one in standing)
-            hint = "ledger-settle agreement show lists the offers" if standing else f"Ask {partner} for a new one"
+            hint = (
+                "Run ledger-settle agreement show to list the offers" if standing else f"Ask {partner} for a new offer"
+            )
             raise ConfigError("there is no such offer", where="TERMS", expected=names, actual=terms, hint=hint)
         return chosen[-1]
 
@@ -297,7 +299,7 @@ class SettlementClient:
         mail = self.correspondence(partner)
         offered = self.find_open_offer(partner, terms, mail)
         if problem := offer_problem(offered, mail):
-            hint = "Retry in a minute" if missing_price_lists(offered.terms, mail) else "Ask for another offer"
+            hint = "Retry in a minute" if missing_price_lists(offered.terms, mail) else "Ask for a new offer"
             raise ConfigError(problem, where=partner, hint=hint)
         key = self.key_store.create_agreement_key(partner)
         self._submit_transaction(
@@ -314,7 +316,7 @@ class SettlementClient:
         entry = self.update_reference_keys_with(partner)
         if entry is None or entry.last_day is not None:
             self.check_member(partner)
-            raise ConfigError("there is no agreement with this member", where=partner, hint="There is nothing to end")
+            raise ConfigError("there is no agreement with this member", where=partner, hint="No action is needed")
         self._submit_transaction(self.signer, Kind.AGREEMENT, Agreement(partner, None))
         ended = self.update_reference_keys_with(partner)
         assert ended is not None
@@ -454,7 +456,10 @@ class SettlementClient:
         """Return the public key for encrypting messages to a member. Raises ConfigError if it has none."""
         found: MailboxEntry | None = self._state_entry(f"mailbox/{partner}", MailboxEntry)
         if found is None:
-            hint = "Ask it to enable offers on its Agreements page. It can also run ledger-settle agreement mailbox"
+            hint = (
+                "Ask the member to enable offers on its Agreements page. It can also run ledger-settle "
+                "agreement mailbox"
+            )
             raise ConfigError("this member has no mailbox yet", where=partner, hint=hint)
         return found.public_key
 
@@ -523,14 +528,14 @@ def offer_problem(offered: OfferWithTerms, mail: Correspondence) -> str:
     """Return why an offer cannot be accepted as it was received; empty if it can."""
     offer, terms = offered.offer, offered.terms
     if terms_digest(terms) != offer.terms:
-        return "the terms in the message differ from those of the offer"
+        return "the terms in the message differ from the offered terms"
     # Users name an offer by its terms, which do not cover its first day and its rules for disputes.
     others = (received.offered.offer for received in mail.offers)
     if any((other.terms, other.number) == (offer.terms, offer.number) and other != offer for other in others):
         return "two different offers have the same id"
     if terms.version > 1 and mail.billing_of(terms) is None:
         return "the billing terms of the offer are missing"
-    return "not all prices have been received" if missing_price_lists(terms, mail) else ""
+    return "not all rates have been received" if missing_price_lists(terms, mail) else ""
 
 
 def missing_price_lists(terms: Terms, mail: Correspondence) -> list[PriceListDigest]:

@@ -149,7 +149,9 @@ def send_draft(
     statement = with_credits(sum_calls(account.tables, partner, period, secret, settlement.folder), draft.entries)
     statement = replace(statement, salt=statement_salt(secret, details))
     if not is_consistent(statement, details):
-        raise StatementMismatch("the calls of the statement do not add up to its lines", hint="Report this as a bug")
+        raise StatementMismatch(
+            "the calls in the statement do not add up to its line totals", hint="Report this as a bug"
+        )
     digest = statement_digest(statement)
     # The partner needs these prices for the closed periods as well, which a new rate may have changed.
     known = [days, *(each.days for each in account.closed.in_force)]
@@ -167,7 +169,7 @@ def _check_age(days: Days) -> None:
     """Raise ConfigError if the chain no longer accepts a statement of a period."""
     limit = DAYS_KEPT_OF_MONTHS if is_month(*days) else DAYS_KEPT
     if days[1] < now_ms() // DAY_MS - limit:
-        hint = "Settle the whole month or a range that ends later, or agree a credit or debit note"
+        hint = "Settle the whole month or a period that ends later, or propose a credit or debit note"
         raise ConfigError(f"this period ended more than {limit} days ago", where=format_period(days), hint=hint)
 
 
@@ -209,10 +211,12 @@ def agree_to_statement(
         raise_first(filter(None, [find_overlap(account.closed, days)]))
         sent = account.history.pending(other_side(account.own)).get(days)
         if sent is None or sent.statement.period.chain_id != settlement.signer.chain_id:
-            hint = "Ask for its statement, or send yours"
-            raise ConfigError("the partner has sent no statement of this period", where=partner, hint=hint)
+            hint = "Ask the partner for its statement, or send yours"
+            raise ConfigError("the partner has not sent a statement for this period", where=partner, hint=hint)
         if not sent.digest.hex().startswith(approval.digest.lower()):
-            raise StatementMismatch("the partner has since sent a different statement", partner, hint="Review that one")
+            raise StatementMismatch(
+                "the partner has since sent a different statement", partner, hint="Review the new statement"
+            )
         draft = account.draft(days, sent.basis)
         overrides = _apply_approval(account.find_obstacles(days, draft, sent), approval)
     (step_id,) = settlement.send_messages(partner, [signed_step(sent.digest, "agree", approval.actor, overrides)])
@@ -239,5 +243,7 @@ def _check_is_first(mail: Correspondence, step_id: bytes, days: Days) -> None:
         if signed.step == "agree" and is_recent and (other := mail.statements.get(signed.subject)) is not None:
             other_days = other.statement.period.first_day, other.statement.period.last_day
             if other_days != days and overlaps(other_days, days):
-                text = f"{message.sender} is agreeing to the overlapping statement of {format_period(other_days)}"
+                text = (
+                    f"{message.sender} is currently approving the overlapping statement for {format_period(other_days)}"
+                )
                 raise Obstructed([Obstacle("overlap", text, f"Review the account again in {SIGNING_MINUTES} minutes")])

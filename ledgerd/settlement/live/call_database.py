@@ -191,7 +191,7 @@ class LocalReader(DatabaseReader):
                 path.chmod(0o600)
                 cursor.execute("COPY FROM DATABASE book TO copied")
             except duckdb.Error as error:
-                raise StoreError(f"cannot write the copy: {_first_line(error)}", where=str(path)) from None
+                raise StoreError(f"cannot write the database copy: {_first_line(error)}", where=str(path)) from None
             finally:
                 with suppress(duckdb.Error):
                     cursor.execute("DETACH copied")
@@ -214,7 +214,7 @@ def open_read_only(path: Path) -> Iterator[LocalReader]:
         except duckdb.Error as error:
             if "lock" in str(error):
                 raise StoreLocked("another process has the database open", where=str(path)) from None
-            raise StoreError(f"cannot be opened: {_first_line(error)}", where=str(path)) from None
+            raise StoreError(f"cannot open the settlement database: {_first_line(error)}", where=str(path)) from None
         yield LocalReader(db)
 
 
@@ -253,13 +253,15 @@ class CallDatabase(LocalReader):
         except duckdb.IOException as error:
             self.db.close()
             if "lock" in str(error):
-                hint = "Stop the other ledger-settle run, or close the program that has the file open"
+                hint = "Stop the other ledger-settle run process, or close the program that has the file open"
                 raise StoreLocked("another process has the database open", where=where, hint=hint) from None
-            raise StoreError(f"cannot be opened: {_first_line(error)}", where=where) from None
+            raise StoreError(f"cannot open the settlement database: {_first_line(error)}", where=where) from None
         except duckdb.Error as error:
             self.db.close()
             hint = "Move the file elsewhere; the service then rebuilds it from the chain"
-            raise StoreError(f"cannot be read: {_first_line(error)}", where=where, hint=hint) from None
+            raise StoreError(
+                f"cannot read the settlement database: {_first_line(error)}", where=where, hint=hint
+            ) from None
         except BaseException:
             self.db.close()
             raise

@@ -247,7 +247,7 @@ def read_differences(
         previous = f"SELECT {order} FROM book.call_row WHERE {_IN_PERIOD} AND {_HAS_RECORD}"
         (place,) = tables.fetch_rows(previous, [*_period_values(days, ""), after, after]) or [None]
         if place is None:
-            raise ConfigError("no call with a partner has this record", where="after", actual=after)
+            raise ConfigError("this record does not belong to any call with a partner", where="after", actual=after)
         chosen += f" AND ({order}) {beyond} ({', '.join('?' * len(place))})"
         values += place
         ((left,),) = tables.fetch_rows(f"SELECT count(*) {chosen}", values)

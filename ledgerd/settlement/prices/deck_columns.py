@@ -74,11 +74,11 @@ class DeckColumns:
         self._drop_unfitting()
         self._choose_prefix()
         self._choose_rate()
-        for fields, what in ((("prefix",), "prefixes"), (("rate", *_CONDITION_FIELDS), "prices")):
+        for fields, what in ((("prefix",), "prefix"), (("rate", *_CONDITION_FIELDS), "rate")):
             if self.candidates.keys().isdisjoint(fields):
                 hint = f"Specify it with --columns {fields[0]}=NAME"
                 actual = ", ".join(filter(None, names))
-                raise ConfigError(f"no column with {what}", where=where, actual=actual, hint=hint)
+                raise ConfigError(f"no {what} column found", where=where, actual=actual, hint=hint)
         self._choose_country_code()
         self._choose_increments()
         self._choose_fee()
@@ -139,7 +139,7 @@ class DeckColumns:
         if columns := columns or self.candidates.pop("country", []):
             self.candidates["prefix"] = columns[:1]
         if len(columns) > 1 and self._agreement(columns[0]) < 1 / 2 and not self._has_seconds(columns[1]):
-            self._doubt(columns[0], "has the prefixes", {"prefix": self._names[columns[1]]})
+            self._doubt(columns[0], "contains the prefixes", {"prefix": self._names[columns[1]]})
 
     def _is_counter(self, column: int) -> bool:
         numbers = [int(cell) for cell in self._cells[column] if cell.isdecimal()]
@@ -193,7 +193,7 @@ class DeckColumns:
             ]
         for rival in (rates[1:] if is_named else self._amount_columns())[:2]:
             if self._cells[rival] != self._cells[self.candidates["rate"][0]] and self._is_rival_rate(rival):
-                self._doubt(self.candidates["rate"][0], "has the rates", {"rate": self._names[rival]})
+                self._doubt(self.candidates["rate"][0], "contains the rates", {"rate": self._names[rival]})
 
     def _is_varied(self, column: int) -> bool:
         return len(set(self._cells[column])) > 1 or len(self._rows) == 1

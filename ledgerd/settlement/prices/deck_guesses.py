@@ -73,7 +73,7 @@ def term_guesses(db: DuckDBPyConnection, reader: PriceListReader, terms: DeckTer
         # A title may apply to only some destinations.
         yield Guess(
             STATED_INCREMENT,
-            f"{file} mentions an increment only above its table, so calls are rated per second",
+            f"{file} mentions an increment only in the text above its table, so calls are rated per second",
             tuple(Alternative(f"{one} applies to all calls", {"increment": str(one)}) for one in stated[:2]),
             confirm={"increment": str(PER_SECOND)},
         )
@@ -81,7 +81,7 @@ def term_guesses(db: DuckDBPyConnection, reader: PriceListReader, terms: DeckTer
         which = "" if without == rows else f" for {without:,} of its {rows:,} prefixes"
         yield Guess(
             INCREMENT,
-            f"{file} states no billing increments{which}, so calls are rated per second",
+            f"{file} specifies no billing increments{which}, so calls are rated per second",
             (Alternative("they are billed per minute", {"increment": str(PER_MINUTE)}),),
             confirm={"increment": str(PER_SECOND)},
         )
@@ -96,7 +96,7 @@ def term_guesses(db: DuckDBPyConnection, reader: PriceListReader, terms: DeckTer
         other = Alternative(f"they are per {reader.column_name('increment')}", {"rate_unit": "increment"})
         yield Guess(RATE_UNIT, reading, (other,), confirm={"rate_unit": "minute"})
     elif re.search(r"hour|stunde|heure|\b10+\b", reader.column_name("rate"), re.IGNORECASE):
-        advice = "convert them if they are not, or confirm with --rate-unit minute"
+        advice = "convert them if this is wrong, or confirm with --rate-unit minute"
         yield Guess(RATE_UNIT, f"{reading}, although their column is named {reader.column_name('rate')}: {advice}")
 
 

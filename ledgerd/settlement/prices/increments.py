@@ -213,6 +213,6 @@ def parse_rounding_option(text: str) -> CallRounding:
     """Return the rounding in ``--call-rounding``, such as ``2`` or ``2-up``. Raises ConfigError."""
     match = re.fullmatch(rf"([0-{CALL_PLACES}])(-up)?", text.strip().lower())
     if match is None:
-        expected = f"0 to {CALL_PLACES} decimals, e.g. 2 or 2-up"
+        expected = f"0 to {CALL_PLACES} decimal places, e.g. 2 or 2-up"
         raise ConfigError("invalid rounding", where="--call-rounding", expected=expected, actual=text)
     return CallRounding(int(match[1]), bool(match[2]))

@@ -24,13 +24,13 @@ CONDITION_KINDS: Final = (ORIGIN, JURISDICTION, HOURS)
 CALLERS_FROM: Final = "from "
 """The beginning of conditions that list the first digits of callers' numbers, such as ``from 30,31``."""
 CONDITION_WORDS: Final = {
-    "inside": "for callers from within the region",
-    "outside": "for callers from elsewhere",
+    "inside": "for callers inside the region",
+    "outside": "for callers outside the region",
     "no_number": "for callers without a valid number",
     "interstate": "between states",
     "intrastate": "within a state",
-    "indeterminate": "where a state is not known",
-    "day": "by day",
+    "indeterminate": "where the state is unknown",
+    "day": "in the daytime",
     "evening": "in the evening and at night",
     "weekend": "at weekends and on holidays",
 }
@@ -118,16 +118,16 @@ def describe_conditions(conditions: PriceListConditions) -> str:
     """Return a sentence that says on what the prices of a list depend; empty if they have no conditions."""
     names = set(conditions.names)
     if names & set(ORIGIN):
-        region = conditions.region or f"a country with the code {', '.join(conditions.codes)}"
-        return f"prices depend on whether the caller's number is from {region}"
+        region = conditions.region or f"a country with calling code {', '.join(conditions.codes)}"
+        return f"rates depend on whether the caller's number is from {region}"
     if names & set(JURISDICTION):
-        return "prices depend on the states of caller and called number"
+        return "rates depend on the US states of the calling and called numbers"
     if names & set(HOURS):
         first, last = DAY_HOURS
-        days = ", ".join(conditions.holidays) or "none given, name them with --holiday"
-        hours = f"day is Monday to Friday, {first}:00 to {last}:00 in {conditions.zone}"
-        return f"prices depend on the hour: {hours}; holidays: {days}"
-    return "prices depend on the first digits of the caller's number" if names else ""
+        days = ", ".join(conditions.holidays) or "none, specify them with --holiday"
+        hours = f"daytime is Monday to Friday, {first}:00 to {last}:00 in {conditions.zone}"
+        return f"rates depend on the time of day: {hours}; holidays: {days}"
+    return "rates depend on the prefix of the caller's number" if names else ""
 
 
 def _caller_region_condition_sql(codes: tuple[str, ...]) -> str:

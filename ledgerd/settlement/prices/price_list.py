@@ -132,10 +132,10 @@ def load_price_list(
     stated = next(filter(None, (find_stated_rounding(line) for sheet in sheets for line in sheet.above)), None)
     if terms is None:
         notes += [guess.reading for guess in guesses]
-        notes += ["agreements have no grace period, so short calls are charged too"] if has_grace else []
+        notes += ["agreements do not support a grace period, so short calls are also charged"] if has_grace else []
         notes += _note_shared_callers(db) if conditions else []
     elif terms.increment and not any(reader.uses_default_increment for reader in readers):
-        notes.append("--increment is not used, because the rate deck states its own increments")
+        notes.append("--increment is ignored because the rate deck specifies its own increments")
     return PriceList(
         currency=chosen,
         lengths=tuple(lengths),
@@ -185,7 +185,7 @@ def _load_deck(
     sample = db.execute(f"FROM {sheet.rows_sql()} LIMIT {SAMPLE_ROWS}").fetchall()
     rows = [[(cell or "").strip() for cell in row] for row in sample if any(row)]
     if not rows:
-        raise ConfigError("the rate deck has no rates", where=sheet.name, expected="rows with a prefix and a price")
+        raise ConfigError("the rate deck contains no rates", where=sheet.name, expected="rows with a prefix and a rate")
     # Notes say nothing about the column in which they stand.
     rows = [row for row in rows if sum(map(bool, row)) > 1] or rows
     # Terms apply whether they stand above the table or below it.
@@ -226,7 +226,7 @@ def _account_for_rows(
     if [kind for kind, _, _ in rows] != ["with a rate"]:
         counted += " = " + " + ".join(f"{count:,} {kind}" for kind, count, _ in rows)
     return counted, [
-        f"{Path(reader.sheet.name).name}: ignored {format_count(count, 'row')} {kind}, from line {line}"
+        (f"{Path(reader.sheet.name).name}: ignored {format_count(count, 'row')} {kind}, starting at line {line}")
         for kind, count, line in rows
         if kind.startswith("without")
     ]
@@ -243,8 +243,8 @@ def _notes_on_unused_columns(sheet: TableFile, rows: Sequence[Sequence[str]], us
         cells = [row[place] for row in rows if row[place] and not _NOTHING.fullmatch(row[place])]
         if cells and (_TERMS.search(split_column_name(sheet.names[place])) or all(map(_AMOUNT.fullmatch, cells))):
             found.append(sheet.names[place])
-    hint = "if one is a rate or a billing term, specify it, e.g. --price-columns fee=NAME"
-    return (f"the price list has columns that are not used ({', '.join(found)}): {hint}",) if found else ()
+    hint = "if one of them is a rate or a billing term, specify it, e.g. --price-columns fee=NAME"
+    return (f"the rate deck has unused columns ({', '.join(found)}): {hint}",) if found else ()
 
 
 def _choose_currency(db: DuckDBPyConnection, readers: Sequence[PriceListReader], wanted: str) -> str:
@@ -261,11 +261,15 @@ def _choose_currency(db: DuckDBPyConnection, readers: Sequence[PriceListReader],
     known, where = [currency for (currency,) in rows], readers[0].sheet.name
     if len(known) > 1 and not wanted:
         hint = f"Choose one: --currency {known[0]}"
-        raise ConfigError("prices in several currencies", where=where, actual=", ".join(known), hint=hint)
+        raise ConfigError("the rate deck contains several currencies", where=where, actual=", ".join(known), hint=hint)
     if wanted and known and wanted not in known:
-        hint = "--currency selects prices and does not convert them"
+        hint = "--currency selects rates and does not convert them"
         raise ConfigError(
-            "no prices in that currency", where=where, expected=wanted, actual=", ".join(known), hint=hint
+            "the rate deck contains no rates in this currency",
+            where=where,
+            expected=wanted,
+            actual=", ".join(known),
+            hint=hint,
         )
     if len(known) > 1:
         db.execute("DELETE FROM price_list_row WHERE currency <> ?", [wanted])
@@ -288,7 +292,9 @@ def _check_prices(db: DuckDBPyConnection, sheets: Sequence[TableFile]) -> None:
         raise ConfigError("invalid price", where=where, expected="0.0042", actual=bad[1])
     db.execute("DELETE FROM price_list_row WHERE rate IS NULL AND NOT is_blocked OR until_ms <= from_ms")
     if db.execute("SELECT count(*) FROM price_list_row").fetchone() == (0,):
-        raise ConfigError("the rate deck has no rates", where=sheets[0].name, expected="rows with a prefix and a price")
+        raise ConfigError(
+            "the rate deck contains no rates", where=sheets[0].name, expected="rows with a prefix and a rate"
+        )
     if _is_unique(db, "prefix, from_ms, condition"):
         return
     twice = db.execute("""
@@ -299,7 +305,7 @@ def _check_prices(db: DuckDBPyConnection, sheets: Sequence[TableFile]) -> None:
     if twice is not None:
         lines = ", ".join(map(str, twice[1][:ROWS_NAMED_MAX]))
         raise ConfigError(
-            f"prefix {twice[0]} has two prices with the same effective date",
+            f"prefix {twice[0]} has two rates with the same effective date",
             where=f"{sheets[twice[3]].name}, lines {lines}",
             actual=" and ".join(map(str, twice[2][:ROWS_NAMED_MAX])),
             hint="Remove one, or add an effective date to the newer one",
@@ -336,4 +342,4 @@ def _create_price_list_table(db: DuckDBPyConnection) -> tuple[str, ...]:
         return ()
     (repeated,) = db.execute("""SELECT count(*) - count(DISTINCT (prefix, condition, from_ms, part))
         FROM price_list_row""").fetchone() or (0,)
-    return (f"{repeated:,} rows of the price list repeat others and count once",) if repeated else ()
+    return (f"{repeated:,} duplicate rows in the rate deck are ignored",) if repeated else ()

@@ -414,7 +414,7 @@ class PriceListReader:
             unit = f"in cents {time}" if is_in_cents else time
             columns.append(ColumnReading(price.rate, f"rate{which}", self.column_name(price.rate), unit))
         if self._has_first_rate():
-            columns.append(ColumnReading("next_rate", "rate after the minimum", self.column_name("next_rate")))
+            columns.append(ColumnReading("next_rate", "rate after the minimum duration", self.column_name("next_rate")))
         columns += [
             ColumnReading(fact, fact.replace("_", " "), self.column_name(fact))
             for fact in _DESCRIBED_FIELDS
@@ -454,7 +454,7 @@ class PriceListReader:
             WHERE regexp_matches({self._column_sql(price.rate)}, '[0-9]') GROUP BY ALL ORDER BY 3
             LIMIT {TERMS_MAX + 1}""").fetchall()
         if len(rows) > TERMS_MAX:
-            hint = "Name their column: --columns increment=NAME"
+            hint = "Specify the increment column: --columns increment=NAME"
             raise ConfigError("too many different increments", self.sheet.name, f"at most {TERMS_MAX}", hint=hint)
         terms = {}
         for text, texts, row in rows:

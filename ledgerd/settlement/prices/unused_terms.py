@@ -108,7 +108,7 @@ class UnusedTerms:
             field = _field_of_column(name, cells) if is_numeric and column not in used and not is_rate else ""
             if not field or field in self._given:
                 continue
-            reading = f"{self._file}: the figures in {name}, such as {cells[0]}, are not applied"
+            reading = f"{self._file}: the values in {name}, such as {cells[0]}, are not applied"
             if field == "surcharge" or self._reader.column_name(field):
                 yield column, self._doubt(DECK_COLUMN, reading, field)
             else:
@@ -123,7 +123,9 @@ class UnusedTerms:
 
     def _doubt(self, subject: str, reading: str, field: str) -> Guess:
         confirm = self._confirmation(field)
-        advice = f"if it affects your calls, put it in the deck's rows, or else confirm with {format_options(confirm)}"
+        advice = (
+            f"if this affects your calls, add it to the rows of the deck, or confirm with {format_options(confirm)}"
+        )
         return Guess(subject, f"{reading}: {advice}", confirm=confirm)
 
 

@@ -74,7 +74,7 @@ class AgentQueries:
                 parties = agent.post("/v1/records/parties", body, content_type="application/json")
             except ApiFault as error:
                 get_log("ledger-settle").warning("settlement: reading calls failed", error=error.sentence())
-                raise LedgerError("cannot get the numbers from an agent", hint="Retry later") from None
+                raise LedgerError("cannot retrieve the numbers from an agent", hint="Retry later") from None
             if parties is not None:
                 return msgspec.convert(parties, CallParties)
         return None
@@ -86,7 +86,7 @@ def _query_agent(agent: Client, query: DestinationQuery) -> Any:
         return agent.post("/v1/records/called", msgspec.json.encode(query), content_type="application/json")
     except ApiFault as error:
         if error.status == 0:
-            what, hint = "this agent does not answer", "Start it; its calls are settled once it responds"
+            what, hint = "the agent is not responding", "Start the agent; its calls are settled once it responds"
         elif error.status in {401, 403}:
             what, hint = f"the agent rejected the token: {error.what}", "Use a token with the private role"
         elif error.status == BAD_REQUEST and query.agreement:

@@ -18,7 +18,7 @@ from ledgerd.remote import ApiFault, Client
 
 _PROBLEMS: Final[dict[int, tuple[str, str]]] = {
     0: ("an agent is not responding", "Retry later"),
-    HTTPStatus.UNAUTHORIZED: ("an agent refuses the settlement service's token", "Ask your operator to replace it"),
+    HTTPStatus.UNAUTHORIZED: ("an agent rejected the settlement service's token", "Ask your operator to replace it"),
     HTTPStatus.FORBIDDEN: (
         "the settlement service is not allowed to manage trunks",
         "Ask your operator to give its agent token the private and settle roles",
@@ -59,7 +59,7 @@ def assign_trunks(agents: Sequence[Client], assignment: Assignment) -> TrunkList
 
 def _post_to_all(agents: Sequence[Client], path: str, body: bytes) -> list[TrunkList]:
     if not agents:
-        raise LedgerError("the settlement service has no agent", hint="Ask your operator to connect one")
+        raise LedgerError("no agent is connected to the settlement service", hint="Ask your operator to connect one")
     try:
         return [msgspec.convert(each.post(path, body, content_type="application/json"), TrunkList) for each in agents]
     except ApiFault as error:

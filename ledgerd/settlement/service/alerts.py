@@ -130,7 +130,7 @@ def send_difference_alerts(
     sums = read_daily_differences(tables, time_ms // DAY_MS - ALERT_DAYS)
     for name, one in differences_to_alert(sums, limit, alerts.sent).items():
         worth = f"{one.amount} {one.currency}".rstrip()
-        text = f"{one.partner}: {one.calls:,} calls of {one.day} differ by {worth}. The limit is {limit}."
+        text = f"{one.partner}: {one.calls:,} calls on {one.day} differ by {worth}. The limit is {limit}."
         alert = DifferenceAlert(text, member_id, one.partner, one.day, one.amount, one.currency, one.calls, str(limit))
         alerts.send("difference limit exceeded", alert, name, one.amount)
 
@@ -211,7 +211,7 @@ class AlertHistory:
         try:
             return msgspec.json.decode(read_small_file(self._path, "alert history"), type=dict[str, str])
         except msgspec.DecodeError:
-            hint = "Delete the file: recent alerts are then sent again"
+            hint = "Delete the file. Recent alerts will then be sent again"
             raise ConfigError("invalid alert history", where=str(self._path), hint=hint) from None
 
     def add(self, key: str, note: str) -> None:

@@ -115,7 +115,7 @@ class AutomaticBalances:
         alert_key, reason = f"{last} {partner} {first} balance", error.sentence()
         if self._refused.get(alert_key) == reason and self._alerts.sent.get(alert_key) != reason:
             period = last if first == last else f"{first} to {last}"
-            text = f"No balance is agreed with {partner} for {period}: {reason}"
+            text = f"The balance with {partner} for {period} has not been agreed: {reason}"
             alert = BalanceNotAgreedAlert(text, self._settlement.member_id, partner, first, last, reason)
             self._alerts.send("no balance is agreed", alert, alert_key, reason)
         self._refused[alert_key] = reason

@@ -145,8 +145,11 @@ def _connect_or_open(folder: Path, stack: ExitStack) -> socket.socket | LocalRea
         if (connection := _connect(folder)) is not None:
             return stack.enter_context(connection)
         if not (folder / FILE_NAME).exists():
-            hint = "ledger-settle run creates it. If the service uses another directory, pass it with --folder"
-            raise StoreError("there is no database yet", where=str(folder), hint=hint)
+            hint = (
+                "ledger-settle run creates the database. If the service uses another directory, specify it "
+                "with --folder"
+            )
+            raise StoreError("the settlement database does not exist yet", where=str(folder), hint=hint)
         try:
             return stack.enter_context(open_read_only(folder / FILE_NAME))
         except StoreLocked:
@@ -196,7 +199,7 @@ def _send_request(connection: socket.socket, request: DatabaseRequest, folder: P
 
 
 def _no_response(folder: Path, error: Exception) -> StoreError:
-    return StoreError(f"ledger-settle run does not answer: {error}", where=str(folder))
+    return StoreError(f"ledger-settle run is not responding: {error}", where=str(folder))
 
 
 def answer_request(request: DatabaseRequest, folder: Path, tables: LocalReader) -> DatabaseResponse:
@@ -262,4 +265,4 @@ def _answer_line(
         return DatabaseResponse(0, [], error=reason)
     except Exception as error:  # noqa: BLE001 - a question ends nothing but its own answer
         get_log("ledger-settle").error("database request failed", exc_info=error)
-        return DatabaseResponse(0, [], error="internal error; see the log of the settlement service")
+        return DatabaseResponse(0, [], error="internal error; see the settlement service log")

@@ -157,10 +157,9 @@ def describe_pending_answer(own: str, pending: PendingAnswer, case: DisputeCase,
     whose = "your" if what == "claim" and case.opener == own else "the"
     name, reason = state.dispute_id.hex(), reason_name(state.reason)
     text = (
-        f"{'Less than a day is left: ' if note == LAST_DAY_ALERT else ''}"
-        f"{pending.partner} {'offers' if is_offer else 'claims'} {worth} "
-        f"(dispute {name[:8]}, {reason}). If you do not answer by {until:%Y-%m-%d %H:%M:%S} UTC, "
-        f"{whose} {what} is {outcome}."
+        f"{'Less than one day left: ' if note == LAST_DAY_ALERT else ''}{pending.partner} "
+        f"{'offers' if is_offer else 'claims'} {worth} (dispute {name[:8]}, {reason}). If you do not "
+        f"respond by {until:%Y-%m-%d %H:%M:%S} UTC, {whose} {what} will be {outcome}."
     )
     due = f"{until:%Y-%m-%dT%H:%M:%SZ}"
     return DisputeAlert(text, own, pending.partner, name, reason, amount, currency, due, unanswered=outcome)
@@ -183,7 +182,7 @@ def describe_change(own: str, change: DisputeChange, case: DisputeCase) -> Dispu
     ends = ""
     if state.stage is DisputeStage.REJECTED and state.due_ms:
         until = _utc(state.due_ms)
-        text += f" If neither carrier acts by {until:%Y-%m-%d %H:%M:%S} UTC, the claim is dropped."
+        text += f" If neither carrier acts by {until:%Y-%m-%d %H:%M:%S} UTC, the claim will be dropped."
         ends = f"{until:%Y-%m-%dT%H:%M:%SZ}"
     stage = state.stage.name.lower()
     return DisputeAlert(text, own, change.partner, name, reason, amount, currency, ends, stage=stage)
@@ -199,12 +198,12 @@ def _describe_stage(change: DisputeChange, offer: str, worth: str) -> str:
         who = (
             ""
             if change.stage_before_deadline is None
-            else f"{partner if change.is_ours else 'You'} did not answer in time: "
+            else f"{partner if change.is_ours else 'You'} did not respond in time: "
         )
         if who or stage is DisputeStage.DROPPED:
             return f"{who}{offer} is {stage.name.lower()}"
     return {
-        DisputeStage.REJECTED: f"{'Less than a day is left: ' if change.is_last_day else ''}{partner} rejected {offer}",
+        DisputeStage.REJECTED: f"{'Less than one day left: ' if change.is_last_day else ''}{partner} rejected {offer}",
         DisputeStage.ACCEPTED: f"{partner} accepted {offer}",
         DisputeStage.DROPPED: f"Neither carrier acted in time: {offer}, which was rejected, is dropped",
         DisputeStage.WITHDRAWN: f"{partner} withdrew its claim",

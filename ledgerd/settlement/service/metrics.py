@@ -65,21 +65,23 @@ class SettlementMetrics(Collector):
         )
         yield from self._call_metrics()
         position, progress = self._tables.read_position(), self._progress
-        yield GaugeMetricFamily("ledger_settle_height", "Last block that was read.", position.height)
+        yield GaugeMetricFamily("ledger_settle_height", "Height of the last block read.", position.height)
         behind = max(0, progress.final_height - position.height)
         yield GaugeMetricFamily(
-            "ledger_settle_behind_blocks", "Final blocks of the node that have not been read yet.", behind
+            "ledger_settle_behind_blocks", "Number of final blocks on the node that have not been read yet.", behind
         )
         caught_up = GaugeMetricFamily(
             "ledger_settle_caught_up_timestamp_seconds",
-            "When `ledger-settle` had last read every final block, in seconds since 1970.",
+            "Time when `ledger-settle` was last up to date with all final blocks, as a Unix timestamp.",
             progress.caught_up_ms / 1000,
         )
         yield caught_up
         alerts = CounterMetricFamily(
             "ledger_settle_alerts",
-            "Alerts for the webhook, by `outcome`: `sent`, `failed`, or `dropped` because too many waited. "
-            'See docs/operate/settlement-service.md, "Alerts".',
+            (
+                "Webhook alerts, by `outcome`: `sent`, `failed`, or `dropped` because the queue was full. "
+                'See docs/operate/settlement-service.md, "Alerts".'
+            ),
             labels=["outcome"],
         )
         for outcome, count in progress.alerts.items():
@@ -88,12 +90,12 @@ class SettlementMetrics(Collector):
         waiting = progress.disputes_waiting
         yield GaugeMetricFamily(
             "ledger_settle_disputes_waiting",
-            'Disputes in which a partner waits for your answer. See docs/settle/disputes.md, "Open a dispute".',
+            'Number of disputes awaiting your response. See docs/settle/disputes.md, "Open a dispute".',
             waiting,
         )
         due = GaugeMetricFamily(
             "ledger_settle_answer_due_seconds",
-            "Time until the first unanswered dispute is decided by default; absent if there is none.",
+            ("Seconds until the earliest unanswered dispute is decided by default; absent if there is none."),
         )
         if progress.answer_due_s is not None:
             due.add_metric([], progress.answer_due_s)
@@ -103,20 +105,24 @@ class SettlementMetrics(Collector):
     def _call_metrics(self) -> Iterator[Metric]:
         calls = GaugeMetricFamily(
             "ledger_settle_calls",
-            "Calls of the last 24 hours with each `partner`, by `outcome`. See "
-            'docs/settle/partners.md, "Follow the calls".',
+            (
+                "Calls in the last 24 hours, by `partner` and `outcome`. See docs/settle/partners.md, "
+                '"Follow the calls".'
+            ),
             labels=["partner", "outcome"],
         )
         labels = ["partner", "currency"]
         charged = GaugeMetricFamily(
             "ledger_settle_charged",
-            "Cost of the calls of the last 24 hours by your records, by `partner` and `currency`.",
+            "Cost of calls in the last 24 hours according to your records, by `partner` and `currency`.",
             labels=labels,
         )
         apart = GaugeMetricFamily(
             "ledger_settle_difference",
-            "Sum of the absolute price differences between the two records of each call of the last 24 hours, "
-            "by `partner` and `currency`.",
+            (
+                "Sum of the absolute price differences between your records and the partner's in the last 24 "
+                "hours, by `partner` and `currency`."
+            ),
             labels=labels,
         )
         sums = read_partner_totals(self._tables, self._clock_ms() - DAY_MS)
@@ -130,14 +136,18 @@ class SettlementMetrics(Collector):
 
 def _disk_metrics(disk: DiskUsage) -> Iterator[Metric]:
     for name, text, value in (
-        ("free_bytes", "Free space on the disk of its directory.", disk.free_bytes),
-        ("used_bytes", "Size of its directory.", disk.store_bytes),
+        ("free_bytes", "Free space on the disk that contains the settlement directory, in bytes.", disk.free_bytes),
+        ("used_bytes", "Size of the settlement directory in bytes.", disk.store_bytes),
         (
             "growth_bytes",
-            "Growth of its directory per day; 0 in the first ten minutes.",
+            "Growth of the settlement directory in bytes per day; 0 for the first ten minutes.",
             disk.growth_bytes_per_day or 0,
         ),
-        ("measured_seconds", "Time over which that growth was measured, a day at most.", disk.grown_ms / 1000),
+        (
+            "measured_seconds",
+            "Period over which directory growth was measured, in seconds; at most one day.",
+            disk.grown_ms / 1000,
+        ),
     ):
         yield GaugeMetricFamily(f"ledger_settle_disk_{name}", text, value)
 

@@ -263,8 +263,12 @@ def page_requester(folder: Path) -> RequestPage:
             except (OSError, msgspec.DecodeError) as error:
                 # The folder is only logged: users of the explorer must not see it.
                 get_log("api").warning("settlement service: request failed", folder=str(folder), error=str(error))
-                hint = "It must run as the same user as this node" if isinstance(error, PermissionError) else START_HINT
-                raise ServiceDown("the settlement service does not answer", hint=hint) from None
+                hint = (
+                    "The settlement service must run as the same user as this node"
+                    if isinstance(error, PermissionError)
+                    else START_HINT
+                )
+                raise ServiceDown("the settlement service is not responding", hint=hint) from None
         if sent.export:
             # The two programs may know the folder under different paths.
             return msgspec.structs.replace(sent, export=str(folder / Path(sent.export).name))

@@ -202,7 +202,7 @@ class PageService:
             return WebPageResponse(fault=make_error_details(error))
         except Exception as error:  # noqa: BLE001 - a question ends nothing but its own answer
             get_log("ledger-settle").error("explorer request failed", exc_info=error)
-            return WebPageResponse(fault=RequestErrorDetails("the settlement service failed; its log has the details"))
+            return WebPageResponse(fault=RequestErrorDetails("the settlement service failed; see its log for details"))
 
     def _sign_change(self, request: WebPageRequest) -> WebPageResponse:
         """Sign a change; return its result, or the id of the task if that takes longer."""
@@ -251,7 +251,7 @@ class PageService:
     def _find_call(self, place: str) -> dict[str, Any]:
         call = find_call(self._tables, place)
         if call is None:
-            raise NoSuchObject("no call with a partner has this record")
+            raise NoSuchObject("this record does not belong to any call with a partner")
         return call
 
     def _read_parties(self, request: WebPageRequest) -> CallParties:
@@ -259,7 +259,7 @@ class PageService:
         if place is not None:
             parties = self._agents.look_up_parties(self._settlement.signer.get(f"/v1/records/{place}")["record_key"])
         if parties is None:
-            raise NoSuchObject("none of your agents has the numbers of this call")
+            raise NoSuchObject("the numbers for this call were not found on any of your agents")
         return parties
 
     def _read_dispute_calls(self, request: WebPageRequest) -> responses.DisputeCalls:

@@ -101,7 +101,7 @@ def _balance_rows(balance: PeriodBalance) -> Iterable[Sequence[Any]]:
         ours, theirs = (Decimal(getattr(side, name)) for side in (balance.ours, balance.theirs))
         yield *names, text, ours, theirs, ours - theirs
     for reason in balance.reasons:
-        yield *names, f"of this, by reason: {reason.reason}", None, None, Decimal(reason.amount)
+        yield *names, f"of which: {reason.reason}", None, None, Decimal(reason.amount)
 
 
 def _statement_rows(tables: DatabaseReader, partner: str, days: Days) -> Iterable[Sequence[Any]]:

@@ -53,7 +53,7 @@ def find_reassignable(
     for name in filter(None, (partner, previous)):
         settlement.check_member(name)
     if previous == partner:
-        raise ConfigError("must be another partner", where="--from", actual=previous)
+        raise ConfigError("the new partner must differ from the current one", where="--from", actual=previous)
     links, wanted = settlement.key_store.read_reference_keys(), set(named)
     candidates = (
         record
@@ -70,11 +70,14 @@ def find_reassignable(
                 seconds += -(-record.talk_ms // 1000)
         check_size(len(records) or 1)
     if missing := sorted(wanted - {record.place for record in records}):
-        hint = "It must be your record of this period, known to an agent, and on a day with an agreement"
+        hint = (
+            "It must be one of your own records from this period, stored by an agent, and from a day covered "
+            "by an agreement"
+        )
         raise ConfigError("this record cannot be reassigned", where=format_period(days), actual=missing[0], hint=hint)
     if not records:
-        hint = f"Configure [partners.{partner}] at your agents and restart them, or list the records in a file"
-        raise ConfigError(f"no further records are calls with {partner}", where=format_period(days), hint=hint)
+        hint = f"Configure [partners.{partner}] on your agents and restart them, or list the records in a file"
+        raise ConfigError(f"no further records match calls with {partner}", where=format_period(days), hint=hint)
     return Reassignment(records, seconds)
 
 

@@ -97,7 +97,7 @@ def _csv_rows(review: StatementReview, calls: Iterable[PostedCall | BilledCalls]
         payment, amount = payments.get(call.currency), Decimal(0)
         if isinstance(call, BilledCalls):
             amount -= signed_amount(call.amount, call.charged_by, payments[call.currency])
-            row = key.row("billed", f"Billed on the statement of {call.statement_period}", amount)
+            row = key.row("billed", f"Billed on the statement for {call.statement_period}", amount)
             yield row | {"seconds": call.seconds, "price": call.amount}
         else:
             if not call.is_late and call.price is not None and payment is not None:
@@ -117,7 +117,7 @@ def _csv_rows(review: StatementReview, calls: Iterable[PostedCall | BilledCalls]
             yield key.row("adjustment", line.text, amount)
     for key, amount in sorted(remaining.items()):
         if abs(amount) > rounding_max[key]:
-            text = "The statement differs by this amount from the calls above, as they are recorded and priced now"
+            text = "Difference between the statement and the calls above, as currently recorded and priced"
             yield key.row("difference", text, amount)
         elif amount:
             yield key.row("rounding", "Rounding of the total", amount)

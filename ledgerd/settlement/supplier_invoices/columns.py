@@ -105,7 +105,7 @@ class InvoiceColumns:
         self.minutes = self._choose_figures()
         if "amount" not in self.chosen:
             hint = "Specify it with --invoice-columns amount=NAME"
-            raise ConfigError("no column with amounts", where=where, actual=", ".join(filter(None, names)), hint=hint)
+            raise ConfigError("no amount column found", where=where, actual=", ".join(filter(None, names)), hint=hint)
         self._add_band_amounts()
         self.labels = self._free(_has_words)
 
@@ -447,7 +447,9 @@ class InvoiceColumns:
             rows = zip(*(band.seconds for band in bands if band.unit == first.unit), strict=True)
             seconds = [sum(filter(None, row), Decimal(0)) or None for row in rows]
             sums.append(
-                first._replace(seconds=seconds, step_s=2 * first.step_s, unit=f"{first.unit}, with the other hours")
+                first._replace(
+                    seconds=seconds, step_s=2 * first.step_s, unit=f"{first.unit}, summed over all time bands"
+                )
             )
         return [*(reading for reading in readings if reading not in bands), *sums]
 

@@ -111,7 +111,7 @@ def _read_rows(file: Path, path: Path, part: str) -> Iterator[Row]:
         try:
             for cells in reader:
                 if reader.line_num > ROWS_MAX:
-                    hint = "If this is the supplier's list of calls, name it with --theirs"
+                    hint = "If this is the supplier's call list, specify it with --theirs"
                     raise ConfigError("too many lines for an invoice", str(file), f"at most {ROWS_MAX:,}", hint=hint)
                 row = tuple(" ".join(cell[:CELL_CHARACTERS_MAX].split()) for cell in cells[:COLUMNS_MAX])
                 if any(row):

@@ -56,22 +56,22 @@ class Fit(NamedTuple):
             if self.usage_gap <= USAGE_GAP_MAX and other.usage_gap >= factor * self.usage_gap + NOISE:
                 return "your calls then agree with the invoice's minutes"
             if self.matching >= max(self.lines / 2, other.matching + 2, FEW_LINES):
-                return "most lines of the invoice then have exactly your minutes"
+                return "most invoice lines then match your minutes exactly"
             if self.counted >= max(self.lines * 3 / 4, other.counted + FEW_LINES) and self.usage_gap <= other.usage_gap:
-                return "most lines of the invoice then have exactly your number of calls"
+                return "most invoice lines then match your call counts exactly"
             if (
                 self.paired_gap is not None
                 and other.paired_gap is not None
                 and self.paired_gap <= 0.3
                 and other.paired_gap >= GROSS_GAP
             ):
-                return "otherwise your calls would be nowhere near the invoice's minutes"
+                return "your minutes would otherwise be far from the invoiced minutes"
             if self.usage_gap > other.usage_gap + NOISE:
                 return ""
         if self.agreeing >= AGREEING_SHARE and self.agreeing - other.agreeing >= 0.45:
-            return "most lines of the invoice then agree with the rate deck"
+            return "most invoice lines then match the rate deck"
         is_gross = _gap(self.price_ratio, 1) <= 0.3 and _gap(other.price_ratio, 1) >= GROSS_GAP
-        return "otherwise the rates would be nowhere near the invoice's" if is_gross else ""
+        return "the rates would otherwise be far from the invoiced rates" if is_gross else ""
 
 
 def _gap(first: float, second: float) -> float:
@@ -138,13 +138,15 @@ def settle_increment(guess: Guess, pairs: Pairs, fit: Fit) -> Guess:
         return guess._replace(evidence="the invoice is calculated that way")
     if best in {PER_SECOND, PER_MINUTE} or min(gaps) > NOISE * total:
         return guess
-    return guess._replace(alternatives=(Alternative(f"they are billed by {best} s", {"increment": str(best)}),))
+    return guess._replace(
+        alternatives=(Alternative(f"they are billed in {best} increments", {"increment": str(best)}),)
+    )
 
 
 def unit_guesses(fit: Fit, guesses: Sequence[Guess], *, is_unit_given: bool) -> Iterator[Guess]:
     """Yield a doubt if the invoice and our figures differ by so much that a unit is probably misread."""
     if fit.paired_gap is not None and fit.paired_gap >= GROSS_GAP:
-        advice = "check the unit of the durations in both files, and name yours with --duration-unit"
+        advice = "check the duration unit in both files, and specify yours with --duration-unit"
         yield Guess("duration unit", f"the invoice's minutes and yours differ by a factor of ten or more: {advice}")
     if (
         is_unit_given
@@ -167,8 +169,8 @@ def amount_guesses(fit: Fit) -> Iterator[Guess]:
     """Yield a doubt if the amounts are so far from what their minutes cost that they may have been misread."""
     low, high = PLAUSIBLE_PRICE_RATIOS
     if fit.price_ratio and not low <= fit.price_ratio <= high:
-        reading = f"most lines of the invoice charge {fit.price_ratio:.3g} times what their minutes cost by the deck"
-        advice = "check the currencies, and name the column of amounts with --invoice-columns amount=NAME"
+        reading = f"most invoice lines charge {fit.price_ratio:.3g} times the rate deck price of their minutes"
+        advice = "check the currencies, and specify the amount column with --invoice-columns amount=NAME"
         yield Guess(AMOUNT_COLUMN, f"{reading}: {advice}")
 
 

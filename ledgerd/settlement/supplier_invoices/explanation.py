@@ -181,7 +181,7 @@ def explain_lines(
     ]
     billed = LineSums.from_lines(usage)
     if not our_calls.calls:
-        return [*reasons, Reason("no calls", billed.amount, "you have no such calls")]
+        return [*reasons, Reason("no calls", billed.amount, "you have no matching calls")]
     if our_calls.unpriced:
         text = f"the rate deck has no rate for {our_calls.unpriced:,} of {format_count(our_calls.calls, 'call')}"
         return [*reasons, Reason("no price", billed.amount - our_calls.price, text)]
@@ -192,7 +192,7 @@ def explain_lines(
     if abs(difference) <= 10 ** (CALL_PLACES - style.decimals) // 2 * len(usage):
         return [*reasons, Reason("rounding", difference, "amounts are rounded")]
     if billed.seconds is None or not our_calls.billed:
-        return [*reasons, Reason("unexplained", difference, "the invoice has no minutes for it")]
+        return [*reasons, Reason("unexplained", difference, "the invoice lists no minutes for this line")]
     rest, precision = price_deviation(billed, our_calls, style)
     printed, billed = billed, billed._replace(seconds=billed_seconds(billed, our_calls, style))
     rate = Fraction(our_calls.worth, our_calls.billed)
@@ -207,7 +207,7 @@ def explain_lines(
     explained = [Reason(kind, round(amount), text) for kind, amount, text in parts]
     if left := difference - sum(reason.amount for reason in explained):
         is_small = abs(left) <= precision + len(parts)
-        kind, text = ("rounding", "amounts are rounded") if is_small else ("unexplained", "the figures show no reason")
+        kind, text = ("rounding", "amounts are rounded") if is_small else ("unexplained", "unexplained difference")
         explained.append(Reason(kind, left, text))
     return [*reasons, *explained]
 
@@ -279,15 +279,15 @@ def _explain_minutes(
         seconds = our_calls.rounded[COMMON_INCREMENTS.index(fitting[0])]
         same = [str(one) for one in fitting if our_calls.rounded[COMMON_INCREMENTS.index(one)] == seconds]
         own = " or ".join(sorted({f"{price.minimum_s}/{price.increment_s}" for price in listed}))
-        text = f"the minutes are those of calls billed by {' or '.join(same)} s instead of {own} s"
+        text = f"calls are billed in {' or '.join(same)} increments instead of {own}"
         parts.append(("rounding rule", _cost(rate, seconds - our_calls.billed), text))
     more_s, more = billed.seconds - seconds, 0 if billed.calls is None else billed.calls - our_calls.calls
-    minutes = f"{abs(float(more_s)) / 60:,.1f} minutes {'more' if more_s > 0 else 'fewer'}"
+    minutes = f"{abs(float(more_s)) / 60:,.1f} {'more' if more_s > 0 else 'fewer'} minutes"
     if more:
-        text = f"{format_count(abs(more), 'call')} {'more' if more > 0 else 'fewer'}, and {minutes}"
+        text = f"{format_count(abs(more), 'more call' if more > 0 else 'fewer call')} and {minutes}"
         parts.append(("calls", _cost(rate, more_s) + _average_fee(our_calls, rate) * more, text))
     elif abs(more_s) > style.step_s * billed.lines:
-        text = "than your calls" if billed.calls is None else "for the same number of calls"
+        text = "than in your records" if billed.calls is None else "for the same number of calls"
         parts.append(("minutes", _cost(rate, more_s), f"{minutes} {text}"))
     return parts
 
@@ -326,22 +326,22 @@ def _explain_price(
     own += "" if is_one_price else " on average"
     if billed.rate is None:
         made = round((billed.amount - fees) * _UNITS / billed.seconds, 4 - RATE_PLACES)
-        return [("price", rest, f"the rate is {_describe_rate(made)} on average; the deck has {own}")]
+        return [("price", rest, f"billed at {_describe_rate(made)} on average; the deck rate is {own}")]
     off = billed.amount - fees - _cost(billed.rate, billed.seconds)
     is_made = abs(off) <= precision + abs(billed.amount) * PRICE_TOLERANCE
     parts: list[_ExactReason] = []
     if abs(billed.rate - rate) > rate * PRICE_TOLERANCE or (is_made and billed.rate != rate):
         elsewhere = next((one for one in listed if abs(billed.rate - one.rate) <= one.rate * PRICE_TOLERANCE), None)
-        text = f"the rate is {_describe_rate(billed.rate)}; the deck has {own}"
+        text = f"billed at {_describe_rate(billed.rate)}; the deck rate is {own}"
         if elsewhere is not None and len(listed) > 1:
             text += (
-                f", and this rate {describe_condition(elsewhere.condition)}"
+                f", and the billed rate applies {describe_condition(elsewhere.condition)}"
                 if elsewhere.condition
-                else ", and this rate at other times"
+                else ", and the billed rate applies at other times"
             )
         parts.append(("price", rest if is_made else _cost(billed.rate - rate, billed.seconds), text))
     if not is_made:
-        parts.append(("sum", off, "the amount is not the minutes times the rate on the invoice"))
+        parts.append(("sum", off, "the amount does not equal the invoiced minutes times the invoiced rate"))
     return parts
 
 

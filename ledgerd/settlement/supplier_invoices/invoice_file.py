@@ -81,7 +81,11 @@ class InvoiceFile:
                 eligible += self._tables[-1:] if attempt is choices else []
                 break
         if not eligible:
-            raise max(errors, key=lambda pair: pair[0])[1] if errors else ConfigError("no lines", document.name)
+            raise (
+                max(errors, key=lambda pair: pair[0])[1]
+                if errors
+                else ConfigError("the invoice contains no lines", document.name)
+            )
         self.table = max(eligible, key=_rank) if len(eligible) > 1 else eligible[0]
         self._summaries: list[tuple[int, int]] = []
 
@@ -89,9 +93,11 @@ class InvoiceFile:
         """Return all lines, in the order of the tables. Raises ConfigError if none is for calls."""
         main = _with_calls(mark_unnamed_totals(self.table.read_lines()))
         if not any(line.kind == CALLS for line in main):
-            hint = "If a line is for calls, name it: --include-lines TEXT"
+            hint = "If a line charges for calls, specify it: --include-lines TEXT"
             names = ", ".join(line.label for line in main[:NAMED_MAX])
-            raise ConfigError("no lines for outbound calls", where=self._document.name, actual=names, hint=hint)
+            raise ConfigError(
+                "the invoice contains no lines for outbound calls", where=self._document.name, actual=names, hint=hint
+            )
         self._summaries, lines = [], []
         for table in self._tables:
             lines += main if table is self.table else self._relate(table, main)
@@ -150,8 +156,8 @@ class InvoiceFile:
         """Yield what is in doubt about the invoice's columns, lines and totals."""
         yield from self._column_guesses(lines)
         for kind, reading, other, options in (
-            (CALLS, "is counted as calls", "it is another charge", ("exclude_lines", "include_lines")),
-            (OTHER, "is not counted as calls", "it is for calls", ("include_lines", "exclude_lines")),
+            (CALLS, "is counted as calls", "it is not a call charge", ("exclude_lines", "include_lines")),
+            (OTHER, "is not counted as calls", "it is a call charge", ("include_lines", "exclude_lines")),
         ):
             if labels := tuple(dict.fromkeys(line.label for line in lines if line.is_doubtful and line.kind == kind)):
                 alternative = Alternative(other, {options[0]: labels[:NAMED_MAX]})
@@ -163,7 +169,7 @@ class InvoiceFile:
                     confirm={options[1]: labels[:NAMED_MAX]},
                 )
         if unread := [str(line.number) for line in lines if line.kind == UNREADABLE]:
-            yield Guess(LINE_KIND, f"{self.name}: no amount can be read in line {', '.join(unread[:NAMED_MAX])}")
+            yield Guess(LINE_KIND, f"{self.name}: cannot read the amount on line {', '.join(unread[:NAMED_MAX])}")
         for line, closest in reconciliation.wrong_totals[:NAMED_MAX]:
             where = line.part if line.part.startswith("page") else f"line {line.number}"
             printed = f"{line.name or 'a total'} is {format_total(line.amount)}"
@@ -172,7 +178,7 @@ class InvoiceFile:
             )
         for summary, detail in self._summaries:
             amounts = f"{format_total(summary)} for calls, but its detailed lines add up to {format_total(detail)}"
-            yield Guess(PRINTED_TOTAL, f"{self.name}: the summary has {amounts}")
+            yield Guess(PRINTED_TOTAL, f"{self.name}: the summary shows {amounts}")
 
     def _column_guesses(self, lines: Sequence[InvoiceLine]) -> Iterator[Guess]:
         columns, names = self.table.columns, self.table.names
@@ -188,11 +194,13 @@ class InvoiceFile:
             yield Guess(subject, f"{self.name}: the amounts are read from {amount}", tuple(others), confirm=confirm)
         for unused, other in self.table.unused_columns(lines).alternatives():
             if not (columns.is_product and unused in rivals):
-                reading = f"{self.name}: the amounts are read from {amount}, without {unused}"
+                reading = f"{self.name}: the amounts are read from {amount}, excluding {unused}"
                 yield Guess(FINAL_AMOUNT, reading, (other,), confirm=confirm)
         if self.table.is_negated:
             yield Guess(
-                AMOUNT_COLUMN, f"{self.name}: negative amounts are read as charges", evidence="most are negative"
+                AMOUNT_COLUMN,
+                f"{self.name}: negative amounts are read as charges",
+                evidence="most amounts are negative",
             )
         if columns.includes_tax:
             yield Guess(

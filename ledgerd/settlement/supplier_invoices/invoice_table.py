@@ -347,7 +347,7 @@ class InvoiceTable:
         ]
         if not orders:
             raise ConfigError(
-                "dates in different orders",
+                "the dates have inconsistent day and month order",
                 where=f"{self._where}, column {self.names[self.columns.chosen['valid_from']]}",
             )
         order = (

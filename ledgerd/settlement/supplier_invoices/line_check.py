@@ -49,13 +49,13 @@ ROUNDING_S_MAX: Final = 60
 _DOLLARS: Final = frozenset({"AUD", "CAD", "NZD", "SGD", "HKD", "MXN"})
 
 CALL_REASONS: Final = {
-    "only_theirs": ("calls you do not have", "{} that only the supplier has"),
-    "only_ours": ("calls only you have", "{} that only you have"),
+    "only_theirs": ("calls you do not have", "{} that only the supplier recorded"),
+    "only_ours": ("calls only you have", "{} that only you recorded"),
     "answered": ("answered", "{} that only one side recorded as answered"),
-    "talk": ("talk", "{} that the supplier recorded with another duration"),
-    "time-out": ("talk", "{} that a timer ended on one side, because the end of the call was lost"),
-    "called number": ("called number", "{} to another number"),
-    "origin": ("origin", "{} whose caller is elsewhere by the supplier's records"),
+    "talk": ("talk", "{} that the supplier recorded with a different duration"),
+    "time-out": ("talk", "{} closed by a timeout on one side because the hang-up was not received"),
+    "called number": ("called number", "{} with a different called number"),
+    "origin": ("origin", "{} with a different caller origin in the supplier's records"),
     "matched": ("talk", "durations that differ within the tolerance"),
 }
 
@@ -127,7 +127,7 @@ class LineCheck:
         rows = files.db.execute(f"""SELECT answer_ms // {HOUR_MS} * {HOUR_MS}, count(*), sum(coalesce(billed, seconds)),
             coalesce(sum(price), 0) FROM ours_price JOIN ours USING (row) GROUP BY 1 ORDER BY 1""").fetchall()
         if not rows:
-            raise ConfigError("no answered outbound calls", where=our_file)
+            raise ConfigError("the file contains no answered outbound calls", where=our_file)
         hours = list(map(HourSums._make, rows))
         self.invoice = InvoiceFile(document, self.choices, span_of(hours))
         lines = self._read_lines(document.name)
@@ -162,11 +162,11 @@ class LineCheck:
         if wanted and named and wanted not in named:
             hint = "Amounts are not converted. Use the deck in the invoice's currency, or --invoice-columns amount=NAME"
             raise ConfigError(
-                "the invoice is not in the currency of the rate deck", where, wanted, ", ".join(named), hint
+                "the invoice and the rate deck use different currencies", where, wanted, ", ".join(named), hint
             )
         if not wanted and len(named) > 1:
-            hint = f"Name the currency of the rate deck: --currency {named[0]}"
-            raise ConfigError("an invoice in several currencies", where, actual=", ".join(named), hint=hint)
+            hint = f"Specify the currency of the rate deck: --currency {named[0]}"
+            raise ConfigError("the invoice uses several currencies", where, actual=", ".join(named), hint=hint)
         self.currency = wanted or next(iter(named), "")
         self.invoice_lines = [
             line._replace(kind=OTHER_CURRENCY)
@@ -249,7 +249,7 @@ class LineCheck:
             return []
         named = ", ".join(f'"{name}"' for name in names)
         reading = f"{self.invoice.name}: {named} is counted as outbound calls, although it names no known destination"
-        other = Alternative("it is another charge", {"exclude_lines": names})
+        other = Alternative("it is not a call charge", {"exclude_lines": names})
         return [Guess(UNKNOWN_LINE, reading, (other,), confirm={"include_lines": names})]
 
     def totals(self) -> Totals:
@@ -265,7 +265,9 @@ class LineCheck:
         amount = self.amount - sum(one.amount for one in checked)
         amount_ours = self.amount_ours - sum(one.amount_ours for one in checked)
         if amount or amount_ours:
-            reasons = (Reason("rounding", amount - amount_ours, "the total is rounded once, and each line by itself"),)
+            reasons = (
+                Reason("rounding", amount - amount_ours, "the total and the individual lines are rounded separately"),
+            )
             checked.append(
                 CheckedLines((), "Rounding", None, 0, None, 0, amount, amount_ours, reasons * (amount != amount_ours))
             )
@@ -285,11 +287,11 @@ class LineCheck:
                 Reason(
                     "not on the invoice",
                     -known.price,
-                    f"{format_count(known.calls, 'call')} that the invoice does not have",
+                    f"{format_count(known.calls, 'call')} not on the invoice",
                 )
             ]
         elif not group.is_listed:
-            reasons = [Reason("no price", amount, "the rate deck has no destination of this name")]
+            reasons = [Reason("no price", amount, "the rate deck has no destination with this name")]
         else:
             reasons = explain_lines(lines, known, _prices_of(group, listed), self.style)
         if self._base == "theirs":
@@ -335,7 +337,7 @@ def _explain_calls(group: LineGroup) -> list[Reason]:
     for outcome in dict.fromkeys(call.outcome for call in group.calls):
         ours, theirs = group.sums("ours", outcome), group.sums("theirs", outcome)
         if theirs.price != ours.price:
-            kind, text = CALL_REASONS.get(outcome, ("unexplained", "{} that the two files record differently"))
+            kind, text = CALL_REASONS.get(outcome, ("unexplained", "{} recorded differently in the two files"))
             reasons.append(
                 Reason(
                     kind, theirs.price - ours.price, text.format(format_count(max(ours.calls, theirs.calls), "call"))

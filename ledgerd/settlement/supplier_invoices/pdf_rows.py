@@ -127,14 +127,14 @@ def _read_lines(file: Path) -> list[_Line]:
                 if _is_scan(page, text):
                     where = f"{file}, page {page.page_number}"
                     raise ConfigError(
-                        "this is a scanned image, whose figures cannot be read reliably", where, hint=hint
+                        "the page is a scanned image, so its figures cannot be read reliably", where, hint=hint
                     )
                 lines += text
                 page.close()
     except (PSException, PdfminerException, MalformedPDFException, LookupError, TypeError, ValueError):
-        raise ConfigError("the PDF is damaged or protected by a password", where=str(file), hint=hint) from None
+        raise ConfigError("the PDF is damaged or password-protected", where=str(file), hint=hint) from None
     if not lines or any("(cid:" in phrase.text for line in lines if line.is_data for phrase in line.phrases[1:]):
-        raise ConfigError("the PDF has no readable text", where=str(file), hint=hint)
+        raise ConfigError("the PDF contains no readable text", where=str(file), hint=hint)
     return lines
 
 

@@ -104,12 +104,12 @@ def _choose_stated(
         others.append(calls)
     options = dict.fromkeys(period.option for period in others if period != chosen)
     alternatives = tuple(
-        Alternative(f"it is for {option.replace('..', ' to ')}", {"period": option}) for option in options
+        Alternative(f"it covers {option.replace('..', ' to ')}", {"period": option}) for option in options
     )
     reading = (
-        f"the invoice is taken to be for {chosen}"
+        f"the invoice is assumed to cover {chosen}"
         if chosen
-        else f"the invoice states no period, so all calls from {calls} count"
+        else f"the invoice states no period, so all calls from {calls} are included"
     )
     guess = Guess(PERIOD, reading, alternatives[:ALTERNATIVES_MAX], confirm={"period": (chosen or calls).option})
     return chosen, [guess] if alternatives else []
@@ -160,7 +160,7 @@ def _guess_zone(period: Period, lines: Sequence[InvoiceLine], hours: Sequence[Ho
         for offset in dict.fromkeys(offsets)
         if offset
     )
-    reading = "the invoice names no time zone, so its days are taken to be in UTC"
+    reading = "the invoice states no time zone, so its dates are assumed to be in UTC"
     return [Guess(INVOICE_ZONE, reading, alternatives, confirm={"invoice_timezone": "UTC"})] if alternatives else []
 
 

@@ -49,8 +49,8 @@ def invoice_verdict(check: InvoiceCheck) -> str:
     )
     reasons = [reason for line in check.lines for reason in line.reasons if reason.kind != "rounding"]
     if not check.difference:
-        verdict = f"The invoice charges {amount} for calls, which is what your calls cost"
-        verdict += ", although single lines differ." if reasons else "."
+        verdict = f"The invoice charges {amount} for calls, which matches the cost of your calls"
+        verdict += ", although individual lines differ." if reasons else "."
     else:
         share = f" ({abs(check.difference) / check.amount_ours:.1%})" if check.amount_ours else ""
         how = f"{difference}{share} {'more' if check.difference > 0 else 'less'}"
@@ -65,7 +65,7 @@ def describe_reading(check: InvoiceCheck) -> list[str]:
     period = (
         f"The period is {first} to {last} ({check.zone})"
         if check.period
-        else "The invoice states no period, so all calls count"
+        else "The invoice states no period, so all calls are included"
     )
     settled = assumption_sentences(check.assumptions, is_provisional=False)
     return [check.readings[0].sentence(), *describe_files(check.files), period, *settled]
@@ -78,7 +78,7 @@ def invoice_notes(check: InvoiceCheck) -> list[str]:
     if check.period is not None and ((first - check.period[0]).days > 1 or (check.period[1] - last).days > 1):
         notes.append(f"your calls cover only {first} to {last}")
     if check.is_pdf and check.invoice.printed_total is None:
-        notes.append(f"{check.readings[0].file} prints no total, so nothing confirms that all its lines were read")
+        notes.append(f"{check.readings[0].file} shows no total, so some of its lines may have been missed")
     if check.comparison is not None:
         return [*notes, *comparison_notes(check.comparison)]
     return [*notes, *notes_on_prices(check.files), *notes_on_rows(check.files)]
@@ -105,12 +105,12 @@ def invoice_report(check: InvoiceCheck, rows: int = SHOWN_ROWS) -> Report:
         for line in check.others
     ]
     tables = [
-        reconciliation_table(check.calls)._replace(title="Reconciliation of the calls"),
+        reconciliation_table(check.calls)._replace(title="Call reconciliation"),
         _invoice_table(check),
         _reasons_table(check),
         Table(f"Lines that differ{more}", names, [_line_cells(check, line) for line in differing[:rows]], 2),
         Table("Why they differ", ("line", "destination", "reason", "difference"), whys, 3),
-        Table("Lines that are not checked", ("line", "description", "kind", money), others[:rows], 3),
+        Table("Lines not checked", ("line", "description", "kind", money), others[:rows], 3),
     ]
     if check.comparison is not None:
         tables.append(calls_table(islice(_differing_calls(check), rows), check.currency))
@@ -127,7 +127,7 @@ def _invoice_table(check: InvoiceCheck) -> Table:
     if invoice.printed_total is not None:
         rows.append(("printed total", "", format_total(invoice.printed_total)))
     rows += [(_UNCOUNTED_LINES[part.kind], f"{part.lines:,}", "") for part in invoice.parts if part not in charged]
-    return Table("Reconciliation of the invoice", ("", "lines", check.currency or "amount"), rows)
+    return Table("Invoice reconciliation", ("", "lines", check.currency or "amount"), rows)
 
 
 def _reasons_table(check: InvoiceCheck) -> Table:

@@ -21,7 +21,7 @@ _FINDINGS: Final = {
     "only_ours": "Not in the supplier''s file",
     "answered": "Answered in one file only",
     "talk": "Duration differs",
-    "time-out": "Ended by a timer",
+    "time-out": "Ended by a timeout",
     "called number": "Called number differs",
     "origin": "Caller differs",
 }
@@ -80,7 +80,7 @@ def list_calls(checked: CheckedFiles, line: int, offset: int) -> CallPage:
         ORDER BY outcome = 'matched' AND NOT is_mischarged, time, rowid LIMIT {PAGE_SIZE} OFFSET {offset}""").fetchall()
     (total,) = checked.files.first_row(f"SELECT count(*) {calls}")
     captions = [
-        "Calls that differ come first." if "theirs" in checked.files.sides else "Your answered calls.",
+        "Calls that differ are listed first." if "theirs" in checked.files.sides else "Your answered calls.",
         f"Amounts are in {checked.currency}." if checked.currency else "",
     ]
     return CallPage(PageTable(" ".join(captions), [*texts, *numbers], list(map(list, rows)), len(texts)), offset, total)

@@ -249,7 +249,7 @@ def _destination_reasons(files: PricedFiles) -> defaultdict[int, list[Reason]]:
         ORDER BY ALL""").fetchall()
     reasons: defaultdict[int, list[Reason]] = defaultdict(list)
     for line, outcome, calls, amount in rows:
-        kind, text = _REASONS.get(outcome, ("unexplained", "{} that the two files record differently"))
+        kind, text = _REASONS.get(outcome, ("unexplained", "{} recorded differently in the two files"))
         if outcome not in {"matched", "rounded"} or round_amount(amount, TOTAL_PLACES):
             reasons[line].append(Reason(kind, amount, text.format(format_count(calls, "call"))))
     return reasons

@@ -116,7 +116,7 @@ def _figures(checked: CheckedFiles) -> list[Figure]:
             Figure("Difference", format_minutes(theirs - ours, has_sign=True), "minutes"),
             lines,
         ]
-    unit, rated = checked.currency, f"{checked.currency} by the rate deck".strip()
+    unit, rated = checked.currency, f"{checked.currency} at rate deck prices".strip()
     label, note = {
         "Invoiced": ("Invoiced for calls", unit),
         "Charged": ("Charged by the supplier", unit),
@@ -142,7 +142,7 @@ def _chart_unit(checked: CheckedFiles) -> str:
 def _their_series(checked: CheckedFiles) -> str:
     if has_charges(checked.files):
         return "Supplier's charges"
-    return "Supplier's calls by the rate deck" if checked.has_rates else "Supplier's calls"
+    return "Supplier's calls at rate deck prices" if checked.has_rates else "Supplier's calls"
 
 
 def _day_chart(checked: CheckedFiles) -> Chart:
@@ -216,7 +216,7 @@ def _package_note(checked: CheckedFiles) -> str:
     )
     if checked.has_claim:
         amount = f"{format_amount(checked.difference)} {checked.currency}".strip()
-        note = f"The letter disputes {amount}, the net difference. The package includes the calls of {differing}."
+        note = f"The letter disputes the net difference of {amount}. The package includes the calls for {differing}."
     elif any(line.differs for line in checked.lines):
         note = f"The letter claims no amount, and asks the supplier to review {differing}."
     else:

@@ -36,7 +36,7 @@ An open page sends a request every 30 seconds; in a background tab, browsers red
 RUN_MINUTES_MAX: Final = 30
 FILES_DIRECTORY: Final = "files"
 PACKAGE_FILE: Final = "dispute.zip"
-_STOPPED: Final = "The check stopped unexpectedly. The files may need more memory than the server has."
+_STOPPED: Final = "The check stopped unexpectedly. The server may not have enough memory for these files."
 
 
 class OpenCheck:
@@ -74,9 +74,9 @@ class OpenCheck:
         async with self._turn:
             taken = [name for names in self._files.values() for name in names]
             if len(taken) >= FILES_MAX:
-                raise TooLarge(f"A check can have at most {FILES_MAX} files")
+                raise TooLarge(f"A check is limited to {FILES_MAX} files")
             if self._bytes + size > self._bytes_max:
-                raise TooLarge(f"The files of a check can have at most {self._bytes_max >> 20:,} MB in total")
+                raise TooLarge(f"The files in a check must not exceed {self._bytes_max >> 20:,} MB in total")
             path = self.directory / FILES_DIRECTORY / choose_file_name(name, taken)
             try:
                 with path.open("wb") as file:
@@ -155,7 +155,7 @@ class OpenChecks:
     def open(self) -> str:
         """Open a check and return its id. Raises Overloaded."""
         if len(self._checks) >= CHECKS_MAX:
-            raise Overloaded(f"{CHECKS_MAX} checks are open already. Close another tab, or retry in a few minutes")
+            raise Overloaded(f"{CHECKS_MAX} checks are already open. Close another tab, or retry in a few minutes")
         check_id = secrets.token_urlsafe(24)
         try:
             self._checks[check_id] = OpenCheck(self.bytes_max)

@@ -182,7 +182,7 @@ async def _delete_check(request: web.Request) -> web.Response:
 async def _upload_file(request: web.Request) -> web.Response:
     # The size is checked before anything is stored, so it has to be known, and must not grow by decompression.
     if request.content_length is None or "Content-Encoding" in request.headers:
-        raise ApiError("An upload requires a Content-Length and no Content-Encoding")
+        raise ApiError("An upload must have a Content-Length header and no Content-Encoding header")
     role, name = request.match_info["role"], request.query.get("name", "")
     await _find_check(request).add_file(role, name, request.content_length, request.content.iter_any())
     return json_response({}, status=201)

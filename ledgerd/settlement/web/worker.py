@@ -73,7 +73,7 @@ def _reply(worker: Worker, request: Request) -> Reply:
     except Exception as error:  # noqa: BLE001 - the page has to be told, whatever failed
         # The traceback is without the error's words, which may quote the files.
         sys.stderr.write(f"a check failed: {format_traceback(error)}\n")
-        return Reply(refusal="The check failed because of an internal error. The server's log has the details.")
+        return Reply(refusal="The check failed because of an internal error. See the server log for details.")
 
 
 def main() -> None:

@@ -78,7 +78,7 @@ def _day_before(call: Call) -> Call:
 def test_a_claim_an_offer_and_its_acceptance(carriers: list[Carrier]) -> None:
     ours, theirs = carriers
     said(theirs, "balance", "send", ours.name, DATE)
-    assert "calls of this period differ" in ours.settle("balance", "agree", theirs.name, DATE).stderr
+    assert "calls in this period differ" in ours.settle("balance", "agree", theirs.name, DATE).stderr
     refused = ours.settle("dispute", "open", theirs.name, DATE, "--reason", "duration", "--words", "call +442071838750")
     assert "must not contain a telephone number" in refused.stderr
     words = f"Your switch missed the end of these calls on {DATE}"
@@ -86,10 +86,10 @@ def test_a_claim_an_offer_and_its_acceptance(carriers: list[Carrier]) -> None:
     assert claim["course"][0]["words"] == words
     name = claim["id"][:8]
     assert (
-        "no calls differ in this way"
+        "no calls match this dispute reason"
         in ours.settle("dispute", "open", theirs.name, DATE, "--reason", "duration").stderr
     )
-    assert "it is not your turn" in ours.settle("dispute", "accept", name).stderr
+    assert "you cannot take this action at this stage of the dispute" in ours.settle("dispute", "accept", name).stderr
     assert "exceeds the disputed amount" in theirs.settle("dispute", "counter", name, "1000000").stderr
     said(theirs, "dispute", "counter", name, "0,01")
     assert "is credited 0.01 EUR" in said(ours, "dispute", "accept", name)

@@ -281,8 +281,8 @@ def test_a_date_that_may_be_two_is_provisional_if_the_rate_depends_on_it(tmp_pat
         ("", "no header row"),
         ("who,when\nAnna,today\n", "no header row"),
         ("start,duration,called\n2026-12-10 10:00,60,Anna\n", "no telephone numbers"),
-        ("start,duration\n2026-12-10 10:00,60\n", "no column with called numbers"),
-        ("start,duration,called\n", "the file has no calls"),
+        ("start,duration\n2026-12-10 10:00,60\n", "no called number column found"),
+        ("start,duration,called\n", "the file contains no calls"),
         ("<!DOCTYPE html>\n<p>Your session has ended", "this is a web page"),
         ("%PDF-1.7\n", "this is a PDF"),
     ],
@@ -333,8 +333,8 @@ def test_file_of_answered_calls_only_is_reported(tmp_path: Path) -> None:
     theirs.write_text(PLAIN)
     for files in ((ours, theirs), (theirs, ours)):
         with Comparison(*files) as comparison:
-            (note,) = (one for one in comparison_notes(comparison) if "answered calls only" in one)
-        assert note == "a.csv has answered calls only; b.csv also has 1 unanswered call"
+            (note,) = (one for one in comparison_notes(comparison) if "only answered calls" in one)
+        assert note == "a.csv contains only answered calls; b.csv also contains 1 unanswered call"
 
 
 def test_file_that_ends_early_is_reported(tmp_path: Path) -> None:
@@ -344,7 +344,7 @@ def test_file_that_ends_early_is_reported(tmp_path: Path) -> None:
         file.write_text("start,duration,called\n" + "".join(some))
     with Comparison(ours, theirs) as comparison:
         (note,) = comparison_notes(comparison)
-    assert note == "b.csv ends at 2026-12-10T12:00:00Z: 11 calls of the other file are later"
+    assert note == "b.csv ends at 2026-12-10T12:00:00Z, and 11 calls in the other file are later"
 
 
 def test_file_of_another_day_is_reported(tmp_path: Path) -> None:
@@ -353,11 +353,11 @@ def test_file_of_another_day_is_reported(tmp_path: Path) -> None:
     theirs.write_text(PLAIN.replace("2026-12", "2026-11").replace(",a", ",b"))
     with Comparison(ours, theirs) as comparison:
         (doubt,) = comparison.guesses()
-        assert "almost no calls are in both files" in doubt.reading
+        assert "almost no calls in common" in doubt.reading
         assert "2026-11-10" in doubt.reading
-        assert "clocks could not be measured" in comparison_notes(comparison)[-1]
+        assert "clock offset could not be measured" in comparison_notes(comparison)[-1]
     theirs.write_text(PLAIN)
     with Comparison(ours, theirs) as comparison:
         assert "the same contents" in comparison_notes(comparison)[0]
-    with pytest.raises(ConfigError, match="both arguments are the same file"):
+    with pytest.raises(ConfigError, match="the same file was specified twice"):
         Comparison(ours, ours)

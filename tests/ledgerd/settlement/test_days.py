@@ -198,5 +198,5 @@ def test_the_price_of_several_calls_that_one_side_lacks(tmp_path: Path) -> None:
             ("duplicate_theirs", 0, 0, 0),
         ]
         assert comparison_notes(comparison) == [
-            "left out of b as unreadable: 1 row with neither a time nor a called number"
+            "unreadable rows excluded from b: 1 row with neither a time nor a called number"
         ]

@@ -313,7 +313,7 @@ def test_a_duration_that_unanswered_calls_have_is_doubted(tmp_path: Path) -> Non
     for name in ("a.csv", "b.csv"):
         (tmp_path / name).write_text(text)
     with Comparison(tmp_path / "a.csv", tmp_path / "b.csv") as comparison:
-        assert sum("ringing counts as talk" in guess.reading for guess in comparison.guesses()) == 2
+        assert sum("durations include ringing" in guess.reading for guess in comparison.guesses()) == 2
 
 
 def test_a_unit_is_told_by_the_usual_talk_if_all_calls_go_to_one_number(tmp_path: Path) -> None:

@@ -36,7 +36,7 @@ def test_a_profile_from_a_windows_editor_is_read(encoding) -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("prefix,rate", "a.toml: not a supplier profile"),
+        ("prefix,rate", "a.toml: invalid supplier profile"),
         ('time_zone = "UTC"', "expected timezone, found time_zone"),
         ("country = 44", "a.toml: invalid value: .*country"),
         ('timezone = "Mars"', "a.toml: timezone: "),

@@ -120,7 +120,7 @@ async def test_slow_signing_is_awaited_again(tmp_path: Path, folder: Path, monke
         (f"/v1/settlement/calls/{'ab' * 32}/3/parties", 403, "role private"),
         ("/v1/settlement?order=random", 400, "invalid sort order"),
         ("/v1/settlement/calls/ab/3", 400, "invalid record position"),
-        (f"/v1/settlement/calls/{'ab' * 32}/3", 404, "no call with a partner has this record"),
+        (f"/v1/settlement/calls/{'ab' * 32}/3", 404, "this record does not belong to any call with a partner"),
     ],
 )
 async def test_questions_without_an_answer(tmp_path: Path, folder: Path, path: str, status: int, said: str) -> None:

@@ -25,7 +25,7 @@ def test_no_name_steers_a_terminal(capsys: pytest.CaptureFixture[str], is_first:
 
 def test_a_file_without_tables_is_an_error_in_words(tmp_path: Path) -> None:
     duckdb.connect(str(tmp_path / FILE_NAME)).close()
-    with pytest.raises(StoreError, match="cannot be opened"):
+    with pytest.raises(StoreError, match="cannot open the settlement database"):
         request_database(tmp_path, DatabaseRequest())
 
 

@@ -58,7 +58,7 @@ def test_a_correction_of_a_closed_period_is_an_adjustment_that_the_partner_can_d
     assert settle(pair, pair.beta, DAY) == "alpha pays beta 3.00 EUR."
     correct(pair, pair.beta, DAY, RecordChange(test_call), kind="withdraw")
     correct(pair, pair.alpha, DAY, RecordChange(call_id="test"), kind="withdraw")
-    assert adjustments(pair) == [("Corrections of 2027-01-30", "beta", "-2.00")]
+    assert adjustments(pair) == [("Corrections for 2027-01-30", "beta", "-2.00")]
     correct(pair, pair.beta, DAY, RecordChange(call_id="longer", seconds=600))
     seen = account(pair, pair.alpha).corrections[-1]
     assert (seen.made_by, seen.kind, seen.reason, seen.actor) == ("beta", "correct", "Found in the traces", "billing")
@@ -72,8 +72,8 @@ def test_a_correction_of_a_closed_period_is_an_adjustment_that_the_partner_can_d
     answer(pair.alpha, dispute, "accept", amount="6.00")
     assert drafts(pair, NEXT_DAY) == {"alpha pays beta 1.00 EUR."}
     for change, message in (
-        (RecordChange(call_id="none", seconds=1), "no such call"),
-        (RecordChange(test_call, "", 1), "no such call"),
+        (RecordChange(call_id="none", seconds=1), "call not found"),
+        (RecordChange(test_call, "", 1), "call not found"),
         (RecordChange(call_id="longer", seconds=60), "nothing to correct"),
     ):
         with pytest.raises(ConfigError, match=message):
@@ -122,14 +122,14 @@ def test_an_agreed_note_is_on_exactly_one_statement(pair: Carriers) -> None:
         answer_note(pair.alpha.client, "beta", notes[0], "accept")
     answer_note(pair.beta.client, "alpha", notes[0][:8], "accept", amount="12.50")
     answer_note(pair.beta.client, "alpha", notes[1], "reject")
-    assert adjustments(pair) == [(f"Note {notes[0][:8]} about 2026-10", "alpha", "12.50")]
+    assert adjustments(pair) == [(f"Note {notes[0][:8]} for 2026-10", "alpha", "12.50")]
     pair.call("a", at(31), 60)
     send(pair, pair.alpha, NEXT_DAY)
     assert settle(pair, pair.beta, DAY) == "beta pays alpha 12.50 EUR."
     with pytest.raises(Obstructed, match="out of date"):
         agree(pair, pair.beta, NEXT_DAY)
     assert settle(pair, pair.alpha, NEXT_DAY) == "alpha pays beta 1.00 EUR."
-    with pytest.raises(Obstructed, match="no calls, and there are no adjustments"):
+    with pytest.raises(Obstructed, match="no calls or adjustments"):
         send(pair, pair.alpha, "2027-02-01")
 
 
@@ -145,7 +145,7 @@ def test_billing_terms_set_zone_rounding_and_currencies(pair: Carriers) -> None:
     assert settle(pair, pair.alpha, "2027-W04") == "beta pays alpha 2.00 EUR. alpha pays beta 0.04 USD."
     calls = iter_posted_calls(pair.beta.client, pair.beta.tables, review(pair, pair.beta, "2027-W04"))
     assert [(call.price, call.currency) for call in calls] == [("2.0000", "EUR"), ("0.0400", "USD")]
-    with pytest.raises(ConfigError, match=r"cannot state its currency, .* billed in EUR and USD"):
+    with pytest.raises(ConfigError, match=r"billed in both EUR and USD, so a claim must include calls"):
         claim(pair, pair.beta, "2027-W04", "shortfall", amount="5")
 
 
@@ -195,7 +195,7 @@ def test_the_account_outlasts_the_state_of_the_chain(pair: Carriers) -> None:
     claim(pair, pair.alpha, "2027-05-10", "shortfall", amount="5")
     assert len(pair.alpha.client.disputes_with("beta")) == len(pair.alpha.client.statements_with("beta")) == 1
     pair.beta.restart(is_rebuilt=True)
-    assert adjustments(pair) == [(f"Dispute {unanswered[:8]} about {DAY}", "beta", "-10.00")]
+    assert adjustments(pair) == [(f"Dispute {unanswered[:8]} for {DAY}", "beta", "-10.00")]
     with pytest.raises(Obstructed, match="already agreed"):
         send(pair, pair.beta, "2027-01")
 

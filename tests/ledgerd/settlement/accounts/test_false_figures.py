@@ -155,7 +155,7 @@ def test_a_report_of_deleted_keys_does_not_freeze_later_periods(pair: Carriers) 
     pair.call("a", day * DAY_MS, 600)
     settle(pair, pair.beta, format_day(day))
     pair.agree_terms(deck("0.50"), day)
-    assert adjustments(pair) == [(f"Rate changes of {format_day(day)}", "beta", "-5.00")]
+    assert adjustments(pair) == [(f"Rate changes for {format_day(day)}", "beta", "-5.00")]
 
 
 @pytest.mark.slow

@@ -71,12 +71,12 @@ def test_accepting_a_difference_does_not_accept_an_outdated_statement(pair: Carr
     with pytest.raises(Obstructed, match=r"out of date: .* worth 9\.60 EUR"):
         agree(pair, pair.beta, DAY, force=True, difference="100", unexplained="100", unpriced=100)
     send(pair, pair.alpha, DAY)
-    with pytest.raises(Obstructed, match=r"a call of this period differs by 0\.10 EUR"):
+    with pytest.raises(Obstructed, match=r"one call in this period differs by 0\.10 EUR"):
         agree(pair, pair.beta, DAY, difference="0.09")
     assert agree(pair, pair.beta, DAY, difference="0.10", actor="billing") == "beta pays alpha 8.60 EUR."
     signature = review(pair, pair.alpha, DAY).signatures[1]
     assert (signature.member, signature.actor) == ("beta", "billing")
-    assert signature.overrides == ["accepted: a call of this period differs by 0.10 EUR in total"]
+    assert signature.overrides == ["accepted: one call in this period differs by 0.10 EUR in total"]
 
 
 def test_a_record_that_arrives_after_its_dispute_changes_nothing(pair: Carriers) -> None:
@@ -92,7 +92,7 @@ def test_a_late_call_is_billed_once_on_the_next_statement(pair: Carriers) -> Non
     pair.call("a", at(30), 60)
     assert settle(pair, pair.beta, "2027-01") == "alpha pays beta 1.00 EUR."
     pair.call("late", at(31), 3_000)
-    assert adjustments(pair) == [("Late calls of 2027-01", "beta", "50.00")]
+    assert adjustments(pair) == [("Late calls for 2027-01", "beta", "50.00")]
     pair.call("b", at(32), 120)
     assert settle(pair, pair.alpha, "2027-02-01") == "alpha pays beta 52.00 EUR."
     assert adjustments(pair) == []
@@ -134,7 +134,7 @@ def test_of_two_overlapping_statements_that_are_signed_at_once_only_one_is_agree
     submit = pair.alpha.client.submit_statement
 
     def submit_after_beta(payload):
-        with pytest.raises(Obstructed, match=f"alpha is agreeing to the overlapping statement of {DAY}"):
+        with pytest.raises(Obstructed, match=f"alpha is currently approving the overlapping statement for {DAY}"):
             agree(pair, pair.beta, "2027-01")
         submit(payload)
 
@@ -149,7 +149,7 @@ def test_an_abandoned_signature_holds_up_an_overlapping_one_for_ten_minutes(pair
     send(pair, pair.beta, DAY)
     digest = bytes.fromhex(review(pair, pair.alpha, DAY).digest)
     pair.alpha.client.send_messages("beta", [signed_step(digest, "agree", "billing")])
-    with pytest.raises(Obstructed, match="is agreeing"):
+    with pytest.raises(Obstructed, match="is currently approving"):
         agree(pair, pair.beta, "2027-01")
     pair.chain.now_ms += 600_000
     assert agree(pair, pair.beta, "2027-01") == "alpha pays beta 1.00 EUR."
@@ -161,7 +161,7 @@ def test_agreed_periods_never_overlap(pair: Carriers) -> None:
     send(pair, pair.alpha, "2027-01")
     settle(pair, pair.beta, NEXT_DAY)
     for period in (NEXT_DAY, "2027-01", "2027-W04"):
-        with pytest.raises(Obstructed, match="a statement of 2027-01-31 is already agreed"):
+        with pytest.raises(Obstructed, match="a statement for 2027-01-31 is already agreed"):
             send(pair, pair.alpha, period)
     with pytest.raises(Obstructed, match=r"remaining days: 2027-01-01\.\.2027-01-30"):
         agree(pair, pair.beta, "2027-01", force=True)
@@ -183,4 +183,4 @@ def test_unpriced_calls_are_flagged_and_billed_once_they_have_a_rate(pair: Carri
     for gaps in (review(pair, pair.alpha, DAY).gaps, account(pair, pair.beta).gaps):
         assert [(gap.kind, gap.calls, gap.seconds) for gap in gaps] == [("unpriced", 1, 6_000)]
     pair.agree_terms(deck("1.00", "331", "44"), FIRST_DAY)
-    assert adjustments(pair) == [("Rate changes of 2027-01-30", "beta", "100.00")]
+    assert adjustments(pair) == [("Rate changes for 2027-01-30", "beta", "100.00")]

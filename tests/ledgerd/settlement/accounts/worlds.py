@@ -180,7 +180,7 @@ class ServiceWorld:
         try:
             sign(*self._of(side), days, ACCEPT_DIFFERENCES)
         except Obstructed as error:
-            doubts = [each.value for each in error.obstacles if "do not confirm" in each.text]
+            doubts = [each.value for each in error.obstacles if "not supported by your call records" in each.text]
             if not doubts:
                 raise
             sign(*self._of(side), days, Approval(force=True, unexplained=doubts[0]))

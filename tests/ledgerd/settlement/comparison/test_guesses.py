@@ -116,7 +116,7 @@ def test_the_suppliers_charge_and_billed_duration_are_checked(tmp_path):
     theirs[2] = theirs[2].replace(",60,-", ",120,-")
     result = report(tmp_path, [HEADER, *calls(LONDON)], theirs)
     assert (result["amount_theirs"], result["amount_charged"], result["charged_differently"]) == ("0.36", "0.42", 2)
-    assert result["verdict"].startswith("They charge 0.42 EUR, 0.06 more than the rate deck gives")
+    assert result["verdict"].startswith("They charge 0.42 EUR, 0.06 more than the rate deck price")
 
 
 def test_times_in_another_format_far_down_the_file_are_read(tmp_path):
@@ -137,7 +137,7 @@ def test_the_lrn_of_one_file_serves_both_and_an_unknown_one_is_doubted(tmp_path)
     numbers, deck = [f"+1212555010{at}" for at in range(4)], "LRN prefix,rate,increment\n1212,0.01,1/1\n1605,0.20,1/1\n"
     result = report(tmp_path, [f"{HEADER},lrn", *calls(numbers[:3], ",6055550100")], [HEADER, *calls(numbers)], deck)
     assert (result["amount_ours"], result["amount_theirs"], result["provisional"]) == ("0.60", "0.61", True)
-    assert result["notes"][0].startswith("the LRN is unknown for 1 call that only theirs.csv has")
+    assert result["notes"][0].startswith("the LRN is unknown for 1 call found only in theirs.csv")
 
 
 def test_a_charge_without_a_known_name_is_zero_for_unanswered_calls(tmp_path):

@@ -116,7 +116,7 @@ def _cyrillic(tmp_path: Path) -> Path:
 def test_fonts_are_found_by_their_glyphs(cyrillic: Path) -> None:
     assert find_fonts("Bravo Télécom", folders=[cyrillic]) == []
     assert find_fonts("Связь", folders=[cyrillic]) == [Font(cyrillic / "test.ttf", 0)]
-    with pytest.raises(ConfigError, match="no font on this machine") as caught:
+    with pytest.raises(ConfigError, match="no installed font supports") as caught:
         find_fonts("Связь 電信", folders=[cyrillic])
     assert caught.value.actual == "信電"
 

@@ -74,7 +74,7 @@ def test_only_sender_and_recipient_can_decrypt() -> None:
         recover_message_key(letter, BORA, chain_id=bytes(32), sender="alba"),
         derive_message_key(BORA, ALBA.public_key, CHAIN_ID, PAIR, bytes(32)),
     ):
-        with pytest.raises(UnreadableMessage, match="encrypted with another key"):
+        with pytest.raises(UnreadableMessage, match="the message was encrypted with a different key"):
             decrypt_message(letter.sealed, key)
 
 
@@ -107,7 +107,7 @@ def test_message_length_reveals_little() -> None:
     }
     assert len(sizes) <= 11
     assert max(sizes) <= LETTER_BYTES_MAX
-    with pytest.raises(FieldError, match="too long for a message"):
+    with pytest.raises(FieldError, match="the message is too large"):
         encrypt_message(MessageContents(prices=PriceListPart(bytes(32), 0, rows * 2)), key, SALT)
 
 
@@ -166,7 +166,7 @@ def test_no_field_of_a_letter_has_room_for_a_telephone_number(tmp_path: Path) ->
     deck.write_text("prefix,rate,destination\n442071838750,0.01,one person\n")
     with duckdb.connect() as db:
         load_price_list(db, deck, tmp_path, columns={})
-        with pytest.raises(ConfigError, match="as long as a telephone number"):
+        with pytest.raises(ConfigError, match="as long as a full telephone number"):
             price_rows_for_terms(db, "deck.csv")
     given = PriceConditions(["44"], "Europe/London", [])
     for change in ({"inside": ["442071838750"]}, {"zone": "Etc/442071838750"}):
@@ -197,7 +197,7 @@ def test_prices_that_depend_on_the_call(tmp_path: Path) -> None:
     deck.write_text('prefix,destination,rate,origin prefix\n4915,Germany Mobile,0.02,"4915,49151"\n')
     with duckdb.connect() as db:
         load_price_list(db, deck, tmp_path, columns={})
-        with pytest.raises(ConfigError, match="callers that records do not distinguish"):
+        with pytest.raises(ConfigError, match="caller prefixes that call records cannot distinguish"):
             price_rows_for_terms(db, "deck.csv", has_conditions=True)
 
 
@@ -217,7 +217,7 @@ def test_a_price_list_as_terms_have_it(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("blocked", "refusal"),
     [
-        ("4479,0.02,Blocked\n", "4479 is blocked, and 447 has a price"),
+        ("4479,0.02,Blocked\n", "4479 is blocked, and 447 has a rate"),
         ("33,0.02,Blocked\n", ""),
         ("4,0.02,Blocked\n", ""),
     ],

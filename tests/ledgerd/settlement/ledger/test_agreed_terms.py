@@ -64,15 +64,15 @@ def test_each_direction_has_its_prices() -> None:
     [
         (
             FakeClient(TERMS, prices=PRICES),
-            "the message with the agreed terms is missing; 2 messages cannot be read",
+            "the message containing the agreed terms is missing; 2 messages cannot be read",
         ),
         (
             FakeClient(TERMS, replace(TERMS, currency="USD"), prices=PRICES),
-            "the message with the agreed terms is missing",
+            "the message containing the agreed terms is missing",
         ),
-        (FakeClient(TERMS, TERMS, prices={}), "not all prices have been received"),
-        (FakeClient(replace(TERMS, call_places=6), replace(TERMS, call_places=6), prices=PRICES), "with 6 decimals"),
-        (FakeClient(TERMS, TERMS, prices=PRICES, number=2), "agreement 2 with bora: its link keys are missing"),
+        (FakeClient(TERMS, TERMS, prices={}), "not all rates have been received"),
+        (FakeClient(replace(TERMS, call_places=6), replace(TERMS, call_places=6), prices=PRICES), "with 6 decimal places"),
+        (FakeClient(TERMS, TERMS, prices=PRICES, number=2), "agreement 2 with bora: the link keys are missing"),
     ],
     ids=["unread", "not alike", "no prices", "decimals", "no links"],
 )

@@ -31,7 +31,7 @@ def draft(carriers, path, rows, effective="", **options):
 @pytest.mark.parametrize(
     ("rows", "effective", "message"),
     [
-        ("44,2.00,1/1,EUR", "2027-01-09", "require 7 days' notice; the earliest day for them is 2027-01-10"),
+        ("44,2.00,1/1,EUR", "2027-01-09", "require 7 days' notice; the earliest effective date is 2027-01-10"),
         ("44,0.50,1/1,EUR", "2027-01-01", "past days require a new agreement"),
         ("44,0.50,1/1,EUR", "next week", "invalid date"),
         ("44,0.50,1/1,USD", "", "wrong currency"),

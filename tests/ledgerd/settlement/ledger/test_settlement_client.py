@@ -92,7 +92,7 @@ def test_prices_that_depend_on_the_call_need_version_3(tmp_path: Path) -> None:
         cast("TransactionSubmitter", signer), cast("TransactionSubmitter", signer), tmp_path / "settle", b"s" * 32
     )
     rules = DisputeRules(30, OverdueOutcome.DROPPED, None)
-    with pytest.raises(ConfigError, match="newer version of the protocol"):
+    with pytest.raises(ConfigError, match="newer protocol version"):
         alba.offer_agreement("bora", TERMS, [deck], first_day=20_000, days=3, disputes=rules)
     assert signer.signed == []
     signer.state["protocol"] = ProtocolEntry(3, 2, 2)

@@ -121,8 +121,8 @@ def test_an_analyst_reads_it_with_what_is_left_out(tmp_path: Path) -> None:
     ours.tables.copy_to(tmp_path / FILE_NAME)
     arguments = ["statement", "bravo", "2026-12", "--folder", str(tmp_path)]
     output = CliRunner().invoke(app, arguments).stdout
-    assert "left out because they are streaming sessions: 2 calls, 0.2 minutes.\n" in output
-    assert "left out because they name no partner: 1,400 calls, 140.0 minutes.\n" in output
+    assert "excluded because they are streaming sessions: 2 calls, 0.2 minutes.\n" in output
+    assert "excluded because they specify no partner: 1,400 calls, 140.0 minutes.\n" in output
     (balance,) = balances_by_currency(read_destination_lines(ours.tables, "bravo", TODAY - 9, TODAY + 9), "ours")
     assert f"By our records, you owe bravo {balance.they_charge} EUR." in CliRunner().invoke(app, arguments).stdout
     told = json.loads(CliRunner().invoke(app, [*arguments, "--json"]).stdout)

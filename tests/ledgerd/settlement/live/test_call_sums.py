@@ -93,7 +93,7 @@ def test_the_service_closes_quiet_days_and_a_new_agreement_reopens_them(pair: Ca
     assert pair.beta.tables.closed_days("alpha") == set(range(FIRST_DAY + 1, FIRST_DAY + 4))
     assert settle(pair, pair.beta, "2027-01-02") == "alpha pays beta 1.00 EUR."
     pair.agree_terms(deck("3.00"), FIRST_DAY)
-    assert adjustments(pair) == [("Rate changes of 2027-01-02", "beta", "2.00")]
+    assert adjustments(pair) == [("Rate changes for 2027-01-02", "beta", "2.00")]
 
 
 def test_an_idle_service_does_not_touch_its_database(pair: Carriers) -> None:

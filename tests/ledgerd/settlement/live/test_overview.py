@@ -94,7 +94,7 @@ def test_page_after_page_has_each_call_once_whatever_is_settled_meanwhile(order:
     )
     page = read_differences(ours.tables, DAYS, query=CallQuery(order=order, after=last, most=4))
     assert page.differences == every[4:8]
-    with pytest.raises(ConfigError, match="no call with a partner"):
+    with pytest.raises(ConfigError, match="does not belong to any call with a partner"):
         read_differences(ours.tables, DAYS, query=CallQuery(after="nowhere"))
 
 

@@ -122,7 +122,7 @@ def test_unreadable_terms_are_refused_by_line(deck, what, tmp_path):
 )
 def test_a_deck_is_never_relabelled(deck, tmp_path):
     assert load(tmp_path, deck).currency == "GBP"
-    with pytest.raises(ConfigError, match="no prices in that currency"):
+    with pytest.raises(ConfigError, match="the rate deck contains no rates in this currency"):
         load(tmp_path, deck, "EUR")
 
 
@@ -134,7 +134,7 @@ def test_a_deck_says_that_it_is_rated_by_lrn(tmp_path):
 def test_every_row_is_accounted_for(tmp_path):
     deck = load(tmp_path, "Code,Rate,Status\n44,0.1,\n33,,\n,0.2,\n49,0,Blocked\n1,0.1,\n")
     assert deck.read[0].endswith("5 rows = 2 with a rate + 1 blocked + 1 without a prefix + 1 without a rate")
-    assert "deck.csv: ignored 1 row without a rate, from line 3" in deck.notes
+    assert "deck.csv: ignored 1 row without a rate, starting at line 3" in deck.notes
 
 
 @given(st.lists(st.integers(0, 9_999), min_size=2, max_size=2).map(sorted))

@@ -102,7 +102,7 @@ def test_prices_by_the_hour(tmp_path: Path) -> None:
     calls = [at(UK, UK, moment) for moment in (*days, *summer, "2026-12-25 10:00:00")]
     assert prices(tmp_path, deck, *calls, holidays=("2026-12-25",)) == [200, 300, 200, 100, 300, 200, 100]
     with compare(tmp_path, [deck], calls) as comparison:
-        assert any("holidays: none given, name them with --holiday" in note for note in comparison_notes(comparison))
+        assert any("holidays: none, specify them with --holiday" in note for note in comparison_notes(comparison))
 
 
 @pytest.mark.parametrize(
@@ -187,7 +187,7 @@ def test_a_column_that_the_user_names_means_nothing_else(tmp_path: Path) -> None
 
 
 def test_a_list_whose_prices_are_words_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="no column with prices") as caught:
+    with pytest.raises(ConfigError, match="no rate column found") as caught:
         compare(tmp_path, ["prefix,day,evening\n49,cheap,cheaper\n"], [at(UK, GERMANY)])
     assert caught.value.hint == "Specify it with --price-columns rate=NAME"
 

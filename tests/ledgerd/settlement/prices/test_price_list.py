@@ -145,7 +145,7 @@ def test_unused_terms_are_pointed_out(tmp_path: Path) -> None:
     (tmp_path / "deck.csv").write_text("prefix;rate;Was;Discount;Level;Step\n44;0.01;UK;5 off;1;1\n33;0.01;FR;0;2;1\n")
     with duckdb.connect() as db:
         (note,) = load_price_list(db, tmp_path / "deck.csv", tmp_path, columns={}).notes
-    assert "the figures in Discount, such as 5 off, are not applied" in note
+    assert "the values in Discount, such as 5 off, are not applied" in note
 
 
 def load(tmp_path: Path, text: str, currency: str = "") -> str:
@@ -156,11 +156,11 @@ def load(tmp_path: Path, text: str, currency: str = "") -> str:
 
 
 def test_two_prices_of_one_prefix_and_moment_are_refused_by_line(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="prefix 44 has two prices") as caught:
+    with pytest.raises(ConfigError, match="prefix 44 has two rates") as caught:
         load(tmp_path, "prefix,rate\n44,0.01\n33,0.01\n44,0.02\n")
     assert caught.value.where.endswith("deck.csv, lines 2, 4")
     assert load(tmp_path, "prefix,rate,currency\n44,0.01,EUR\n44,0.01,EUR\n") == "EUR"
-    with pytest.raises(ConfigError, match="prefix 44 has two prices"):
+    with pytest.raises(ConfigError, match="prefix 44 has two rates"):
         load(tmp_path, "prefix,rate,minimum charge\n44,0.01,0.05\n44,0.01,0.06\n")
 
 
@@ -182,6 +182,6 @@ def test_of_several_currencies_one_is_chosen(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="several currencies"):
         load(tmp_path, both)
     assert load(tmp_path, both, "usd") == "USD"
-    with pytest.raises(ConfigError, match="no prices in that currency"):
+    with pytest.raises(ConfigError, match="the rate deck contains no rates in this currency"):
         load(tmp_path, both, "CHF")
     assert load(tmp_path, "prefix,Rate (GBP)\n44,0.01\n") == "GBP"

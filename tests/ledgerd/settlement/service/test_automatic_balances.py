@@ -58,7 +58,7 @@ def test_a_difference_is_for_a_person_unless_it_is_tolerated(pair: Carriers) -> 
     first, second = services(pair, 900)
     sent, alert = run(pair, second, first, first, first)
     assert sent == "statement sent"
-    assert "a call of this period differs by 0.10 EUR" in alert
+    assert "one call in this period differs by 0.10 EUR" in alert
     assert run(pair, services(pair, 1_000)[0]) == ["balance agreed"]
 
 

@@ -30,7 +30,7 @@ def test_silent_client_does_not_block_others(tmp_path: Path, monkeypatch: pytest
 
 
 def test_missing_database_error_says_how_to_name_another(tmp_path: Path) -> None:
-    with pytest.raises(StoreError, match="there is no database yet") as caught:
+    with pytest.raises(StoreError, match="the settlement database does not exist yet") as caught:
         request_database(tmp_path, DatabaseRequest())
     assert "--folder" in caught.value.hint
 

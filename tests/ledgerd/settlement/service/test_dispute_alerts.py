@@ -87,13 +87,13 @@ def test_claim_alerts_once_even_across_a_restart(tmp_path: Path) -> None:
             send_dispute_alerts(cast("SettlementClient", node), AlertSender(tmp_path, None), progress)
     assert [line["event"] for line in logs] == ["dispute waits for an answer"]
     assert (logs[0]["partner"], logs[0]["amount"], logs[0]["unanswered"]) == ("bravo", "0.0215", "accepted")
-    assert logs[0]["text"].startswith("bravo claims 0.0215 EUR (dispute 0d0d0d0d, duration). If you do not answer by 2")
+    assert logs[0]["text"].startswith("bravo claims 0.0215 EUR (dispute 0d0d0d0d, duration). If you do not respond by 2")
     assert (progress.disputes_waiting, progress.answer_due_s) == (1, 30 * DAY_MS / 1000)
 
 
 @pytest.mark.parametrize(
     ("silence", "said"),
-    [(OverdueOutcome.ACCEPTED, "the offer is accepted."), (OverdueOutcome.DROPPED, "your claim is dropped.")],
+    [(OverdueOutcome.ACCEPTED, "the offer will be accepted."), (OverdueOutcome.DROPPED, "your claim will be dropped.")],
 )
 def test_offer_alert_states_the_effect_of_no_response(silence: OverdueOutcome, said: str) -> None:
     state = replace(STATE, said_by=1, document=COUNTERED, due_ms=DUE_MS, rules=replace(RULES, silence=silence))
@@ -101,7 +101,7 @@ def test_offer_alert_states_the_effect_of_no_response(silence: OverdueOutcome, s
     case = FakeClient(state, letters, ("bravo", "counter", COUNTERED)).case()
     (one,) = pending_answers("alfa", {"bravo": [state]}, NOW_MS)
     text = describe_pending_answer("alfa", one, case, LAST_DAY_ALERT).text
-    assert text.startswith("Less than a day is left: bravo offers 0.01 EUR")
+    assert text.startswith("Less than one day left: bravo offers 0.01 EUR")
     assert text.endswith(said)
 
 
@@ -118,7 +118,7 @@ OURS = replace(STATE, due_ms=DUE_MS)
             "bravo rejected your claim of 0.0215 EUR (dispute 0d0d0d0d, dur",
         ),
         (replace(OURS, stage=DisputeStage.ACCEPTED, due_ms=None), "accept", "bravo accepted your claim of 0.0215 EUR"),
-        (replace(OURS, due_ms=NOW_MS - 1), "", "bravo did not answer in time: your claim of 0.0215 EUR is accepted"),
+        (replace(OURS, due_ms=NOW_MS - 1), "", "bravo did not respond in time: your claim of 0.0215 EUR is accepted"),
         (
             replace(OURS, stage=DisputeStage.REJECTED, due_ms=NOW_MS - 1),
             "reject",
@@ -129,7 +129,7 @@ OURS = replace(STATE, due_ms=DUE_MS)
             "refer",
             "The arbiter will decide on your claim of 0.0215",
         ),
-        (replace(THEIRS, due_ms=NOW_MS - 1), "", "You did not answer in time: the claim of 0.0215 EUR is accepted"),
+        (replace(THEIRS, due_ms=NOW_MS - 1), "", "You did not respond in time: the claim of 0.0215 EUR is accepted"),
         (
             replace(THEIRS, stage=DisputeStage.WITHDRAWN, due_ms=None),
             "withdraw",
@@ -162,4 +162,4 @@ def test_rejected_claim_alerts_again_on_its_last_day(tmp_path: Path) -> None:
             node._state = replace(node._state, due_ms=due_ms)
             send_dispute_alerts(cast("SettlementClient", node), AlertSender(tmp_path, None), ServiceStatus())
     assert [line["event"] for line in logs] == ["dispute changed"] * 2
-    assert logs[1]["text"].startswith("Less than a day is left: bravo rejected your claim of 0.0215 EUR")
+    assert logs[1]["text"].startswith("Less than one day left: bravo rejected your claim of 0.0215 EUR")

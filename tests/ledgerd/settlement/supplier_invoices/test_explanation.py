@@ -81,4 +81,4 @@ def test_rounded_minutes_are_no_difference() -> None:
     assert found == [Reason("rounding", 3_000, "amounts are rounded")]
     # With minutes to the second, it is a minute too much.
     found = explain_lines(lines, ours, listed, InvoiceStyle())
-    assert found == [Reason("minutes", 3_000, "1.0 minutes more for the same number of calls")]
+    assert found == [Reason("minutes", 3_000, "1.0 more minutes for the same number of calls")]

@@ -128,7 +128,7 @@ def test_a_number_that_is_too_long_for_an_amount_is_reported(folder: Path) -> No
     rows: list[list[object]] = [["Destination", "Calls", "Minutes", "Amount"], ["Germany", 10, 15, "4.50"]]
     rows += [["Italy", 10, 15, "7.50"], ["France", "9" * 40, 15, "9" * 40]]
     with check_of(folder, write(folder / "invoice.csv", rows)) as check:
-        assert "invoice.csv: no amount can be read in line 4" in invoice_notes(check)
+        assert "invoice.csv: cannot read the amount on line 4" in invoice_notes(check)
         assert invoice_verdict(check).startswith("Provisional")
 
 
@@ -191,7 +191,7 @@ def test_prices_by_origin_have_lines_of_their_own(folder: Path) -> None:
     with check_of(folder, write(folder / "one.csv", [rows[0], ["Germany Mobile", 5, 5, "0.25", "1.25"]])) as check:
         (line,) = check.lines
         assert [(reason.kind, reason.amount) for reason in line.reasons] == [("price", 6900)]
-        assert line.reasons[0].text.endswith("and this rate for callers from elsewhere")
+        assert line.reasons[0].text.endswith("and the billed rate applies for callers outside the region")
 
 
 def test_the_suppliers_calls_show_which_ones(folder: Path) -> None:
@@ -215,7 +215,7 @@ def test_the_suppliers_calls_show_which_ones(folder: Path) -> None:
 
 def test_incomparable_input_is_refused(folder: Path) -> None:
     dollars = write(folder / "usd.csv", [["Destination", "Minutes", "Amount USD"], ["Germany", 15, "4.50"]])
-    with pytest.raises(ConfigError, match="not in the currency"):
+    with pytest.raises(ConfigError, match="use different currencies"):
         check_of(folder, dollars)
     november = {"period": "2026-11"}
     plain = write(folder / "plain.csv", [["Destination", "Minutes", "Amount"], ["Germany", 15, "4.50"]])
@@ -251,7 +251,7 @@ def test_lines_in_another_currency_are_not_compared(folder: Path) -> None:
         assert [(line.name, line.amount, line.currency) for line in check.others] == [("France", 70_000, "USD")]
         assert sum(line.amount for line in check.lines) == 45_000
     (folder / "prices.csv").write_text(PRICES.replace(",currency", "").replace(",EUR", ""))
-    with pytest.raises(ConfigError, match="an invoice in several currencies"):
+    with pytest.raises(ConfigError, match="the invoice uses several currencies"):
         check_of(folder, invoice)
 
 

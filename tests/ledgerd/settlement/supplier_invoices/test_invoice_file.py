@@ -98,7 +98,7 @@ def test_amounts_determine_the_line_type(
 
 def test_an_invoice_without_amounts_is_refused(tmp_path: Path) -> None:
     (tmp_path / "invoice.csv").write_text("Destination,Amount\nGermany,see below\n")
-    with pytest.raises(ConfigError, match="no column with amounts"):
+    with pytest.raises(ConfigError, match="no amount column found"):
         read_lines(tmp_path / "invoice.csv")
 
 

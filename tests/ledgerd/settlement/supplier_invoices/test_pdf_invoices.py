@@ -66,5 +66,5 @@ def test_a_protected_or_damaged_file_is_refused(tmp_path):
     data = bytes(pdf.output())
     for content in (data, data[:200]):
         (tmp_path / "invoice.pdf").write_bytes(content)
-        with pytest.raises(ConfigError, match="damaged or protected"):
+        with pytest.raises(ConfigError, match="damaged or password-protected"):
             read_document(tmp_path / "invoice.pdf")

@@ -122,7 +122,7 @@ def test_the_package_of_an_invoice_has_the_disputed_lines_only(worker):
     )
     for text in ("Łódź Telekom", "invoice 1042 for 1 to 30 November 2026", "dispute 12.53 EUR", "It's <b>due</b>"):
         assert text in letter
-    assert "2 calls that only you have" in letter
+    assert "2 calls that only you recorded" in letter
     assert f"({len(calls)} calls)" in letter
     assert {call["Line"] for call in calls} == {"France Mobile", "Germany Mobile", "United Kingdom Mobile"}
     assert ["Difference", 12.53] in sheets["Summary"]
