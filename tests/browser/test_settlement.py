@@ -209,7 +209,7 @@ async def test_new_results_appear_without_a_reload(page: Page, settled: Settled,
         settled.ours.tables.db.execute("UPDATE book.settled SET destination = 'Atlantis' WHERE outcome = 'differs'")
         await expect(table).to_contain_text("Atlantis")
     # The service is gone: what was seen stays, and the view says why it is old.
-    await expect(page.get_by_text("does not answer")).to_be_visible()
+    await expect(page.get_by_text("settlement service is not responding")).to_be_visible()
     await expect(table).to_contain_text("Atlantis")
     faults.clear()
 

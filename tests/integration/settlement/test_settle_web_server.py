@@ -65,7 +65,7 @@ async def test_limits_are_stated_and_lose_nothing(tmp_path, monkeypatch):
             for _ in range(2)
         ]
         assert (first.status, second.status) == (201, 413)
-        assert "at most 1 MB" in (await second.json())["detail"]
+        assert "must not exceed 1 MB" in (await second.json())["detail"]
         assert [path.parts[-2:] for path in tmp_path.rglob("*.csv")] == [("files", "a.csv")]
         assert (await client.post(f"{check}/run", json={}, headers=OWN)).status == 400
         assert (await client.post(f"{check}/run", json={"where": 1}, headers=OWN)).status == 400

@@ -185,7 +185,11 @@ async def test_missing_input_gets_a_readable_error(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("answer", "said"),
-    [(b'{"time_ms":0,"differences":[]}', "earlier release"), (b"what?", "does not answer"), (b"", "does not answer")],
+    [
+        (b'{"time_ms":0,"differences":[]}', "earlier release"),
+        (b"what?", "is not responding"),
+        (b"", "is not responding"),
+    ],
     ids=["an earlier release", "something else", "a crash"],
 )
 async def test_a_service_that_speaks_otherwise(tmp_path: Path, answer: bytes, said: str) -> None:

@@ -176,7 +176,7 @@ def test_a_statement_is_signed_only_on_complete_and_unchanged_figures(pair: Carr
     # Wrong figures are caught by themselves, whatever difference between the records is accepted.
     pair.beta.tables.db.execute("UPDATE book.settled SET price_ours = 1.5")
     send_statement(pair.beta.client, pair.beta.tables, "alpha", days, Approval())
-    with pytest.raises(Obstructed, match=r"deviates by 0\.50 EUR"):
+    with pytest.raises(Obstructed, match=r"own records by 0\.50 EUR"):
         agree(pair, pair.alpha, DAY, force=True)
     assert agree(pair, pair.alpha, DAY, force=True, unexplained="0.50") == "alpha pays beta 2.50 EUR."
     (line,) = account(pair, pair.alpha).adjustments

@@ -88,10 +88,10 @@ def test_an_upgraded_and_a_rebuilt_database_continue_the_account(pair: Carriers,
         document = balance_document(mail.statements[bytes.fromhex(review(pair, pair.beta, period).digest)].statement)
         assert {name: document[name] for name in printed} == printed
     ((text, charged_by, amount),) = adjustments(pair)
-    assert (text[-16:], charged_by, amount) == ("about 2027-01-29", "beta", "-10.00")
+    assert (text[-14:], charged_by, amount) == ("for 2027-01-29", "beta", "-10.00")
 
     assert agree(pair, pair.beta, "2027-01-30") == "alpha pays beta 2.00 EUR."
-    with pytest.raises(Obstructed, match=r"deviates by 30\.00 EUR"):
+    with pytest.raises(Obstructed, match=r"own records by 30\.00 EUR"):
         agree(pair, pair.beta, "2027-01-31", force=True)
     assert settle(pair, pair.beta, "2027-01-31") == "beta pays alpha 9.00 EUR."
     assert adjustments(pair) == []

@@ -71,7 +71,10 @@ def test_each_direction_has_its_prices() -> None:
             "the message containing the agreed terms is missing",
         ),
         (FakeClient(TERMS, TERMS, prices={}), "not all rates have been received"),
-        (FakeClient(replace(TERMS, call_places=6), replace(TERMS, call_places=6), prices=PRICES), "with 6 decimal places"),
+        (
+            FakeClient(replace(TERMS, call_places=6), replace(TERMS, call_places=6), prices=PRICES),
+            "with 6 decimal places",
+        ),
         (FakeClient(TERMS, TERMS, prices=PRICES, number=2), "agreement 2 with bora: the link keys are missing"),
     ],
     ids=["unread", "not alike", "no prices", "decimals", "no links"],

@@ -87,7 +87,9 @@ def test_claim_alerts_once_even_across_a_restart(tmp_path: Path) -> None:
             send_dispute_alerts(cast("SettlementClient", node), AlertSender(tmp_path, None), progress)
     assert [line["event"] for line in logs] == ["dispute waits for an answer"]
     assert (logs[0]["partner"], logs[0]["amount"], logs[0]["unanswered"]) == ("bravo", "0.0215", "accepted")
-    assert logs[0]["text"].startswith("bravo claims 0.0215 EUR (dispute 0d0d0d0d, duration). If you do not respond by 2")
+    assert logs[0]["text"].startswith(
+        "bravo claims 0.0215 EUR (dispute 0d0d0d0d, duration). If you do not respond by 2"
+    )
     assert (progress.disputes_waiting, progress.answer_due_s) == (1, 30 * DAY_MS / 1000)
 
 

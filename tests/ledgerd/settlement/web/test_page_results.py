@@ -105,7 +105,9 @@ def test_a_second_added_to_every_call_is_disputed_although_the_calls_match(worke
     write("theirs.csv", [header, *([*row[:2], int(row[2]) + 1] for row in rows)])
     findings = worker.answer(RunCheck(FILES, Choices())).findings
     assert findings.lines[0].reasons == ["Durations that differ within the tolerance"]
-    assert findings.package_note.startswith(f"The letter disputes {findings.figures[2].value[1:]} EUR")
+    assert findings.package_note.startswith(
+        f"The letter disputes the net difference of {findings.figures[2].value[1:]} EUR"
+    )
 
 
 def test_the_package_of_an_invoice_has_the_disputed_lines_only(worker):
