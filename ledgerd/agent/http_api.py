@@ -60,7 +60,7 @@ GZIP_TYPES: Final = frozenset({"application/gzip", "application/x-gzip"})
 
 _HINTS: Final[Mapping[str, str]] = {
     "multipart/form-data": "Send the file as the request body, not as a form: curl --data-binary @FILE",
-    "application/zip": "Decompress it first",
+    "application/zip": "Decompress the file first",
     "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet": "Save the sheet as CSV",
 }
 
@@ -255,8 +255,8 @@ class Metrics:
             (
                 "warned",
                 (
-                    "Records built with a value omitted because it contradicted others in the CDR, such "
-                    'as a MOS above the codec\'s maximum; `log_level = "debug"` shows which value.'
+                    "Records built with a value omitted because it contradicts the rest of the CDR, such "
+                    'as a MOS above the codec\'s maximum. Set `log_level = "debug"` to see which value.'
                 ),
                 agent.build_counters.warned,
             ),
@@ -265,7 +265,7 @@ class Metrics:
             ("final", "Records that are final on the chain.", agent.delivery_counters.final),
             (
                 "void",
-                "Records that are final but void, because the chain already had the call.",
+                "Records that are final but void because the call was already on the chain.",
                 agent.delivery_counters.void,
             ),
             (
@@ -301,8 +301,10 @@ class Metrics:
         yield from self._state_metrics()
         left = GaugeMetricFamily(
             "ledger_agent_window_left_seconds",
-            "Time until the first waiting call leaves the chain's record window, counted from the end of the call. "
-            "Negative afterwards, and absent if no call waits.",
+            (
+                "Seconds until the first pending call falls outside the chain's record window, measured from "
+                "the end of the call. Negative once it has, and absent if no calls are pending."
+            ),
         )
         if (left_ms := agent.window_left_ms) is not None:
             left.add_metric([], left_ms / 1000)
@@ -319,7 +321,7 @@ class Metrics:
             ),
             (
                 "oldest_age_seconds",
-                "Age of the oldest document or record that is not final.",
+                "Age in seconds of the oldest document or record that is not final.",
                 agent.oldest_age_ms / 1000,
             ),
             ("dead_letters", "Dead letters that need operator action.", agent.dead_letter_count),
@@ -328,8 +330,8 @@ class Metrics:
             (
                 "sources_in_doubt",
                 (
-                    "Sources in which the times and durations of most calls disagree. See "
-                    'docs/connect/agent.md, "Times and durations that disagree".'
+                    "Number of sources in which the timestamps and durations of most calls are "
+                    'inconsistent. See docs/connect/agent.md, "Times and durations that disagree".'
                 ),
                 len(agent.intake.figures.in_doubt),
             ),
@@ -364,9 +366,9 @@ class Metrics:
         files = CounterMetricFamily(
             "ledger_agent_watch_files",
             (
-                "Files processed, by `watch` and `outcome`: `done`, `failed`. For a followed file, `failed` "
-                "counts rotations that removed unread rows; for a topic, it counts the times a partition "
-                "lost unread messages."
+                "Files processed, by `watch` and `outcome`: `done`, `failed`. For a followed file, "
+                "`failed` counts rotations that removed unread rows. For a topic, it counts how often a "
+                "partition lost unread messages."
             ),
             labels=["watch", "outcome"],
         )
@@ -396,14 +398,16 @@ class Metrics:
         )
         failing = GaugeMetricFamily(
             "ledger_agent_watch_failing",
-            "1 while a `watch` cannot be read; the log gives the reason.",
+            "1 while a `watch` cannot be read, otherwise 0. See the log for the reason.",
             labels=["watch"],
         )
         packets = CounterMetricFamily(
             "ledger_agent_watch_packets",
-            "Packets of mirrored traffic and RADIUS, by `watch` and `outcome`: `read`, `lost`, `refused`, "
-            '`invalid`, `flooded`; see docs/connect/hep.md, "3. Make one call" and '
-            'docs/connect/radius.md, "Five minutes".',
+            (
+                "Mirrored and RADIUS packets, by `watch` and `outcome`: `read`, `lost`, `refused`, "
+                '`invalid`, `flooded`. See docs/connect/hep.md, "3. Make one call" and '
+                'docs/connect/radius.md, "Five minutes".'
+            ),
             labels=["watch", "outcome"],
         )
         for watch in self._watches:
@@ -475,7 +479,7 @@ def reply_to_post(result: IntakeResult) -> Reply:
     elif count > 1:
         others = "the rest were stored" if result.kept else "none were stored"
         error = SomeRecordsRefused(
-            f"{result.refused:,} of {count:,} were rejected and became dead letters; {others}",
+            f"{result.refused:,} of {count:,} records were rejected and became dead letters; {others}",
             hint="See ledger-agent dead list. It is safe to resend everything: no call is counted twice",
         )
     return problem_reply(error, **_result_counts(result))
@@ -543,5 +547,5 @@ def internal_error_reply(error: Exception) -> Reply:
     """Return the reply to a request that failed because of an internal error, and log the error."""
     fault_id = secrets.token_hex(8)
     structlog.get_logger().error("request failed", part="agent", fault_id=fault_id, exc_info=error)
-    hint = f"The agent's log has the details under fault_id {fault_id}"
+    hint = f"Search the agent's log for fault_id {fault_id}"
     return problem_reply(Internal("internal error", hint=hint), fault_id=fault_id)

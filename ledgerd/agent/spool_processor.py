@@ -60,7 +60,7 @@ CURSOR_LAG_DOCUMENTS_MAX: Final = 50_000
 """The most documents by which the spool's cursor may lag behind during a backlog."""
 WARNINGS_SHOWN_MAX: Final = 3
 
-OTHER_CONTENT: Final = "HTTP 409: a record of this call and leg was already submitted with different content"
+OTHER_CONTENT: Final = "HTTP 409: a record for this call and leg was already submitted with different content"
 LATE_LOG: Final = "HTTP 409: a log line arrived after its session was recorded: increase join_wait_s in sources.cmcd"
 """Replaces OTHER_CONTENT for a streaming session, of which each server's log has a part."""
 

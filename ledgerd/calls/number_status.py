@@ -44,7 +44,7 @@ def parse_status(status: str, member: str, *, where: str) -> NumberStatus:
     if word not in STATUSES:
         raise ConfigError("invalid status", where=where, expected=", ".join(STATUSES), actual=status)
     if not _MEMBER.fullmatch(name) or (name and word == EXCLUSIVE):
-        expected = "no member" if word == EXCLUSIVE else "a member name, or empty"
+        expected = "an empty member field" if word == EXCLUSIVE else "a member name, or empty"
         raise ConfigError("invalid member for this status", where=where, expected=expected, actual=member)
     return NumberStatus(word == EXCLUSIVE, frozenset({name} if name else ()))
 

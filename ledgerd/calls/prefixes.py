@@ -29,7 +29,9 @@ def parse_digits(text: str, *, where: str = "number") -> str:
     text: also a SIP or tel URI.
     """
     if len(text) > TEXT_MAX:
-        raise EncodingError("too long for a telephone number", where=where, expected=_EXPECTED, actual=len(text))
+        raise EncodingError(
+            "the value is too long for a telephone number", where=where, expected=_EXPECTED, actual=len(text)
+        )
     whole = digits_of(text)
     if whole:
         return whole

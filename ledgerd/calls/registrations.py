@@ -218,7 +218,7 @@ class Registrations:
             member_id == carrier and self._is_signed(registration, certificate, None)
         ):
             expected = f"a signature by the user's key for {member_id}"
-            raise BadSignature("not signed by the user's key", where="signature", expected=expected)
+            raise BadSignature("the registration is not signed by the user's key", where="signature", expected=expected)
         return carrier
 
     def _is_signed(self, registration: Registration, certificate: NumberCertificate, member_id: str | None) -> bool:
@@ -243,7 +243,9 @@ class Registrations:
         ):
             hint = "The carrier lists these keys in the certificate_keys option of its nodes"
             raise BadSignature(
-                "not signed by a key authorised to issue number certificates", where="card.signature", hint=hint
+                "the certificate is not signed by a key authorised to issue number certificates",
+                where="card.signature",
+                hint=hint,
             )
         if self._is_revoked(certificate):
             raise FieldError("the certificate has been revoked", where="card", hint="Ask your carrier for a new one")

@@ -65,14 +65,14 @@ def find_signer_problem(path: Sequence[x509.Certificate]) -> str:
     """Return why the first certificate of a valid path may not sign calls; empty if it may."""
     code = carrier_code(path[0])
     if not code:
-        return "no valid service provider code (TNAuthorizationList)"
+        return "the certificate has no valid service provider code (TNAuthorizationList)"
     for usage in (extension.value for extension in path[0].extensions):
         if isinstance(usage, x509.KeyUsage) and not usage.digital_signature:
-            return "its key usage does not include digital signatures"
+            return "the certificate's key usage does not include digital signatures"
     # A carrier's own authority, which issues certificates to its customers, must not sign as another carrier.
     for limit in filter(None, map(carrier_code, path[1:])):
         if limit != code:
-            return f"its authority is limited to the service provider code {limit}"
+            return f"the issuing authority is limited to the service provider code {limit}"
     return ""
 
 
@@ -123,7 +123,7 @@ class TrustedAuthorities:
                     problem = why
                 else:
                     paths.append([*path, issuer])
-        raise UntrustedCertificate(problem or "not issued by an authority in stir_roots")
+        raise UntrustedCertificate(problem or "the certificate was not issued by an authority in stir_roots")
 
     def check_revocation_list(
         self,
@@ -146,7 +146,7 @@ class TrustedAuthorities:
         if any(is_signed_by(revocations, authority) for authority in (*path[1:], *self._certificates)):
             return
         if not (signer_chain and _may_sign_revocations(signer_chain[0]) and is_signed_by(revocations, signer_chain[0])):
-            raise UntrustedCertificate("not signed by an authority in stir_roots")
+            raise UntrustedCertificate("the list is not signed by an authority in stir_roots")
         try:
             self.find_certificate_path(signer_chain, now_s)
         except UntrustedCertificate as error:
@@ -174,7 +174,7 @@ def _find_issuer_problem(issuer: x509.Certificate, path: Sequence[x509.Certifica
     if not (isinstance(constraints, x509.BasicConstraints) and constraints.ca):
         return f"{name} is not a certificate authority"
     if isinstance(usage, x509.KeyUsage) and not usage.key_cert_sign:
-        return f"{name} may not sign certificates"
+        return f"{name} is not allowed to sign certificates"
     if ExtensionOID.NAME_CONSTRAINTS in values:
         return f"{name} has name constraints, which are not supported"
     intermediates = sum(each.subject != each.issuer for each in path[1:])

@@ -219,7 +219,7 @@ def _order_times(call: SourceCall, warnings: list[str]) -> SourceCall:
     if answer_ms == call.answer_ms and end_ms == call.end_ms:
         return call
     warnings.append(
-        f"times rounded to {step_ms} ms were out of order: the later events were moved to match the earlier ones"
+        f"times rounded to {step_ms} ms were out of order: the later events were adjusted to match the earlier ones"
     )
     return replace(call, answer_ms=answer_ms, end_ms=end_ms)
 

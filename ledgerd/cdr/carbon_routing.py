@@ -53,7 +53,7 @@ class TypicalCall:
             ("duration_s", self.duration_s, DURATION_S_MAX),
         ):
             if not 0 < value <= most:
-                raise ConfigError("out of range", where=name, expected=f"1 to {most}", actual=value)
+                raise ConfigError("value out of range", where=name, expected=f"1 to {most}", actual=value)
         _ = self.octets
 
     @property
@@ -71,7 +71,9 @@ def payload_octets(codec: str, duration_s: int) -> int:
     rows = [row for row in named if row.packet_us and row.payload_octets]
     if not rows:
         known = sorted({row.name for row in CODECS.values() if row.packet_us and row.payload_octets})
-        raise ConfigError("not a constant-bitrate codec", where="codec", expected=", ".join(known), actual=codec)
+        raise ConfigError(
+            "a constant-bitrate codec is required", where="codec", expected=", ".join(known), actual=codec
+        )
     row = min(rows, key=lambda row: (row.packet_us != 20_000, row.row))
     return 2 * row.payload_octets * (duration_s * 1_000_000 // row.packet_us)
 

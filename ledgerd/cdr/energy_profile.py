@@ -76,7 +76,7 @@ class EnergyProfile:
         """
         if self.server_mw > energy.SERVER_MW_MAX:
             warnings.append(
-                f"energy left out: {self.server_mw} mW is more than a whole server uses, expected one call's share"
+                f"energy left out: {self.server_mw} mW is more than a whole server uses; specify the power per call"
             )
             return None
         boundary = self.boundary if boundary is None else boundary

@@ -31,7 +31,7 @@ def check_skipped_rows(*, calls: int, skipped: int) -> None:
     """Raise EncodingError if nearly all rows of a long post or message so far were skipped."""
     if skipped > max(SKIPPED_MAX, SKIPPED_PER_CALL * calls):
         raise EncodingError(
-            f"too many rows that are not calls: stopped after {skipped:,} such rows and {calls:,} calls",
+            f"too many rows are not calls: stopped after {skipped:,} skipped rows and {calls:,} calls",
             where="body",
             hint="Check the format or mapping, or send smaller parts. No call is counted twice",
         )

@@ -239,7 +239,9 @@ def add_quality_reports(call: SourceCall, parts: Sequence[SourcePart]) -> Source
     media = [_media_of(call)]
     for part in parts:
         if part.role is not PartRole.QUALITY:
-            raise FieldError("not a quality report", where="role", expected="QUALITY", actual=part.role.name)
+            raise FieldError(
+                "the document is not a quality report", where="role", expected="QUALITY", actual=part.role.name
+            )
         _check_same_key(merge_key(call), part.join)
         if part.of_leg and part.of_leg not in call.legs:
             raise FieldError("the report belongs to another leg", where="of_leg", expected="a leg of the call")
@@ -427,14 +429,17 @@ def _require_ordered_times(call: SourceCall) -> SourceCall:
     since_ms = call.answer_ms or call.setup_ms
     if call.answer_ms and call.answer_ms < call.setup_ms:
         raise FieldError(
-            "earlier than the start of the call",
+            "this time is earlier than the start of the call",
             where="answer_ms",
             expected=f"at least {call.setup_ms}",
             actual=call.answer_ms,
         )
     if call.end_ms < since_ms:
         raise FieldError(
-            "earlier than the start of the call", where="end_ms", expected=f"at least {since_ms}", actual=call.end_ms
+            "this time is earlier than the start of the call",
+            where="end_ms",
+            expected=f"at least {since_ms}",
+            actual=call.end_ms,
         )
     return call
 

@@ -104,7 +104,7 @@ def _parse_partner(name: str, table: Mapping[str, Any], where: str) -> Partner:
     for way, value in table.items():
         if way in {INCOMING, OUTGOING} and isinstance(value, Mapping):
             if ADDRESS_FIELD in value:
-                hint = f"Move it to [{where}]: the CDR shows which end an address is at"
+                hint = f"Move it to [{where}]: the direction of an address is determined from the CDR"
                 raise ConfigError(
                     "an address cannot be limited to one direction", where=f"{where}.{way}.{ADDRESS_FIELD}", hint=hint
                 )

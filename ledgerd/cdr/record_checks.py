@@ -118,7 +118,7 @@ def check_valid(record: CallRecord, *, rules: Rules, parameters: Parameters, now
     first_ms = max(_earliest_setup_ms(rules, oldest_ms), horizon_ms)
     if record.setup_ms < first_ms:
         raise TooLate(
-            "the call was set up before the period for which the chain keeps records",
+            "the call started before the chain's retention period",
             where="record.setup_ms",
             expected=f"{format_time(first_ms + _ROUND_UP_MS)} or later",
             actual=format_time(record.setup_ms),

@@ -13,8 +13,8 @@ from typing import Final
 
 DISAGREE: Final = "times and durations disagree"
 """The beginning of every note about a disagreement."""
-TALK_DIFFERS: Final = f"{DISAGREE}: the stated talk time is not the time from answer to end"
-DURATION_DIFFERS: Final = f"{DISAGREE}: the stated duration is not the time from setup to end"
+TALK_DIFFERS: Final = f"{DISAGREE}: the reported talk time differs from the time between answer and end"
+DURATION_DIFFERS: Final = f"{DISAGREE}: the reported duration differs from the time between setup and end"
 ADVICE: Final = "Compare a call with the platform's own report, then correct the mapping or the platform's settings"
 
 TOLERANCE_MS: Final = 2000

@@ -171,9 +171,9 @@ def parse_sensitive(
     if not isinstance(numbers, list) or not all(isinstance(one, str) for one in numbers):
         raise ConfigError("must be a list of strings", where=place, expected='["+442079460101", "+44800*"]')
     if numbers and not region:
-        hint = "Without it, numbers in national format would not be recognised"
+        hint = "Without a region, numbers in national format cannot be recognised"
         raise ConfigError(
-            "required when sensitive numbers are configured",
+            "a region is required when sensitive numbers are configured",
             where="region",
             expected="a country code, e.g. GB",
             hint=hint,
@@ -210,7 +210,7 @@ def read_reduced(document: bytes) -> Source:
     found = decode_or_none(document, _ReducedDocument)
     source = None if found is None else found.sensitive_call or found.part
     if source is None:
-        raise EncodingError("invalid stored form of a sensitive call", where="cdr")
+        raise EncodingError("the stored data of a sensitive call is invalid", where="cdr")
     return replace(source, raw=document.decode())
 
 

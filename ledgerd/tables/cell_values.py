@@ -186,7 +186,7 @@ def _expand_exponent(text: str, field: str) -> str | None:
         # Digits far after the decimal point are rounding errors of binary fractions: 4.4207946010100002E11.
         if places <= len(fraction) and not fraction[places : places + 3].strip("0"):
             return f"{sign}{digits or short}{fraction[:places]}"
-        expected = "all digits, not e.g. 4.42E+11"
+        expected = "all digits, without scientific notation such as 4.42E+11"
         raise FieldError("a spreadsheet has dropped digits from this value", where=field, expected=expected, hint=_HINT)
     check_spreadsheet_error(text, field)
     return None

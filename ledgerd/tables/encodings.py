@@ -75,17 +75,17 @@ def detect_encoding(begin: bytes) -> Encoding:
     """Return the encoding of a file by its first bytes. Raises EncodingError, with a hint, if it is not text."""
     for magic, what, hint in _OTHER_FORMATS:
         if begin.startswith(magic):
-            raise EncodingError(f"this is {what}", where="line 1", expected="text", hint=hint)
+            raise EncodingError(f"the file is {what}", where="line 1", expected="text", hint=hint)
     if _WORKBOOK.match(begin):
         raise EncodingError(
-            "this is an Excel workbook in XML format", where="line 1", expected="text", hint="Save it as CSV"
+            "the file is an Excel workbook in XML format", where="line 1", expected="text", hint="Save it as CSV"
         )
     name, mark_bytes = next(((name, len(mark)) for mark, name in _MARKS if begin.startswith(mark)), ("", 0))
     encoding = Encoding(name or _guess_utf16(begin), mark_bytes)
     text, _ = encoding.to_utf8(begin[mark_bytes:])
     if _HTML_PAGE.match(text):
         hint = "It may be an error page, or an HTML table named .xls. Open it in a browser to check, or save it as CSV"
-        raise EncodingError("this is a web page", where="line 1", expected="calls", hint=hint)
+        raise EncodingError("the file is a web page", where="line 1", expected="calls", hint=hint)
     return encoding._replace(has_returns=b"\r" in text and b"\n" not in text)
 
 

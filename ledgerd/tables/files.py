@@ -61,7 +61,7 @@ def extract_tables(file: Path, folder: Path) -> list[tuple[str, Path]]:
         return [(title, _to_utf8(path, folder)) for title, path in _unpack(file, folder)]
     except (EOFError, zlib.error, zipfile.BadZipFile) as error:
         hint = "The file may be damaged or truncated. Request a new copy"
-        raise ConfigError("cannot be decompressed", where=str(file), actual=error, hint=hint) from None
+        raise ConfigError("cannot decompress the file", where=str(file), actual=error, hint=hint) from None
     except EncodingError as error:
         raise ConfigError(error.what, where=str(file), expected=error.expected, hint=error.hint) from None
     except OSError as error:
@@ -71,7 +71,7 @@ def extract_tables(file: Path, folder: Path) -> list[tuple[str, Path]]:
 def access_error(error: OSError, file: Path, folder: Path) -> ConfigError:
     """Return the error for a file that cannot be read, or a temporary folder that cannot be written."""
     if error.errno not in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EROFS}:
-        return ConfigError("cannot be read", where=str(file), actual=error.strerror or error)
+        return ConfigError("cannot read the file", where=str(file), actual=error.strerror or error)
     return ConfigError(
         "not enough space for temporary files",
         where=str(folder),
@@ -96,7 +96,9 @@ def _write_unpacked(packed: IO[bytes], path: Path, file: Path) -> None:
             if size > UNPACKED_BYTES_MAX:
                 hint = "If this is the right file, decompress it yourself and submit it in parts"
                 expected = f"at most {UNPACKED_BYTES_MAX} bytes"
-                raise ConfigError("too large when decompressed", where=str(file), expected=expected, hint=hint)
+                raise ConfigError(
+                    "the file is too large when decompressed", where=str(file), expected=expected, hint=hint
+                )
             if shutil.disk_usage(path.parent).free < RESERVE_BYTES:
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
             out.write(chunk)
@@ -133,7 +135,7 @@ def _unpack(file: Path, folder: Path, level: int = 0) -> list[tuple[str, Path]]:
                 (name if one == path else f"{name}, {title}", one) for title, one in _unpack(path, inner, level + 1)
             ]
     if not tables:
-        raise ConfigError("contains no table", where=str(file), actual=", ".join(names)[:200])
+        raise ConfigError("the archive contains no table", where=str(file), actual=", ".join(names)[:200])
     return tables
 
 
@@ -153,7 +155,7 @@ def _read_spreadsheet(file: Path, folder: Path) -> list[tuple[str, Path]]:
                     csv.writer(out).writerows([_text_of(cell) for cell in row] for row in sheet.iter_rows())
                 tables.append((name, path))
     except CalamineError as error:
-        raise ConfigError("cannot be read as a spreadsheet", where=str(file), actual=error) from None
+        raise ConfigError("cannot read the file as a spreadsheet", where=str(file), actual=error) from None
     if not tables:
         raise ConfigError("the spreadsheet is empty", where=str(file))
     return tables
@@ -199,7 +201,7 @@ def _refuse_binary(head: bytes) -> None:
     """Raise EncodingError if the first bytes of a file are not text."""
     if len(_CONTROL.findall(head)) <= len(head) * CONTROL_SHARE_MAX:
         return
-    what = "this is a binary ASN.1 file" if _BER.match(head) else "this is a binary file, possibly ASN.1"
+    what = "the file is in binary ASN.1 format" if _BER.match(head) else "the file is binary, possibly ASN.1"
     hint = "Convert it to CSV with the decoder of the switch or mediation system that wrote it"
     raise EncodingError(what, expected="CSV or a spreadsheet", hint=hint)
 

@@ -79,7 +79,7 @@ def refuse_repeated_strings(file: Path) -> None:
                 total += sum(long.get(index, 0) for index in _STRING_CELL.findall(row))
                 if total > REPEATED_BYTES_MAX:
                     raise ConfigError(
-                        "the workbook has too much long text",
+                        "the workbook contains too much long text",
                         where=str(file),
                         expected=f"at most {REPEATED_BYTES_MAX >> 20} MiB in cells of over {LONG_STRING_BYTES} bytes",
                         hint="Delete the column with the long text, or save the table as CSV",

@@ -177,7 +177,9 @@ def _open_file(file: Path, vocabulary: ColumnVocabulary, folder: Path, user_colu
             raise access_error(error, file, folder) from None
     if not found:
         raise (
-            max(refused, key=lambda one: one[1].stat().st_size)[2] if refused else ConfigError("empty", where=str(file))
+            max(refused, key=lambda one: one[1].stat().st_size)[2]
+            if refused
+            else ConfigError("the file is empty", where=str(file))
         )
     # The main sheet is the longest one; but an invoice may have a longer sheet with each call.
     known = [len(guess_columns(sheet.names, vocabulary)) if vocabulary.prefers_known_columns else 0 for sheet in found]

@@ -32,9 +32,9 @@ KEEP_MS: Final = 24 * 3_600_000
 GROUP_MS: Final = 10_000
 """How long a document waits for others that its platform wrote for the same call."""
 
-NO_CALL: Final = "the call of this quality report never arrived, or was recorded without it"
-NO_REST: Final = "incomplete call: its other part never arrived"
-ANOTHER: Final = "extra start or end for a call that already has both"
+NO_CALL: Final = "the call for this quality report never arrived, or was already recorded without it"
+NO_REST: Final = "incomplete call: the matching start or end never arrived"
+ANOTHER: Final = "duplicate start or end for a call that already has both"
 
 
 @dataclass(frozen=True, slots=True)

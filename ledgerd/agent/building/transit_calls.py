@@ -16,7 +16,9 @@ from ledger.cdr import Leg
 from ledgerd.cdr.partner_references import PartnerReferences
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 
-AMBIGUOUS_PARTNERS: Final = "the call matches two partners and is linked only to the first: set incoming and outgoing"
+AMBIGUOUS_PARTNERS: Final = (
+    "the call matches two partners and is linked only to the first: set the incoming and outgoing options"
+)
 
 
 def split_transit_call(call: SourceCall, linking: PartnerReferences, leg: Leg) -> tuple[SourceCall, SourceCall | None]:

@@ -73,7 +73,11 @@ def key_fault_if_known(answer: NodeAnswer, key_id: bytes) -> str | None:
         if key is None:
             return "the submit key is not registered for this member on the chain"
         if "submit" not in key["roles"]:
-            return f"the submit key may not sign records: it has the role {' and '.join(key['roles'])}"
-        return "" if key["standing"] == "active" else f"the submit key may not sign records: it is {key['standing']}"
+            return f"the submit key is not allowed to sign records: it has the role {' and '.join(key['roles'])}"
+        return (
+            ""
+            if key["standing"] == "active"
+            else f"the submit key is not allowed to sign records: it is {key['standing']}"
+        )
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, LookupError, TypeError, AttributeError):
         return None

@@ -93,7 +93,7 @@ def _csv_file_source(folder: Path, general: Sections, timezone: str) -> CallSour
     zone = "UTC" if settings.get("usegmtime", "no") == "yes" else timezone
     notes = () if settings.get("loguniqueid", "no") == "yes" else (_UNIQUE_ID_NOTE,)
     watch = {"asterisk": {"source": "asterisk", "follow": str(file)}}
-    return CallSource(f"Asterisk writes {file}", watch, {"asterisk": {"timezone": zone}}, notes=notes)
+    return CallSource(f"Asterisk writes to {file}", watch, {"asterisk": {"timezone": zone}}, notes=notes)
 
 
 def _custom_file_source(folder: Path, _general: Sections, timezone: str) -> CallSource | None:
@@ -105,7 +105,7 @@ def _custom_file_source(folder: Path, _general: Sections, timezone: str) -> Call
             file = _log_folder(folder) / "cdr-custom" / name
             watch = {"asterisk": {"source": "asterisk", "follow": str(file)}}
             options = {"asterisk": {"timezone": timezone, "columns": names}}
-            return CallSource(f"Asterisk writes {file}", watch, options)
+            return CallSource(f"Asterisk writes to {file}", watch, options)
     return None
 
 

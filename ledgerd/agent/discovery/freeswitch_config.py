@@ -45,7 +45,7 @@ def read_freeswitch_config(path: Path) -> CallSource:
         if file.name in CDR_MODULES and (directory := _find_call_folder(params, file.name)) is not None:
             source, pattern = CDR_MODULES[file.name]
             watch = {source: {"source": source, "directory": str(directory), "pattern": pattern}}
-            return CallSource(f"FreeSWITCH writes its calls to {directory}", watch)
+            return CallSource(f"FreeSWITCH writes its CDRs to {directory}", watch)
     hint = "Set log-dir for mod_json_cdr, or point it at the agent as described in docs/connect/freeswitch.md"
     raise ConfigError("FreeSWITCH does not write CDRs to a directory", where=str(path), hint=hint)
 

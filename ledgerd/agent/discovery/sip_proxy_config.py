@@ -44,7 +44,7 @@ def read_sip_proxy_config(path: Path, timezone: str) -> CallSource:
     file = _FLATSTORE.search(text)
     if file and is_opensips:
         watch = {"opensips": {"source": "opensips", "follow": file[1]}}
-        return CallSource(f"{name} writes {file[1]}", watch)
+        return CallSource(f"{name} writes to {file[1]}", watch)
     if any(module == "acc_json" for module, _ in params):
         return _posted_calls_source(defines, is_acc=("acc_json", "acc_flag") in params)
     address = params.get(("acc", "db_url"), "")
@@ -72,7 +72,7 @@ def _posted_calls_source(defines: dict[str, str], *, is_acc: bool) -> CallSource
     unsent, url = (defines.get(name, "").strip('"') for name in ("UNSENT_FILE", "INGEST_URL"))
     table = {"source": "kamailio-acc" if is_acc else "kamailio", "follow": unsent}
     notes = (f"INGEST_URL and INGEST_TOKEN must match this agent (the URL is currently {url})",)
-    return CallSource("Kamailio posts its calls", {"kamailio-unsent": table} if unsent else {}, notes=notes)
+    return CallSource("Kamailio posts its CDRs over HTTP", {"kamailio-unsent": table} if unsent else {}, notes=notes)
 
 
 def _active_lines(path: Path, defines: dict[str, str], depth: int = 0) -> Iterator[str]:

@@ -80,7 +80,7 @@ def _find_in_file(path: Path, timezone: str) -> CallSource:
                 "a Kafka topic is required", where=str(path), expected="a URL that includes the topic", hint=hint
             )
         raise ConfigError(
-            "unrecognised configuration file", where=str(path), expected="one listed in docs/connect/connect.md"
+            "unrecognised configuration file", where=str(path), expected="a file listed in docs/connect/connect.md"
         )
     return CallSource(f"the calls in {path}", {"calls": {"follow": str(path)}})
 

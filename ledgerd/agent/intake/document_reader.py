@@ -89,7 +89,9 @@ def _json_lines(adapter: Adapter, encoding: Encoding) -> TextFormat:
 def check_supports_growing_files(adapter: Adapter) -> None:
     """Raise EncodingError if an adapter cannot read files to which the platform appends row by row."""
     if adapter.table is None and not adapter.has_json:
-        raise EncodingError("files of this platform cannot be followed", where="source", actual=adapter.name)
+        raise EncodingError(
+            "files from this platform cannot be followed as they grow", where="source", actual=adapter.name
+        )
 
 
 def detect_growing_format(adapter: Adapter, begin: bytes) -> TextFormat:
@@ -169,7 +171,7 @@ def _read_whole(adapter: Adapter, data: bytes, read: Read) -> Iterator[DocumentC
     data += read_up_to(read, WHOLE_BYTES_MAX + 1 - len(data))
     if len(data) > WHOLE_BYTES_MAX:
         expected = f"at most {WHOLE_BYTES_MAX} bytes, or one record per line"
-        raise EncodingError("too large to read as a single document", where="file", expected=expected)
+        raise EncodingError("the file is too large to read as a single document", where="file", expected=expected)
     encoding = detect_encoding(data)
     text, _ = encoding.to_utf8(data[encoding.mark_bytes :])
     if adapter.has_json and text.lstrip()[:1] in {b"{", b"["}:
@@ -239,7 +241,7 @@ def gunzip_reader(read: Read, bytes_max: int = FILE_BYTES_MAX) -> Read:
         if left < 0:
             hint = "Decompress it with gunzip and submit it, in parts if necessary: no call is counted twice"
             expected = f"at most {bytes_max:,} bytes"
-            raise EncodingError("too large when decompressed", where="file", expected=expected, hint=hint)
+            raise EncodingError("the data is too large when decompressed", where="file", expected=expected, hint=hint)
         return data
 
     return give

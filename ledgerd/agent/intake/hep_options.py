@@ -40,7 +40,7 @@ def parse_hep_settings(name: str, table: Mapping[str, Any]) -> HepSettings:
             raise ConfigError(
                 "a list of allowed senders or a key is required",
                 where=f"{where}.{HEP_OPTION}",
-                expected="senders with the addresses of your SIP servers, or key_file",
+                expected="the senders option with the addresses of your SIP servers, or the key_file option",
                 hint=(
                     "With --hep, add e.g. --hep-senders 192.0.2.10,192.0.2.11. Anyone who can send to this "
                     "port can create records"

@@ -41,7 +41,7 @@ REFUSALS_MAX: Final = 1000
 """The most rejected documents that the answer to a post lists. All of them are stored as dead letters."""
 WARNINGS_MAX: Final = 10
 """The most warnings in the answer to a post: if a platform is configured wrongly, all its CDRs have the same one."""
-CORRECTION: Final = "a corrected CDR for this call will replace it if it arrives within five minutes"
+CORRECTION: Final = "a corrected CDR received within five minutes will replace this one"
 DEAD_BODY_BYTES_MAX: Final = 4 * 1024 * 1024
 """The longest invalid body that is stored as a dead letter. Longer ones are only rejected."""
 
@@ -57,8 +57,8 @@ def validate_document(adapter: Adapter, one: FoundDocument) -> FoundDocument:
     if one.fault is not None or one.source is not None:
         return one
     if len(one.document) > DOCUMENT_BYTES_MAX:
-        expected, actual = f"at most {DOCUMENT_BYTES_MAX}", f"{len(one.document)} bytes"
-        return one._replace(fault=EncodingError("too long", where="cdr", expected=expected, actual=actual))
+        expected, actual = f"at most {DOCUMENT_BYTES_MAX} bytes", f"{len(one.document)} bytes"
+        return one._replace(fault=EncodingError("the CDR is too long", where="cdr", expected=expected, actual=actual))
     try:
         source = adapter.validate_or_parse(one.document)
     except LedgerError as error:
@@ -390,7 +390,7 @@ def check_post_without_cdrs(body: bytes) -> None:
     """
     text = decode_file(body).strip()
     if not text:
-        raise EncodingError("contains no CDR", where="body", expected="at least one")
+        raise EncodingError("the request contains no CDRs", where="body", expected="at least one")
     if text[:1] in {b"[", b"{"}:
         try:
             msgspec.json.decode(text, type=msgspec.Raw)

@@ -181,7 +181,9 @@ class KafkaTopicReader:
         if time.monotonic() < self._away_until_s or not self._has_room():
             hint = "Free some disk space; the agent then rejoins automatically"
             raise StoreError(
-                "the agent cannot store CDRs and is staying out of its consumer group", where=self._group, hint=hint
+                "the agent cannot store CDRs and is not participating in its consumer group",
+                where=self._group,
+                hint=hint,
             )
         consumer = self._open_consumer()
         try:
@@ -274,7 +276,7 @@ class KafkaTopicReader:
             which = (
                 "cannot connect to any broker"
                 if len(silent) == len(ours)
-                else "the brokers of some partitions are not responding"
+                else "the brokers for some partitions are not responding"
             )
             numbers = ", ".join(map(str, silent))
             raise KafkaRequestFailed(
@@ -318,7 +320,7 @@ class KafkaTopicReader:
             "messages were deleted from the topic before they were read: import them again",
             partition=partition.partition,
             offset=offset,
-            hint="Set the topic's retention to more than your longest outage",
+            hint="Set the topic's retention period longer than your longest outage",
         )
         await wait_for_answer(consumer.seek_to_beginning(partition))
 
@@ -359,7 +361,7 @@ class KafkaTopicReader:
         offset = await wait_for_answer(consumer.position(partition))
         place = place_of(partition, offset)
         hint = "Restore it from a replica, or resubmit the missing CDRs"
-        fault = EncodingError("the message is damaged on the brokers' disk", where=place, hint=hint)
+        fault = EncodingError("the message is corrupt on the broker's disk", where=place, hint=hint)
         await self._store([FoundDocument(place.encode(), fault)])
         consumer.seek(partition, offset + 1)
         self._next[partition] = offset + 1

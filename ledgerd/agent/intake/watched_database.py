@@ -146,7 +146,7 @@ class DatabaseWatch:
             if failures_table is not None:
                 self._tables.append(self._make_follower(session, failures_table, calls_table=table))
             names = [followed.table.name for followed in self._tables]
-            self._log.info("database: reading calls", tables=names, platform=table.platform or "of a mapping")
+            self._log.info("database: reading calls", tables=names, platform=table.platform or "custom mapping")
         except BaseException:
             session.close()
             raise

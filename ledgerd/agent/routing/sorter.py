@@ -137,7 +137,7 @@ class CallSorter:
                 return source
             sources.append((PendingDocument(number, b"", document_role(source), kind, 0, document), source))
         calls = assemble_calls(sources, times=JoinTimeouts(), now_ms=TIME_MS_MAX).calls
-        return calls[0].call if calls else "the documents of a held call no longer form a call"
+        return calls[0].call if calls else "the documents of a held call can no longer be assembled into a call"
 
     def _wait_ms(self, source: Source) -> int:
         """Return how long a document waits before its call is examined."""

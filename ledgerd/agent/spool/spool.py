@@ -195,7 +195,9 @@ class Spool:
         size = sum(len(document) + HEADER_BYTES for _, document in documents)
         if size > GROUP_BYTES_MAX or any(len(document) > DOCUMENT_BYTES_MAX for _, document in documents):
             expected = f"at most {DOCUMENT_BYTES_MAX} bytes each and {GROUP_BYTES_MAX} bytes in total"
-            raise EncodingError("too large for the spool", where="documents", expected=expected, actual=size)
+            raise EncodingError(
+                "the documents are too large for the spool", where="documents", expected=expected, actual=size
+            )
         self._check_room(size)
         end = self._position_for_group(size)
         data, after = encode_frames(documents, end, time_ms)
@@ -399,7 +401,7 @@ class Spool:
             first = segments[0] if segments else 1
             cursor = SpoolPosition(first, 0, first)
             if segments:
-                self.notices.append("no readable cursor: everything in the spool will be delivered again")
+                self.notices.append("the spool cursor is unreadable: everything in the spool will be delivered again")
             write_cursor(self._directory, cursor)
         for segment in [segment for segment in segments if segment < cursor.segment]:
             self._path(segment).unlink()
@@ -427,7 +429,9 @@ class Spool:
         position = cursor if cursor.segment == segment else SpoolPosition(segment, 0, segment)
         size = path.stat().st_size
         if size < position.offset:
-            self.notices.append(f"{path}: ends at {size}, but records up to {position.offset} were delivered")
+            self.notices.append(
+                f"{path}: the file ends at byte {size}, but records up to byte {position.offset} were delivered"
+            )
             return SpoolPosition(position.sequence, 0, position.sequence)
         data = _read(path, position.offset, size - position.offset)
         begin, index = position.offset, 0
@@ -442,10 +446,10 @@ class Spool:
             position = SpoolPosition(segment, begin + index, header.sequence + 1)
         rest = data[position.offset - begin :]
         if rest and not is_interrupted_write(rest, position.offset):
-            self.notices.append(f"{path} at {position.offset}: {len(rest)} bytes are corrupt")
+            self.notices.append(f"{path} at byte {position.offset}: {len(rest)} bytes are corrupt")
             return SpoolPosition(position.sequence + 1, 0, position.sequence + 1)
         if rest:
-            self.notices.append(f"{path} at {position.offset}: removed {len(rest)} bytes of an incomplete write")
+            self.notices.append(f"{path} at byte {position.offset}: removed {len(rest)} bytes of an incomplete write")
         return position
 
 

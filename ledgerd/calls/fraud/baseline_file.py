@@ -74,13 +74,15 @@ def decode_baselines(data: bytes, home: str) -> Baselines:
     if (header.version, header.home) != (VERSION, home):
         expected, actual = f"version {VERSION}, country {home}", f"version {header.version}, country {header.home}"
         raise EncodingError(
-            "created by another version or for another country",
+            "the baseline was created by another version or for another country",
             where="fraud baseline",
             expected=expected,
             actual=actual,
         )
     if header.week.began_ms < EARLIEST_MS:
-        raise EncodingError("created while the clock was not set", where="fraud baseline", actual=header.week.began_ms)
+        raise EncodingError(
+            "the baseline was created while the clock was not set", where="fraud baseline", actual=header.week.began_ms
+        )
     return Baselines(home, header.week, tables)
 
 

@@ -67,7 +67,7 @@ class FalseAnswerDetector:
         is_quick = 0 < call.answered_ms < call.begun_ms + QUICK_ANSWER_MS
         shares = (
             (country.answered, call.answered_ms > 0, "answered"),
-            (country.at_once, is_quick, "answered at once"),
+            (country.at_once, is_quick, "answered immediately"),
         )
         found = []
         for share, hit, how in shares:

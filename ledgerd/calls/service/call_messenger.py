@@ -183,7 +183,9 @@ class CallMessenger:
         """
         key, time_ms = self._node.key, now_ms()
         if len(raw) > limits.NOTICE_BYTES_MAX:
-            raise FieldError("too long", where="raw", expected=f"<= {limits.NOTICE_BYTES_MAX} bytes", actual=len(raw))
+            raise FieldError(
+                "the message is too long", where="raw", expected=f"<= {limits.NOTICE_BYTES_MAX} bytes", actual=len(raw)
+            )
         if not time_ms < until_ms <= time_ms + limits.NOTICE_LIFE_MS_MAX:
             raise FieldError("must be within the next hour", where="until_ms", expected=f"> {time_ms}", actual=until_ms)
         if name is not None and len(name) != NAME_BYTES:

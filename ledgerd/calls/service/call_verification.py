@@ -177,7 +177,7 @@ class CallVerification:
         if not to or not member_id:
             # It is kept all the same: it may come to a member, forwarded or with its number written in another way.
             self.sent.on_announcement_failed(name)
-            unread = "the callee is not an international number: check the node's region option"
+            unread = "the called number is not in international format: check the node's region option"
             return replace(result, why="no member serves the callee's number" if to else unread)
         # Even if it is to be refused: a proxy that sends it all the same does not send a forged call.
         message = CallAnnouncement(name, by or WITHHELD, to, call_id_hash, now_ms())

@@ -79,7 +79,7 @@ def read_authorities(roots: Path) -> dict[bytes, x509.Certificate]:
                 reason=str(error),
             )
     if not authorities:
-        raise ConfigError("contains no valid certificate", where=str(roots), expected="PEM")
+        raise ConfigError("the file contains no valid certificate", where=str(roots), expected="PEM")
     return authorities
 
 

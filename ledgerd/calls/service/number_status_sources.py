@@ -115,7 +115,7 @@ def _read_file(path: Path) -> StatusLookup:
     except OSError as error:
         raise ConfigError(f"cannot be read: {error.strerror}", where=str(path)) from None
     except (UnicodeDecodeError, csv.Error):
-        raise ConfigError("neither a CSV file nor an SQLite database", where=str(path)) from None
+        raise ConfigError("the file is neither a CSV file nor an SQLite database", where=str(path)) from None
 
 
 class NumberStatusDatabase:
@@ -135,7 +135,9 @@ class NumberStatusDatabase:
         if others:
             expected = "digits with the country code, e.g. +442079460101"
             raise ConfigError(
-                f"numbers in an invalid format: {others}", where=f"{path}: table numbers", expected=expected
+                f"the table contains numbers in an invalid format: {others}",
+                where=f"{path}: table numbers",
+                expected=expected,
             )
 
     def _connect(self) -> sqlite3.Connection:

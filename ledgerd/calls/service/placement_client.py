@@ -40,7 +40,9 @@ def make_client_tls(own: Path) -> ssl.SSLContext:
         context.load_cert_chain(own)
     except (OSError, ValueError) as error:
         hint = "Append the certificate to the file: cat certificate.pem >> key.pem"
-        raise ConfigError(f"contains no certificate for this key: {error}", where=str(own), hint=hint) from None
+        raise ConfigError(
+            f"the file contains no certificate for this key: {error}", where=str(own), hint=hint
+        ) from None
     return context
 
 

@@ -96,7 +96,7 @@ class PlacementService:
         body = await read_body(request, content_type=CONTENT_TYPE, bytes_max=TOKEN_BYTES_MAX)
         passports = parse_passports(body.decode("ascii", "replace"))
         if not passports or callee not in passports[0].callees or abs(now_s - passports[0].signed_s) > FRESH_S:
-            raise EncodingError("not a recent PASSporT for a call to this number", where="body")
+            raise EncodingError("the PASSporT is invalid, has expired, or is not for this called number", where="body")
         name = self.placed.add(callee, passports, now_s)
         run_in_background(self._remove_if_forged(callee, name, passports))
         return web.Response(status=201, headers={"Location": f"/cps/{callee}/ppts/{name}"})
@@ -130,7 +130,7 @@ class PlacementService:
         certificate = load_certificate(request.transport.get_extra_info("ssl_object").getpeercert(binary_form=True))
         code = carrier_code(certificate)
         if not code or await self._verifier.is_revoked([certificate]):
-            raise Forbidden("not a valid carrier certificate", where="certificate")
+            raise Forbidden("invalid carrier certificate", where="certificate")
         return code
 
 

@@ -52,7 +52,7 @@ class RegistrationFile:
         except FileNotFoundError:
             return
         except (InvalidTag, ValueError, msgspec.DecodeError, OSError) as error:
-            reason = str(error) or "written with another node key"
+            reason = str(error) or "the file was written with a different node key"
             get_log("calls").warning("registrations file: reading failed, users register again", reason=reason)
 
     async def keep_saving(self, registrations: Registrations) -> None:

@@ -198,7 +198,9 @@ class RemoteObjects(FrameConnection):
 
 
 def _service_down_error() -> ServiceDown:
-    return ServiceDown("the call service process is not running", hint="It is starting. Retry in a few seconds")
+    return ServiceDown(
+        "the call service process is not running", hint="The process is starting. Retry in a few seconds"
+    )
 
 
 @cache

@@ -192,7 +192,7 @@ class UserRegistrations:
             pass
         finally:
             del self._registering[carrier, request_id]
-        hint = f"Register at a node of {carrier}, or try again later"
+        hint = f"Register with a node of {carrier}, or retry later"
         raise ServiceDown("the number's carrier is not responding", where="card", actual=carrier, hint=hint)
 
     def _add(self, kept: KeptRegistration) -> bool:

@@ -136,7 +136,7 @@ class UserSubscriptions:
         if len(same) >= SAME_NUMBER_MAX or len(self._subscriptions) >= SUBSCRIPTIONS_MAX:
             expected = f"at most {SAME_NUMBER_MAX} per number and {SUBSCRIPTIONS_MAX} in total"
             raise Overloaded(
-                "too many subscriptions", where="number", expected=expected, hint="Close one, or try again later"
+                "too many subscriptions", where="number", expected=expected, hint="Close a subscription, or retry later"
             )
         subscription = self._subscriptions[number] = _Subscription(digits, public_key, is_screening)
         self._by_number.setdefault(digits, []).append(subscription)
@@ -206,7 +206,7 @@ class UserSubscriptions:
         if not call.commitment and not self._count_against_limit(
             "record", call.number, RECORDS_AT_ONCE, 1, RECORDS_EVERY_MS
         ):
-            raise TooManyRequests("too many records for this number", where="record", hint="Try again in a minute")
+            raise TooManyRequests("too many records for this number", where="record", hint="Retry in a minute")
         call.commitment = commitment
         return True
 

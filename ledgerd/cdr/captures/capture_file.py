@@ -62,7 +62,7 @@ class CaptureFile:
     def frames(self) -> Iterator[Frame]:
         """Yield the frames in the order of the file. Raises EncodingError where it is damaged."""
         if not self._fill(24) or not is_capture(self._buffer):
-            raise EncodingError("not a packet capture", where="file", expected="pcap or pcapng")
+            raise EncodingError("the file is not a packet capture", where="file", expected="pcap or pcapng")
         return self._pcapng_frames() if self._buffer.startswith(_PCAPNG) else self._pcap_frames()
 
     def _fill(self, size: int) -> bool:

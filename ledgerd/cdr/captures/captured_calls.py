@@ -54,7 +54,7 @@ class CaptureReader:
         if not self._tracker.counts.messages:
             hint = "; ".join(self.notes()[1:]) or "SIP over TLS, WebSocket or SCTP cannot be read"
             found = format_count(self._packets, "packet")
-            raise EncodingError("the capture has no SIP messages", where="file", actual=found, hint=hint)
+            raise EncodingError("the capture contains no SIP messages", where="file", actual=found, hint=hint)
         yield self._cdrs
 
     def notes(self) -> list[str]:
@@ -68,7 +68,7 @@ class CaptureReader:
             (counts.unmatched + counts.late + counts.flooded, "SIP messages that match no call in the capture"),
             (counts.invalid, "invalid SIP messages"),
             (self._truncated, "SIP messages ignored because the snapshot length truncated them (use tcpdump -s 0)"),
-            (self._decoder.incomplete_packets, "packets with missing IP fragments (a filter by port drops them)"),
+            (self._decoder.incomplete_packets, "packets with missing IP fragments (a port filter drops them)"),
             (self._tcp.gaps, "gaps in TCP streams"),
             *((count, f"packets of the unsupported link type {link}") for link, count in links.items()),
             (counts.uncertain, "calls whose record is uncertain, e.g. because the capture ends before their BYE"),

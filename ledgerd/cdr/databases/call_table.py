@@ -200,7 +200,7 @@ def _unknown_table_error(session: Session) -> ConfigError:
         f"SELECT table_name FROM information_schema.tables WHERE table_schema = {here}"  # noqa: S608 - fixed text
         f" ORDER BY table_name LIMIT {TABLES_NAMED_MAX}"
     )
-    names = ", ".join(name or "" for (name,) in rows) or "no tables that this user can read"
+    names = ", ".join(name or "" for (name,) in rows) or "no tables readable by this user"
     expected = f"a table={session.address.table}" if session.address.table else ", ".join(known_table_names())
     hint = "Grant SELECT on it, or name a table of your own with table= and its mapping: docs/connect/databases.md"
     return ConfigError(

@@ -258,7 +258,7 @@ def check_document_size(document: bytes) -> None:
     """Raise EncodingError for a document with more than DOCUMENT_BYTES_MAX bytes."""
     if len(document) > DOCUMENT_BYTES_MAX:
         expected = f"at most {DOCUMENT_BYTES_MAX} bytes"
-        raise EncodingError("too long", where="cdr", expected=expected, actual=f"{len(document)} bytes")
+        raise EncodingError("the CDR is too long", where="cdr", expected=expected, actual=f"{len(document)} bytes")
 
 
 def decode_or_none(text: bytes | str, kind: type[T]) -> T | None:

@@ -185,7 +185,7 @@ class Values:
             if value:
                 return value
         actual = "no such field" if names[0] not in self._values else "an empty string"
-        raise FieldError("missing", where=self.path(names[0]), expected="a non-empty string", actual=actual)
+        raise FieldError("missing value", where=self.path(names[0]), expected="a non-empty string", actual=actual)
 
     def integer(self, name: str, most: int, least: int = 0) -> int | None:
         """Return an integer, written ``12`` or ``12.0``; None if it is not set. Raises FieldError."""
@@ -283,7 +283,7 @@ def _is_too_long(value: str) -> bool:
 def _check_length(value: str, where: str) -> str:
     if _is_too_long(value):
         expected = f"at most {TEXT_BYTES_MAX} bytes"
-        raise FieldError("too long", where=where, expected=expected, actual=f"{len(value)} characters")
+        raise FieldError("the value is too long", where=where, expected=expected, actual=f"{len(value)} characters")
     return value
 
 
@@ -316,7 +316,7 @@ def decode_object(document: bytes) -> dict[str, Any]:
     """Decode a JSON object. Raises EncodingError, or FieldError for other JSON."""
     found = decode_json(document, _AS_WRITTEN)
     if not isinstance(found, dict):
-        raise FieldError("not a CDR", where="cdr", expected="a JSON object", actual=type(found).__name__)
+        raise FieldError("invalid CDR", where="cdr", expected="a JSON object", actual=type(found).__name__)
     return found
 
 

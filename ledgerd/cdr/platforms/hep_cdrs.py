@@ -34,7 +34,7 @@ from ledgerd.sip.calls import Call, Side
 
 NAME: Final = "hep"
 PPM: Final = 1_000_000
-NO_ROUND_TRIP: Final = "the round trip is unknown without RTCP: the MOS assumes no network delay"
+NO_ROUND_TRIP: Final = "the round-trip time is unknown without RTCP: the MOS assumes no network delay"
 
 FIELDS_BY_OBSERVER: Final[Mapping[Observer, str]] = {
     Observer.CALLER: "rtcp_a",

@@ -141,7 +141,7 @@ def _parse_in_exact_format(text: str, form: str, zone: tzinfo, field: str) -> da
     if form == "iso":
         if len(text) <= DAY_CHARACTERS_MAX or text.isdecimal():
             # In a text of only digits, Python would take one digit for the separator between day and time.
-            raise ValueError("not a date and time")
+            raise ValueError("invalid date and time")
         if _HOUR_24.match(text):
             raise ValueError("invalid hour")
         return datetime.fromisoformat(text)
@@ -232,7 +232,7 @@ def choose_times(
     if not found:
         has_end = end or (setup and durations[0] is not None) or (answer and durations[1] is not None)
         if not has_end or (not setup and not answer):
-            raise FieldError("missing", where="setup, end", expected="two of setup, end and duration")
+            raise FieldError("missing value", where="setup, end", expected="two of setup, end and duration")
         named = (("setup", setup), ("answer", answer), ("end", end))
         shown = (f"{name} {times_ms[0]}" for name, times_ms in named if times_ms)
         actual = f"{', '.join(shown)} ms"

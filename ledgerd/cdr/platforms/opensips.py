@@ -163,11 +163,13 @@ def _answered_times(values: Values, duration_ms: int) -> CallTimes:
     answer_s = _unix_time_s(values)
     if answer_s is None:
         expected, found = "seconds since 1970", values.exact_text("time") or "none"
-        raise FieldError("missing", where=values.path("time"), expected=expected, actual=found)
+        raise FieldError("missing value", where=values.path("time"), expected=expected, actual=found)
     end_ms = answer_s * 1000 + duration_ms
     if end_ms > TIME_MS_MAX:
         expected = "an end before the year 2100"
-        raise FieldError("too long", where=values.path("ms_duration"), expected=expected, actual=duration_ms)
+        raise FieldError(
+            "the duration is too long", where=values.path("ms_duration"), expected=expected, actual=duration_ms
+        )
     setup_s = _invite_time_s(values, answer_s) or answer_s - _ringing_s(values)
     return CallTimes(min(setup_s, answer_s) * 1000, answer_s * 1000, end_ms)
 
@@ -175,14 +177,14 @@ def _answered_times(values: Values, duration_ms: int) -> CallTimes:
 def _missed_times(values: Values, sip_code: int, duration_ms: int | None) -> CallTimes:
     """Return the times of a failed attempt, whose ``time`` is that of its INVITE in whole seconds."""
     if sip_code < 300:
-        expected = "ms_duration, in E_ACC_CDR, or a sip_code of 300 or more"
+        expected = "ms_duration in an E_ACC_CDR event, or a sip_code of 300 or higher"
         found = values.raw_text("ms_duration") or values.raw_text("duration") or "none"
         hint = (
             ""
             if found != "none"
             else "Enable the cdr flag of do_accounting: E_ACC_EVENT does not describe a complete call"
         )
-        raise FieldError("missing", where=values.path("ms_duration"), expected=expected, actual=found, hint=hint)
+        raise FieldError("missing value", where=values.path("ms_duration"), expected=expected, actual=found, hint=hint)
     time_s = _unix_time_s(values)
     if duration_ms and time_s:
         # These values are left over from the previous call.
@@ -193,7 +195,7 @@ def _missed_times(values: Values, sip_code: int, duration_ms: int | None) -> Cal
     setup_s = _invite_time_s(values, time_s) or time_s
     if setup_s is None:
         expected = "seconds since 1970"
-        raise FieldError("missing", where=values.path("time"), expected=expected, actual="none")
+        raise FieldError("missing value", where=values.path("time"), expected=expected, actual="none")
     return CallTimes(setup_s * 1000, 0, (setup_s + _ringing_s(values)) * 1000)
 
 

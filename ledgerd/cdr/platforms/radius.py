@@ -205,7 +205,7 @@ def _call_id_and_time(request: _AccountingRequest) -> tuple[str, str]:
         return unique, ""
     own = request.text(*_OWN_IDS)
     if not own:
-        raise FieldError("missing", where="Acct-Session-Id", expected="a call identifier", actual="none")
+        raise FieldError("missing value", where="Acct-Session-Id", expected="a call identifier", actual="none")
     begun = request.text("h323-setup-time", "NET-Setup-Time", "Event-Timestamp")
     # If only the time of arrival is known, a repeated request may be a second later, but nearly always in the same
     # hour.

@@ -206,7 +206,7 @@ async def test_of_a_long_post_the_refused_ones_are_listed() -> None:
         (2000, 2000, "end_time"),
     ]
     assert "results" not in found
-    assert found["detail"].startswith("2 of 2,500 were rejected")
+    assert found["detail"].startswith("2 of 2,500 records were rejected")
     reply, found = await desk.ask(b"[" + b",".join([CDR] * 1001) + b"]")
     assert (reply.status, found) == (202, {"kept": 1001, "refused_count": 0, "refused": []})
 

@@ -99,7 +99,7 @@ def test_paths_are_judged_as_by_openssl(tmp_path):
 def test_authority_that_may_only_sign_lists_issues_no_certificates():
     root = make_root()
     lister = root.issue("STI-PA CRL", uses=["crl_sign"], critical=[x509.BasicConstraints(True, 0)])
-    with pytest.raises(UntrustedCertificate, match="may not sign certificates"):
+    with pytest.raises(UntrustedCertificate, match="is not allowed to sign certificates"):
         TrustedAuthorities([root.certificate]).find_certificate_path(lister.issue("carrier").chain, time.time())
 
 
@@ -108,8 +108,11 @@ def test_signer_is_limited_by_its_key_usage_and_its_authority():
     delegated = root.issue("carrier's CA", code="1234", uses=["key_cert_sign"])
     for holder, problem in (
         (delegated.issue("same carrier", code="1234"), ""),
-        (delegated.issue("other carrier", code="5678"), "its authority is limited to the service provider code 1234"),
-        (delegated, "its key usage does not include digital signatures"),
+        (
+            delegated.issue("other carrier", code="5678"),
+            "the issuing authority is limited to the service provider code 1234",
+        ),
+        (delegated, "the certificate's key usage does not include digital signatures"),
         (root.issue("no carrier"), "no valid service provider code (TNAuthorizationList)"),
     ):
         path = TrustedAuthorities([root.certificate]).find_certificate_path(holder.chain, time.time())

@@ -447,7 +447,7 @@ def test_coarse_clocks_do_not_put_times_out_of_order(step_ms, answer_after_ms, e
     record, _, warnings = build_record(call, CarrierProfile(KEY), SALTS)
     assert (record.answer_ms - setup_ms, record.end_ms - setup_ms) == expected
     assert warnings == [
-        f"times rounded to {step_ms} ms were out of order: the later events were moved to match the earlier ones"
+        f"times rounded to {step_ms} ms were out of order: the later events were adjusted to match the earlier ones"
     ]
     assert RULES.check_record(record) is None
 

@@ -283,8 +283,8 @@ def test_a_date_that_may_be_two_is_provisional_if_the_rate_depends_on_it(tmp_pat
         ("start,duration,called\n2026-12-10 10:00,60,Anna\n", "no telephone numbers"),
         ("start,duration\n2026-12-10 10:00,60\n", "no called number column found"),
         ("start,duration,called\n", "the file contains no calls"),
-        ("<!DOCTYPE html>\n<p>Your session has ended", "this is a web page"),
-        ("%PDF-1.7\n", "this is a PDF"),
+        ("<!DOCTYPE html>\n<p>Your session has ended", "the file is a web page"),
+        ("%PDF-1.7\n", "the file is a PDF"),
     ],
 )
 def test_non_call_file_gets_a_readable_error(text: str, words: str, tmp_path: Path) -> None:
@@ -304,7 +304,7 @@ def test_damaged_file_gets_a_readable_error(data: bytes, tmp_path: Path) -> None
     ours, theirs = tmp_path / "a.csv", tmp_path / "b.bin"
     ours.write_text(PLAIN)
     theirs.write_bytes(data)
-    with pytest.raises(ConfigError, match=r"cannot be (decompressed|read as a spreadsheet)") as caught:
+    with pytest.raises(ConfigError, match=r"cannot (decompress the file|read the file as a spreadsheet)") as caught:
         Comparison(ours, theirs)
     assert caught.value.where == str(theirs)
 

@@ -41,7 +41,7 @@ def test_a_profile_from_a_windows_editor_is_read(encoding) -> None:
         ("country = 44", "a.toml: invalid value: .*country"),
         ('timezone = "Mars"', "a.toml: timezone: "),
         ('increment = "often"', "a.toml: increment: "),
-        ('period = "2026-12"', "period belongs to a single check"),
+        ('period = "2026-12"', "period applies to a single check"),
         ('[letter]\nname = "x"', "unknown field"),
     ],
 )

@@ -85,7 +85,7 @@ def test_error_is_shown_in_four_lines(day: tuple[Path, dict[str, object]], tmp_p
     folder, _ = day
     missing = run("--ours", tmp_path / "none.csv", "--theirs", folder / "theirs.csv")
     assert (missing.returncode, missing.stdout) == (1, "")
-    assert missing.stderr.startswith("error: cannot be read\n  where: ")
+    assert missing.stderr.startswith("error: cannot read the file\n  where: ")
     target = run(
         "--ours", folder / "ours.csv", "--theirs", folder / "theirs.csv", "--json", tmp_path / "no" / "such.json"
     )

@@ -41,7 +41,7 @@ def test_an_archive_has_its_tables_alone(tmp_path: Path) -> None:
 
 
 def test_damaged_or_non_table_file_is_refused(tmp_path: Path) -> None:
-    for content, why in ((gzip.compress(ROWS.encode())[:-9], "cannot be decompressed"), (b"%PDF-1.7", "a PDF")):
+    for content, why in ((gzip.compress(ROWS.encode())[:-9], "cannot decompress the file"), (b"%PDF-1.7", "a PDF")):
         file = tmp_path / "calls.csv"
         file.write_bytes(content)
         with pytest.raises(ConfigError, match=why):
@@ -113,7 +113,7 @@ def test_quotes_are_in_pairs_on_every_line(tmp_path: Path, rows: str, repaired: 
 def test_a_binary_asn1_file_is_named_as_such(tmp_path):
     record = bytes.fromhex("a01e800100810891440297641010f1820926121010000f2b0000830141840100")
     (tmp_path / "cdr.dat").write_bytes(b"\x30\x82\x0c\x80" + record * 100)
-    with pytest.raises(ConfigError, match=r"this is a binary ASN\.1 file"):
+    with pytest.raises(ConfigError, match=r"the file is in binary ASN\.1 format"):
         extract_tables(tmp_path / "cdr.dat", tmp_path)
 
 

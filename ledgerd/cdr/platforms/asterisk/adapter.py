@@ -207,7 +207,7 @@ def asterisk_column_names(row: Sequence[str]) -> tuple[str, ...]:
     more = len(row) - len(COLUMNS)
     if not 0 <= more <= 5:
         hint = "List the file's columns in the columns option of sources.asterisk"
-        raise FieldError("not a Master.csv row", where="cdr", expected="16 to 21 columns", actual=len(row), hint=hint)
+        raise FieldError("invalid Master.csv row", where="cdr", expected="16 to 21 columns", actual=len(row), hint=hint)
     new = NEW_COLUMNS if more >= 3 else ()
     optional = more - len(new)
     if optional == 2:
@@ -295,7 +295,7 @@ def _times(values: Values, settings: AsteriskSettings, is_answered: bool) -> tup
     has_answer = _has_answer_time(values)
     answer = _read_time(values, "answer", order) if is_answered and has_answer else None
     if has_answer and not is_answered:
-        values.notes.append("answer time left out: the disposition says the call was not answered")
+        values.notes.append("answer time left out: according to the disposition, the call was not answered")
     for name, written in (("answer", answer), ("end", end)):
         if written is not None:
             found[name], is_skipped = possible_later_times(
@@ -309,7 +309,9 @@ def _times(values: Values, settings: AsteriskSettings, is_answered: bool) -> tup
     step_ms = max(start.step_ms, end.step_ms, answer.step_ms if answer else 1)
     if is_answered and not answer:
         if talk_ms is None or talk_ms > times.end_ms - times.setup_ms:
-            raise FieldError("missing", where="answer", expected="a time, or billsec within the call", actual="none")
+            raise FieldError(
+                "missing value", where="answer", expected="a time, or billsec within the call", actual="none"
+            )
         times = times._replace(answer_ms=times.end_ms - talk_ms)
         values.notes.append("the answered call has no answer time: it was calculated from the end time and talk time")
     times = refine_times(times, duration_ms, talk_ms, step_ms)

@@ -152,7 +152,7 @@ def _call_id(fields: CucmRow, cluster: str) -> str:
     """Return the global call id, which CDRs and CMRs share: ``StandAloneCluster/2/48553``."""
     manager, call = (fields.number(name) for name in _CALL_ID)
     if not call:
-        raise FieldError("missing", where=_CALL_ID[1], expected="a number above 0")
+        raise FieldError("missing value", where=_CALL_ID[1], expected="a number greater than 0")
     return f"{cluster or fields.text('globalCallId_ClusterID')}/{manager}/{call}"
 
 
@@ -236,12 +236,12 @@ def _times(fields: CucmRow) -> tuple[int, int, int]:
     )
     for name, time_ms in (("dateTimeOrigination", setup_ms), ("dateTimeDisconnect", end_ms)):
         if not time_ms:
-            raise FieldError("missing", where=name, expected="seconds since 1970")
+            raise FieldError("missing value", where=name, expected="seconds since 1970")
     first_ms = answer_ms or end_ms
     if setup_ms > first_ms + CLOCKS_APART_MS:
         expected = f"at most {first_ms // 1000} s"
         raise FieldError(
-            "later than the answer or end of the call",
+            "this time is later than the answer or end of the call",
             where="dateTimeOrigination",
             expected=expected,
             actual=setup_ms // 1000,
@@ -249,7 +249,10 @@ def _times(fields: CucmRow) -> tuple[int, int, int]:
     if end_ms < answer_ms:
         expected = f"at least {answer_ms // 1000} s"
         raise FieldError(
-            "earlier than the answer", where="dateTimeDisconnect", expected=expected, actual=end_ms // 1000
+            "this time is earlier than the answer time",
+            where="dateTimeDisconnect",
+            expected=expected,
+            actual=end_ms // 1000,
         )
     duration_s = fields.optional_number("duration", U32_MAX) or 0
     if duration_s and not answer_ms:
@@ -257,7 +260,10 @@ def _times(fields: CucmRow) -> tuple[int, int, int]:
     elif duration_s and abs(end_ms - answer_ms - duration_s * 1000) > CLOCKS_APART_MS:
         expected = f"{(end_ms - answer_ms) // 1000} s from connection to end"
         raise FieldError(
-            "does not match the connect and disconnect times", where="duration", expected=expected, actual=duration_s
+            "the duration does not match the connect and disconnect times",
+            where="duration",
+            expected=expected,
+            actual=duration_s,
         )
     return min(setup_ms, first_ms), answer_ms, end_ms
 

@@ -33,7 +33,7 @@ MEDIA_TYPES_OF_FORMS: Final = frozenset(
 
 LOST: Final = "LOSE_RACE"
 """The hangup cause of a leg to a telephone that rang together with others, until another one answered."""
-ANSWERED_ELSEWHERE: Final = "another telephone of the group answered"
+ANSWERED_ELSEWHERE: Final = "another phone in the ring group answered"
 
 LEAD_PACKETS: Final = 10
 """The number of packets after which FreeSWITCH begins to compute the MOS. Until then, it reports the initial value,
@@ -129,7 +129,7 @@ def _channel_of_json(document: bytes, notes: list[str]) -> Channel:
 def _channel_of_xml(document: bytes, notes: list[str]) -> Channel:
     cdr, is_broken_off = parse_xml(document)
     if is_broken_off:
-        notes.append("content after <variables> left out: expected XML")
+        notes.append("content after <variables> left out: invalid XML")
     return _make_channel(cdr, "call-stats", document, notes)
 
 
@@ -137,7 +137,7 @@ def _make_channel(cdr: Mapping[str, Any], statistics: str, document: bytes, note
     """Return the channel of a decoded CDR. statistics: the name of the field with the media statistics."""
     variables = cdr.get("variables")
     if not isinstance(variables, Mapping):
-        raise FieldError("missing", where="variables", expected="an object", actual=type(variables).__name__)
+        raise FieldError("missing value", where="variables", expected="an object", actual=type(variables).__name__)
     flows = cdr.get("callflow")
     # The first call flow is the latest: its times are those of the whole call.
     flow = _dict_or_empty(flows[0] if isinstance(flows, list) and flows else flows)
@@ -177,7 +177,7 @@ def _shorten_document(text: str, variables: Mapping[str, object], notes: list[st
     """Return the document's text, or only its short variables if the record cannot hold all of it."""
     if 4 * len(text) <= PRIVATE_TEXT_MAX or len(text.encode("utf-8", "replace")) <= PRIVATE_TEXT_MAX:
         return text
-    notes.append("the document is too long to keep: the raw record contains only its short variables")
+    notes.append("the document is too long to store in full: the raw record contains only its short variables")
     decoded = {name: variables.get(name) for name in variables}
     short = {name: value for name, value in decoded.items() if len(str(value)) <= LONG_VALUE_CHARACTERS}
     raw = json.dumps({"variables": short}, sort_keys=True, separators=(",", ":"))
@@ -295,7 +295,7 @@ def _times(channel: Channel) -> tuple[int, int, int]:
     for name, time_ms in (("start_uepoch", setup_ms), ("end_uepoch", end_ms)):
         if not time_ms:
             where = channel.variables.path(name)
-            raise FieldError("missing", where=where, expected="microseconds since 1970", actual="none")
+            raise FieldError("missing value", where=where, expected="microseconds since 1970", actual="none")
     if not answer_ms:
         talk_ms = channel.variables.optional_number("billmsec", TIME_MS_MAX)
         answer_ms = end_ms - talk_ms if talk_ms else 0

@@ -66,7 +66,7 @@ def decode_post(body: bytes, opening: bytes) -> str:
     text = decode_utf8(_from_base64(body)).strip()
     if not text or text[0].encode() not in opening:
         expected = f"a CDR that begins with {opening.decode()[0]}, plain, URL-encoded or base64"
-        raise EncodingError("not a CDR", where="cdr" if is_form else "body", expected=expected)
+        raise EncodingError("invalid CDR", where="cdr" if is_form else "body", expected=expected)
     return text.removesuffix("\0")
 
 

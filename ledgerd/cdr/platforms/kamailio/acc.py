@@ -96,7 +96,7 @@ def read_line(document: bytes) -> Source:
     method = fields.required("method")
     code = int(parse_sip_status(fields.text("sip_code")) or fields.integer("sip_code", 699, 100) or 0) or None
     if code is None:
-        raise FieldError("missing", where="sip_code", expected="100 to 699", actual="none")
+        raise FieldError("missing value", where="sip_code", expected="100 to 699", actual="none")
     if method == "INVITE":
         return _read_invite(fields, code, raw)
     if method == "BYE":
@@ -109,7 +109,11 @@ def read_line(document: bytes) -> Source:
 def _read_invite(fields: Fields, code: int, raw: str) -> Source:
     if code < 200:
         raise FieldError(
-            "not a final response", where="sip_code", expected="200 to 699", actual=code, hint="Set early_media to 0"
+            "the SIP status is not a final response",
+            where="sip_code",
+            expected="200 to 699",
+            actual=code,
+            hint="Set early_media to 0",
         )
     answered = code < 300
     if not answered and "setup_time" in fields.names() and fields.raw_text("setup_time") == "":
@@ -208,7 +212,9 @@ def _time_and_precision(fields: Fields) -> tuple[int, int]:
     text = repr(value) if isinstance(value, float) else str(value)
     if isinstance(value, bool) or not isinstance(value, int | float | str) or value == "":
         found = "none" if value in (None, "") else type(value).__name__
-        raise FieldError("missing", where="time", expected="seconds since 1970; acc_time_mode 0, 1 or 2", actual=found)
+        raise FieldError(
+            "missing value", where="time", expected="seconds since 1970; acc_time_mode 0, 1 or 2", actual=found
+        )
     if ":" in text:
         expected, hint = (
             "seconds since 1970",

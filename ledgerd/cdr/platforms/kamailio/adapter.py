@@ -304,7 +304,7 @@ def _required(values: Mapping[str, str], name: str) -> str:
     value = values.get(name, "")
     if not value:
         found = "an empty string" if name in values else "no such field"
-        raise FieldError("missing", where=name, expected="a non-empty string", actual=found)
+        raise FieldError("missing value", where=name, expected="a non-empty string", actual=found)
     return value
 
 
@@ -354,7 +354,10 @@ def _times(values: Mapping[str, str]) -> tuple[int, int, int, int]:
         end_ms = max(start_ms, min(end_ms, _time(values, "final_time")))
     if end_ms < start_ms:
         raise FieldError(
-            "earlier than start_time", where="end_time", expected=f"at least {start_ms} ms", actual=f"{end_ms} ms"
+            "this time is earlier than start_time",
+            where="end_time",
+            expected=f"at least {start_ms} ms",
+            actual=f"{end_ms} ms",
         )
     # The start of a failed dialog is its creation, which may be a millisecond before ``setup_time``.
     limit_ms = start_ms if answered else end_ms

@@ -83,7 +83,7 @@ def decode_each_value(document: bytes) -> dict[str, Any]:
 def checked_object(document: object) -> dict[str, Any]:
     """Return ``document`` if it is a JSON object. Raises FieldError."""
     if not isinstance(document, dict):
-        raise FieldError("not a CDR", where="cdr", expected="a JSON object", actual=type(document).__name__)
+        raise FieldError("invalid CDR", where="cdr", expected="a JSON object", actual=type(document).__name__)
     return document
 
 

@@ -193,7 +193,7 @@ def read_mapping(name: str, file: str | None, preset: str | None, timezone: str 
                 "the mapping file is too large", where=file, expected=f"at most {MAPPING_BYTES_MAX} bytes"
             )
     except OSError as error:
-        raise ConfigError("cannot be read", where=file, actual=error.strerror) from None
+        raise ConfigError("cannot read the mapping file", where=file, actual=error.strerror) from None
     return parse_mapping(name, toml_text(data, file), file, timezone)
 
 

@@ -66,7 +66,7 @@ def make_mapped_call(mapping: CdrMapping, row: object, raw: str) -> SourceCall:
     from_tag = values.identifier(sources["from_tag"]) if "from_tag" in sources else ""
     if not call_id or (is_placeholder(call_id) and is_placeholder(from_tag)):
         expected = "a unique call identifier"
-        raise FieldError("missing", where=sources["call_id"].name, expected=expected, actual=call_id)
+        raise FieldError("missing value", where=sources["call_id"].name, expected=expected, actual=call_id)
     codec = _codec(mapping, values)
     return SourceCall(
         call_id=call_id,

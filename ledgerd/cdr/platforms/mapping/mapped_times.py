@@ -32,7 +32,7 @@ from ledgerd.cdr.redundant_figures import compare_durations
 from ledgerd.tables.dates import DateOrder, ParsedTime, parse_date
 
 SKIPPED: Final = "a local time does not exist because of a clock change: the offset before the change was used"
-INEXACT: Final = "the times are not accurate to the second because a spreadsheet has rounded them"
+INEXACT: Final = "the times are not accurate to the second because a spreadsheet rounded them"
 
 NOT_TOLD: Final = "the ringing time is unknown: recorded as zero"
 SECOND_MS: Final = 1000
@@ -94,7 +94,7 @@ def find_times(mapping: CdrMapping, values: RowValues, order: DateOrder = "") ->
         durations = durations._replace(duration=0)
         values.notes.append(NOT_TOLD)
     if answered == "true" and not answer and durations.talk is None:
-        raise FieldError("missing", where="answer", expected="an answer time or talk time for an answered call")
+        raise FieldError("missing value", where="answer", expected="an answer time or talk time for an answered call")
     step_ms = max(mapping.time_step_ms, step_ms)
     if durations.duration and durations.talk and durations.duration < durations.talk <= durations.duration + SECOND_MS:
         # One of the durations was rounded down to whole seconds, the other one up.

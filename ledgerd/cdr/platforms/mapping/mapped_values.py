@@ -243,7 +243,7 @@ class RowValues:
             mark = "" if thousands else re.sub(r"[^.,]", "", text)
             hint = f'If this is a thousands separator, set thousands = "{mark[0]}"' if mark else ""
             shown = mask_text(text)
-            raise FieldError("not a number", where=source.name, expected=expected, actual=shown, hint=hint)
+            raise FieldError("invalid number", where=source.name, expected=expected, actual=shown, hint=hint)
         return number
 
 

@@ -291,7 +291,7 @@ class _MappingParser(TomlTables):
     def _check_complete(self, mapping: CdrMapping) -> None:
         """Raise ConfigError if a mapping lacks required fields, or names a column that does not exist."""
         if "call_id" not in mapping.sources:
-            raise self.error("call.call_id", "missing", expected="the column that identifies the call")
+            raise self.error("call.call_id", "missing option", expected="the column that identifies the call")
         if {"group", "variant"} <= mapping.sources.keys():
             raise self.error("call", "group and variant are mutually exclusive", expected="one of them")
         times = set(mapping.clocks)
@@ -377,17 +377,19 @@ class _MappingParser(TomlTables):
         next_day = self.flag(value, "next_day", default=False, key=key)
         if next_day and field == "setup":
             raise self.error(
-                f"{key}.next_day", "next_day cannot be used on the setup time", expected="next_day on answer or end"
+                f"{key}.next_day", "next_day cannot be used for the setup time", expected="next_day on answer or end"
             )
         zone = self._time_zone(value["timezone"], f"{key}.timezone") if "timezone" in value else self._zone
         epoch_in = None
         if "epoch_in" in value:
             if field != "setup":
-                raise self.error(f"{key}.epoch_in", "epoch_in applies only to the setup time", expected="on setup")
+                raise self.error(
+                    f"{key}.epoch_in", "epoch_in applies only to the setup time", expected="epoch_in on setup"
+                )
             epoch_in = self._source("epoch_in", {"column": value["epoch_in"], "optional": True}, f"{key}.epoch_in")
         is_fallback = self.flag(value, "fallback", default=False, key=key)
         if is_fallback and field != "setup":
-            raise self.error(f"{key}.fallback", "only the setup time can be a fallback", expected="on setup")
+            raise self.error(f"{key}.fallback", "fallback applies only to the setup time", expected="fallback on setup")
         return TimeSource(source, form, zone, next_day, epoch_in, is_fallback=is_fallback)
 
     def _duration_source(self, field: str, value: Any) -> QuantitySource:
@@ -395,7 +397,9 @@ class _MappingParser(TomlTables):
         is_sum = self.flag(table, "sum", default=False, key=key)
         is_check_only = self.flag(table, "check_only", default=False, key=key)
         if is_check_only and field != "talk":
-            raise self.error(f"{key}.check_only", "only the talk time can be check-only", expected="on talk")
+            raise self.error(
+                f"{key}.check_only", "check_only applies only to the talk time", expected="check_only on talk"
+            )
         value = {name: each for name, each in table.items() if name not in {"sum", "check_only"}} if table else value
         span = self._quantity_source(field, value, key, SPAN_UNITS, "s")
         span = replace(span, is_span=True, is_check_only=is_check_only)
@@ -431,7 +435,9 @@ class _MappingParser(TomlTables):
     def _quality_source(self, table: dict[str, Any], key: str) -> QualitySource:
         self.check_keys(table, ("observer", "method", "band", "kind", *MEASURES), key)
         if "mos" not in table and not table.keys() >= {"rtt", "jitter", "loss"}:
-            raise self.error(f"{key}.mos", "missing", expected="the column with the MOS, or rtt, jitter and loss")
+            raise self.error(
+                f"{key}.mos", "missing option", expected="the column with the MOS, or rtt, jitter and loss"
+            )
         quantities: dict[str, QuantitySource] = {}
         for name in MEASURES:
             if name not in table:
@@ -491,7 +497,7 @@ class _MappingParser(TomlTables):
         self.check_keys(table, (*_SKIP_TESTS, "optional"), key)
         tests = [test for test in _SKIP_TESTS if test in table]
         if len(tests) != 1:
-            raise self.error(key, "exactly one test is required", expected=", ".join(_SKIP_TESTS))
+            raise self.error(key, "exactly one skip condition is required", expected=", ".join(_SKIP_TESTS))
         (test,) = tests
         words = self.texts(table[test] if isinstance(table[test], list) else [table[test]], key)
         source = self._source("skip", {"column": column, "optional": table.get("optional", False)}, key)

@@ -215,11 +215,11 @@ def decode_block(text: str) -> dict[str, int | None]:
     data = decode_packet(text)
     if len(data) != BLOCK.size:
         found = f"{len(data)} bytes" if data else "no hex or base64"
-        raise FieldError("not a VoIP metrics block", where="block", expected=f"{BLOCK.size} bytes", actual=found)
+        raise FieldError("invalid VoIP metrics block", where="block", expected=f"{BLOCK.size} bytes", actual=found)
     block_type, _, words, _ssrc, *values = BLOCK.unpack(data)
     if (block_type, words) != (BLOCK_TYPE, BLOCK_WORDS):
         expected, actual = f"type {BLOCK_TYPE}, length {BLOCK_WORDS}", f"type {block_type}, length {words}"
-        raise FieldError("not a VoIP metrics block", where="block", expected=expected, actual=actual)
+        raise FieldError("invalid VoIP metrics block", where="block", expected=expected, actual=actual)
     del values[-4]  # the reserved octet after rx_config
     return dict(zip(BOUNDS, values, strict=True))
 

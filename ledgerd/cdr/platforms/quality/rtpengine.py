@@ -64,7 +64,7 @@ def read_rtpengine_response(method: QualityMethod, document: bytes) -> SourcePar
         raise FieldError("the rtpengine query failed", where="result", expected="ok", actual=reason)
     if "tags" not in fields.names() and fields.text("warning"):
         raise FieldError(
-            "rtpengine does not know this call", where="tags", expected="the call's participants", actual="a warning"
+            "rtpengine has no record of this call", where="tags", expected="the call's participants", actual="a warning"
         )
     tags = fields.member("tags")
     if tags is None or len(tags.names()) > SIDES_MAX:

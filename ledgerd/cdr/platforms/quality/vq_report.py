@@ -164,7 +164,7 @@ def read_report(document: bytes) -> SourcePart:
     report = parse_lines(text)
     if not report.kind:
         expected = "VQSessionReport, VQIntervalReport or VQAlertReport"
-        raise FieldError("not a voice quality report", where="document", expected=expected)
+        raise FieldError("invalid voice quality report", where="document", expected=expected)
     join = ("call-id", _call_id(report.names))
     notes: list[str] = []
     local, remote = (
@@ -207,7 +207,7 @@ def _call_id(names: Mapping[str, str]) -> str:
     """Return the Call-ID, if necessary from ``DialogID``, which also contains the tags."""
     words = (names.get("callid") or names.get("dialogid", "").partition(";")[0] or names.get("call-id", "")).split()
     if not words:
-        raise FieldError("missing", where="CallID", expected="the Call-ID of the call", actual="none")
+        raise FieldError("missing value", where="CallID", expected="the Call-ID of the call", actual="none")
     return words[0]
 
 

@@ -206,7 +206,7 @@ def _parse_json(line: str) -> SegmentRequest | None:
     if _TIME_OF_DAY.fullmatch(time):
         time = f"{values.get('date', '')} {time}".strip()
     if not time:
-        raise FieldError("missing", where="time", expected=f"one of {', '.join(_JSON_TIMES)}", actual="none")
+        raise FieldError("missing value", where="time", expected=f"one of {', '.join(_JSON_TIMES)}", actual="none")
     octets, method, status = (
         next((values[name] for name in names if values.get(name)), "")
         for names in (_JSON_OCTETS, _JSON_METHODS, _JSON_STATUSES)

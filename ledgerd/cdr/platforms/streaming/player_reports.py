@@ -88,7 +88,7 @@ def read_session(document: bytes) -> SourceCall:
     begun_ms = _time_ms(fields, "start")
     begun_ms = playback.begun_ms if begun_ms is None else begun_ms
     if begun_ms is None:
-        raise FieldError("missing", where="start", expected="the time when playback was requested", actual="none")
+        raise FieldError("missing value", where="start", expected="the time when playback was requested", actual="none")
     setup_ms, answer_ms, end_ms = _times(fields, playback, begun_ms)
     side = fields.text("side").lower()
     if side not in _SIDES and side:
@@ -218,7 +218,10 @@ def _times(fields: Fields, playback: Playback, begun_ms: int) -> tuple[int, int,
     end_ms = setup_ms + startup_ms if reported_ms is None else reported_ms + shift_ms
     if end_ms < setup_ms:
         raise FieldError(
-            "earlier than the start of the session", where="end", expected=f"at least {setup_ms}", actual=end_ms
+            "this time is earlier than the start of the session",
+            where="end",
+            expected=f"at least {setup_ms}",
+            actual=end_ms,
         )
     if not played_ms:
         return setup_ms, 0, min(end_ms, TIME_MS_MAX)

@@ -57,7 +57,7 @@ async def test_what_comes_again_when_it_is_too_late_for_new_ones_is_known(tmp_pa
         reasons = [reason.split(" (")[0] for _, reason in parts.reasons()]
     assert reasons == [
         "record.end_ms: the call ended before the chain's record window",
-        "HTTP 409: a record of this call and leg was already submitted with different content",
+        "HTTP 409: a record for this call and leg was already submitted with different content",
     ]
 
 
@@ -86,7 +86,7 @@ async def test_other_content_and_what_cannot_be_a_record_are_dead_letters(tmp_pa
     assert reasons == [
         "building: end_time: invalid time",
         "building: no adapter for kind 99",
-        "building: HTTP 409: a record of this call and leg was already submitted with different content",
+        "building: HTTP 409: a record for this call and leg was already submitted with different content",
         "building: record.end_ms: the call ended before the chain's record window",
     ]
 

@@ -26,8 +26,8 @@ def keys(*roles: str, standing: str = "active", key_id: bytes = KEY.key_id) -> N
     [
         (keys("submit"), ""),
         (keys("node", "submit"), ""),
-        (keys("govern"), "the submit key may not sign records: it has the role govern"),
-        (keys("submit", standing="revoked"), "the submit key may not sign records: it is revoked"),
+        (keys("govern"), "the submit key is not allowed to sign records: it has the role govern"),
+        (keys("submit", standing="revoked"), "the submit key is not allowed to sign records: it is revoked"),
         (keys("submit", key_id=bytes(20)), "the submit key is not registered for this member on the chain"),
         (NodeAnswer(404, b""), None),
         (NodeAnswer(0, b"nobody there"), None),
@@ -52,7 +52,7 @@ async def test_problem_is_logged_once_and_again_when_resolved() -> None:
     with capture_logs() as said:
         assert [await own_key.ask_node_about_key() for _ in range(5)] == [False, True, True, True, True]
     assert [(one["log_level"], one["event"]) for one in said] == [
-        ("error", "the submit key may not sign records: it has the role govern"),
+        ("error", "the submit key is not allowed to sign records: it has the role govern"),
         ("info", "submit key may sign records"),
     ]
     assert set(asked) == {f"http://node.test/v1/keys?member_id={MEMBER}"}

@@ -191,7 +191,7 @@ async def test_an_agent_with_a_full_disk_makes_way_for_others(monkeypatch: pytes
     await read_all(second)
     assert sorted(other.kept) == [cdr("a"), cdr("b")]
     has_room, now_s = False, now_s + 3600
-    with pytest.raises(StoreError, match="staying out of its consumer group"):
+    with pytest.raises(StoreError, match="not participating in its consumer group"):
         await one.poll()
     has_room, full.failure = True, None
     await one.poll()

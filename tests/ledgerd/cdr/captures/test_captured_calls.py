@@ -107,7 +107,7 @@ def test_a_tcp_segment_that_was_not_captured_loses_only_its_message() -> None:
 @pytest.mark.parametrize(
     ("capture", "error"),
     [
-        (capture_of(call_with_audio()[1][:9]), "has no SIP messages"),
+        (capture_of(call_with_audio()[1][:9]), "contains no SIP messages"),
         (capture_of(PACKETS[:1]) + b"\xff" * 16, "damaged: invalid length"),
         (capture_of(PACKETS[:1])[:20] + b"\x7f\0\0\0" + capture_of(PACKETS[:1])[24:], "unsupported link type 127"),
     ],

@@ -55,7 +55,7 @@ def test_the_lines_are_checked_against_the_printed_total(tmp_path):
 
 def test_a_scan_is_refused(tmp_path):
     Image.new("L", (200, 280), 255).save(tmp_path / "scan.pdf")
-    with pytest.raises(ConfigError, match="page 1: this is a scanned image"):
+    with pytest.raises(ConfigError, match="page 1: the page is a scanned image"):
         read_document(tmp_path / "scan.pdf")
 
 

@@ -135,9 +135,9 @@ def test_telephone_that_lost_to_another_one_has_no_record():
     cdr = json.loads(CANCELLED)
     cdr["variables"]["hangup_cause"] = "LOSE_RACE"
     document = json.dumps(cdr).encode()
-    with pytest.raises(FieldError, match="another telephone"):
+    with pytest.raises(FieldError, match="another phone"):
         JSON.validate_or_parse(document)
-    assert "another telephone" in JSON.skip_reason(document)
+    assert "another phone" in JSON.skip_reason(document)
     assert JSON.skip_reason(CANCELLED) == ""
 
 
@@ -543,7 +543,7 @@ def test_xml_that_goes_wrong_behind_the_variables():
     """FreeSWITCH leaves all that follows ``<!`` as it is; what it had encoded before that stands."""
     document = A_LEG_XML.replace(b"<caller_id_name>", b"<caller_id_name><!- Tom & Jerry", 1)
     call, expected = call_of_xml(document), call_of_xml(A_LEG_XML)
-    assert call.notes == ("content after <variables> left out: expected XML",)
+    assert call.notes == ("content after <variables> left out: invalid XML",)
     assert structs.replace(call, raw="", notes=()) == structs.replace(expected, raw="")
 
 
@@ -564,7 +564,9 @@ def test_only_the_latest_call_flow_counts():
 def test_document_too_long_to_keep():
     """The call is taken over all the same; of the raw record the short variables stay."""
     call = call_of(changed(sip_long="y" * 70_000))
-    assert call.notes == ("the document is too long to keep: the raw record contains only its short variables",)
+    assert call.notes == (
+        "the document is too long to store in full: the raw record contains only its short variables",
+    )
     kept = json.loads(call.raw)["variables"]
     assert kept["sip_call_id"] == "a84b4c76e66710@192.0.2.17"
     assert "sip_long" not in kept
