@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 import structlog
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 if TYPE_CHECKING:
     from xdist.scheduler import Scheduling
@@ -24,9 +24,12 @@ QUICK_CASES = 8
 """How many cases of each parametrized test ``./scripts/test --quick`` runs."""
 
 # A machine with other work to do is no reason to fail: properties are held, times are not measured here.
-# Each run draws other examples.
-settings.register_profile("house", deadline=None, max_examples=50)
-settings.register_profile("quick", deadline=None, max_examples=QUICK_EXAMPLES)
+# The examples are seeded; --hypothesis-profile=random draws others in each run.
+settings.register_profile(
+    "house", deadline=None, max_examples=50, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
+)
+settings.register_profile("quick", settings.get_profile("house"), max_examples=QUICK_EXAMPLES)
+settings.register_profile("random", settings.get_profile("house"), derandomize=False)
 settings.load_profile("house")
 
 # Begun in the background of a script, this ignores interrupts, and so would the programs that tests interrupt.

@@ -6,18 +6,14 @@ keys: docs/start/join.md, "Found a chain".
 
 from __future__ import annotations
 
-import contextlib
-import json
-import random
-import socket
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import cycle, islice
 from pathlib import Path
 from types import MappingProxyType
 from typing import Final
 
 import msgspec
+import tomlkit
 
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
@@ -25,6 +21,7 @@ from ledger.genesis import Genesis, Parameters, genesis_to_json
 from ledgerd.config.options import Address
 from ledgerd.runtime.keyfile import new_secret, new_token, read_key, read_tokens, write_key, write_private
 from ledgerd.setup.founding import DEFAULT_PARAMETERS, Founder, make_genesis
+from ledgerd.setup.free_ports import HOST, free_ports
 from p2p.addresses import is_loopback
 
 GRID_ZONES: Final = ("GB", "DE", "FR", "PL", "NO", "US", "ES", "SE")
@@ -39,13 +36,6 @@ ENERGY: Final = {
     "intensity_table": "ember-2026",
 }
 """The table ``[energy]`` of a node's configuration in a test network."""
-HOST: Final = "127.0.0.1"
-FREE_PORTS: Final = range(12_000, 32_000)
-"""Ports for test networks. They are below those that Linux assigns to other programs, because some time passes between
-choosing a port and listening on it.
-"""
-_BEGIN: Final = random.choice(FREE_PORTS)  # noqa: S311 - a port, not a secret
-_PORTS: Final = cycle([*range(_BEGIN, FREE_PORTS.stop), *range(FREE_PORTS.start, _BEGIN)])
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,25 +104,6 @@ class Cluster:
     def genesis_file(self) -> Path:
         """Return the path of the chain's genesis file."""
         return self.directory / "genesis.json"
-
-
-def free_ports(count: int) -> list[int]:
-    """Return ports from FREE_PORTS on which nobody listens. Raises ConfigError if there are too few.
-
-    This process gets a port again only after it got all others. Each process begins at a random port, so that two of
-    them hardly ever choose the same one.
-    """
-    ports: list[int] = []
-    candidates = islice(_PORTS, len(FREE_PORTS))
-    while len(ports) < count:
-        port = next(candidates, None)
-        if port is None:
-            expected = f"{count} free ports from {FREE_PORTS.start} to {FREE_PORTS.stop - 1}"
-            raise ConfigError("too few free ports", where=HOST, expected=expected, actual=len(ports))
-        with socket.socket() as probe, contextlib.suppress(OSError):
-            probe.bind((HOST, port))
-            ports.append(port)
-    return ports
 
 
 def make_cluster(
@@ -269,8 +240,5 @@ def _node_toml(node: ClusterNode, genesis: Path, peers: list[str], *, is_joining
 
 
 def _format_toml(values: Mapping[str, object], grid_zone: str) -> str:
-    """Return options and the section ``[energy]`` as TOML. All values are written as JSON, which is valid in TOML."""
-    energy = {**ENERGY, "grid_zone": grid_zone}
-    lines = [f"{name} = {json.dumps(value)}\n" for name, value in values.items()]
-    lines += ["\n[energy]\n", *(f"{name} = {json.dumps(value)}\n" for name, value in energy.items())]
-    return "".join(lines)
+    """Return options and the section ``[energy]`` as TOML."""
+    return tomlkit.dumps({**values, "energy": {**ENERGY, "grid_zone": grid_zone}})

@@ -32,7 +32,8 @@ from ledgerd.calls.announcements import TOTAL_MAX, Announcements
 from ledgerd.calls.messages import CallAnnouncement
 from ledgerd.remote.api_client import ApiFault
 from ledgerd.remote.governance import TransactionSubmitter
-from ledgerd.setup.cluster import Cluster, ClusterNode, free_ports
+from ledgerd.setup.cluster import Cluster, ClusterNode
+from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import LocalNode
 
 PREFIXES: Final = ("4420", "4930", "3314", "3906")

@@ -24,8 +24,8 @@ from ledger.genesis import genesis_from_json
 from ledgerd.config.options import NodeConfig
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import read_key
-from ledgerd.setup.cluster import HOST, free_ports
 from ledgerd.setup.development import make_development_chain
+from ledgerd.setup.free_ports import HOST, free_ports
 from ledgerd.setup.local_processes import STOP_SECONDS
 
 RECORDS = scaled(2_000_000, 2_000)

@@ -12,7 +12,7 @@ from ledger.block import Vote
 from ledger.crypto import PrivateKey
 from ledger.genesis import Role
 from ledger.state_entries import KeyEntry, KeyStatus
-from ledgerd.setup.cluster import HOST, free_ports
+from ledgerd.setup.free_ports import HOST, free_ports
 from p2p.messages import Message, Votes, encode_message
 from p2p.transport import Transport, TransportConfig
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from benchmarks.processes import cpu_s, pid_of, running_cluster
 from benchmarks.report import Figure
 from benchmarks.scale import scaled
-from ledgerd.setup.cluster import HOST, free_ports
+from ledgerd.setup.free_ports import HOST, free_ports
 from ledgerd.setup.local_processes import STOP_SECONDS
 
 SETTLE_S = scaled(5.0, 0.1)

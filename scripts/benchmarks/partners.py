@@ -39,8 +39,8 @@ from ledgerd.settlement.agreements.proposal import draft_offer, send_offer
 from ledgerd.settlement.agreements.proposed_terms import ProposedTerms
 from ledgerd.settlement.ledger.settlement_client import SettlementClient
 from ledgerd.settlement.periods import format_day
-from ledgerd.setup.cluster import HOST, free_ports
 from ledgerd.setup.founding import Founder, make_genesis
+from ledgerd.setup.free_ports import HOST, free_ports
 
 PARTNERS = scaled(20, 1)
 CALLS = scaled(40_000, 20)

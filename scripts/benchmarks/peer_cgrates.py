@@ -16,7 +16,7 @@ from typing import Final
 from benchmarks.peer_programs import START_S, built, running, until_listening
 from benchmarks.processes import cpu_s
 from benchmarks.side_by_side import Measured
-from ledgerd.setup.cluster import free_ports
+from ledgerd.setup.free_ports import free_ports
 
 VERSION: Final = "v0.10.0"
 """The newest that there is as a Go module."""

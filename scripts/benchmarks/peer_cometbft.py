@@ -22,7 +22,7 @@ import msgspec
 from benchmarks.peer_programs import built, running
 from benchmarks.processes import cpu_s
 from benchmarks.side_by_side import Measured, rest_s
-from ledgerd.setup.cluster import free_ports
+from ledgerd.setup.free_ports import free_ports
 
 VERSION: Final = "v0.38.17"
 NODES: Final = 4

@@ -13,7 +13,7 @@ import msgspec
 from benchmarks.peer_programs import built, built_feeder, running, until_listening
 from benchmarks.processes import cpu_s
 from benchmarks.side_by_side import Measured
-from ledgerd.setup.cluster import free_ports
+from ledgerd.setup.free_ports import free_ports
 
 TESSERA: Final = "v1.0.4"
 IMMUDB: Final = "v1.10.0"

@@ -33,6 +33,7 @@ from benchmarks.way_documents import (
     make_documents,
     make_hep_packets,
 )
+from ledgerd.setup.free_ports import free_ports
 
 CORES: Final = 2
 RECORDS: Final = scaled(600_000, 2_000)
@@ -128,9 +129,7 @@ def run() -> list[Figure]:
 def _measure_mirror() -> Figure:
     """Mirror SIP messages to an agent, as fast as it reads them, until their calls are final."""
     packets = make_hep_packets(MIRRORED_CALLS)
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port = probe.getsockname()[1]
+    (port,) = free_ports(1)
     with beside_a_node(f"--hep=127.0.0.1:{port}") as served:
         while not _listens(port):
             time.sleep(POLL_S)

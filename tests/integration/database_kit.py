@@ -16,7 +16,7 @@ from typing import Any, ClassVar, Final
 import psycopg
 import pymysql
 
-from ledgerd.setup.cluster import free_ports
+from ledgerd.setup.free_ports import free_ports
 from tests.tls_kit import write_certificate
 
 START_S: Final = 60.0

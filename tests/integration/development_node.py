@@ -9,7 +9,7 @@ from pathlib import Path
 
 from harness.warm_start import start_program
 
-from ledgerd.setup.cluster import free_ports
+from ledgerd.setup.free_ports import free_ports
 from tests.integration.cluster_kit import wait_until
 
 

@@ -20,7 +20,7 @@ from typing import Any, Final
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 
-from ledgerd.setup.cluster import free_ports
+from ledgerd.setup.free_ports import free_ports
 from tests.tls_kit import write_certificate
 
 ROOT: Final = Path(__file__).parent.parent.parent

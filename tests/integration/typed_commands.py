@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from ledgerd.setup.cluster import free_ports
+from ledgerd.setup.free_ports import free_ports
 
 TYPED_S = 60
 FOLDERS = r"(?<![\w./])(?=/(?:backup|etc|mnt|opt|srv|tmp|usr|var)/)"

@@ -21,8 +21,9 @@ from siplab.places import own_addresses
 from siplab.sip import LabError
 
 from ledgerd.runtime.keyfile import write_private
-from ledgerd.setup.cluster import Cluster, ClusterNode, free_ports, make_cluster
+from ledgerd.setup.cluster import Cluster, ClusterNode, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
+from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import LocalNode, LocalProcess, stop_all
 
 COMMAND_S: Final = 120.0

@@ -30,8 +30,9 @@ from siplab.transit import Transit
 from demos.demo.settle import Carrier
 from ledgerd.cdr.partner_references import announcement_id
 from ledgerd.settlement.service.database_socket import DatabaseRequest, request_database
-from ledgerd.setup.cluster import ClusterAgent, ClusterNode, add_agent, free_ports, make_cluster
+from ledgerd.setup.cluster import ClusterAgent, ClusterNode, add_agent, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
+from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import LocalProcess, stop_all
 
 NAMES: Final = ("alpha", "beta")

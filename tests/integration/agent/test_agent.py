@@ -40,8 +40,8 @@ from ledgerd.programs.ledger_agent import running_agent
 from ledgerd.programs.ledgerd import running_node
 from ledgerd.runtime.clock import now_ms
 from ledgerd.runtime.keyfile import edit_tokens
-from ledgerd.setup.cluster import free_ports
 from ledgerd.setup.development import make_development_chain
+from ledgerd.setup.free_ports import free_ports
 from tests.ledgerd.agent.agent_kit import GENESIS, KEY, MEMBER, NODES, SECRET, World, record_key
 from tests.tls_kit import write_certificate
 from tests.waiting import WAIT_S, end_serving, until

@@ -6,7 +6,6 @@ import asyncio
 import gc
 import json
 import shutil
-import socket
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,6 +15,7 @@ from harness.warm_start import run_program, start_speaking
 
 from ledgerd.config.options import load_agent_config, read_toml
 from ledgerd.programs.ledger_agent import running_agent
+from ledgerd.setup.free_ports import free_ports
 from tests.integration.agent.test_agent import FakeNode, configure, serving
 from tests.integration.agent.test_radius import NOW_S, SECRET, radclient, stop
 from tests.integration.database_kit import PASSWORD, USER, MariaDB, missing_programs
@@ -116,9 +116,7 @@ def test_a_kamailio_is_connected_by_the_database_in_its_configuration(tmp_path: 
 async def test_calls_that_arrive_are_shown_and_not_answered(tmp_path: Path) -> None:
     """A device that gets no answer sends its calls again to the agent, which then has them."""
     (tmp_path / "clients").write_text(f"127.0.0.1 {SECRET}\n")
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as free:
-        free.bind(("127.0.0.1", 0))
-        port = free.getsockname()[1]
+    (port,) = free_ports(1)
     options = ("--senders", tmp_path / "clients", "--wait", "6", "--config", tmp_path / "agent.toml")
     command = start_speaking(*CONNECT, f"radius://127.0.0.1:{port}", *options)
     assert command.stdout is not None

@@ -27,8 +27,9 @@ from ledgerd.kafka.clients import KafkaRequestFailed, make_consumer
 from ledgerd.kafka.producer import Producer, ProducerMessage
 from ledgerd.kafka.topic_address import TopicAddress
 from ledgerd.settlement.service.database_socket import open_database
-from ledgerd.setup.cluster import Cluster, add_agent, free_ports, make_cluster
+from ledgerd.setup.cluster import Cluster, add_agent, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
+from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import AGENT, LocalProcess, stop_all
 from tests.integration.cluster_kit import Warm, WarmAgent, WarmNode, get, post, wait_until, wall_ms
 from tests.integration.kafka_kit import Broker, why_no_broker

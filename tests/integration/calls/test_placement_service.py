@@ -11,7 +11,6 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
-from aiohttp.test_utils import unused_port
 
 from ledger.errors import ConfigError
 from ledgerd.calls.announcements import IncomingCall
@@ -21,6 +20,7 @@ from ledgerd.calls.service.call_options import CallOptions
 from ledgerd.calls.service.stir_service import StirService
 from ledgerd.calls.service.stir_setup import set_up_stir_service
 from ledgerd.config.options import Address, NodeConfig
+from ledgerd.setup.free_ports import free_ports
 from tests.integration.calls.test_identity_verifier import Site, serving
 from tests.stir_kit import Holder, make_root
 from tests.waiting import until
@@ -40,7 +40,7 @@ class Network:
         self.folder, self.site, self._stack = folder, site, stack
         self.root = make_root()
         (folder / "roots.pem").write_bytes(self.root.pem)
-        self.port = unused_port()
+        (self.port,) = free_ports(1)
         url = f"https://localhost:{self.port}"
         (folder / "cps.json").write_text(json.dumps({"1-4900000000-100000000": url}))
 

@@ -16,7 +16,8 @@ import pytest
 from harness.warm_start import run_program
 
 from ledgerd.config.options import Address
-from ledgerd.setup.cluster import Cluster, ClusterNode, free_ports
+from ledgerd.setup.cluster import Cluster, ClusterNode
+from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import LocalNode, stop_all
 from tests.integration.cluster_kit import Feeder, WarmNode, get, is_final, running_cluster, wait_until
 

@@ -20,7 +20,7 @@ from cryptography.x509.oid import NameOID
 from ledger.crypto import PrivateKey
 from ledger.errors import ConfigError
 from ledger.state_entries import KeyEntry
-from ledgerd.setup.cluster import free_ports
+from ledgerd.setup.free_ports import free_ports
 from p2p import limits
 from p2p.addresses import check_url, is_loopback
 from p2p.connection import HandshakeLimiter

@@ -17,7 +17,8 @@ from typer.testing import CliRunner
 
 from ledgerd.cli.ledgerctl import app
 from ledgerd.doctor.findings import CHECKS
-from ledgerd.setup.cluster import Cluster, add_agent, free_ports
+from ledgerd.setup.cluster import Cluster, add_agent
+from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import LocalAgent
 from tests.integration.cluster.test_guards import SkewedNode, make_final, signing
 from tests.integration.cluster_kit import Feeder, WarmAgent, get, is_final, running_cluster, wait_until

@@ -20,7 +20,8 @@ import pytest
 import typer.main
 
 from ledgerd.cli.ledgerctl import app as ledgerctl
-from ledgerd.setup.cluster import Cluster, add_agent, free_ports
+from ledgerd.setup.cluster import Cluster, add_agent
+from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import LocalAgent
 from tests.integration.cluster_kit import Feeder, WarmAgent, running_cluster
 from tests.manual import read_page

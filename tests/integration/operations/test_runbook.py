@@ -27,7 +27,8 @@ from ledger.block import Vote, vote_digest
 from ledger.crypto import PrivateKey
 from ledger.genesis import chain_id_of
 from ledgerd.runtime.keyfile import read_key
-from ledgerd.setup.cluster import Cluster, add_agent, free_ports
+from ledgerd.setup.cluster import Cluster, add_agent
+from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import LocalNode, stop_all
 from p2p.messages import Votes
 from tests.integration.cluster_kit import Feeder, WarmAgent, is_final, running_cluster, wait_until

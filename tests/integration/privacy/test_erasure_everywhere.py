@@ -17,7 +17,7 @@ from harness.warm_start import run_program
 
 from ledgerd.config.options import load_agent_config
 from ledgerd.programs.ledger_agent import running_agent
-from ledgerd.setup.cluster import free_ports
+from ledgerd.setup.free_ports import free_ports
 from tests.integration.database_kit import PostgreSQL, missing_programs
 from tests.integration.development_node import development_node
 from tests.integration.privacy.test_private import forms

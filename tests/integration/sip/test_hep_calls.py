@@ -17,7 +17,7 @@ from ledger.cdr import CallRecord, ReleasedBy
 from ledger.codec import decode, decode_each
 from ledger.transaction import Transaction
 from ledgerd.config.options import Address
-from ledgerd.setup.cluster import free_ports
+from ledgerd.setup.free_ports import free_ports
 from ledgerd.sip import timers
 from tests.integration.agent.test_agent import FakeNode, agent_on, configure, serving, until
 from tests.integration.opensips_kit import Program, free_udp_port

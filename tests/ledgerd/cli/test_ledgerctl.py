@@ -8,7 +8,6 @@ import socket
 import stat
 import tomllib
 import tracemalloc
-from itertools import cycle
 from pathlib import Path
 from typing import IO
 
@@ -36,8 +35,7 @@ from ledgerd.config.options import NodeConfig, load_config
 from ledgerd.node.node_keys import read_transparency_log_key
 from ledgerd.remote import ApiFault, Client, problem_message, read_events, response_fault
 from ledgerd.runtime.keyfile import read_key, read_secret, read_tokens
-from ledgerd.setup import cluster as clusters
-from ledgerd.setup.cluster import free_ports, make_cluster
+from ledgerd.setup.cluster import make_cluster
 from ledgerd.setup.development import make_development_chain
 from ledgerd.setup.founding import Founder, make_genesis, parse_public_key
 
@@ -372,24 +370,6 @@ def test_network_new_never_mixes_with_what_is_there(ctl, tmp_path: Path) -> None
 def test_a_path_with_quotes_survives_the_configuration(tmp_path: Path) -> None:
     cluster = make_cluster(tmp_path / 'a "b" é\\', ["x"], genesis_time_ms=0)
     assert tomllib.loads(cluster.nodes[0].config.read_text())["data"] == str(cluster.nodes[0].data)
-
-
-def test_a_free_port_is_found_once_and_is_none_that_the_system_gives_to_anybody() -> None:
-    """A node that joined late found its port taken: it was of the ports that any other program gets meanwhile."""
-    ports = [*free_ports(20), *free_ports(20)]
-    assert len(set(ports)) == 40
-    assert all(1_024 <= port < 32_768 for port in ports)
-
-
-def test_a_port_that_somebody_listens_on_is_not_free(monkeypatch: pytest.MonkeyPatch) -> None:
-    taken, free = free_ports(2)
-    monkeypatch.setattr(clusters, "_PORTS", cycle([taken, free]))
-    with socket.create_server(("127.0.0.1", taken)):
-        assert free_ports(1) == [free]
-        monkeypatch.setattr(clusters, "_PORTS", cycle([taken]))
-        monkeypatch.setattr(clusters, "FREE_PORTS", range(taken, taken + 1))
-        with pytest.raises(ConfigError, match="too few free ports"):
-            free_ports(1)
 
 
 # -- the command line itself ---------------------------------------------------------------------------------------

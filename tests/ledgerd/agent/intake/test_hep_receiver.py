@@ -26,6 +26,7 @@ from ledgerd.cdr.platforms.base import Adapter, FoundDocument
 from ledgerd.cdr.platforms.hep_cdrs import make_cdr
 from ledgerd.cdr.platforms.parsed_calls import SourceCall
 from ledgerd.cdr.platforms.registry import Adapters
+from ledgerd.setup.free_ports import free_ports
 from ledgerd.sip.messages import Endpoint
 from ledgerd.sip.tracker import CallTracker
 from ledgerd.vault.vault import Vault
@@ -284,13 +285,11 @@ async def test_datagrams_that_the_system_dropped_are_counted(receiver: HepReceiv
 
 async def test_sample_shows_the_first_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     """What a person who connects a server wants to see first."""
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        probe.bind(("127.0.0.1", 0))
-        port = probe.getsockname()[1]
+    (port,) = free_ports(1)
     monkeypatch.setattr(watches, "SAMPLE_S", 0.01)
     settings = HepSettings("hep", "127.0.0.1", port, LOOPBACK)
     sampling = asyncio.create_task(sample_calls(settings, ADAPTERS["hep"], wait_s=20, calls_max=2))
-    await until(lambda: f":{port:04X} " in Path("/proc/net/udp").read_text())
+    await until(lambda: sampling.done() or f"0100007F:{port:04X} 00000000:0000" in Path("/proc/net/udp").read_text())
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
         for packet in packets():
             sender.sendto(packet, ("127.0.0.1", port))

@@ -29,7 +29,7 @@ from ledgerd.settlement.service.alerts import (
     send_difference_alerts,
 )
 from ledgerd.settlement.service.metrics import ServiceStatus, SettlementMetrics, serve_metrics
-from ledgerd.setup.cluster import free_ports
+from ledgerd.setup.free_ports import free_ports
 from tests.integration.cluster_kit import wait_until
 from tests.ledgerd.settlement.days import DAY_MS, MIDNIGHT_MS, make_day
 from tests.ledgerd.settlement.live_days import Carrier, follow
