@@ -10,8 +10,6 @@ import shlex
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, cast
 
-import tomlkit
-
 from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file, store_error_of
 from ledgerd.agent.routing.trunks import Direction, Trunk, direction_of, table_of, trunks_in
@@ -19,6 +17,8 @@ from ledgerd.carrier.directory import Carrier, locked
 from ledgerd.cdr.partner_references import ADDRESS_FIELD, INCOMING, parse_partners
 from ledgerd.config.option_values import parse_tables
 from ledgerd.config.options import read_toml
+from ledgerd.runtime.toml_tables import toml_text
+from ledgerd.runtime.toml_writer import update_toml
 
 PARTNERS: Final = "partners"
 _FIELD_AND_PATTERN: Final = re.compile(r"(?:(incoming|outgoing):)?([^=]+)=(.+)", re.DOTALL)
@@ -74,15 +74,16 @@ def write_trunks(carrier: Carrier, partner: str, trunks: Iterable[Trunk], *, kee
     with locked(carrier.path):
         present = read_trunks(carrier)
         table = table_of([*(present.get(partner, []) if keep else []), *trunks])
-        document = tomlkit.parse(carrier.trunks.read_text("utf-8-sig")) if present else tomlkit.document()
+        partners = dict(read_toml(carrier.trunks)[PARTNERS]) if present else {}
         if table:
             parse_partners({partner: table})
             _check_not_assigned(partner, table, present)
-            document.setdefault(PARTNERS, tomlkit.table(is_super_table=True))[partner] = table
-        elif partner in present:
-            del cast("dict[str, Any]", document[PARTNERS])[partner]
+            partners[partner] = table
+        else:
+            partners.pop(partner, None)
         try:
-            replace_file(carrier.trunks, tomlkit.dumps(document).encode())
+            text = toml_text(carrier.trunks.read_bytes(), str(carrier.trunks)) if carrier.trunks.exists() else ""
+            replace_file(carrier.trunks, update_toml(text, {PARTNERS: partners} if partners else {}).encode())
         except OSError as error:
             raise store_error_of(error, carrier.trunks) from None
 

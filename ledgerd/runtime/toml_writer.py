@@ -1,38 +1,36 @@
-"""Writes TOML, which the standard library can only read."""
+"""Rewrites a TOML file's settings and keeps the user's comments."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterator, Mapping
+import tomllib
+from collections.abc import Mapping, MutableMapping
+from contextlib import suppress
 from typing import Any
 
-
-def format_toml(table: Mapping[str, Any]) -> str:
-    """Return a table as a TOML document."""
-    # Unlike JSON, TOML does not allow the character DEL in a string.
-    return "\n".join([*_toml_lines(table, ""), ""]).replace("\x7f", "\\u007f")
+import tomlkit
 
 
-def _toml_lines(table: Mapping[str, Any], name: str) -> Iterator[str]:
-    """Yield a table as TOML: its values first, then the tables within it."""
-    values = {key: value for key, value in table.items() if not isinstance(value, Mapping)}
-    tables = {key: value for key, value in table.items() if isinstance(value, Mapping)}
-    if name and (values or not tables):
-        yield from ("", f"[{name}]")
-    for key, value in values.items():
-        yield f"{_toml_key(key)} = {_toml_value(value)}"
-    for key, value in tables.items():
-        yield from _toml_lines(value, f"{name}.{_toml_key(key)}" if name else _toml_key(key))
+def update_toml(text: str, table: Mapping[str, Any]) -> str:
+    """Return a document with exactly the contents of ``table``, and the comments and layout of ``text``.
+
+    If a document has dotted keys or scattered sections, tomlkit can fail with any exception, or move a value into the
+    wrong table. The document is then written from scratch, with its comment lines first.
+    """
+    plain = tomlkit.dumps(table)
+    wanted = tomllib.loads(plain)
+    with suppress(Exception):
+        document = tomlkit.parse(text)
+        _update(document, document.unwrap(), wanted)
+        if tomllib.loads(edited := document.as_string()) == wanted:
+            return edited
+    return "".join(f"{line.strip()}\n" for line in text.split("\n") if line.lstrip().startswith("#")) + plain
 
 
-def _toml_key(name: str) -> str:
-    return name if name.isascii() and name.replace("-", "").replace("_", "").isalnum() else json.dumps(name)
-
-
-def _toml_value(value: Any) -> str:
-    """Return a value as TOML, which writes texts, numbers and booleans like JSON."""
-    if isinstance(value, list | tuple):
-        return f"[{', '.join(map(_toml_value, value))}]"
-    if isinstance(value, Mapping):
-        return "{ " + ", ".join(f"{_toml_key(key)} = {_toml_value(each)}" for key, each in value.items()) + " }"
-    return json.dumps(value, ensure_ascii=False) if isinstance(value, str | int | float) else str(value)
+def _update(document: MutableMapping[str, Any], present: Mapping[str, Any], wanted: Mapping[str, Any]) -> None:
+    for key in present.keys() - wanted.keys():
+        del document[key]
+    for key, value in wanted.items():
+        if isinstance(value, dict) and isinstance(present.get(key), dict):
+            _update(document[key], present[key], value)
+        elif present.get(key) != value:
+            document[key] = value

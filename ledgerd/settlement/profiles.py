@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import msgspec
+import tomlkit
 
 from ledger.errors import ConfigError
 from ledgerd.runtime.keyfile import read_small_file
 from ledgerd.runtime.spelling import suggest_name
-from ledgerd.runtime.toml_writer import format_toml
 from ledgerd.settlement.prices.price_list_reader import DeckTerms
 from ledgerd.settlement.reading.choices import Choices
 
@@ -89,4 +89,4 @@ def format_profile(profile: Profile) -> str:
     table = {name: value for name, value in choices.items() if name not in NOT_SAVED and value != defaults[name]}
     if letter := msgspec.to_builtins(profile.letter):
         table[_LETTER] = letter
-    return _COMMENT + format_toml(table)
+    return _COMMENT + tomlkit.dumps(table)

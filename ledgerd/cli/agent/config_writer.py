@@ -17,7 +17,8 @@ from ledger.errors import ConfigError
 from ledger.storage.durable_files import replace_file
 from ledgerd.agent.discovery.source import CallSource
 from ledgerd.cdr.databases.address import parse_database_address
-from ledgerd.runtime.toml_writer import format_toml
+from ledgerd.runtime.toml_tables import toml_text
+from ledgerd.runtime.toml_writer import update_toml
 
 LOCAL_NODE_URL: Final = "http://127.0.0.1:8080"
 DEVELOPMENT_FOLDER: Final = Path("ledgerd-data/dev")
@@ -107,13 +108,13 @@ def choose_password_file(source: CallSource, folder: Path) -> tuple[CallSource, 
 def save_config(path: Path, settings: Mapping[str, Any], password_file: Path | None, password: str) -> None:
     """Write the configuration, and the database password to its own file. Raises ConfigError.
 
-    All users may read a new configuration file. An existing one keeps its permissions.
+    All users may read a new configuration file. An existing one keeps its permissions and comments.
     """
     try:
         if password_file is not None:
             replace_file(password_file, password.encode())
-        mode = path.stat().st_mode if path.exists() else 0o644
-        replace_file(path, format_toml(settings).encode())
+        mode, text = (path.stat().st_mode, toml_text(path.read_bytes(), str(path))) if path.exists() else (0o644, "")
+        replace_file(path, update_toml(text, settings).encode())
         path.chmod(mode & 0o777)
     except OSError as error:
         raise ConfigError(f"cannot be written: {error.strerror}", where=str(path)) from None
