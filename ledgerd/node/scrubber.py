@@ -14,7 +14,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, ClassVar, Final, NamedTuple
 
 from ledger.codec import Count, Wire, decode, encode
 from ledger.errors import EncodingError, LedgerError, StoreDamaged, StoreError
@@ -76,10 +76,13 @@ class ScrubProgress(Wire, frozen=True):
     found: list[DamagedPlace]
 
 
-def pause_after(took_s: float, size: int, *, left_bytes: int, left_s: float) -> float:
-    """Return the seconds to pause after reading ``size`` bytes in ``took_s``, to finish the round in time."""
+def pause_after(took_s: float, size: int, *, left_bytes: int, left_s: float, scrubbers: int = 1) -> float:
+    """Return the seconds to pause after reading ``size`` bytes in ``took_s``, to finish the round in time.
+
+    scrubbers: how many share this process's hundredth of a core.
+    """
     due_s = left_s * size / max(left_bytes, size, 1) - took_s
-    return max(PAUSE_RATIO_MIN * took_s, min(PAUSE_RATIO_MAX * took_s, due_s))
+    return max(PAUSE_RATIO_MIN * took_s, min(PAUSE_RATIO_MAX * scrubbers * took_s, due_s))
 
 
 def describe_damage(error: LedgerError) -> str:
@@ -93,6 +96,9 @@ def describe_damage(error: LedgerError) -> str:
 
 class Scrubber:
     """Verifies all stored data of a node or an agent, round after round."""
+
+    _running: ClassVar[set[Scrubber]] = set()
+    """The scrubbers of this process: ``ledgerd serve`` has one for each chain."""
 
     def __init__(
         self,
@@ -145,10 +151,14 @@ class Scrubber:
 
     async def run(self) -> None:
         """Verify all data again and again, until cancelled."""
-        await self.check_damaged_places()
-        while True:
-            await self.run_round()
-            await asyncio.sleep(PAUSE_S)
+        self._running.add(self)
+        try:
+            await self.check_damaged_places()
+            while True:
+                await self.run_round()
+                await asyncio.sleep(PAUSE_S)
+        finally:
+            self._running.discard(self)
 
     async def run_round(self) -> None:
         """Read and verify all data once, or the rest of an interrupted round."""
@@ -185,7 +195,8 @@ class Scrubber:
         """Pause between two steps, longer if the process is busy and there is time."""
         spent_s = (self._clock() - self._begun_ms) / 1000
         left_s = self._period_ms / 1000 - spent_s
-        delay_s = pause_after(took_s, size, left_bytes=self._size() - self._read, left_s=left_s)
+        left_bytes, scrubbers = self._size() - self._read, max(1, len(self._running))
+        delay_s = pause_after(took_s, size, left_bytes=left_bytes, left_s=left_s, scrubbers=scrubbers)
         while True:
             cpu_s, began_s = time.process_time(), time.monotonic()
             await asyncio.sleep(delay_s)

@@ -11,6 +11,7 @@ from ledger.errors import StoreDamaged, StoreError
 from ledger.storage.store import VerifiedPortion
 from ledgerd.node import scrubber as scrubber_module
 from ledgerd.node.scrubber import PAUSE_RATIO_MAX, PAUSE_RATIO_MIN, Scrubber, pause_after
+from tests.waiting import until
 
 DAY_S = 86_400.0
 
@@ -135,6 +136,25 @@ def test_the_rest_is_as_long_as_the_time_allows() -> None:
     assert large == pytest.approx(0.2542)
     late = pause_after(0.005, megabyte, left_bytes=megabyte, left_s=-DAY_S)
     assert late == PAUSE_RATIO_MIN * 0.005
+
+
+async def test_the_scrubbers_of_a_process_share_a_hundredth_of_a_core(monkeypatch: pytest.MonkeyPatch) -> None:
+    shares = []
+
+    def note_share(_took_s, size, **options):
+        shares.append(1 / pause_after(1.0, size, **options))
+        return 0
+
+    monkeypatch.setattr(scrubber_module, "pause_after", note_share)
+    monkeypatch.setattr(scrubber_module, "BUSY_CPU_SHARE", 1_000)
+    running = [asyncio.create_task(Disk({}).scrubber().run()) for _ in range(20)]
+    await until(lambda: len(shares) >= 20)
+    for task in running:
+        task.cancel()
+    await asyncio.wait(running)
+    assert sum(shares[:20]) == pytest.approx(0.01)
+    await Disk({}).scrubber().run_round()
+    assert shares[-1] == pytest.approx(0.01)
 
 
 async def test_a_busy_node_is_left_alone_as_long_as_the_round_is_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
