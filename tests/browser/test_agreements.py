@@ -74,7 +74,7 @@ async def test_an_offer_is_declined_and_the_next_one_accepted(browser, network, 
         await refuse_bad_input(alpha, deck, tmp_path)
         await propose(alpha, "The partner's rate deck", deck)
         await beta.take_task("alpha proposes an agreement")
-        await beta.sees("billing-alpha for alpha proposed", "What you charge alpha", "0.3000")
+        await beta.sees("billing-alpha for alpha proposed", "Rates that you charge alpha", "0.3000")
         assert b"4477,UK mobile,0.12000000" in await beta.download("Download all rates")
         await beta.page.get_by_label("Comment").fill("<b>Weekly</b>, please")
         await beta.press("Decline the offer", confirm=True)
@@ -86,7 +86,7 @@ async def test_an_offer_is_declined_and_the_next_one_accepted(browser, network, 
         await beta.page.get_by_label("Billing cycle").select_option("Weekly")
         await propose(beta, "Your rate deck", deck, keys["beta"])
         await alpha.take_task("beta proposes an agreement")
-        await alpha.sees("Weekly, time zone UTC", "What beta charges you")
+        await alpha.sees("Weekly, time zone UTC", "Rates that beta charges you")
         await alpha.press("Accept the offer", confirm=True)
         await alpha.sees("Agreement 1 with beta", "billing-alpha for alpha accepted")
         await beta.go("To do")
@@ -100,7 +100,7 @@ async def test_an_offer_is_declined_and_the_next_one_accepted(browser, network, 
         await beta.page.get_by_role("link", name="Agreement 1").click()
         await beta.page.get_by_label("Governance key file").set_input_files(keys["beta"])
         await beta.press("End the agreement", confirm=True)
-        await beta.sees("when it was ended")
+        await beta.sees("This agreement has been ended")
         await check_requests(responses, keys["beta"])
         assert faults == []
     finally:
@@ -157,7 +157,7 @@ async def propose(analyst, label, deck, key=None):
     if key:
         await analyst.page.get_by_label("Governance key file").set_input_files(key)
     await analyst.press("Send the offer")
-    await analyst.sees("awaiting answer", "can accept this offer until")
+    await analyst.sees("awaiting response", "can accept this offer until")
 
 
 async def assign_trunks(alpha, carrier, agent):

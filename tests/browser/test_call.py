@@ -27,7 +27,7 @@ async def test_a_record_of_ones_own_call(page: Page, node: DevNode, faults: list
     await page.get_by_role("button", name="Start the call").press("Enter")
     await expect(page.get_by_role("button", name="Hang up")).to_be_focused()
     node.ctl("key", "add", public_key, "--role", "submit", "--key", node.home / "govern.pem")
-    await expect(page.locator("[data-standing]")).to_have_text("active, of dev")
+    await expect(page.locator("[data-standing]")).to_have_text("active, belongs to dev")
     await page.wait_for_selector("[data-packets]")
     await expect(page.locator("[data-packets]")).to_have_attribute("data-packets", re.compile(r"^(2[5-9]|[3-9]\d)\d$"))
     await page.keyboard.press("Enter")
@@ -57,7 +57,7 @@ async def test_a_record_of_ones_own_call(page: Page, node: DevNode, faults: list
 async def the_key_stays_and_cannot_be_taken_out(page: Page, public_key: str) -> None:
     await page.reload()
     await expect(page.locator("[data-public-key]")).to_have_text(public_key)
-    await expect(page.locator("[data-standing]")).to_have_text("active, of dev")
+    await expect(page.locator("[data-standing]")).to_have_text("active, belongs to dev")
     script = """async () => {
         const { loadKeys } = await import("./explorer/phone/browser_storage.js");
         const { chain_id: chainId } = await (await fetch("v1/genesis")).json();

@@ -145,9 +145,9 @@ async def test_a_node_that_shows_another_chain(page: Page, node: DevNode, receip
     await expect(page.get_by_role("alert")).to_contain_text("This node has switched to a different chain.")
     await expect(page.get_by_role("alert")).to_contain_text(chain_of(node))
     await expect(calls).to_contain_text("chain not trusted")
-    await page.get_by_role("button", name="Also trust the new chain").click()
+    await page.get_by_role("button", name="Trust the new chain as well").click()
     await answer(page, chain_of(node), "Cancel")
-    await page.get_by_role("button", name="Also trust the new chain").click()
+    await page.get_by_role("button", name="Trust the new chain as well").click()
     await answer(page, chain_of(node), "Trust this chain")
     await expect(page.get_by_role("alert")).to_have_count(0)
     await expect(calls).to_contain_text("proven, both ends signed")
@@ -207,7 +207,7 @@ async def test_the_history_on_another_device(page: Page, browser: Browser, node:
         await expect(status.get_by_role("listitem")).to_have_text(
             [
                 re.compile(r"^Line 5: The record is genuine, but the numbers or names"),
-                re.compile(r"^Line 6: This call is on a chain that this browser does not know"),
+                re.compile(r"^Line 6: This call belongs to an unknown chain"),
                 re.compile(r"^Line 7: Invalid call: a field is missing or damaged"),
                 re.compile(r"^Line 8: Invalid call"),
                 re.compile(r"^Line 9: Invalid call"),
@@ -231,7 +231,7 @@ async def test_files_of_other_kinds(page: Page, node: DevNode, receipts: list[st
         "empty.json": ("", "The file is empty."),
         "photo.jpg": (b"\xff\xd8\xff\xe0\n" * 9, "This is neither a saved call history nor a receipt."),
         "newer.jsonl": ('{"call_history": 2}\n', "This file was created by a newer release."),
-        "early.json": (receipts[0], "This call is on a chain that this browser does not know."),
+        "early.json": (receipts[0], "This call belongs to an unknown chain."),
     }
     for name, (content, reason) in refused.items():
         await choose(page, name, content)

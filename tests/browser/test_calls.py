@@ -280,10 +280,10 @@ async def test_the_other_record_is_found_by_its_place_its_receipt_or_its_time(
     await expect(page.locator("main")).to_contain_text("No relevant differences.")
     place = f"{tx_ids[1]}/3"
     await show(page, node, here)
-    await page.get_by_label("Transaction id").fill("my record")
+    await page.get_by_label("Transaction ID").fill("my record")
     await page.get_by_role("button", name="Compare").click()
-    await expect(page.get_by_role("alert")).to_contain_text("Enter 64 hexadecimal digits, a slash and a number")
-    await page.get_by_label("Transaction id").fill(f"at {place}.")
+    await expect(page.get_by_role("alert")).to_contain_text("64 hexadecimal digits, a slash and a number")
+    await page.get_by_label("Transaction ID").fill(f"at {place}.")
     await page.get_by_role("button", name="Compare").click()
     await expect(page).to_have_url(re.compile(f"{here}/{place}$"))
     (tmp_path / "receipt.json").write_bytes(node.client.get_bytes(f"/v1/records/{place}/receipt"))
@@ -320,7 +320,7 @@ STANDING: list[tuple[dict[str, Any], str]] = [
     ({"sync": {"state": "stalled"}, "pool_records": 12}, "This node has stopped. No new final block since"),
     ({"sync": {"state": "alone"}}, "too few producers are connected"),
     ({"final_age_ms": 3_600_000}, "This node has stopped. No new final block since"),
-    ({"sync": {"state": "syncing", "behind_blocks": 1200}}, "This node is catching up. 1,200 blocks behind"),
+    ({"sync": {"state": "syncing", "behind_blocks": 1200}}, "This node is catching up. It is 1,200 blocks behind"),
     ({"is_disk_full": True}, "This node's disk is full."),
     ({"is_store_damaged": True}, "This node's data is corrupted."),
 ]

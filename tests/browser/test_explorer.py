@@ -102,10 +102,10 @@ async def test_an_hour_is_one_of_calls_and_not_of_their_arrival(page: Page, node
     minute = int(time.time()) // 60
     recent = node.client.get(f"/v1/records/figures?from={(minute - 59) * 60_000}")["total"]["records"]
     records = page.locator("dl.stats dd").first
-    await expect(records).to_contain_text("calls set up in the last hour")
+    await expect(records).to_contain_text("calls started in the last hour")
     await expect(records).to_have_text(re.compile(f"^{recent:,}calls"))
-    await page.get_by_role("button", name="Last day").click()
-    await expect(records).to_contain_text("calls set up in the last day")
+    await page.get_by_role("button", name="Last 24 hours").click()
+    await expect(records).to_contain_text("calls started in the last 24 hours")
     assert int((await records.inner_text()).split()[0].replace(",", "")) >= 120 > recent
 
 
@@ -321,7 +321,7 @@ async def test_the_keyboard_reaches_everything(page: Page, node: DevNode, tx_ids
             break
     assert [where for where in reached if where[2] == "none" and where[0] != "BODY"] == []
     texts = [where[1] for where in reached]
-    assert {"dev", "Last day", "Show calls", "By hour", "All blocks", "API"} <= set(texts)
+    assert {"dev", "Last 24 hours", "Show calls", "By hour", "All blocks", "API"} <= set(texts)
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])

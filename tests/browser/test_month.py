@@ -84,7 +84,7 @@ async def correct_a_call(gamma, beta):
     await gamma.page.get_by_label("Reason for the correction").fill("BYE was lost")
     await gamma.press("Send the correction")
     await gamma.sees("Correction by gamma")
-    await beta.take_task("gamma changed 1 record")
+    await beta.take_task("gamma corrected 1 record")
     await beta.sees("BYE was lost", "billing-gamma", "UK mobile")
 
 
@@ -119,11 +119,11 @@ async def agree_on_a_note(gamma, beta):
 async def settle_with_a_gap(gamma, beta):
     """Neither side can sign without accepting the unpriced calls, and the signature says so."""
     amount = total("gamma") - NOTE
-    await gamma.take_task("with beta has no statement yet")
+    await gamma.take_task("with beta has no statement for")
     await gamma.page.get_by_label("Continue without 2 unpriced calls").check()
     await gamma.press(f"Send: beta pays you {amount}")
     await gamma.sees("awaiting approval")
-    await beta.take_task("gamma sent its statement")
+    await beta.take_task("gamma sent a statement")
     await beta.sees("The amounts agree")
     await beta.press(f"Approve: you pay gamma {amount}")
     await expect(beta.page.get_by_label("Continue without 2 unpriced calls")).to_be_focused()
@@ -135,10 +135,10 @@ async def settle_with_a_gap(gamma, beta):
 
 
 async def settle_a_dispute(alpha, beta):
-    await beta.take_task("with alpha has no statement yet")
+    await beta.take_task("with alpha has no statement for")
     await beta.press(f"Send: alpha pays you {total('beta')}")
     await beta.sees("awaiting approval")
-    await alpha.take_task("beta sent its statement")
+    await alpha.take_task("beta sent a statement")
     await alpha.sees(f"Accept differences of up to {CLAIM}", "In beta's favour")
     await alpha.page.get_by_role("link", name="Open a dispute").click()
     await alpha.sees(f"+{CLAIM}\xa0EUR for 2 calls")
@@ -146,7 +146,7 @@ async def settle_a_dispute(alpha, beta):
     await alpha.press("Open the dispute")
     await alpha.sees("Waiting for beta")
     await beta.go("To do")
-    await beta.sees("Answer by", "29 days left")
+    await beta.sees("Respond by", "29 days left")
     await beta.take_task(f"alpha claims {CLAIM}")
     await beta.sees(COMMENT, "billing-alpha for alpha claims")
     await expect(beta.region("Calls in this dispute").locator("tbody tr")).to_have_count(2)
@@ -208,7 +208,7 @@ async def check_the_margin(beta):
     margin = sum(call.charge("beta") - call.charge("gamma") for call in priced)
     await beta.go("Transit")
     await expect(beta.region("Totals")).to_contain_text(f"+{margin}\xa0EUR")
-    await beta.sees("The margin leaves out 2 calls")
+    await beta.sees("The margin excludes 2 calls")
     await expect(beta.page.locator("tbody tr").first).to_contain_text(re.compile("alphagammaGermany Berlin.*\u2212"))
 
 
@@ -244,7 +244,7 @@ async def audit(alpha, token, digest):
     await alpha.sees("audit-alpha for alpha (read-only)", "Statement with beta", digest)
     await alpha.region("Lines").get_by_role("link", name="Dispute").click()
     await alpha.region("Calls in this dispute").get_by_role("link").first.click()
-    await alpha.sees("your token also needs the private role")
+    await alpha.sees("use a token that also has the private role")
     await alpha.page.set_viewport_size({"width": 360, "height": 780})
     for section in ("To do", "Statements", "Disputes", "Corrections", "Rates", "Transit"):
         await alpha.go(section)

@@ -61,7 +61,7 @@ async def test_one_page_covers_all_partners(page, faults, services):
     await page.get_by_role("link", name="Review").click()
     await analyst.press("Accept the offer", confirm=True)
     await expect(page.locator("#live")).to_have_text("live")
-    await page.get_by_role("link", name="Check which trunks are beta's").click(timeout=CHAIN_MS)
+    await page.get_by_role("link", name="Check the trunks assigned to beta").click(timeout=CHAIN_MS)
     await analyst.sees("3 calls with no partner are being held", MARKUP)
     await analyst.assign(BETA, "beta")
     await analyst.assign(CUSTOMER, "Not a partner")

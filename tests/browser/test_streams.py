@@ -33,7 +33,7 @@ async def test_a_session_is_found_and_shown(page: Page, node: DevNode) -> None:
     await row.get_by_role("link").click()
     await expect(page.locator(".lead")).to_contain_text("Streaming session, 54.0 s played, 1 stall")
     for heading, text in (
-        ("Session", "1 · 1.5 s in total, the longest 1.5 s"),
+        ("Session", "1 · 1.5 s in total, longest 1.5 s"),
         ("Media", "AAC-LC · 128 kbit/s"),
         ("Viewing quality", "4.29 MOS by summary-1"),
         ("Renditions played", "H.264 · 25 frames/s"),

@@ -70,7 +70,7 @@ function totalsView(total, filters, order) {
         total.answered ? [" · ", h("strong", null, f.count(total.billed_s)), " s billed"] : null,
         scales.length ? [" · MOS ", scales.map((scale, place) => [place ? ", " : "", scale])] : null]),
     order === "worst" && !filters.mos_method && scales.length > 1 ? h("p", { class: "note" },
-      "MOS values of different methods are not comparable. Show only: ", total.mos.map((mos, place) => [place ? " · " : "",
+      "MOS values from different methods are not comparable. Show only: ", total.mos.map((mos, place) => [place ? " · " : "",
         h("a", { href: viewUrl("calls", { ...filters, mos_method: mos.method, order }) }, f.methodName(mos.method))])) : null,
   ];
 }
@@ -89,7 +89,7 @@ function downloadLinks(filters) {
 }
 
 function apiAddress(filters, order) {
-  return h("details", null, h("summary", null, "API address of this list"),
+  return h("details", null, h("summary", null, "API URL for this list"),
     h("pre", { tabindex: "0" }, String(new URL(`v1/records${queryString({ ...filters, order })}`, document.baseURI))));
 }
 
@@ -113,7 +113,7 @@ export function callsTable(records, codecs, caption = "Calls") {
   const today = f.utcDay(Date.now());
   const at = records.every((record) => f.utcDay(record.setup_ms) === today) ? f.utcTime : f.utcSecond;
   return h("div", { class: "calls-table" }, table(caption,
-    [["Set up, UTC"], ["Carrier"], ["Leg"], ["Ended"], ["Duration", "n"], ["Billed, s", "n"], ["Codec"], ["MOS", "n"]],
+    [["Start, UTC"], ["Carrier"], ["Leg"], ["Outcome"], ["Duration", "n"], ["Billed seconds", "n"], ["Codec"], ["MOS", "n"]],
     records.map((record) => {
       const talk = f.talkMs(record);
       return [

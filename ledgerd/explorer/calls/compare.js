@@ -37,7 +37,8 @@ async function otherRecordForm(mine, signal) {
   const goTo = (text) => {
     const [place] = text.match(/[0-9a-f]{64}\/\d{1,3}/) ?? [];
     if (place) location.hash = `#/compare/${positionOf(mine)}/${place}`;
-    else note.textContent = "Enter 64 hexadecimal digits, a slash and a number, as in the receipt.";
+    else note.textContent = "Enter the record ID as it appears in the receipt: 64 hexadecimal digits, a slash and a " +
+      "number.";
   };
   const openReceipt = async ({ target }) => {
     const text = await target.files[0]?.text();
@@ -58,17 +59,18 @@ async function otherRecordForm(mine, signal) {
       event.preventDefault();
       goTo(event.target.elements.place.value);
     } },
-    h("label", null, h("span", null, "Transaction id/index"), h("input", { name: "place", type: "text", autocomplete: "off", spellcheck: "false" })),
+    h("label", null, h("span", null, "Transaction ID/index"), h("input", { name: "place", type: "text", autocomplete: "off", spellcheck: "false" })),
     h("button", { class: "primary" }, "Compare"),
     h("label", null, h("span", null, "or the receipt that the other carrier sent"), h("input", { type: "file", accept: ".json", onchange: openReceipt }))), note),
     panel("Similar records", !near.length
-      ? h("p", { class: "empty-note" }, "No similar records of other carriers were found.")
-      : [table("Records of other carriers at that time",
-        [["Carrier"], ["Leg"], ["Set up", "n"], ["Duration", "n"], ["Longer by", "n"], ["Ended"], ["Record"]],
+      ? h("p", { class: "empty-note" }, "No similar records from other carriers were found.")
+      : [table("Other carriers' records from the same time",
+        [["Carrier"], ["Leg"], ["Start", "n"], ["Duration", "n"], ["Longer by", "n"], ["Outcome"], ["Record"]],
         near.map((other) => [other.member_id, other.leg, f.signedSeconds(other.setup_ms - mine.record.setup_ms), f.duration(f.talkMs(other)),
           f.signedSeconds(f.talkMs(other) - f.talkMs(mine.record)), sipResponseText(other.sip_code),
           h("a", { href: `#/compare/${positionOf(mine)}/${positionOf(other)}` }, "Side by side")]), { hidden: true }),
-      h("p", { class: "note" }, "Sorted by similarity of time and duration. Only a Call-ID in the receipt proves that it is the same call.")]),
+      h("p", { class: "note" }, "Sorted by how closely the time and duration match. Only the Call-ID in a receipt " +
+        "proves that two records describe the same call.")]),
   ];
 }
 
@@ -123,8 +125,8 @@ function comparisonView(sides, billing, codecs) {
         h("p", { class: "note" }, `${f.exactSeconds(f.talkMs(side.record))} of talk time`))),
       h("div", { class: more ? "apart" : "alike" }, h("h2", null, "Difference"),
         h("p", { class: "value" }, f.count(more), h("span", { class: "unit" }, " s")),
-        h("p", { class: "note" }, more ? `${who.member_id} bills more` : "Both bill the same"))),
-    choiceLinks("Billed by", BILLING.map(([name, text]) => [
+        h("p", { class: "note" }, more ? `${who.member_id} bills more` : "Both carriers bill the same duration"))),
+    choiceLinks("Billing increment", BILLING.map(([name, text]) => [
       text, viewUrl(`compare/${positionOf(one)}/${positionOf(other)}`, { billed: name === BILLING[0][0] ? "" : name }), name === billing.name])),
     recordedBeside(sides, codecs, h("p", { class: "pages" }, sides.map((side) => link(`record/${positionOf(side)}`, `${side.member_id}: full record and proof`)),
       h("a", { href: `#/compare/${positionOf(one)}` }, "Choose another record"))),
@@ -145,7 +147,8 @@ export function recordedBeside(sides, codecs, more = null, known = []) {
       h("p", { class: differing.length ? "warn" : "soft" }, differing.length
         ? `Differs: ${differing.map((row) => row.name.split(",")[0].replace(/^[A-Z](?=[a-z])/, (first) => first.toLowerCase())).join(", ")}.` : "No relevant differences."),
       sideTable(sides, rows),
-      h("p", { class: "note" }, "Each carrier measures quality, packets and energy itself, so these may differ."),
+      h("p", { class: "note" }, "Each carrier measures quality, packets and energy independently, so these values " +
+        "may differ."),
       downloadButtons("two-records", () => rows.map((row) => ({ field: row.name, [one.member_id]: row.texts[0], [`${other.member_id}${one.member_id === other.member_id ? " (2)" : ""}`]: row.texts[1], differs: row.differs }))),
       more),
   ];
@@ -172,7 +175,7 @@ function comparisonRows(sides, codecs) {
   const mean = (show) => (record) => record.quality && show(record.quality.mean);
   return [
     near("Duration", f.talkMs, f.exactSeconds, TALK_TOLERANCE_MS),
-    moment("Set up, UTC", "setup_ms"), moment("Answered, UTC", "answer_ms"), moment("Ended, UTC", "end_ms"),
+    moment("Start, UTC", "setup_ms"), moment("Answered, UTC", "answer_ms"), moment("Ended, UTC", "end_ms"),
     same("SIP response", (r) => f.sip(r.sip_code)), same("Q.850 cause", (r) => f.q850(r.q850_cause)),
     same("Released by", (r) => r.released_by), same("Service", (r) => f.words(r.service)), same("Codec", (r) => codec(r.codec)),
     own("MOS", mean((m) => f.milli(m.mos_milli))), own("MOS method", (r) => r.quality && `${f.methodName(r.quality.method)}, ${f.words(r.quality.band)}`),
@@ -219,7 +222,7 @@ function timeChart(sides) {
     return node;
   };
   return h("div", { class: "lanes" }, sides.map(({ member_id: name, record: r }) => [h("span", null, name),
-    h("div", { role: "img", "aria-label": `${name}: ${r.answer_ms ? `rang for ${f.exactSeconds(r.answer_ms - r.setup_ms)}, then ${f.exactSeconds(f.talkMs(r))} of talk time` : `never answered, ${f.exactSeconds(r.end_ms - r.setup_ms)} long`}` },
+    h("div", { role: "img", "aria-label": `${name}: ${r.answer_ms ? `rang for ${f.exactSeconds(r.answer_ms - r.setup_ms)}, then ${f.exactSeconds(f.talkMs(r))} of talk time` : `not answered, ended after ${f.exactSeconds(r.end_ms - r.setup_ms)}`}` },
       bar("ringing", r.setup_ms, r.answer_ms || r.end_ms, "ringing"), r.answer_ms ? bar("talk", r.answer_ms, r.end_ms, "talk") : null)]),
   h("span"), h("div", { class: "ticks", "aria-hidden": "true" }, h("span", null, f.utcTime(first)), h("span", null, `${f.utcTime(first + width)} UTC`)));
 }

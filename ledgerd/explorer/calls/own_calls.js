@@ -25,9 +25,9 @@ export async function showOwn(main) {
     field("until", "To, UTC", { type: "date" }),
     field("token", "Token with the private role", { type: "password", value: savedToken(), placeholder: "lt_…" })),
   h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Find"),
-    h("span", { class: "note" }, "Searches all calls that this node has received. The number and the token never appear in a URL. The token is kept until you close this tab.")));
-  setContent(main, pageHeading("Own calls by number"), form, found);
-  return "Own calls by number";
+    h("span", { class: "note" }, "Searches all calls that this node has received. The number and the token are never sent in a URL. The token is stored until you close this tab.")));
+  setContent(main, pageHeading("Find your own calls"), form, found);
+  return "Find your own calls";
 }
 
 /** Search for calls by the values of the form, and further into the past while `isAwaited()` and none is found. */
@@ -40,7 +40,7 @@ async function searchCalls({ number, call_id: callId, from, until, token }, isAw
   while (!answer.records.length && answer.looked_back_to_ms !== null && isAwaited()) {
     answer = await requestCalls({ ...wanted, until: String(answer.looked_back_to_ms) }, token.value.trim());
   }
-  return answer.records.length ? resultsView(answer) : h("p", { class: "panel empty-note" }, "No calls were found on this node. Calls received by a separate agent are stored there: ask your operator to search it.");
+  return answer.records.length ? resultsView(answer) : h("p", { class: "panel empty-note" }, "No calls were found on this node. If your calls go through a separate agent, ask your operator to search that agent.");
 }
 
 function requestCalls(wanted, token) {
@@ -53,10 +53,10 @@ function requestCalls(wanted, token) {
 const privateText = (field) => (field === undefined ? "–" : field.value ?? `erased${field.reason ? `: ${field.reason}` : ""}`);
 
 function resultsView({ records, has_more: hasMore }) {
-  return h("section", { class: "panel", "aria-label": "Own calls found" },
+  return h("section", { class: "panel", "aria-label": "Matching calls" },
     h("p", { class: "lead" }, h("strong", null, f.count(records.length)), records.length === 1 ? " call" : " calls",
-      hasMore ? ". Only the newest are shown: narrow the date range to see others." : ""),
-    table("Own calls", [["Set up, UTC"], ["Caller", "long"], ["Callee", "long"], ["Ended"], ["Billed, s", "n"], ["State"], ["Other carrier"]],
+      hasMore ? ". Only the most recent calls are shown. Narrow the date range to see older ones." : ""),
+    table("Own calls", [["Start, UTC"], ["Caller", "long"], ["Callee", "long"], ["Outcome"], ["Billed seconds", "n"], ["State"], ["Other carrier"]],
       records.map((found) => [link(`record/${found.tx_id}/${found.index}`, f.utcSecond(found.record.setup_ms)),
         privateText(found.private?.caller), privateText(found.private?.callee), sipResponseText(found.record.sip_code), f.count(f.billedSeconds(f.talkMs(found.record))),
         stateTag(found.promise.state), link(`compare/${found.tx_id}/${found.index}`, "Compare")]), { hidden: true }),

@@ -25,7 +25,7 @@ const GROUPS = {
 
 const span = (row, width) => ({ from: isoTime(row.start_ms), until: isoTime(row.start_ms + width) });
 const keyOf = (mos) => `${mos.method},${mos.kind},${mos.band}`;
-const scaleName = (mos) => `${f.kindName(mos.kind)} by ${f.methodName(mos.method)}, ${f.words(mos.band)}`;
+const scaleName = (mos) => `${f.kindName(mos.kind)} (${f.methodName(mos.method)}), ${f.words(mos.band)}`;
 const mean = (mos) => mos.sum_milli / mos.count;
 
 /** Show quality by groups. */
@@ -46,14 +46,14 @@ export async function showQuality(main, { query }, signal) {
   const address = (values) => viewUrl("quality", { ...filters, ...more, ...values });
   setContent(main, pageHeading("Quality"), form,
     !scale ? panel(null, h("p", { class: "empty-note" }, found.total.records
-      ? "None of these calls has a MOS: the carrier does not measure it, or the calls were too short."
+      ? "None of these calls has a MOS. Either the carrier does not measure voice quality, or the calls were too short."
       : "No final records match this filter.")) : [
       scales.length > 1 ? choiceLinks("Scale", scales.map((mos) => [scaleName(mos), address({ scale: keyOf(mos) }), mos === scale])) : null,
       mosDistribution(scale, found.total),
       groups(by, found.groups[by].rows, scale, filters, address),
       h("section", { class: "panel calls", "aria-labelledby": "worst" },
         h("div", { class: "panel-head" }, h("h2", { id: "worst" }, "Worst calls"),
-          h("a", { href: viewUrl("calls", { ...filters, mos_method: scale.method, order: "worst" }) }, "All, sorted by MOS")),
+          h("a", { href: viewUrl("calls", { ...filters, mos_method: scale.method, order: "worst" }) }, "Show all, sorted by MOS")),
         callsTable(worst.records, choices.rows, "Worst calls")),
     ]);
   return "Quality";
@@ -66,7 +66,8 @@ function mosDistribution(mos, total) {
       h("p", { class: "score" }, h("strong", null, f.milli(mean(mos))), ` mean ${f.kindName(mos.kind)}`),
       h("p", { class: "note" }, f.count(mos.count), ` of ${f.count(total.answered)} answered calls rated by `, h("code", null, f.methodName(mos.method)),
         `, lowest ${f.milli(mos.minimum_milli)}`),
-      h("p", { class: "note" }, h("strong", null, f.percent(mos.poor, mos.count)), " below 3.6, where many users are dissatisfied")),
+      h("p", { class: "note" }, h("strong", null, f.percent(mos.poor, mos.count)), " below 3.6, the level at which " +
+        "many users are dissatisfied")),
     barChart({
       values: mos.bins, height: 80, kind: "mos", ticks: ["1", "2", "3", "4", "5"], axes: ["MOS", "Calls"],
       label: `MOS distribution: mean ${f.milli(mean(mos))}, ${f.percent(mos.poor, mos.count)} below 3.6.`,
@@ -116,7 +117,8 @@ function timeChart(rated, name) {
   return !known.length ? null : [
     lineChart({
       points, least, most, height: 60, ticks: [name(rated[0].row), name(rated.at(-1).row)], label: scale, axes: ["Time, UTC", "Mean MOS"],
-      titles: rated.map(({ row, mos }) => `${name(row)}: ${mos ? `mean ${f.milli(mean(mos))} of ${f.count(mos.count)}` : "none rated"}`),
+      titles: rated.map(({ row, mos }) => `${name(row)}: ` +
+        `${mos ? `mean ${f.milli(mean(mos))} over ${f.plural(mos.count, "call")}` : "no rated calls"}`),
     }),
   ];
 }

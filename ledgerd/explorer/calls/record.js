@@ -24,7 +24,8 @@ export async function showRecord(main, { tx, index }, signal) {
       ["Index", found.index],
       ["Record key", fullId(found.record_key)],
       ["Call commitment", fullId(record.call_commitment)],
-      ["Link", /[^0]/.test(record.link ?? "") ? [fullId(record.link), muted(" Lets only the partner identify this call.")] : null],
+      ["Link", /[^0]/.test(record.link ?? "") ? [fullId(record.link), muted(" Only the partner can use this value to " +
+        "identify the call.")] : null],
       ["Party commitment", [fullId(record.party_commitment), muted(" The chain stores this commitment instead of numbers, names and addresses.")]],
     )),
     proofPanel(found, tx, index));
@@ -75,6 +76,6 @@ function proofPanel({ record, member_id: memberId, promise }, tx, index) {
   }
   const isProvable = promise.state === "final" || (promise.state === "void" && promise.height);
   return h("section", { class: "panel" }, h("h2", null, "Proof"),
-    h("p", null, "A receipt and the genesis file are enough to prove this record. You do not have to trust anyone, not even this node."),
+    h("p", null, "This record can be verified with just its receipt and the genesis file, without trusting any node."),
     isProvable ? [button, place] : h("p", { class: "note" }, "A receipt will be available once the record is final."));
 }

@@ -32,7 +32,7 @@ function streamingPanels(record, codecs) {
 function callFacts(record) {
   const { setup_ms: setup, answer_ms: answer, end_ms: end } = record;
   return factList(
-    ["Setup", localAndUtcTime(setup)],
+    ["Start", localAndUtcTime(setup)],
     ["Answered", answer ? [localAndUtcTime(answer), muted(` · after ${f.duration(Math.max(0, answer - setup))}`)] : "never"],
     ["Ended", localAndUtcTime(end)],
     ["Duration", answer ? [f.duration(Math.max(0, end - answer)), muted(` · ${f.count(f.billedSeconds(Math.max(0, end - answer)))} s billed`)] : "none"],
@@ -44,10 +44,10 @@ function callFacts(record) {
 
 function mediaFacts(record, codecs) {
   const codec = codecs.find((row) => row.row === record.codec);
-  const named = record.codec === 0 ? "unknown" : !codec ? "from the chain's codec table" : [codec.name, codec.packet_us ? `, ${f.usAsMs(codec.packet_us)} packets` : "",
-    codec.concealment === "plc" ? ", loss concealed" : ""];
+  const named = record.codec === 0 ? "unknown" : !codec ? "defined in the chain's codec table" : [codec.name, codec.packet_us ? `, ${f.usAsMs(codec.packet_us)} packets` : "",
+    codec.concealment === "plc" ? ", with loss concealment" : ""];
   return factList(
-    ["Codec", [named, muted(` · row ${record.codec}`)]],
+    ["Codec", [named, muted(` · codec ID ${record.codec}`)]],
     ["Packets sent", f.count(record.packets_sent)],
     ["Packets received", f.count(record.packets_received)],
     ["Payload sent", f.octets(record.octets_sent)],
@@ -79,11 +79,11 @@ function qualityFacts(quality) {
 
 /** Return the packet counts. If the platform reported none, 0 lost packets would be misleading. */
 function packetFacts(quality) {
-  if (!quality.packets_expected) return [["Packets", "not counted"]];
+  if (!quality.packets_expected) return [["Packets", "not measured"]];
   return [
     ["Packets expected", f.count(quality.packets_expected)],
-    ["Lost", [f.count(quality.packets_lost), muted(` in ${f.plural(quality.loss_events, "run")}`)]],
-    ["Discarded", [f.count(quality.packets_discarded), muted(" too late or too early")]],
+    ["Lost", [f.count(quality.packets_lost), muted(` in ${f.plural(quality.loss_events, "burst")}`)]],
+    ["Discarded", [f.count(quality.packets_discarded), muted(" arrived too late or too early")]],
   ];
 }
 
@@ -95,7 +95,7 @@ const NETWORK_METHODS = {
 };
 
 function energyFacts(energy) {
-  if (!energy) return h("p", { class: "empty-note" }, "Not stated.");
+  if (!energy) return h("p", { class: "empty-note" }, "Not reported.");
   const server = Math.floor((energy.server_mj * energy.pue_milli + 500) / 1000);
   return [
     h("p", { class: "score" }, h("strong", null, f.mass(energy.co2_ug)), " CO\u2082e",
@@ -105,7 +105,8 @@ function energyFacts(energy) {
       ["Network", [f.energy(energy.network_mj), muted(` · ${NETWORK_METHODS[energy.method]}, ${f.words(energy.boundary)}`)]],
       ["Servers", [f.energy(energy.server_mj), muted(` · PUE ${f.milli(energy.pue_milli)}, ${f.energy(server)} in total`)]],
       ["Grid", [h("code", null, energy.grid_zone),
-        muted(` · ${f.significant(energy.intensity_mg_per_kwh / 1000)} g CO\u2082e/kWh by ${energy.intensity_table}`)]],
+        muted(` · ${f.significant(energy.intensity_mg_per_kwh / 1000)} g CO\u2082e/kWh according to ` +
+          `${energy.intensity_table}`)]],
     ),
   ];
 }
@@ -127,7 +128,7 @@ function levelFacts(levels) {
 
 const CONTENTS = { live: "live", on_demand: "on demand", unknown: "not reported" };
 const DELIVERIES = { adaptive_http: "in segments over HTTP", progressive: "as one file over HTTP", real_time: "in real time" };
-const ENDED_BY = { caller: "the viewer", callee: "the service, or the end of the content", network: "the network", unknown: "unknown" };
+const ENDED_BY = { caller: "the viewer", callee: "the service, or by reaching the end of the content", network: "the network", unknown: "unknown" };
 const CODECS = {
   h264: "H.264", h265: "H.265", h266: "H.266", vp8: "VP8", vp9: "VP9", av1: "AV1", mpeg2: "MPEG-2",
   mp2: "MP2", mp3: "MP3", ac3: "AC-3", eac3: "E-AC-3", aac_lc: "AAC-LC", he_aac: "HE-AAC", opus: "Opus", unknown: "unknown codec",
@@ -168,7 +169,7 @@ function sessionFacts(record) {
 function stallsOf({ count, total_ms: total, longest_ms: longest }) {
   if (!count) return "none";
   return [h("span", { class: "warn" }, f.count(count)), muted(` · ${f.duration(total)} in total`,
-    longest === null ? "" : `, the longest ${f.duration(longest)}`)];
+    longest === null ? "" : `, longest ${f.duration(longest)}`)];
 }
 
 function streamMediaFacts({ stream, octets_sent: sent, octets_received: received }) {
@@ -186,7 +187,7 @@ function streamMediaFacts({ stream, octets_sent: sent, octets_received: received
 }
 
 function streamQualityFacts(quality) {
-  if (!quality) return h("p", { class: "empty-note" }, "Not estimated. A missing MOS does not mean poor quality.");
+  if (!quality) return h("p", { class: "empty-note" }, "No MOS was estimated. This does not indicate poor quality.");
   return [
     h("p", { class: "score" }, h("strong", null, f.milli(quality.mos_milli)), " MOS by ", h("code", null, f.methodName(quality.method))),
     factList(

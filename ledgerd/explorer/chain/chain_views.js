@@ -38,7 +38,7 @@ export async function showBlock(main, { block, from = "0" }, signal) {
   const first = found.first_transaction;
   setContent(main,
     pageHeading(`Block ${f.count(header.height)} `, found.is_final ? stateTag("final")
-      : h("span", { class: "tag", "data-unsettled": true }, found.is_on_best_chain ? "not final yet" : "on another branch")),
+      : h("span", { class: "tag", "data-unsettled": true }, found.is_on_best_chain ? "not final yet" : "on a different branch")),
     h("nav", { class: "pages", "aria-label": "Adjacent blocks" },
       header.height > 1 ? link(`block/${header.height - 1}`, arrowIcon("← "), f.count(header.height - 1)) : null,
       header.height < head.height ? link(`block/${header.height + 1}`, f.count(header.height + 1), arrowIcon(" →"))
@@ -47,7 +47,7 @@ export async function showBlock(main, { block, from = "0" }, signal) {
       panel("Block", factList(
         ["Sealed by", link(`member/${found.producer}`, found.producer)],
         ["Slot", [f.count(header.slot), " · ", localAndUtcTime(found.time_ms)]],
-        ["Id", fullId(found.block_id)],
+        ["ID", fullId(found.block_id)],
         ["Parent", header.height > 1 ? link(`block/${header.parent_id}`, fullId(header.parent_id)) : ["genesis ", fullId(header.parent_id)]],
         ["Transactions", f.count(header.tx_count)],
       )),
@@ -74,7 +74,7 @@ export async function showBlock(main, { block, from = "0" }, signal) {
     panel("Header", factList(
       ["State root", fullId(header.state_root)], ["Transaction root", fullId(header.tx_root)],
       ["History root", fullId(header.history_root)], ["Rule set", fullId(header.rule_set)],
-      ["Producer's key", link(`key/${header.producer_key_id}`, fullId(header.producer_key_id))],
+      ["Producer key", link(`key/${header.producer_key_id}`, fullId(header.producer_key_id))],
       ["Signature", fullId(found.signature)],
       ["Certificate for", found.carries
         ? [link(`block/${found.carries.height}`, `block ${f.count(found.carries.height)}`)] : "none"],
@@ -87,7 +87,7 @@ function signers(certificate, none) {
   return certificate.parts.map((part) => [
     h("p", { class: "lead" }, h("strong", null, f.count(part.signed.length)),
       ` of ${f.count(part.signed.length + part.not_signed.length)} signed`,
-      h("span", { class: "soft" }, ` · ${part.quorum} needed · voting set ${part.set_id}`)),
+      h("span", { class: "soft" }, ` · ${part.quorum} required · voting set ${part.set_id}`)),
     h("ul", { class: "names" },
       part.signed.map((name) => h("li", { class: "yes" }, h("span", { "aria-hidden": "true" }, "✓ "), link(`member/${name}`, name))),
       part.not_signed.map((name) => h("li", { class: "no" }, link(`member/${name}`, name), ": did not vote"))),
@@ -104,13 +104,13 @@ export async function showTransaction(main, { tx }, signal) {
   const more = () => {
     shown = Math.min(shown + PAGE_RECORDS, found.records.length);
     setContent(list, recordsTable(found, isVoid, shown), shown < found.records.length
-      ? h("button", { type: "button", onclick: more }, `Show more of ${f.count(found.records.length)}`) : null);
+      ? h("button", { type: "button", onclick: more }, `Show more (${f.count(found.records.length)} in total)`) : null);
   };
   more();
   setContent(main,
     pageHeading("Transaction ", stateTag(promise.state)),
     panel(null, factList(
-      ["Id", fullId(found.tx_id)],
+      ["ID", fullId(found.tx_id)],
       ["Contents", envelope.kind === "records" ? f.plural(envelope.item_count, "record") : envelope.kind],
       ["Signed by", link(`member/${envelope.member_id}`, envelope.member_id)],
       ["Block", promise.height ? link(`block/${promise.height}`, f.count(promise.height)) : "not in a block yet"],
@@ -132,7 +132,7 @@ function shortenMessage(_name, value) {
 
 function recordsTable(found, isVoid, shown) {
   return table("Records in this transaction",
-    [["Record"], ["Setup, UTC", "long"], ["Leg"], ["Ended"], ["Duration", "n"], ["MOS", "n"], ["Method"], ["Counted"]],
+    [["Record"], ["Start, UTC", "long"], ["Leg"], ["Outcome"], ["Duration", "n"], ["MOS", "n"], ["Method"], ["Counted"]],
     found.records.slice(0, shown).map((record, place) => [
       link(`record/${found.tx_id}/${place}`, `/${place}`), utcTimeCell(record.setup_ms), record.leg, f.sip(record.sip_code),
       record.answer_ms ? f.duration(f.talkMs(record)) : "–",
@@ -153,7 +153,8 @@ export async function showMembers(main, _place, signal) {
   const votes = votesBy(producers);
   setContent(main, pageHeading("Members"),
     panel("Producers and votes", factList(
-      ["Quorum", `${producers.quorum} of ${producers.voting.producers.length}; ${producers.faults_tolerated} may fail`],
+      ["Quorum", `${producers.quorum} of ${producers.voting.producers.length} producers (up to ` +
+        `${producers.faults_tolerated} can fail)`],
       ["Voting set", `${producers.voting.set_id}${producers.pending ? ", changing" : ""}`],
       ["Next election", localAndUtcTime(producers.next_epoch_ms)],
       ["Ejected", producers.struck.length ? producers.struck.map((entry) => entry.member_id).join(", ") : "nobody"],
@@ -183,14 +184,14 @@ export async function showMember(main, { member }, signal) {
   setContent(main, pageHeading(m.member_id, " ", m.struck ? h("span", { class: "tag bad" }, "ejected") : null),
     panel(null, factList(
       ["Weight", f.count(m.weight)],
-      ["Seat", m.seat === null ? "none this epoch" : `rank ${m.seat + 1}`],
+      ["Seat", m.seat === null ? "none in this epoch" : `rank ${m.seat + 1}`],
       ["Votes", votesBy(producers)(m.member_id) ?? "no"],
       ["Calls", h("a", { href: viewUrl("calls", { carrier: m.member_id }) }, "recorded calls")],
       ["Delegates to", Object.keys(m.delegates).length ? weights(m.delegates) : "nobody"],
       ["Delegated by", Object.keys(m.delegated_by).length ? weights(m.delegated_by) : "nobody"],
       ["Location", m.candidate ? `${m.candidate.endpoint || "no address"} · ${m.candidate.grid_zone || "no zone"}` : null],
     )),
-    panel("Keys", table("Member's keys", [["Key"], ["Roles"], ["Status"]],
+    panel("Keys", table("Member keys", [["Key"], ["Roles"], ["Status"]],
       m.keys.map((key) => [link(`key/${key.key_id}`, fullId(key.key_id)), key.roles.join(", "), key.standing]), { hidden: true })));
   return m.member_id;
 }
@@ -200,7 +201,7 @@ export async function showKey(main, { key }, signal) {
   const { keys } = await fetchJson("v1/keys", { signal });
   const found = keys.find((one) => one.key_id === key);
   setContent(main, pageHeading("Key"), found ? panel(null, factList(
-    ["Id", fullId(found.key_id)], ["Member", link(`member/${found.member_id}`, found.member_id)],
+    ["ID", fullId(found.key_id)], ["Member", link(`member/${found.member_id}`, found.member_id)],
     ["Roles", found.roles.join(", ")], ["Status", found.standing], ["Public key", fullId(found.public_key)],
   )) : h("p", { class: "empty-note" }, "This key is not on the chain."));
   return "Key";
@@ -211,8 +212,8 @@ const VIEW_PATHS = {
   member: (r) => `member/${r.id}`, key: (r) => `key/${r.id}`, statement: () => "settlement/statements",
 };
 const about = {
-  block: (r) => `height ${f.count(r.height)}`, transaction: (r) => `${r.holds} of ${r.member_id}`,
-  record: (r) => `of ${r.member_id}`, member: () => "", key: (r) => `of ${r.member_id}`,
+  block: (r) => `height ${f.count(r.height)}`, transaction: (r) => `${r.holds} from ${r.member_id}`,
+  record: (r) => `from ${r.member_id}`, member: () => "", key: (r) => `from ${r.member_id}`,
   statement: (r) => `${r.is_agreed ? "agreed" : "not agreed"} between ${r.members.join(" and ")}, for a period ending ${r.last_day}`,
 };
 
@@ -252,10 +253,11 @@ export async function showSearch(main, { text }, signal) {
   }
   setContent(main, pageHeading("Search"), h("p", { class: "lead" }, results.length ? `${results.length} results for ` : "No results for ",
     h("code", { class: "id" }, q)),
-    results.length ? panel(null, table("Results", [["Type"], ["Id"], ["Id"]], results.map((r) => [
+    results.length ? panel(null, table("Results", [["Type"], ["ID"], ["ID"]], results.map((r) => [
       r.kind, h("a", { href: `#/${pathOf(r)}` }, fullId(r.id)), r.about ?? about[r.kind](r)]), { hidden: true }))
-      : h("p", { class: "note" }, "You can search for a block height, a member, or the first four or more digits of a block, transaction or key id. "
-        + "Enter a record as transaction/index, or a recent one by its record key. Phone numbers and Call-IDs are not on the chain. "
-        + "To find older statements by their digest, sign in under Settlement first."));
+      : h("p", { class: "note" }, "You can search by block height, by member name, or by the first four or more " +
+        "digits of a block, transaction or key ID. To find a record, enter its transaction ID and index separated by " +
+        "a slash, or the record key if it is recent. Phone numbers and Call-IDs are not stored on the chain. To find " +
+        "older statements by their digest, first sign in on the Settlement page."));
   return "Search";
 }

@@ -28,10 +28,12 @@ async function describeFault(status) {
   const waiting = status.pool_records;
   const wait = waiting ? `, and ${f.plural(waiting, "record")} ${waiting === 1 ? "is waiting" : "are waiting"}` : "";
   if (status.is_store_damaged) return ["bad", "This node's data is corrupted.", "Do not rely on the data shown here. The node's log identifies the damaged file."];
-  if (status.is_disk_full) return ["bad", "This node's disk is full.", "It cannot store anything until space is freed."];
+  if (status.is_disk_full) return ["bad", "This node's disk is full.", "The node cannot store new data until disk " +
+    "space is freed."];
   const { state, behind_blocks: behind } = status.sync;
   if (state === "syncing") {
-    return ["warn", "This node is catching up.", `${f.plural(behind, "block")} behind. The latest calls are not shown yet.`];
+    return ["warn", "This node is catching up.", `It is ${f.plural(behind, "block")} behind, so the latest calls are ` +
+      "not shown yet."];
   }
   if (state === "joining") return ["warn", "This node is waiting to be admitted.", "Its key does not belong to any known member of the chain."];
   if (state === "alone") {
@@ -66,7 +68,7 @@ export function watchNodeStatus(bar, onFault) {
       showFault(await describeFault(status));
     } catch (error) {
       // The view asks the user to sign in.
-      showFault(error.status === 401 ? null : ["bad", error instanceof ApiError ? "This node reports an error." : "This node cannot be reached.",
+      showFault(error.status === 401 ? null : ["bad", error instanceof ApiError ? "This node returned an error." : "This node cannot be reached.",
         `Showing data as of ${f.utcShort(answeredMs)} UTC. Retrying automatically.`]);
     }
     clearTimeout(due);

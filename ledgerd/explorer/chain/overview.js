@@ -14,7 +14,7 @@ const MINUTE_MS = 60_000;
  */
 const PERIODS = {
   hour: ["Last hour", 60, "minute", 1],
-  day: ["Last day", 24 * 60, "hour", 60],
+  day: ["Last 24 hours", 24 * 60, "hour", 60],
   all: ["All", 0, "day", 24 * 60],
 };
 /** Minimum interval between requests for call figures, which are the most expensive for the node. */
@@ -188,7 +188,7 @@ function turnsView(data) {
         f.count(producer.sealed),
         producer.missed ? h("span", { class: "warn" }, f.count(producer.missed)) : "0",
       ]), { hidden: true }),
-    h("p", { class: "note" }, `Since ${f.utcShort(data.turns.since_ms)} UTC, across elections.`),
+    h("p", { class: "note" }, `Counted since ${f.utcShort(data.turns.since_ms)} UTC, across elections.`),
     !width ? null : [h("h3", null, width === 1 ? "Last slot" : `Last ${width} slots`), strip],
     h("p", { class: "note" }, "Empty slots are normal: an idle chain produces very few blocks."),
   ];
@@ -202,7 +202,7 @@ function callsView(calls, period) {
   return [
     h("dl", { class: "stats" },
       stat("Records", h("a", { href: viewUrl("calls", { from: calls.from && isoTime(calls.from) }) }, f.count(total.records)),
-        { hour: "calls set up in the last hour", day: "calls set up in the last day", all: "all calls" }[period]),
+        { hour: "calls started in the last hour", day: "calls started in the last 24 hours", all: "all calls" }[period]),
       stat(h("abbr", { title: "Answer-seizure ratio" }, "ASR"), f.percent(total.answered, total.records),
         `${f.count(total.answered)} answered of ${f.count(total.records)}`),
       stat(h("abbr", { title: "Average call duration" }, "ACD"),
@@ -217,7 +217,7 @@ function callsView(calls, period) {
 
 function qualityView(calls) {
   const scales = calls.total.mos;
-  if (!scales.length) return h("p", { class: "empty-note" }, "No call in this period has a MOS.");
+  if (!scales.length) return h("p", { class: "empty-note" }, "No MOS data for this period.");
   return h("div", { class: "grid methods" }, scales.map((scale) => methodView(scale, calls)));
 }
 
@@ -254,7 +254,7 @@ function energyView({ total, groups }) {
   const energyOf = (row) => row.device_mj + row.network_mj + row.server_mj;
   // Records that state no energy have no zone.
   const zones = groups.zone.rows.filter((row) => row.grid_zone !== null).sort((one, other) => energyOf(other) - energyOf(one));
-  if (!zones.length) return h("p", { class: "empty-note" }, "No call in this period has energy figures.");
+  if (!zones.length) return h("p", { class: "empty-note" }, "No energy data for this period.");
   const all = energyOf(total) || 1;
   return [
     h("p", { class: "lead" }, h("strong", null, f.energy(energyOf(total))), muted(

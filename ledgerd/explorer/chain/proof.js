@@ -22,8 +22,9 @@ export function addStyle(name = "proof.css") {
 export function whyNotSecure() {
   if (globalThis.isSecureContext && globalThis.crypto?.subtle) return null;
   return h("div", { class: "banner warn", role: "alert" },
-    h("p", null, "This page was loaded over plain HTTP, so your browser has disabled the cryptography that it needs."),
-    h("p", null, "Open it over HTTPS, or on the node's own machine as localhost. Your operator can set up either."));
+    h("p", null, "This page was loaded over plain HTTP, so your browser has disabled the cryptographic functions " +
+      "that the page requires."),
+    h("p", null, "Open it over HTTPS, or through localhost on the node's own machine. Your operator can set this up."));
 }
 
 /**
@@ -83,10 +84,11 @@ class Proof {
   form() {
     return h("div", { class: "proof-form" },
       h("label", null, h("span", null, "Trusted genesis hash"), this.hash,
-        h("span", { class: "note" }, "Get it from the founders or from a member you trust, not from this page.")),
+        h("span", { class: "note" }, "Get this hash from the chain's founders or from a member you trust, not from " +
+          "this page.")),
       h("label", null, h("span", null, "or its genesis file"), this.genesisFile),
       h("label", null, h("span", null, this.receiptPath ? "Another receipt" : "Receipt"), this.receiptFile,
-        h("span", { class: "note" }, "Or drop the file here. It is not uploaded.")));
+        h("span", { class: "note" }, "You can also drop the file here. It stays in your browser and is not uploaded.")));
   }
 
   downloadNote() {
@@ -185,18 +187,19 @@ class Proof {
       return;
     }
     const counts = verdict.void
-      ? "The record is void: its call and leg were already recorded, so it does not count."
-      : "The record counts: it is the first one for this call and leg.";
+      ? "The record is void: the same call leg was already recorded, so it does not count."
+      : "The record is valid: it is the first record of this call leg.";
     const proven = verdict.void ? "Proven, but void" : "Proven";
     this.showVerdict(isTrusted ? "good" : "warn",
       `${of}${proven}${isTrusted ? "." : ", provided that you trust this genesis."}`,
-      `Record ${verdict.index} of ${verdict.tx_id} was signed by ${verdict.member_id} and is in block ${verdict.height} of `
-        + `${utc(verdict.block_ms)}. It is final: a quorum of voting set ${verdict.set_id} `
-        + `finalised block ${verdict.final_height}, whose history includes it.`,
+      `Record ${verdict.index} of ${verdict.tx_id} was signed by ${verdict.member_id} and is in block ` +
+        `${verdict.height}, dated ${utc(verdict.block_ms)}. It is final: a quorum of voting set ${verdict.set_id} ` +
+        `finalised block ${verdict.final_height}, whose history includes it.`,
       counts,
       signaturesView(verdict.joint_call),
       revealedFieldsView(result.steps),
-      isTrusted ? "" : "So far only this node vouches for the chain's identity. Paste a trusted genesis hash to confirm it.");
+      isTrusted ? "" : "The chain's identity has only been confirmed by this node. Paste a trusted genesis hash to " +
+        "verify it independently.");
   }
 }
 
@@ -242,10 +245,11 @@ function stepView({ name, title, ok, facts: found }) {
 }
 
 const ASK_FOR_FILE = "Ask the sender for the original file rather than pasted text.";
-const DO_NOT_TRUST = "Do not rely on anything it says about the call.";
+const DO_NOT_TRUST = "Do not rely on any of the call details in this receipt.";
 
 const MEANINGS = {
-  genesis: ["The genesis file is invalid or does not match the trusted hash.", "Get it from the founders or from a member you trust."],
+  genesis: ["The genesis file is invalid or does not match the trusted hash.", "Get the genesis file from the " +
+    "chain's founders or from a member you trust."],
   file: ["This is not a valid receipt: a field is missing, misspelt or of the wrong type.", ASK_FOR_FILE],
   chain_id: ["The receipt and the genesis file belong to different chains.", "To verify the receipt, choose the genesis file of its chain."],
   transaction: ["This receipt does not match the ledger: the call was changed after its carrier signed it.", DO_NOT_TRUST],
@@ -253,8 +257,8 @@ const MEANINGS = {
   key: ["The signing key did not belong to this carrier or was not allowed to sign records.", DO_NOT_TRUST],
   signature: ["The carrier did not sign this record: the signature does not match its key.", DO_NOT_TRUST],
   history: ["The block in the receipt is not part of the chain.", DO_NOT_TRUST],
-  voting_sets: ["The voters in the receipt cannot be derived from the chain's genesis, so they are forged.", DO_NOT_TRUST],
-  final: ["Too few of the chain's producers signed the block: it was never final.", DO_NOT_TRUST],
+  voting_sets: ["The voting sets in the receipt cannot be derived from the chain's genesis, so they are forged.", DO_NOT_TRUST],
+  final: ["The block was never finalised: too few of the chain's producers signed it.", DO_NOT_TRUST],
   joint_call: ["The record is genuine, but the caller's and callee's signatures are forged or belong to another call.", "Do not treat the call as signed by them."],
   revealed: ["The record is genuine, but the numbers or names shown do not belong to this call.", "Ask for a receipt with the correct details."],
 };
@@ -266,7 +270,7 @@ export function explainFailure(steps) {
 
 const FIELDS = {
   caller: "Caller", callee: "Callee", call_id: "Call-ID", from_tag: "From-tag", to_tag: "To-tag",
-  setup_ms: "Set up", answer_ms: "Answered", end_ms: "Ended", sip_code: "SIP response", q850_cause: "Q.850 cause", member_id: "Carrier",
+  setup_ms: "Start", answer_ms: "Answered", end_ms: "Ended", sip_code: "SIP response", q850_cause: "Q.850 cause", member_id: "Carrier",
 };
 
 /** Return the display name of a field. */
@@ -298,10 +302,10 @@ function differencesButton(receipt) {
       setContent(place, names.length
         ? table("Differences", [["Field"], ["In the file"], ["On the chain"]], names.map((name) =>
           [fieldName(name), shown(name, theirs.get(name)), h("b", null, shown(name, ours.get(name)))]))
-        : "The call in the file matches the chain. Only its proof was changed.",
-      h("p", null, h("a", { href: `#/record/${txId}/${index}` }, "The record on the chain")));
+        : "The call details in the file match the chain. Only the proof was modified.",
+      h("p", null, h("a", { href: `#/record/${txId}/${index}` }, "View the record on the chain")));
     } catch (error) {
-      setContent(place, `This node cannot find the record on the chain: ${error.message}`);
+      setContent(place, `This node could not find the record on the chain: ${error.message}`);
     }
   };
   const button = h("button", { type: "button", onclick: open }, "Compare with the chain");

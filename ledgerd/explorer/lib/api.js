@@ -7,7 +7,7 @@ export class ApiError extends Error {
   constructor(status, document) {
     // A hint that names a command or an option is of no use in a browser.
     const dropped = COMMAND_OR_OPTION.test(document?.hint ?? "") ? document.hint : "";
-    super(document?.detail?.replace(dropped, "").trim() || document?.title || `The node returned status ${status}`);
+    super(document?.detail?.replace(dropped, "").trim() || document?.title || `The node returned HTTP status ${status}`);
     this.status = status;
     this.document = { ...document, ...(dropped && { hint: "" }) };
   }

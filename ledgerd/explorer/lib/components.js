@@ -71,12 +71,13 @@ const BEHIND_BLOCKS = 10;
 /** Return notices if a node lacks the beginning of its chain, or has not read or compared all of it yet. */
 export function syncNotices({ from_height: first, to_height: height, final_height: final, unverified_height: unverified }) {
   return [
-    first > 1 ? h("p", { class: "banner" }, `This node has no calls up to block ${f.count(first - 1)}: it joined later, or no longer keeps them.`) : null,
+    first > 1 ? h("p", { class: "banner" }, `This node has no calls from block ${f.count(first - 1)} or earlier, ` +
+      "because it joined later or no longer stores them.") : null,
     final - height < BEHIND_BLOCKS ? null : h("p", { class: "banner warn" },
       `This node is still indexing the chain. Showing calls up to block ${f.count(height)} of ${f.count(final)}.`),
     !unverified ? null : h("p", { class: "banner warn" },
-      `This node's copy of the calls up to block ${f.count(unverified)} may have been changed, and is being verified.`
-      + " Reload this page before you use them for billing."),
+      `This node's copy of the calls up to block ${f.count(unverified)} may have been modified and is being ` +
+        "verified. Reload this page before using these calls for billing."),
   ];
 }
 

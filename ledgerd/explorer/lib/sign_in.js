@@ -29,7 +29,8 @@ export function showSignIn(main, title, error) {
   setContent(main, pageHeading(title), h("form", { class: "panel own token", "aria-label": "Sign in", onsubmit },
     problem ? h("p", { class: "warn", role: "alert" }, problem) : h("p", null, "This data is confidential. Sign in with your access token."),
     h("div", { class: "other" }, h("label", null, h("span", null, "Token"), input), h("button", { class: "primary" }, "Sign in")),
-    h("p", { class: "note", id: "token-note" }, "Your operator issues tokens. Settlement needs the settle-read or settle role. You stay signed in until you sign out or close this tab.")));
+    h("p", { class: "note", id: "token-note" }, "You can get a token from your operator. The Settlement pages " +
+      "require the settle-read or settle role. You stay signed in until you sign out or close this tab.")));
 }
 
 export function signOut() {

@@ -80,7 +80,7 @@ class History {
     const text = await fetchText("v1/genesis").catch(() => "");
     if (!text) return;
     const shown = await readChain(text).catch((error) => {
-      setContent(this.warning, errorBanner(error, "This node returned an invalid chain. Contact your carrier."));
+      setContent(this.warning, errorBanner(error, "This node returned an invalid genesis file. Contact your carrier."));
     });
     if (!shown) return;
     if (!chains.size) await trustChain(shown);
@@ -92,9 +92,9 @@ class History {
       this.search.focus();
     };
     setContent(this.warning, h("div", { class: "banner warn", role: "alert" },
-      h("p", null, h("strong", null, "This node has switched to a different chain."), " Calls on that chain are not proven. Ask your "
-        + "carrier to confirm this genesis hash before you trust the new chain:"),
-      chainFacts([[shown.id, shown]]), h("button", { type: "button", onclick: trust }, "Also trust the new chain")));
+      h("p", null, h("strong", null, "This node has switched to a different chain."), " Calls on the new chain " +
+        "cannot be verified until you trust it. First ask your carrier to confirm this genesis hash:"),
+      chainFacts([[shown.id, shown]]), h("button", { type: "button", onclick: trust }, "Trust the new chain as well")));
   }
 
   /** Show the calls as they are stored now. Changes meanwhile, however many, lead to one further pass. */

@@ -64,7 +64,8 @@ export class CallRecorder {
       receipt = await this.own.proveCall({ ...entry, onState, onMade: (made) => this.save({ ...entry, made }) });
     } catch (error) {
       if (!(error instanceof ApiError) || isTemporary(error)) {
-        throw new Error(`The call has not been recorded yet: ${error.message} This page will retry the next time you open it.`);
+        throw new Error(`The call has not been recorded yet: ${error.message} Recording will be retried the next ` +
+          "time you open this page.");
       }
       this.remove(entry);
       throw new Error(`Your carrier did not record this call: ${error.message}`);

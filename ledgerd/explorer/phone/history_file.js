@@ -92,7 +92,8 @@ class HistoryImport {
   }
 
   async readHistory({ call_history: version, chains }, lines) {
-    if (version !== VERSION) throw new Error("This file was created by a newer release. Open it on a node that runs that release.");
+    if (version !== VERSION) throw new Error("This file was created by a newer release. Import it on a node that " +
+      "runs that release or a later one.");
     for (const text of Array.isArray(chains) ? chains : []) await this.addChain(String(text));
     for await (const [number, line] of lines) {
       if (!line.trim()) continue;
@@ -116,8 +117,8 @@ class HistoryImport {
 
   async addChain(text) {
     const chain = await readChain(text);
-    const question = `This file belongs to the chain ${chain.name}, which this browser does not know yet. Trust it only if your `
-      + `carrier or another trusted source gave you this genesis hash: ${chain.id}`;
+    const question = `This file belongs to the chain ${chain.name}, which this browser does not trust yet. Trust it ` +
+      `only if your carrier or another trusted source gave you this genesis hash: ${chain.id}`;
     if (this.chains.has(chain.id) || !(await this.ask(question, "Trust this chain"))) return;
     await trustChain(chain);
     this.chains.set(chain.id, chain);
@@ -126,7 +127,7 @@ class HistoryImport {
   async add(line) {
     if (typeof line?.chain !== "string") throw new Error("Invalid call: the line is damaged or truncated.");
     const chain = this.chains.get(line.chain);
-    if (!chain) throw new Error("This call is on a chain that this browser does not know. Import the chain's genesis file first.");
+    if (!chain) throw new Error("This call belongs to an unknown chain. Import that chain's genesis file first.");
     if (this.isKnown(line)) return;
     const { receipt } = line;
     const call = receipt ? (await readProvenCall(String(receipt), { ...chain, id: line.chain }, line.outcome)).call : unprovenCall(line);

@@ -37,7 +37,7 @@ export class HistoryRow {
   async check(chain) {
     if (this.isChecked || !this.call.has_receipt) return;
     if (!chain) {
-      this.show("chain not trusted", "bad", "This browser does not trust the chain of this call.");
+      this.show("chain not trusted", "bad", "This call is on a chain that this browser does not trust.");
       return;
     }
     this.isChecked = true;

@@ -19,7 +19,7 @@ async function change(stores, work) {
     await transact(stores, "readwrite", work);
   } catch (error) {
     if (error?.name !== "QuotaExceededError") throw error;
-    throw new Error("This browser's storage is full. Save them to a file, then delete old ones.");
+    throw new Error("This browser's storage is full. Save your calls to a file, then delete the older ones.");
   }
   const channel = new BroadcastChannel(CHANNEL);
   channel.postMessage(null);

@@ -56,7 +56,7 @@ class CallPage {
         + "follow the same steps."),
       h("ol", { class: "call-steps" },
         part("1. My key", this.keyBox), part("2. My call", this.callBox), part("3. My record", this.recordBox),
-        part("My records so far", this.savedCallsBox)));
+        part("My previous records", this.savedCallsBox)));
     setContent(this.recordBox, h("p", { class: "note" }, "Available once the call has ended."));
     await this.showKey(await loadKeys(this.chain));
     await this.showSavedCalls();
@@ -105,16 +105,16 @@ class CallPage {
   async showKeyStatus(entry) {
     const isGood = entry !== null && entry.standing === "active" && entry.roles.includes("submit");
     this.memberId = isGood ? entry.member_id : "";
-    const standing = entry === null ? "not admitted yet" : `${entry.standing}, of ${entry.member_id}`;
+    const standing = entry === null ? "not added yet" : `${entry.standing}, belongs to ${entry.member_id}`;
     setContent(this.keyBox,
       factList(
         ["Public key", h("code", { "data-public-key": true }, toHex(this.publicKey))],
-        ["Key id", h("code", null, this.keyId)],
+        ["Key ID", h("code", null, this.keyId)],
         ["Status", h("span", { class: `tag ${isGood ? "good" : ""}`, "data-standing": true }, standing)]),
       isGood ? null : [
-        h("p", null, "Send the public key to your carrier, and ask for it to be admitted as a submit key. ",
+        h("p", null, "Send the public key to your carrier and ask them to add it as a submit key. ",
           h("button", { type: "button", onclick: (event) => copy(toHex(this.publicKey), event.target) }, "Copy the public key")),
-        h("p", { class: "note", role: "status" }, "This page will continue automatically once the key is admitted.")],
+        h("p", { class: "note", role: "status" }, "This page will continue automatically once the key has been added.")],
       h("button", { type: "button", onclick: () => this.forgetKey() }, "Delete this key"));
     if (this.submitButton) this.submitButton.disabled = !isGood;
     if (!isGood) this.pollKeyStatus(this.keyId);
@@ -135,11 +135,11 @@ class CallPage {
       field("Caller", h("input", { name: "caller", value: "sip:me@browser.invalid", maxlength: 200 })),
       field("Callee", h("input", { name: "callee", value: "sip:echo@browser.invalid", maxlength: 200 })),
       field("Codec", h("select", { name: "codec" },
-        h("option", { value: "PCMU" }, "G.711 \u00b5-law: can be rated"),
-        h("option", { value: "PCMA" }, "G.711 A-law: can be rated"),
-        h("option", { value: "opus" }, "Opus: cannot be rated"))),
+        h("option", { value: "PCMU" }, "G.711 \u00b5-law (with quality rating)"),
+        h("option", { value: "PCMA" }, "G.711 A-law (with quality rating)"),
+        h("option", { value: "opus" }, "Opus (no quality rating)"))),
       field("Audio", h("select", { name: "source" },
-        h("option", { value: "tone" }, "a tone"), h("option", { value: "microphone" }, "the microphone"))));
+        h("option", { value: "tone" }, "Test tone"), h("option", { value: "microphone" }, "Microphone"))));
     this.button = h("button", { type: "button", class: "primary", onclick: () => this.startCall() }, "Start the call");
     this.meter = h("div", { "data-meter": true });
     setContent(this.callBox, this.form, this.button, this.meter);
@@ -178,7 +178,7 @@ class CallPage {
         `${of("outbound-rtp").packetsSent ?? 0} sent, ${received.packetsReceived ?? 0} received, `
           + `${received.packetsLost ?? 0} lost`)],
       ["Jitter", `${((received.jitter ?? 0) * 1000).toFixed(1)} ms`]),
-    ms < 6000 ? h("p", { class: "note" }, "A call under five seconds, or 250 packets, is too short for a MOS.") : null);
+    ms < 6000 ? h("p", { class: "note" }, "A MOS requires a call of at least five seconds and 250 packets.") : null);
   }
 
   async endCall() {
@@ -226,14 +226,14 @@ class CallPage {
         ["Duration", `${((readable.end_ms - readable.answer_ms) / 1000).toFixed(1)} s`],
         ["Packets", `${readable.packets_sent} sent, ${readable.packets_received} received`],
         ["Quality", quality
-          ? `MOS ${(quality.mean.mos_milli / 1000).toFixed(2)}, R ${(quality.r_milli / 1000).toFixed(2)} by g107`
+          ? `MOS ${(quality.mean.mos_milli / 1000).toFixed(2)}, R ${(quality.r_milli / 1000).toFixed(2)} (g107)`
           : "not rated: the call is too short or its codec cannot be rated"],
         ["Energy", "not available in a browser"]),
       h("details", null, h("summary", null, "Record to be signed"),
         h("pre", { "data-record": true }, JSON.stringify(readable, null, 2))),
       h("form", { onsubmit },
-        h("div", { class: "call-form" }, h("label", null, h("span", null, "Token from your carrier, with the transactions role"),
-          this.token, h("span", { class: "note" }, "Kept until you close this tab."))),
+        h("div", { class: "call-form" }, h("label", null, h("span", null, "Token from your carrier (requires the transactions role)"),
+          this.token, h("span", { class: "note" }, "The token is stored until you close this tab."))),
         this.submitButton),
       this.said);
   }
@@ -303,8 +303,8 @@ class CallPage {
     const calls = await loadCalls(this.chain);
     setContent(this.savedCallsBox, calls.length
       ? h("ul", { class: "kept" }, calls.map(([txId, call]) => savedCallView(txId, call)))
-      : h("p", { class: "note" }, "None. Numbers and salts stay in this browser. Keep the private part: without it, you cannot "
-        + "prove whose call it was."));
+      : h("p", { class: "note" }, "No records yet. Phone numbers and salts are stored only in this browser. Download " +
+        "each record's private part: without it, you cannot prove whose call it was."));
   }
 }
 
@@ -357,5 +357,5 @@ async function postTransaction(raw, token) {
   });
   if (response.ok) return;
   const problem = await response.json().catch(() => ({}));
-  throw new Error([problem.detail ?? `The node returned status ${response.status}`, problem.hint].filter(Boolean).join(". "));
+  throw new Error([problem.detail ?? `The node returned HTTP status ${response.status}`, problem.hint].filter(Boolean).join(". "));
 }

@@ -49,8 +49,8 @@ class NumberPage {
     };
     this.button = h("button", { type: "submit", class: "primary" }, "Listen for calls");
     setContent(this.container,
-      h("p", null, "Get notified of calls to your number before it rings, decline unwanted ones, and keep a receipt for "
-        + "each call that no carrier can change."),
+      h("p", null, "Get notified of calls to your number before your phone rings, decline unwanted calls, and keep a " +
+        "tamper-proof receipt for each call."),
       factList(["Public key", h("code", { "data-public-key": true }, this.publicKey)]),
       h("form", { onsubmit },
         h("div", { class: "call-form" }, field("My number", number),

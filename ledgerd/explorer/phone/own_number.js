@@ -121,7 +121,8 @@ export class OwnNumber {
         yield { event: "listening" };
         for await (const event of eventsIn(response.body)) {
           if (event?.event === "replaced") {
-            throw new LastingError("This number is now in use elsewhere with a newer link or certificate. If that was not you, contact your carrier.");
+            throw new LastingError("This number is now in use elsewhere with a newer link or certificate. If you did " +
+              "not set this up, contact your carrier.");
           }
           if (event) yield event;
           if (Date.now() > this.renewMs) await this.register();

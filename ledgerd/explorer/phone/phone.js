@@ -129,7 +129,8 @@ class Phone {
       await this.setAccount({ refuse: "", ...this.account, ...this.link });
       this.link = null;
     } catch {
-      this.problem = "This browser cannot store your number. If this is a private window, open the link in a normal one.";
+      this.problem = "This browser cannot store your number. If you are using a private window, open the link in a " +
+        "normal window.";
     }
     this.show();
   }
@@ -277,7 +278,7 @@ class Phone {
   /** Call a number. Throws Error if that is not possible now. */
   dial(digits) {
     if (!this.lineState.isReady) throw new Error("This phone is not connected yet. See the message above.");
-    if (digits === this.line.own.digits) throw new Error("That is your own number.");
+    if (digits === this.line.own.digits) throw new Error("You cannot call your own number.");
     this.typed = shownNumber(digits);
     this.call = this.dialled = this.makeCall("out", digits);
     this.startCall();

@@ -51,7 +51,7 @@ export class PhoneLine {
   async askNode() {
     const { phone } = await fetchJson("v1/registrations/own/challenge");
     if (!phone) {
-      throw new LastingError("Your carrier does not offer browser calling at this address. Ask your carrier for the correct one.");
+      throw new LastingError("Your carrier does not offer browser calling at this address. Ask your carrier for the correct address.");
     }
     this.server = phone.url;
     this.host = phone.address.replace(/:\d+$/, "");
@@ -60,7 +60,7 @@ export class PhoneLine {
 
   /** Connect to the telephone server; if this is connected to it, only register again with the latest password. */
   async connect() {
-    if (!this.own.phone) throw new LastingError("This page belongs to a different carrier than your number. Open the link that your carrier gave you.");
+    if (!this.own.phone) throw new LastingError("Your number belongs to a different carrier. Open the link that your carrier gave you.");
     if (this.ua) {
       this.register();
       return;

@@ -12,7 +12,8 @@ const KEY_NAMES = { "*": "star", "#": "hash" };
 
 /** By verdict: how it is marked, its name, and what it means for the user. */
 const VERDICTS = {
-  announced: ["good", "Confirmed number", (carrier) => `${carrier || "The caller's carrier"} confirms that this number is calling.`],
+  announced: ["good", "Confirmed number", (carrier) => `${carrier || "The caller's carrier"} has confirmed that the ` +
+    "call is from this number."],
   altered: ["bad", "Suspicious caller", () => "The caller's number was changed in transit. Someone else may be calling."],
   contradicted: ["bad", "Forged number", () => "This number's carrier reports that the call is not from this number. Do not trust this caller."],
   unknown: ["", "Unconfirmed number", () => "No carrier has confirmed this number. It may or may not be genuine."],
@@ -76,9 +77,10 @@ export function settingsPanel({ account, onRefuse, onRemove }) {
 export function setUpPanel({ link, account, trouble, onUse, onPaste, onCancel }) {
   if (link) {
     return h("section", null, heading("Use ", link.number, " in this browser?"), trouble,
-      h("p", null, "This browser will be able to make and receive calls with this number. So can anyone else who has the link, so do not share it."),
+      h("p", null, "This browser will be able to make and receive calls with this number. Do not share the link: anyone who has it can use your number."),
       account && account.number !== link.number
-        ? h("p", { class: "banner warn" }, `It replaces ${account.number}, which this browser currently uses.`) : null,
+        ? h("p", { class: "banner warn" }, `This will replace ${account.number}, the number currently used in this ` +
+          "browser.") : null,
       h("p", { class: "phone-buttons" },
         button("Use this number", onUse, { class: "primary" }), account ? button("Cancel", onCancel) : null));
   }
@@ -86,8 +88,8 @@ export function setUpPanel({ link, account, trouble, onUse, onPaste, onCancel })
     event.preventDefault();
     onPaste(new FormData(event.target).get("link"));
   };
-  return h("section", null, heading("Your number in this browser"), trouble,
-    h("p", null, "Your carrier gives you a link for your number. Open it in this browser, or paste it here."),
+  return h("section", null, heading("Set up your number in this browser"), trouble,
+    h("p", null, "Open the link that your carrier gave you in this browser, or paste it below."),
     h("form", { class: "dial", onsubmit },
       field("Link from your carrier", h("textarea", { name: "link", rows: 3, required: true, autocomplete: "off", spellcheck: "false" })),
       h("button", { class: "primary" }, "Continue")));
@@ -102,7 +104,7 @@ export function dialPanel({ typed, trouble, asksForMicrophone, read, onCall }) {
       input.removeAttribute("aria-invalid");
       hint.className = "note";
       try {
-        hint.textContent = `Calls ${shownNumber(read(input.value))}`;
+        hint.textContent = `Will call ${shownNumber(read(input.value))}`;
       } catch {
         // The number is not complete yet.
         hint.textContent = "";
@@ -199,13 +201,13 @@ export function lastCallPanel({ last, onClose }) {
     text ? h("p", null, text) : null,
     signed ? recordFacts(last) : null,
     detail || signed ? h("details", null, h("summary", null, "Technical details"), factList(
-      ["Response", detail || null], ["Call id", call.id ? h("code", { class: "id" }, call.id) : null],
+      ["Response", detail || null], ["Call ID", call.id ? h("code", { class: "id" }, call.id) : null],
       ["Signatures", signed ? signed.problem || "both ends" : null])) : null);
 }
 
 function recordFacts({ call, signed, state, problem }) {
   const [kind, signers, meaning] = signed.signatures.length === 2
-    ? ["good", "Signed by both sides", "Neither side can deny this call later."]
+    ? ["good", "Signed by both sides", "Neither side can later deny that this call took place."]
     : ["", "Signed by you only", "The other party's phone did not sign the record, so it shows only your side of the call."];
   const reached = Object.keys(STATES).indexOf(state);
   return [
@@ -227,7 +229,7 @@ export function measurements(call, side) {
   const differs = (isSo) => (isSo ? h("span", { class: "tag bad" }, "differs") : "");
   const row = (name, show, isOther = () => false) => [name, show(own), other ? show(other) : "–", other ? differs(isOther()) : ""];
   const isFar = (one, another) => Math.abs(one - another) > Math.max(50, 0.05 * Math.max(one, another));
-  return table("What each side measured", [["", "long"], ["You", "n"], ["Other side", "n"], [""]], [
+  return table("Measurements from each side", [["", "long"], ["You", "n"], ["Other side", "n"], [""]], [
     row("Talk time", (one) => f.duration(talkMs(one)), () => Math.abs(talkMs(own) - talkMs(other)) > 2_000),
     row("Audio packets sent", (one) => f.count(one.packets_sent), () => isFar(own.packets_sent, other.packets_received)),
     row("Audio packets received", (one) => f.count(one.packets_received), () => isFar(own.packets_received, other.packets_sent)),

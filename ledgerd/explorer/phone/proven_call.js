@@ -17,7 +17,7 @@ export const UNANSWERED = ["missed", "refused", "busy", "failed"];
 export async function readProvenCall(receipt, { id: chainId, genesis }, outcome = "missed") {
   const { ok, verdict, steps, where, what } = await verifyReceipt(receipt, genesis, chainId);
   if (!ok) throw new Error([explainFailure(steps)[0], `${where}: ${what}.`].filter(Boolean).join(" "));
-  if (verdict.void) throw new Error("This record does not count: its call was already recorded.");
+  if (verdict.void) throw new Error("This record is a duplicate: the call was already recorded.");
   const { record, member_id: carrier, joint_call: joint } = verdict;
   const { caller = "", callee, call_id: id } = Object.fromEntries(verdict.revealed.map(({ name, value }) => [name, value]));
   if (!callee || record.leg === "transit") {

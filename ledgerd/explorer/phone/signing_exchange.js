@@ -52,7 +52,7 @@ function whyNotMeasured(measured, seen) {
  * offered: from the other end. seen: of `observe`. side: of this end. isHangingUp: this end has hung up, too.
  */
 export function whyNotSigned(offered, seen, side, isHangingUp = false) {
-  if (offered === null || typeof offered !== "object") return "there is no call";
+  if (offered === null || typeof offered !== "object") return "the call details are missing";
   if (!seen.caller || !seen.callee) return "a number is withheld";
   for (const name of ["caller", "callee", "sip_code"]) {
     if (offered[name] !== seen[name]) return `its ${name} does not match`;

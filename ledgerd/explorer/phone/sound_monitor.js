@@ -51,9 +51,9 @@ export class SoundMonitor {
     // What the browser made up where packets were missing; made-up silence cannot be heard.
     const gaps = (grown("concealedSamples") - grown("silentConcealedSamples")) / Math.max(1, grown("totalSamplesReceived"));
     const buffered = grown("jitterBufferDelay") / Math.max(1, grown("jitterBufferEmittedCount"));
-    if (gaps > MANY_GAPS) return { isGood: false, text: "Poor: much of the audio is being lost. Move closer to your Wi-Fi router or use another network." };
+    if (gaps > MANY_GAPS) return { isGood: false, text: "Poor: much of the audio is being lost. Move closer to your Wi-Fi router or switch to another network." };
     if ((last.pair?.currentRoundTripTime ?? 0) / 2 + buffered > LATE_S) return { isGood: false, text: "Delayed: the audio is lagging, so pause before you reply." };
-    if (gaps > SHORT_GAPS) return { isGood: false, text: "Fair: there are short gaps." };
+    if (gaps > SHORT_GAPS) return { isGood: false, text: "Fair: there are short gaps in the audio." };
     return { isGood: true, text: "Good" };
   }
 }

@@ -57,18 +57,18 @@ function factsOf({ where, what, expected, actual }) {
 }
 
 async function verifyAll(receipt, genesis, trustedChainId, step) {
-  const title = trustedChainId ? "The genesis is the one you trust" : "The genesis file is valid and has this hash";
+  const title = trustedChainId ? "The genesis file matches the trusted hash" : "The genesis file is valid";
   const chain = await step("genesis", title, (note) => checkGenesis(genesis, trustedChainId, note));
-  const { file, revealed, otherKeys } = await step("file", "The file is a receipt", (note) => {
+  const { file, revealed, otherKeys } = await step("file", "The file is a well-formed receipt", (note) => {
     note("Size", `${sizeOf(receipt)} bytes`);
     return readReceipt(receipt);
   });
   await step("chain_id", "The receipt belongs to this chain", (note) => {
     checkEqual("chain_id", chain.chainId, file.chain_id);
-    note("Chain id", toHex(file.chain_id));
+    note("Chain ID", toHex(file.chain_id));
   });
   const context = { ...chain, file, otherKeys };
-  await step("transaction", "The record is in the transaction its member signed", (note) =>
+  await step("transaction", "The record is in the transaction signed by the member", (note) =>
     checkTransaction(context, note));
   await step("block", "The transaction is in the block", (note) => {
     context.final = unpack(file.final, FinalProof, "final");
@@ -81,9 +81,9 @@ async function verifyAll(receipt, genesis, trustedChainId, step) {
   const blockId = await hashOf("header", Header.toWire(header));
   await step("history", "The block is in the history of the final block", (note) =>
     checkHistory(context, blockId, note));
-  const trusted = await step("voting_sets", "The voting set derives from the genesis", (note) =>
+  const trusted = await step("voting_sets", "The voting set is derived from the genesis", (note) =>
     followSets(context, note));
-  await step("final", "A quorum of that set finalised the block", async (note) => {
+  await step("final", "A quorum of the voting set finalised the block", async (note) => {
     await checkVoting(final, trusted, chain.chainId, "final", note);
   });
   if (revealed !== undefined) {
@@ -146,7 +146,7 @@ async function checkGenesis(genesis, trustedChainId, note) {
   note("Name", chain.genesis.name);
   note("Computed hash", toHex(chain.chainId));
   if (trustedChainId && trustedChainId !== toHex(chain.chainId)) {
-    throw new ProofError("this genesis is not the one you trust", {
+    throw new ProofError("the genesis file does not match the trusted hash", {
       where: "genesis", expected: trustedChainId, actual: chain.chainId,
     });
   }
@@ -175,7 +175,7 @@ async function checkTransaction({ file, chainId }, note) {
     version: 1, chain_id: chainId, kind: "records", ...part, key_id: await keyIdOf(file.key.public_key),
   };
   const txId = await hashOf("tx", Envelope.toWire(envelope));
-  note("Computed id", toHex(txId));
+  note("Computed ID", toHex(txId));
   checkEqual("tx_id", txId, file.tx_id);
 }
 
@@ -194,7 +194,7 @@ async function checkBlock({ file, header, genesis, chainId }, note) {
     throw new ProofError("the bitmap does not match the transaction", { where: "void_bitmap", expected: bitmapBytes });
   }
   checkEqual("void", isVoid(bitmap, file.index) ? 1 : 0, file.void);
-  note("Counted", file.void ? "no: its call and leg were already recorded" : "yes");
+  note("Counted", file.void ? "no: the same call leg was already recorded" : "yes");
   checkEqual("header.chain_id", chainId, header.chain_id);
   checkEqual("height", header.height, file.height);
   const blockMs = BigInt(genesis.genesis_time_ms) + BigInt(header.slot) * BigInt(genesis.parameters.slot_ms);
@@ -222,7 +222,7 @@ async function checkEntry(entry, path, final, where, note) {
   const siblings = unpackPath(path, where, 256);
   const keyId = await keyIdOf(entry.public_key);
   note("Key", `${toHex(keyId)} of ${entry.member_id}, ${entry.standing}`);
-  note("Hashes to the root", String(siblings.length));
+  note("Path length", String(siblings.length));
   try {
     const root = final.header.state_root;
     await verifyPresence(root, await statePath("key", keyId), encodeAs(KeyEntry, entry), siblings);
@@ -245,10 +245,10 @@ async function checkSignature({ file, chainId }, note) {
 }
 
 async function checkHistory({ file, final }, blockId, note) {
-  note("Computed id", toHex(blockId));
+  note("Computed ID", toHex(blockId));
   if (file.header === null) {
     checkEqual("history_path", "", file.history_path);
-    note("The final block itself", `height ${file.height}`);
+    note("Same as the final block", `height ${file.height}`);
     return;
   }
   const { height, history_root: root } = final.header;

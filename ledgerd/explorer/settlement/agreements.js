@@ -29,14 +29,15 @@ export const showAgreements = settlementPage("Agreements", async (page, { sessio
 });
 
 function partnerRow({ partner, agreement, has_mailbox: hasMailbox }) {
-  if (!agreement) return [partner, emptyCell(), emptyCell(), [tag("no agreement"), hasMailbox ? null : muted(` Ask ${partner} to enable offers on its Agreements page.`)]];
+  if (!agreement) return [partner, emptyCell(), emptyCell(), [tag("no agreement"), hasMailbox ? null : muted(` Ask ${partner} to enable offers on their Agreements page.`)]];
   const state = agreement.last_day ? tag(`last day ${f.dayName(agreement.last_day)}`) : tag(agreement.first_day > f.utcDay(Date.now()) ? "not started" : "in effect", "good");
   return [partner, link(offerPath({ partner, id: agreement.id }), `Agreement ${agreement.number}`), f.dayName(agreement.first_day), state];
 }
 
 function mailboxForm(hasKey) {
   const submit = (values, form) => runForm(form, () => submitGoverned("/mailbox", {}, values.key).then(reloadPage));
-  return signingForm("Receive offers", submit, h("p", { class: "soft" }, "Partners cannot send you offers yet. Enabling offers publishes the key with which they encrypt their terms and rates."),
+  return signingForm("Receive offers", submit, h("p", { class: "soft" }, "Partners cannot send you offers yet. When " +
+    "you enable offers, you publish the key that partners use to encrypt their terms and rates."),
     keyField(hasKey), h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Enable offers")));
 }
 
@@ -56,11 +57,12 @@ function offerForm(partners, hasKey, preview) {
   const form = signingForm("Propose an agreement", showPreview,
     h("div", { class: "fields-grid wide" }, field("Partner", select("partner", partners.map((name) => [name, name]))),
       field("First day (may be in the past)", h("input", { type: "date", name: "first_day", value: f.utcDay(Date.now()), required: true })),
-      field("Currency, if the decks do not state it", textInput("currency", { placeholder: "e.g. EUR", maxlength: 3 })),
+      field("Currency (if not specified in the decks)", textInput("currency", { placeholder: "e.g. EUR", maxlength: 3 })),
       field("Your rate deck (CSV or Excel)", fileInput("prices")), field("The partner's rate deck (CSV or Excel)", fileInput("their_prices")),
       field("Billing cycle", select("cycle", [["", "Monthly"], ["half-month", "Twice a month"], ["week", "Weekly"], ["day", "Daily"]]))),
     h("details", null, h("summary", null, "More terms"), h("div", { class: "fields-grid wide" }, moreFields())),
-    h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Preview"), muted("One rate deck is enough if only one of you charges. Nothing is sent until you confirm.")));
+    h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Preview"), muted("If only one side charges " +
+      "for calls, one rate deck is enough. Nothing is sent until you confirm.")));
   form.addEventListener("input", () => setContent(preview));
   return form;
 }
@@ -68,24 +70,24 @@ function offerForm(partners, hasKey, preview) {
 const moreFields = () => [
   field("Billing time zone", textInput("billing_timezone", { placeholder: "UTC" })),
   field("Partner's currency", textInput("their_currency", { placeholder: "same as yours", maxlength: 3 })),
-  field("Rounding of each call", select("call_rounding", [4, 2, 3, 5, 6].flatMap((places) => [[places === 4 ? "" : places, `${places} decimal places`], [`${places}-up`, `${places} decimal places, always up`]]))),
+  field("Rounding per call", select("call_rounding", [4, 2, 3, 5, 6].flatMap((places) => [[places === 4 ? "" : places, `${places} decimal places`], [`${places}-up`, `${places} decimal places, rounded up`]]))),
   field("Notice period for rate increases, days", Object.assign(numberInput("notice_days", "", 0, 366), { placeholder: "no rate notices" })),
   field("Duration tolerance, seconds", numberInput("talk_tolerance", 2, 0, 60)),
   field("Clock tolerance, seconds", numberInput("clock_tolerance", 300, 0, 3600)),
   field("Dispute threshold, amount", textInput("dispute_threshold", { placeholder: "none", inputmode: "decimal" })),
   field("Dispute threshold, percent", textInput("dispute_threshold_percent", { placeholder: "none", inputmode: "decimal" })),
   field("Days to dispute a statement", numberInput("dispute_days", 30, 1, 365)),
-  field("Days to answer in a dispute", numberInput("answer_days", 30, 1, 366)),
+  field("Days to respond in a dispute", numberInput("answer_days", 30, 1, 366)),
   field("An unanswered claim is", select("unanswered", [["dropped", "dropped"], ["accepted", "accepted"]])),
   field("Arbiter's public key", textInput("arbiter", { placeholder: "no arbiter" })),
-  field("Time zone of time-of-day rates", textInput("timezone", { placeholder: "that of the currency's country" })),
+  field("Time zone for time-of-day rates", textInput("timezone", { placeholder: "inferred from the currency" })),
   field("Holidays (billed at weekend rates)", textInput("holidays", { placeholder: "e.g. 2027-01-01, 2027-12-25" })),
   field("Days until the offer expires", numberInput("valid_days", 14, 1, 365)),
 ];
 
 /** Return the request for the values of the form. Empty fields are left out, and get their defaults. */
 async function readOffer({ partner, prices, their_prices: theirPrices, holidays, ...fields }) {
-  if (prices.size + theirPrices.size > UPLOAD_BYTES_MAX) throw new Error(`The rate decks together are larger than ${UPLOAD_BYTES_MAX >> 20} MiB. Upload them as ZIP or Excel files.`);
+  if (prices.size + theirPrices.size > UPLOAD_BYTES_MAX) throw new Error(`The rate decks exceed the combined limit of ${UPLOAD_BYTES_MAX >> 20} MiB. Upload them as ZIP or Excel files.`);
   const given = Object.entries(fields).map(([name, text]) => [name, text.trim()]).filter(([, text]) => text);
   const terms = Object.fromEntries(given.map(([name, text]) => [name, NUMBER_TERMS.includes(name) ? Number(text) : text]));
   const upload = (file) => (file.name ? readUpload(file) : null);

@@ -15,7 +15,7 @@ const NOTE_TAGS = { proposed: "warn-tag", accepted: "good" };
 /** Number of past months that a note can be made for, even if the ledger has no calls in them. */
 const NOTE_MONTHS = 24;
 
-const noteTag = (note) => tag(note.turn.includes("accept") ? "answer required" : note.state, NOTE_TAGS[note.state]);
+const noteTag = (note) => tag(note.turn.includes("accept") ? "response required" : note.state, NOTE_TAGS[note.state]);
 
 export const showCorrections = settlementPage("Corrections", async (page, { query, session }, signal) => {
   const { accounts, problems } = await requestSettlement("/accounts", { signal });
@@ -27,7 +27,7 @@ export const showCorrections = settlementPage("Corrections", async (page, { quer
       "No records have been corrected.")),
     section("Credit and debit notes", null, listing("Credit and debit notes", [["Amount"], ["Period"], ["Proposed by"], ["Reason", "long"], ["State"]],
       notes.map((note) => [link(`settlement/note/${note.id}`, asSentence(paymentText(note.payment, session.member_id))), periodName(note.period), note.proposed_by, note.words || emptyCell(), noteTag(note)]),
-      "No notes.")),
+      "No credit or debit notes.")),
     !session.maySign ? readOnlyNote() : accounts.length ? h("div", { class: "grid two" }, correctionsForm(accounts, query), noteForm(accounts, query)) : null);
   return "Corrections and notes";
 });
@@ -40,7 +40,8 @@ function correctionsForm(accounts, query) {
   return signingForm("Correct your records", send,
     h("div", { class: "fields-grid" }, partnerAndPeriodFields(accounts, query), kindField()),
     h("div", { class: "answer-fields" }, field("File of calls (CSV or Excel)", h("input", { type: "file", name: "file", required: true }))),
-    h("p", { class: "note" }, "One row per call, with a record or call_id column. To correct durations, add a seconds column. You can also correct a single call on its page."),
+    h("p", { class: "note" }, `The file must have one row per call and a "record" or "call_id" column. To correct ` +
+      `durations, add a "seconds" column. You can also correct a single call on that call's page.`),
     h("div", { class: "answer-fields" }, commentField("Reason for the correction", { required: true })),
     h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Send the corrections")));
 }
@@ -58,7 +59,8 @@ export function callCorrectionForm(call) {
   }, openCorrection);
   return signingForm("Correct your record", send, h("div", { class: "fields-grid" }, kind, field("Duration, seconds", seconds)),
     h("div", { class: "answer-fields" }, commentField("Reason for the correction", { required: true })),
-    h("p", { class: "filter-end" }, h("button", null, "Send the correction"), muted(`The record stays on the ledger. ${call.partner} sees the correction and can dispute it.`)));
+    h("p", { class: "filter-end" }, h("button", null, "Send the correction"), muted("The original record stays on " +
+      `the ledger. ${call.partner} will see the correction and can dispute it.`)));
 }
 
 function noteForm(accounts, query) {
@@ -67,10 +69,11 @@ function noteForm(accounts, query) {
   const send = (values, form) => submitForm(form, "/notes", { ...values, currency: values.currency.trim().toUpperCase() }, (note) => { location.hash = `#/settlement/note/${note.id}`; });
   return signingForm("Propose a note", send,
     h("div", { class: "fields-grid" }, partnerAndPeriodFields(accounts, { ...query, periods }),
-      field("Kind", select("kind", [["credit", "Credit note: you owe"], ["debit", "Debit note: they owe"]])),
+      field("Type", select("kind", [["credit", "Credit note (you owe the partner)"], ["debit", "Debit note (the partner owes you)"]])),
       field("Amount", textInput("amount", { inputmode: "decimal", required: true })), field("Currency", textInput("currency", { maxlength: 3, placeholder: "as agreed" }))),
     h("div", { class: "answer-fields" }, commentField("Reason for the note", { required: true })),
-    h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Propose the note"), muted("Once the partner accepts it, it appears on the next statement.")));
+    h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Propose the note"), muted("Once the partner " +
+      "accepts the note, it will appear on the next statement.")));
 }
 
 async function findInAccounts(list, id, signal) {
@@ -79,7 +82,7 @@ async function findInAccounts(list, id, signal) {
 }
 
 function notFound(page, title) {
-  setContent(page, pageHeading(title), h("p", { class: "panel empty-note" }, `There is no such ${title.toLowerCase()}.`));
+  setContent(page, pageHeading(title), h("p", { class: "panel empty-note" }, `${title} not found.`));
   return title;
 }
 
@@ -98,7 +101,7 @@ export const showCorrection = settlementPage("Corrections", async (page, { id, s
       listing("Corrected calls", [["Start, UTC"], ["Destination", "long"], ["Yours", "n"], ["Theirs", "n"], ["Your price", "n"], ["Their price", "n"]],
         calls.map((call) => [link(`settlement/call/${call.record_ours ?? call.record_theirs}`, f.utcSecond(Date.parse(call.start))), call.destination || emptyCell(),
           seconds(call.seconds_ours), seconds(call.seconds_theirs), price(call.price_ours, call), price(call.price_theirs, call)]), "These calls are no longer in the account."),
-      h("details", null, h("summary", null, "The original records"), h("ul", { class: "names" }, records.map((record) =>
+      h("details", null, h("summary", null, "Original records"), h("ul", { class: "names" }, records.map((record) =>
         h("li", null, link(`record/${record}`, h("code", null, `${record.slice(0, 8)}…${record.slice(64)}`))))))));
   return `Correction by ${maker}`;
 });
@@ -113,7 +116,7 @@ export const showNote = settlementPage("Corrections", async (page, { id, session
         submitForm(form, `/notes/${partner}/${id}`, { step, amount: payment.amount }, draw);
       }
     };
-    const form = signingForm(note.turn.includes("accept") ? "Your answer" : `Waiting for ${partner}`, () => {},
+    const form = signingForm(note.turn.includes("accept") ? "Your response" : `Waiting for ${partner}`, () => {},
       h("p", { class: "filter-end" }, note.turn.map((step) => h("button", { type: "button", class: step === "accept" ? "primary" : null, onclick: () => take(step) }, labels[step]))));
     setContent(page, pageHeading(`${payment.pays === note.proposed_by ? "Credit" : "Debit"} note from ${note.proposed_by}`),
       h("p", { class: "lead" }, noteTag(note), ` ${asSentence(paymentText(payment, session.member_id))}. Period: `, link(statementPath(partner, period), periodName(period))),

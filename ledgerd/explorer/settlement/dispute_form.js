@@ -13,7 +13,9 @@ const DAY_MS = 86_400_000;
 const RECENT_DAYS = 35;
 /** Fields of the form that decide which calls are claimed. */
 const SELECTION_FIELDS = ["partner", "period", "reason", "outcome", "destination", "direction"];
-const OUTCOMES = [["", "selected by the reason"], ["differs", "that differ"], ["only-ours", "only you have"], ["only-theirs", "only they have"]];
+const OUTCOMES = [["", "All that match the reason"], ["differs", "Calls that differ"], ["only-ours", "Calls only in your " +
+  "records"], ["only-theirs", "Calls " +
+  "only in their records"]];
 const DIRECTIONS = [["", "both"], ["outgoing", "outgoing"], ["incoming", "incoming"]];
 
 /** Show the form, filled with the values in the address. With a `record`, only its call is chosen. */
@@ -32,12 +34,13 @@ export const showDisputeForm = settlementPage("Disputes", async (main, { query, 
     const records = ticks.filter((tick) => tick.checked).map((tick) => tick.value);
     // An empty list means all calls. Only a wrong price can be claimed without calls, by its amount.
     if (ticks.length && !records.length && !(given.reason === "rate" && given.amount)) {
-      showProblem(form, "Choose at least one call.");
+      showProblem(form, "Select at least one call.");
       return;
     }
     submitForm(form, "/disputes", { ...given, records: records.length === ticks.length && list.querySelector("[data-more]") ? [] : records }, (dispute) => { location.hash = `#/settlement/dispute/${dispute.id}`; });
   } },
-  h("p", null, "You claim that these calls should be billed according to your records. Only the partner and any arbiter can see the list of calls."),
+  h("p", null, "You are claiming that these calls should be billed according to your records. Only the partner and " +
+    "any arbiter can see the list of calls."),
   h("div", { class: "fields-grid" },
     field("Partner", select("partner", partners.map((name) => [name, name]), query.partner)),
     field("Period", periodField(accounts, query.period)),
@@ -45,7 +48,7 @@ export const showDisputeForm = settlementPage("Disputes", async (main, { query, 
   h("details", { open: Boolean(query.destination || query.direction) }, h("summary", null, "Filter the calls or claim a different amount"),
     h("div", { class: "fields-grid" },
       field("Destination", textInput("destination", { value: query.destination ?? "" })), field("Direction", select("direction", DIRECTIONS, query.direction)),
-      field("Which calls", select("outcome", OUTCOMES, "")), field("Amount you claim", textInput("amount", { inputmode: "decimal", placeholder: "the difference in charges" })))),
+      field("Calls to include", select("outcome", OUTCOMES, "")), field("Amount to claim", textInput("amount", { inputmode: "decimal", placeholder: "the difference in charges" })))),
   list,
   h("div", { class: "answer-fields" }, commentField()),
   h("p", { class: "filter-end" }, h("button", { class: "primary" }, "Open the dispute")),
@@ -78,7 +81,7 @@ function periodField(accounts, chosen) {
 
 /** Return the calls of a claim with a tick for each, and their sum. `only`: the record of the only call that is ticked. */
 function claimedCallsView({ calls, total, unpriced, amount }, only, currency) {
-  if (!total) return h("p", { class: "empty-note" }, unpriced ? `The prices of ${f.plural(unpriced, "call")} are not known yet.` : "No calls match this reason. You can enter an amount instead.");
+  if (!total) return h("p", { class: "empty-note" }, unpriced ? `Prices are not available yet for ${f.plural(unpriced, "call")}.` : "No calls match this reason. You can enter an amount instead.");
   const sum = h("p", { class: "lead", role: "status" });
   const ticks = calls.map((call) => h("input", { type: "checkbox", name: "records", value: call.record_ours ?? call.record_theirs, onchange: () => add(),
     checked: !only || [call.record_ours, call.record_theirs].includes(only), "aria-label": `Claim the call at ${f.utcSecond(Date.parse(call.start))}` }));
@@ -86,7 +89,7 @@ function claimedCallsView({ calls, total, unpriced, amount }, only, currency) {
     const chosen = calls.filter((_, place) => ticks[place].checked);
     const isAll = chosen.length === calls.length;
     setContent(sum, h("strong", null, signedMoney(isAll ? amount : sumAmounts(chosen.map((call) => call.gain)), currency)),
-      ` for ${f.plural(isAll ? total : chosen.length, "call")}`, total > calls.length ? h("span", { class: "soft", "data-more": true }, `; the largest ${f.count(calls.length)} are listed`) : null);
+      ` for ${f.plural(isAll ? total : chosen.length, "call")}`, total > calls.length ? h("span", { class: "soft", "data-more": true }, `; only the largest ${f.count(calls.length)} are listed`) : null);
   };
   const all = h("button", { type: "button", class: "plain", onclick: () => {
     const isAny = ticks.some((tick) => tick.checked);

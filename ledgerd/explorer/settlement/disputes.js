@@ -9,11 +9,12 @@ import { commentField, readOnlyNote, signingForm, submitForm, textInput } from "
 import { settlementPage } from "./frame.js";
 import { capitalised, section, signer, statementPath, tag } from "./parts.js";
 
-const STAGES = { waiting: "waiting for an answer", rejected: "rejected", referred: "with the arbiter", accepted: "accepted", dropped: "dropped", withdrawn: "withdrawn", decided: "decided" };
+const STAGES = { waiting: "awaiting response", rejected: "rejected", referred: "in arbitration", accepted: "accepted", dropped: "dropped", withdrawn: "withdrawn", decided: "decided" };
 const STEP_VERBS = {
-  open: "claims", accept: "accepts", reject: "rejects the claim", counter: "offers", withdraw: "withdraws the claim", refer: "asks the arbiter", decide: "submits the award",
+  open: "claims", accept: "accepts", reject: "rejects the claim", counter: "offers", withdraw: "withdraws the claim", refer: "refers " +
+    "the dispute to the arbiter", decide: "submits the award",
 };
-const ANSWERS = { accept: "Accept", reject: "Reject", counter: "Make an offer", withdraw: "Withdraw", refer: "Ask the arbiter" };
+const ANSWERS = { accept: "Accept", reject: "Reject", counter: "Make an offer", withdraw: "Withdraw", refer: "Refer to the arbiter" };
 const ENDED_STAGES = new Set(["accepted", "dropped", "withdrawn", "decided"]);
 
 /** Return the period from one day to another, in a form that the API accepts. */
@@ -33,7 +34,7 @@ export function rejectionText(dispute) {
   return `${dispute.partner} rejected your ${what} of ${money(dispute.standing ?? dispute.claimed ?? "0", dispute.currency)}`;
 }
 
-const stageTag = (dispute) => (mustAnswer(dispute) ? tag("answer required", "warn-tag") : tag(STAGES[dispute.stage], isRefused(dispute) ? "warn-tag" : dispute.stage === "accepted" ? "good" : ""));
+const stageTag = (dispute) => (mustAnswer(dispute) ? tag("response required", "warn-tag") : tag(STAGES[dispute.stage], isRefused(dispute) ? "warn-tag" : dispute.stage === "accepted" ? "good" : ""));
 
 export function disputesTable(disputes) {
   const amount = (value, dispute) => (value === null ? emptyCell() : money(value, dispute.currency));
@@ -80,10 +81,11 @@ export const showDispute = settlementPage("Disputes", async (page, { id, session
     setContent(answers, answerForm(dispute, session, draw));
   };
   const calls = await requestSettlement(`/disputes/${id}/calls`, { signal }).then((found) => callsPanel(found, first),
-    (error) => h("p", { class: "banner warn", role: "alert" }, `The calls of this dispute could not be read. ${errorText(error)}`));
+    (error) => h("p", { class: "banner warn", role: "alert" }, `The calls in this dispute could not be loaded. ${errorText(error)}`));
   setContent(page, pageHeading(`Dispute with ${first.partner}`), summary, answers, calls, session.maySign ? h("p", { class: "downloads" },
     downloadButton("Download the evidence", `evidence-${id.slice(0, 8)}.json`, () => requestFile(`/disputes/${id}/evidence`)),
-    muted(" Everything an arbiter needs, with receipts for both carriers' records. The file contains keys: give it only to the arbiter.")) : null);
+    muted(" Contains everything an arbiter needs, including receipts for both carriers' records. The file includes " +
+      "encryption keys, so share it only with the arbiter.")) : null);
   draw(first);
   refreshRegularly(signal, async () => {
     const found = await request().catch(() => null);
@@ -109,7 +111,8 @@ function summaryView(dispute, reasons) {
       h("p", null, signer(step.by, step.actor), ` ${STEP_VERBS[step.step] ?? step.step}`, amountOf(step) === null ? null : [" ", h("strong", null, money(amountOf(step), currency))],
         muted(` · ${f.utcSecond(step.time_ms)} UTC`)),
       step.words ? h("blockquote", null, step.words) : null))),
-    due ? h("p", { class: "note" }, `Without an answer by ${f.utcSecond(due)} UTC, the claim is ${dispute.unanswered}.`) : null),
+    due ? h("p", { class: "note" }, `If there is no response by ${f.utcSecond(due)} UTC, the claim will be ` +
+      `${dispute.unanswered}.`) : null),
   ];
 }
 
@@ -117,7 +120,8 @@ function callsPanel({ calls, total, doubtful }, { partner, opened_by: opener, cu
   if (!claimed) return null;
   const side = (seconds, price) => (seconds === null ? muted("no record") : `${f.count(seconds)}\u00a0s, ${money(price, "")}`);
   return section("Calls in this dispute", calls.length < claimed ? muted(`${f.count(calls.length)} of ${f.count(claimed)} shown`) : null,
-    doubtful ? h("p", { class: "banner warn" }, `For ${f.count(doubtful)} of ${f.plural(total, "call")}, the claim does not match your own data. They are listed first.`) : null,
+    doubtful ? h("p", { class: "banner warn" }, `For ${f.count(doubtful)} of ${f.plural(total, "call")}, the claim ` +
+      "does not match your own data. These calls are listed first.") : null,
     table("Calls in this dispute", [["Start, UTC"], ["Direction"], ["Destination", "long"], ["Yours", "n"], ["Theirs", "n"], [`Claimed by ${opener === partner ? partner : "you"}`, "n"]],
       calls.map((call) => [call.start ? link(`settlement/call/${call.record_ours ?? call.record_theirs}`, f.utcSecond(Date.parse(call.start))) : emptyCell(), call.direction,
         [call.destination || emptyCell(), call.doubt ? h("span", { class: "second warn" }, capitalised(call.doubt)) : null],
@@ -135,15 +139,15 @@ function answerForm(dispute, session, done) {
   const shown = dispute.standing ?? "0";
   const label = (step) => (step === "accept" ? `Accept ${money(shown, dispute.currency)}` : ANSWERS[step]);
   const questions = {
-    accept: `${money(shown, dispute.currency)} will be credited to ${dispute.opened_by === dispute.partner ? dispute.partner : "you"}. This ends the dispute.`,
-    withdraw: "Withdrawing your claim ends the dispute.",
+    accept: `${money(shown, dispute.currency)} will be credited to ${dispute.opened_by === dispute.partner ? dispute.partner : "you"}. This closes the dispute.`,
+    withdraw: "Withdrawing your claim closes the dispute.",
   };
   const take = async (step) => {
     const body = { step, words: form.elements.words.value, amount: step === "counter" ? form.elements.amount.value : step === "accept" ? shown : "" };
     if (!questions[step] || await ask(questions[step], label(step))) submitForm(form, `/disputes/${dispute.id}`, body, done);
   };
   // The Enter key in the offer field makes the offer; it never accepts the other side's.
-  const form = signingForm(mustAnswer(dispute) ? "Your answer" : situation, () => steps.includes("counter") && take("counter"),
+  const form = signingForm(mustAnswer(dispute) ? "Your response" : situation, () => steps.includes("counter") && take("counter"),
     h("div", { class: "answer-fields" }, commentField(), steps.includes("counter") ? field(`Your offer, ${dispute.currency}`, textInput("amount", { inputmode: "decimal" })) : null),
     h("p", { class: "filter-end" }, steps.map((step) => h("button", { type: "button", onclick: () => take(step), class: step === "accept" ? "primary" : null }, label(step)))));
   return form;

@@ -42,7 +42,8 @@ export function partnerAndPeriodFields(accounts, chosen) {
 
 /** Return a chosen file as the API takes it. */
 export async function readUpload(file) {
-  if (file.size > UPLOAD_BYTES_MAX) throw new Error(`The file is larger than ${UPLOAD_BYTES_MAX >> 20} MiB. Compress it, or split it.`);
+  if (file.size > UPLOAD_BYTES_MAX) throw new Error(`The file is larger than ${UPLOAD_BYTES_MAX >> 20} MiB. Compress ` +
+    "it or split it into smaller files.");
   const address = await new Promise((resolve, reject) => {
     const reader = Object.assign(new FileReader(), { onload: () => resolve(reader.result), onerror: () => reject(reader.error) });
     reader.readAsDataURL(file);

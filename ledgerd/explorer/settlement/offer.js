@@ -32,10 +32,11 @@ export const showOffer = settlementPage("Agreements", async (page, { partner, id
 
 function stateText({ state, partner, sender, first_day: firstDay, expires_ms: expiresMs }, agreement) {
   if (state === "open") return `${sender === partner ? "You" : partner} can accept this offer until ${utcMinute(expiresMs)}.`;
-  if (state === "declined" || state === "expired") return ["Either of you can ", link("settlement/agreements", "make a new offer"), "."];
+  if (state === "declined" || state === "expired") return ["Either party can ", link("settlement/agreements", "make a new offer"), "."];
   if (state !== "agreed") return ["See the ", link(`settlement/offer/${partner}/${agreement.id}`, "latest agreement"), "."];
-  if (agreement.last_day) return `Applies to calls from ${f.dayName(firstDay)} to ${f.dayName(agreement.last_day)}, when it was ended.`;
-  return [`Applies to calls from ${f.dayName(firstDay)}. `, link("settlement/trunks", `Check which trunks are ${partner}'s`), "."];
+  if (agreement.last_day) return "This agreement has been ended. It applies to calls from " +
+    `${f.dayName(firstDay)} to ${f.dayName(agreement.last_day)}.`;
+  return [`Applies to calls from ${f.dayName(firstDay)}. `, link("settlement/trunks", `Check the trunks assigned to ${partner}`), "."];
 }
 
 const history = (steps) => h("ol", { class: "course" }, steps.map((step) => h("li", null,
@@ -49,8 +50,8 @@ export function offerPanels({ offer, terms, decks, notes }) {
   return [
     notes.map((note) => h("p", { class: "banner" }, `${note}.`)),
     section("Terms", null, termsList(offer, terms)),
-    deckPanel(`What ${offer.partner} charges you`, theirs, offer),
-    deckPanel(`What you charge ${offer.partner}`, ours, offer),
+    deckPanel(`Rates that ${offer.partner} charges you`, theirs, offer),
+    deckPanel(`Rates that you charge ${offer.partner}`, ours, offer),
   ];
 }
 
@@ -59,13 +60,14 @@ function termsList(offer, terms) {
   return factList(
     ["First day", `${f.dayName(offer.first_day)}, 00:00 UTC${offer.number > 1 ? `. Replaces agreement ${offer.number - 1} from that day.` : ""}`],
     ["Billing cycle", `${CYCLES[terms.cycle]}, time zone ${terms.billing_timezone}`],
-    ["Rounding", `Each call to ${f.plural(terms.call_decimals, "decimal place")}, rounded ${terms.call_rounding === "up" ? "up" : "half up"}`],
+    ["Rounding", `Each call is rounded ${terms.call_rounding === "up" ? "up" : "half up"} to ${f.plural(terms.call_decimals, "decimal place")}`],
     ["Tolerances", `Durations may differ by ${terms.talk_tolerance_ms / 1000} s, and clocks by ${terms.clock_tolerance_ms / 1000} s`],
-    ["Disputes", `${f.plural(terms.dispute_days, "day")} to dispute a statement, and ${f.plural(terms.answer_days, "day")} for each answer. An unanswered claim is ${terms.unanswered}.`],
+    ["Disputes", `${f.plural(terms.dispute_days, "day")} to dispute a statement, and ${f.plural(terms.answer_days, "day")} for each response. An unanswered claim is ${terms.unanswered}.`],
     ["Dispute threshold", thresholds.length ? `A difference must exceed ${thresholds.join(" and ")}` : "None"],
-    ["Rate notices", terms.notice_days === null ? "Not allowed" : `Allowed, with ${f.plural(terms.notice_days, "day")} of notice for increases`],
+    ["Rate notices", terms.notice_days === null ? "Not allowed" : "Allowed, with " +
+      `${f.plural(terms.notice_days, "day")} of notice required for increases`],
     ["Arbiter", terms.arbiter ? fullId(terms.arbiter) : "None"],
-    ["Offer id", offer.id ? fullId(offer.id.slice(0, 16)) : null]);
+    ["Offer ID", offer.id ? fullId(offer.id.slice(0, 16)) : null]);
 }
 
 function deckPanel(title, deck, offer) {
@@ -76,7 +78,7 @@ function deckPanel(title, deck, offer) {
     deck.conditions ? h("p", null, `${capitalised(deck.conditions)}.`) : null,
     listing(title, [["Prefix"], ["Destination", "long"], [`Rate, ${deck.currency}/min`, "n"], ["Increments and fees"], ["Valid, UTC"]], deck.rates.map((rate) => [
       `+${rate.prefix}`, [rate.destination || emptyCell(), rate.condition ? h("span", { class: "second" }, rate.condition) : null], rate.price.rate, rate.price.terms, validity(rate),
-    ]), "The rates have not arrived yet."),
+    ]), "The rates have not been received yet."),
     offer.id ? h("p", { class: "downloads" }, downloadButton("Download all rates (CSV)", `${deck.charged_by}-${offer.id.slice(0, 16)}.csv`, download)) : null);
 }
 
@@ -96,13 +98,13 @@ const acceptForm = (offer, hasKey) => governedForm({
 
 const endForm = (offer, hasKey) => governedForm({
   offer, hasKey, step: "end", title: "End this agreement", action: "End the agreement",
-  note: "Today becomes its last day. To change terms or rates instead, propose a new agreement.",
-  question: `End the agreement with ${offer.partner}? Calls after today will not be settled.`,
+  note: "Today will be the last day of the agreement. To change the terms or rates instead, propose a new agreement.",
+  question: `End the agreement with ${offer.partner}? Calls made after today will not be settled.`,
 });
 
 function declineForm({ partner, id }) {
   const submit = async ({ words }, form) => {
-    if (await ask(`Decline the offer from ${partner}? You cannot accept it afterwards.`, "Decline the offer")) await submitForm(form, `/agreements/${partner}/${id}`, { step: "decline", words }, reloadPage);
+    if (await ask(`Decline the offer from ${partner}? You will not be able to accept it later.`, "Decline the offer")) await submitForm(form, `/agreements/${partner}/${id}`, { step: "decline", words }, reloadPage);
   };
   return signingForm("Decline", submit, commentField(), h("p", { class: "filter-end" }, h("button", null, "Decline the offer")));
 }

@@ -64,9 +64,10 @@ function overview(status, books) {
   const isLoading = running.some((chain) => !books.has(chain.name));
   const rows = status.chains.flatMap((chain) => chain.partners.map((partner) => partnerRow(partner, chain, running.includes(chain) && books.get(chain.name), status)));
   return [
-    status.problems.length ? h("p", { class: "banner warn" }, "Some settings of the service are invalid and are not in use. Ask your operator to check them.") : null,
+    status.problems.length ? h("p", { class: "banner warn" }, "Some of the service's settings are invalid and have " +
+      "not been applied. Ask your operator to check them.") : null,
     section("Needs action", muted(isLoading ? "Loading…" : tasks.length ? f.plural(tasks.length, "item") : ""),
-      tasks.length ? itemList(tasks.toSorted((a, b) => Number(!!b.isUrgent) - Number(!!a.isUrgent))) : !isLoading && h("p", { class: "empty-note" }, "Nothing needs action.")),
+      tasks.length ? itemList(tasks.toSorted((a, b) => Number(!!b.isUrgent) - Number(!!a.isUrgent))) : !isLoading && h("p", { class: "empty-note" }, "No action is needed.")),
     section("Accounts", null, listing("Accounts by partner", [["Partner"], ["Connection"], ["Agreement"], ["Current period", "long"], ["Last agreed", "long"], ["Held calls", "n"]],
       rows, "You have no partners yet. Your operator can invite one.")),
   ];
@@ -74,15 +75,17 @@ function overview(status, books) {
 
 /** An account that cannot be read is an item too, so that a short list never looks complete. */
 function chainTasks(chain, book, own) {
-  const unreadable = (name, detail) => ({ kind: "Error", title: `The account with ${name} cannot be read`, detail, isUrgent: true });
-  if (chain.state === "failed") return [unreadable(chain.name, "Its chain has stopped after an error. Ask your operator to check the service.")];
+  const unreadable = (name, detail) => ({ kind: "Error", title: `The account with ${name} could not be loaded`, detail, isUrgent: true });
+  if (chain.state === "failed") return [unreadable(chain.name, "The chain for this account has stopped because of an " +
+    "error. Ask your operator to check the service.")];
   if (!book) return [];
   if (book.error) return [unreadable(chain.name, book.error)];
   return [...book.problems.map(({ partner, text }) => unreadable(partner, text)), ...findTasks(book, own).map((task) => ({ ...task, href: chainUrl(chain, task.href) }))];
 }
 
 const trunkTasks = ({ without_trunks: partners }) => partners.map((partner) => ({
-  kind: "Trunks", title: `No trunk is assigned to ${partner}`, detail: "No calls are settled with this partner until you assign its trunks or addresses.", href: "#/trunks", action: "Assign",
+  kind: "Trunks", title: `No trunk is assigned to ${partner}`, detail: "Calls with this partner will not be settled " +
+    "until you assign its trunks or IP addresses.", href: "#/trunks", action: "Assign",
 }));
 
 function connectionTag({ state, sync, peers }) {

@@ -37,7 +37,7 @@ export const offerPath = ({ partner, id }) => `settlement/offer/${partner}/${id}
 
 const OFFER_STATES = { agreed: ["accepted", "good"], declined: ["declined", "bad"], expired: ["expired", ""], void: ["superseded", ""], earlier: ["superseded", ""] };
 
-export const offerTag = ({ state, sender, partner }) => tag(...OFFER_STATES[state] ?? (sender === partner ? ["to review", "warn-tag"] : ["awaiting answer", ""]));
+export const offerTag = ({ state, sender, partner }) => tag(...OFFER_STATES[state] ?? (sender === partner ? ["to review", "warn-tag"] : ["awaiting response", ""]));
 
 const PERIOD_STATES = {
   running: ["running", ""], due: ["ready to send", "warn-tag"], draft: ["draft", ""], sent: ["awaiting approval", ""], received: ["to review", "warn-tag"],
@@ -58,4 +58,4 @@ export const signatureList = (signatures, amount) => h("ol", { class: "course" }
   signature.overrides.map((override) => h("p", { class: "warn" }, capitalised(override))))));
 
 /** Return a warning for each partner whose account could not be read, so that a short list never looks complete. */
-export const problemBanners = (problems) => problems.map(({ partner, text }) => h("p", { class: "banner warn", role: "alert" }, `The account with ${partner} could not be read: ${text}`));
+export const problemBanners = (problems) => problems.map(({ partner, text }) => h("p", { class: "banner warn", role: "alert" }, `The account with ${partner} could not be loaded: ${text}`));

@@ -17,7 +17,7 @@ export const showRates = settlementPage("Rates", async (page, { session }, signa
   const { notices, notice_days: noticeDays } = await requestSettlement("/rates", { signal });
   const preview = h("div");
   const form = Object.keys(noticeDays).length ? noticeForm(noticeDays, preview)
-    : h("p", { class: "panel empty-note" }, "None of your agreements allows you to send rate notices. This requires an agreement with a notice period.");
+    : h("p", { class: "panel empty-note" }, "You cannot send rate notices, because none of your agreements specifies a notice period.");
   setContent(page, pageHeading("Rates"),
     section("Rate notices", null, listing("Rate notices", [["Sent, UTC"], ["From"], ["To"], ["Effective, UTC"], ["Increases", "n"], ["Decreases", "n"], ["New", "n"], ["Removed", "n"], ["State"]],
       notices.map((notice) => [link(`settlement/rates/${notice.id}`, f.utcHour(notice.sent_ms)), notice.sender, notice.sender === notice.partner ? session.member_id : notice.partner, f.utcHour(notice.effective_ms),
@@ -41,7 +41,7 @@ function noticeForm(noticeDays, preview) {
     h("div", { class: "fields-grid" }, field("Partner", partner), field("Effective from, 00:00 UTC", effective),
       field("Prefixes not in the file", select("scope", [["changes", "keep their rates"], ["complete", "are removed"]])),
       field("Your rates (CSV or Excel)", h("input", { type: "file", name: "file", required: true }))),
-    h("p", { class: "filter-end" }, h("button", null, "Preview"), muted("Decreases and new prefixes may take effect at once. Nothing is sent until you confirm.")));
+    h("p", { class: "filter-end" }, h("button", null, "Preview"), muted("Decreases and new prefixes can take effect immediately. Nothing is sent until you confirm.")));
   form.addEventListener("change", () => setContent(preview));
   return form;
 }
@@ -66,17 +66,17 @@ function detailView({ notice, changes, impact, notes }) {
   const rate = (price) => (!price ? emptyCell() : [price.rate, h("span", { class: "second" }, price.terms)]);
   const month = periodName(impact.month);
   return [
-    notice.problem ? h("p", { class: "banner warn", role: "alert" }, `${capitalised(notice.problem)}. This notice changes no rates.`) : null,
+    notice.problem ? h("p", { class: "banner warn", role: "alert" }, `${capitalised(notice.problem)}. This notice has no effect.`) : null,
     notes.map((note) => h("p", { class: "banner" }, `${capitalised(note)}.`)),
     h("section", { class: "tiles three", "aria-label": "Summary" },
-      tile("Effective", f.dayName(f.utcDay(notice.effective_ms)), `from ${f.utcMinute(notice.effective_ms)} UTC${notice.last_change_ms > notice.effective_ms ? `; the last change on ${f.dayName(f.utcDay(notice.last_change_ms))}` : ""}`),
+      tile("Effective", f.dayName(f.utcDay(notice.effective_ms)), `from ${f.utcMinute(notice.effective_ms)} UTC${notice.last_change_ms > notice.effective_ms ? `; last change on ${f.dayName(f.utcDay(notice.last_change_ms))}` : ""}`),
       tile("Changes", f.count(total), `${f.count(notice.increases)} up, ${f.count(notice.decreases)} down, ${f.count(notice.added)} new, ${f.count(notice.removed)} removed`),
       tile(`Effect on ${month}`, impact.calls ? signedMoney(impact.difference, notice.currency) : "–",
         impact.calls ? `${f.plural(impact.calls, "call")}: ${money(impact.after, "")} instead of ${money(impact.before, notice.currency)}` : "no calls in that month")),
-    section("What changes", changes.length < total ? muted(`${f.count(changes.length)} of ${f.count(total)}, the largest effects first`) : null,
+    section("Changes by prefix", changes.length < total ? muted(`Showing ${f.count(changes.length)} of ${f.count(total)}, largest effect first`) : null,
       listing("Rate changes", [["Prefix"], ["Destination", "long"], ["Change"], ["From, UTC"], [`Old, ${notice.currency}/min`, "n"], [`New, ${notice.currency}/min`, "n"], [`Minutes in ${month}`, "n"], ["Effect", "n"]],
         changes.map((change) => [`+${change.prefix}`, [change.destination || emptyCell(), change.condition ? h("span", { class: "second" }, change.condition) : null], tag(change.kind, CHANGE_TAGS[change.kind]),
-          f.utcHour(change.from_ms), rate(change.old), rate(change.new), change.seconds ? minutes(change.seconds) : emptyCell(), isZero(change.effect) ? emptyCell() : signedMoney(change.effect)]), "No rate changes."),
-      impact.unpriced ? h("p", { class: "note" }, `${f.plural(impact.unpriced, "call")} of that month would have no price, and ${impact.unpriced === 1 ? "counts" : "count"} as zero.`) : null),
+          f.utcHour(change.from_ms), rate(change.old), rate(change.new), change.seconds ? minutes(change.seconds) : emptyCell(), isZero(change.effect) ? emptyCell() : signedMoney(change.effect)]), "No rates are changed."),
+      impact.unpriced ? h("p", { class: "note" }, `${f.plural(impact.unpriced, "call")} from that month would have no price and ${impact.unpriced === 1 ? "is" : "are"} counted as zero.`) : null),
   ];
 }

@@ -21,7 +21,8 @@ export const showReview = settlementPage("Statements", async (page, { partner, p
     const { disputes } = await requestSettlement("/disputes", { signal });
     shown = review;
     const isReplaced = query.digest && !review.digest.startsWith(query.digest);
-    setContent(page, isReplaced ? h("p", { class: "banner warn", role: "alert" }, `The statement ${query.digest.slice(0, 12)} is not in force. This is the current one for its period.`) : null, reviewView(review, disputes, session, async () => {
+    setContent(page, isReplaced ? h("p", { class: "banner warn", role: "alert" }, "Statement " +
+      `${query.digest.slice(0, 12)} is not in force. The current statement for the same period is shown instead.`) : null, reviewView(review, disputes, session, async () => {
       isDraft = false;
       history.replaceState(history.state, "", `#/${statementPath(partner, period)}`);
       await draw(await request());
@@ -85,7 +86,7 @@ function amountsPanel({ partner, state, payments, our_payments: ours }, own) {
     const gain = sumAmounts([stated, negated(expected)]);
     return h("section", { class: `panel bill ${state === "received" ? "" : "single"}`, "aria-label": `Amount to pay in ${currency}` },
       figure(state === "received" ? `${partner}'s statement` : "Amount to pay", stated, currency, payer(stated)),
-      state === "received" ? [figure("By your records", expected, currency, payer(expected)),
+      state === "received" ? [figure("According to your records", expected, currency, payer(expected)),
         figure("Difference", gain, currency, isZero(gain) ? "The amounts agree" : gain.startsWith("-") ? `In ${partner}'s favour` : "In your favour", isZero(gain) ? "alike" : "apart")] : null);
   });
 }
@@ -131,7 +132,7 @@ function linesPanel(review, own) {
     [`Total, payable to ${to === own ? "you" : to}`, "", "", "", ...amounts(owedTo(to, review.payments, currency), owedTo(to, review.our_payments, currency), currency)].map((cell) => h("strong", null, cell))]);
   const columns = [["Line", "long"], ["Charged by"], ["Calls", "n"], ["Minutes", "n"], ...(isCompared ? [["Their statement", "n"], ["Your records", "n"], ["Difference", "n"]] : [["Amount", "n"]])];
   return section("Lines", h("a", { href: viewUrl("settlement", { period: review.period, partner: review.partner }) }, "Calls by destination"),
-    table("Lines of the statement", columns, rows, { hidden: true }));
+    table("Statement lines", columns, rows, { hidden: true }));
 }
 
 function doubtsPanel({ partner, period, differences, gaps, state, lines, our_lines: ours }) {
@@ -140,12 +141,12 @@ function doubtsPanel({ partner, period, differences, gaps, state, lines, our_lin
   const differing = differences.filter((difference) => difference.calls);
   const items = differing.map(({ calls, amount, currency, threshold }) => h("li", null,
     `${f.plural(calls, "call")} recorded differently, worth ${money(amount, currency)}`, isZero(threshold) ? ". " : ` (the agreed threshold is ${amountText(threshold, currency)}). `,
-    h("a", { href: viewUrl("settlement", { period, partner, order: "largest" }) }, "Show them"),
+    h("a", { href: viewUrl("settlement", { period, partner, order: "largest" }) }, "Show these calls"),
     state === "agreed" ? null : [" · ", h("a", { href: viewUrl("settlement/open", { partner, period }) }, "Open a dispute")],
     [...closed].map((other) => [` · Calls in ${periodName(other)}: `, h("a", { href: viewUrl("settlement", { period: other, partner, order: "largest" }) }, "show"),
       ", ", h("a", { href: viewUrl("settlement/open", { partner, period: other }) }, "dispute")])));
   return section("Differences and gaps", null, items.length ? h("ul", { class: "gaps" }, items) : null, gaps.length ? gapList(gaps, partner) : null,
-    items.length + gaps.length ? null : h("p", { class: "empty-note" }, state === "agreed" ? "No calls were left out of this statement." : "None: both carriers' records agree, and every call has a price."));
+    items.length + gaps.length ? null : h("p", { class: "empty-note" }, state === "agreed" ? "No calls were left out of this statement." : "None. Both carriers' records agree, and every call has a price."));
 }
 
 const ACCEPTANCES = {
@@ -169,7 +170,7 @@ function approvalForm(review, own, onSigned) {
       ? h("label", { class: "accept" }, h("input", { type: "checkbox", required: true }),
         h("span", null, h("strong", null, ACCEPTANCES[obstacle.accept](obstacle.value, currency)), h("span", { class: "second" }, explanation(obstacle))))
       : h("p", { class: "banner warn" }, explanation(obstacle)))),
-    h("p", null, isOurs ? `Once ${partner} approves it, the period is closed.` : "Approval closes the period and cannot be undone.", " Later changes appear as adjustments on the next statement."),
+    h("p", null, isOurs ? `Once ${partner} approves this statement, the period is closed.` : "Approval closes the period and cannot be undone.", " Later changes will appear as adjustments on the next statement."),
     h("p", { class: "filter-end" }, h("button", { class: "primary", disabled: isBlocked(review) }, `${isOurs ? "Send" : "Approve"}: ${paymentsText(review.payments, own)}`),
       isOurs ? null : h("a", { href: viewUrl(statementPath(partner, period), { draft: "true" }) }, "Send your own statement instead")));
 }
@@ -183,6 +184,7 @@ function filesPanel({ partner, period, state }) {
     h("p", { class: "downloads" }, button("PDF", "pdf", () => `/statements/${partner}/${period}/pdf${queryString({ draft, ours: stored(""), theirs: stored(partner) })}`), " · ",
       button("Excel workbook", "xlsx", () => `/workbook${queryString({ period, partner, draft })}`), " · ",
       button("Every call (CSV)", "csv", () => `/statements/${partner}/${period}/calls${queryString({ draft })}`)),
-    h("p", { class: "note" }, "All three contain these lines. The amount column of the CSV file adds up to the total."),
+    h("p", { class: "note" }, "All three documents contain the lines above. The amount column in the CSV file adds " +
+      "up to the total."),
     h("details", { class: "own" }, h("summary", null, "Names, addresses and accounts on the PDF"), h("div", { class: "fields-grid" }, nameField("Yours", ""), nameField(partner, partner))));
 }

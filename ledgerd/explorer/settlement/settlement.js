@@ -81,7 +81,8 @@ function detailPanels(found, query) {
     differencesPanel(found, query),
     qualityPanel(found.quality, query),
     found.trunks.length + found.destinations.length ? h("div", { class: "grid two" },
-      largestDifferences("Trunks", "Your trunk", found.trunks, query, "Your CDRs have no trunks."), largestDifferences("Destinations", "Destination", found.destinations, query, "No destinations are known.")) : null,
+      largestDifferences("Trunks", "Your trunk", found.trunks, query, "Your CDRs contain no trunk information."), largestDifferences("Destinations", "Destination", found.destinations, query, "No " +
+        "destination information is available.")) : null,
   ];
 }
 
@@ -93,13 +94,13 @@ const LEFT_OUT = {
 /** Return a note on how many of our own records of the period are about no partner. */
 function leftOutNote({ left_out: counts = {} }) {
   const notes = Object.entries(counts).map(([why, count]) => LEFT_OUT[why](f.count(count)));
-  return notes.length ? h("p", { class: "note left-out" }, `Not included: ${notes.join(", and ")}.`) : null;
+  return notes.length ? h("p", { class: "note left-out" }, `Records not included: ${notes.join(", and ")}.`) : null;
 }
 
 /** Return rows grouped by currency, as a list of [currency, rows]. */
 const byCurrency = (rows) => [...Map.groupBy(rows.filter((row) => row.currency), (row) => row.currency)];
 
-const advantageText = (amount) => (isZero(amount) ? "both sides' records give the same amount" : `in ${amount.startsWith("-") ? "the partner's" : "your"} favour if your records are right`);
+const advantageText = (amount) => (isZero(amount) ? "both sides' records result in the same amount" : `in ${amount.startsWith("-") ? "the partner's" : "your"} favour if your records are correct`);
 
 function tiles({ outcomes, balances }, period) {
   const calls = Object.values(outcomes).reduce((sum, count) => sum + count, 0);
@@ -129,8 +130,8 @@ function reasonsView({ balances }, query) {
           f.count(count(ones, "calls")), signedMoney(sumAmounts(ones.map((one) => one.amount)))]),
         [h("strong", null, "Total"), "", h("strong", null, signedMoney(sumAmounts(rows.map((row) => row.difference))))],
       ], { hidden: true }),
-      h("p", { class: "note" }, "A positive difference is in your favour if your records are right.",
-        unpriced ? ` Unpriced and counted as zero: ${f.plural(unpriced, "call")}.` : ""));
+      h("p", { class: "note" }, "A positive difference is in your favour if your records are correct.",
+        unpriced ? ` The amounts exclude ${f.plural(unpriced, "call")} without a price.` : ""));
   });
 }
 
@@ -143,7 +144,7 @@ function whoPaysText(partner, { owed_to_us: amount, currency }) {
 function amountsDue({ owed: rows }, partner) {
   return h("section", { class: "panel owed", "aria-label": "Charges by month" }, h("h2", null, "Charges by month"),
     table("Charges by month and partner",
-      [["Month"], ["Partner"], ["By your records", "long"], ["By the partner's", "long"], ["You charge", "n"], ["They charge", "n"], ["Calls", "n"], ["Differ", "n"]],
+      [["Month"], ["Partner"], ["Per your records", "long"], ["Per the partner's records", "long"], ["You charge", "n"], ["They charge", "n"], ["Calls", "n"], ["Differ", "n"]],
       rows.map((row) => [
         h("a", { href: viewUrl("settlement", { period: row.month, partner: row.partner }) }, monthName(row.month)),
         row.partner === partner ? row.partner : h("a", { href: viewUrl("settlement", { partner: row.partner, period: row.month }) }, row.partner),
@@ -151,7 +152,8 @@ function amountsDue({ owed: rows }, partner) {
         !row.currency ? "–" : row.ours.owed_to_us === row.theirs.owed_to_us ? muted("same") : whoPaysText(row.partner, row.theirs),
         money(row.ours.we_charge, ""), money(row.ours.they_charge, ""), f.count(row.calls), f.count(row.differing),
       ]), { hidden: true }),
-    h("p", { class: "note" }, "Answered calls that began in the month, UTC, before disputes and adjustments. The amounts to pay are under ", h("a", { href: viewUrl("settlement/statements", { partner }) }, "Statements"), "."));
+    h("p", { class: "note" }, "Covers answered calls that started in each month (UTC), before disputes and " +
+      "adjustments. For the amounts payable, see ", h("a", { href: viewUrl("settlement/statements", { partner }) }, "Statements"), "."));
 }
 
 /** Return what a partner and we charge each other for the period, by destination, with the sums. */
@@ -171,7 +173,8 @@ function statementPanel({ lines, balances }, period) {
       ...lines.map(row),
       ...balances.filter((one) => one.currency).flatMap((one) => [sum(one, "You charge", "we_charge"), sum(one, "They charge", "they_charge"), sum(one, "Owed to you", "owed_to_us")]),
     ], { hidden: true }),
-    h("p", { class: "note" }, "By your records. Where the partner's records differ, their figure follows the slash."));
+    h("p", { class: "note" }, "Figures are based on your records. Where the partner's records differ, their figure " +
+      "is shown after the slash."));
 }
 
 function largestDifferences(heading, column, rows, { period, partner }, none) {
@@ -179,8 +182,9 @@ function largestDifferences(heading, column, rows, { period, partner }, none) {
   const most = Math.max(...rows.map((row) => Number(row.apart)), 0);
   const part = (row) => (most ? Number(row.apart) / most : row.differing / Math.max(...rows.map((one) => one.differing)));
   return h("section", { class: "panel worst", "aria-label": `${heading} with the largest differences` }, h("h2", null, `${heading} with the largest differences`),
-    !rows.length ? h("p", { class: "empty-note" }, none) : table(`${heading} whose calls differ most`,
+    !rows.length ? h("p", { class: "empty-note" }, none) : table(`${heading} with the most differing calls`,
       [[column, "long"], ["Differ", "n"], ["Difference", "n"], ["", "wide"]],
       rows.map((row) => [[h("a", { href: calls(row) }, row.name), partner ? null : muted(` ${row.partner}`)], `${f.count(row.differing)} of ${f.count(row.calls)}`, money(row.apart, row.currency), shareBar(part(row))]), { hidden: true }),
-    rows.length ? h("p", { class: "note" }, "Overcharges and undercharges are added as absolute values.") : null);
+    rows.length ? h("p", { class: "note" }, "Overcharges and undercharges are both counted as positive amounts, so " +
+      "they do not cancel out.") : null);
 }

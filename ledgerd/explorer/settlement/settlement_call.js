@@ -23,9 +23,9 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
   const [choices, ...records] = await Promise.all([loadChoices(signal), ...places.map((place) => place && fetchJson(`v1/records/${place}`, { signal }))]);
   const known = records.filter(Boolean);
   const where = call.destination || call.prefix;
-  setContent(main, pageHeading(`A call with ${call.partner}`),
+  setContent(main, pageHeading(`Call with ${call.partner}`),
     h("p", { class: "lead" }, h("span", { class: call.outcome === "matched" ? "tag good" : "tag bad" }, describeDifference(call)), disputeTag(call), " ",
-      `${f.utcSecond(Date.parse(call.start))} UTC`, call.direction ? `, ${call.direction}` : "", where ? ` to ${where}` : "", call.trunk ? muted(` over ${call.trunk}`) : null),
+      `${f.utcSecond(Date.parse(call.start))} UTC`, call.direction ? `, ${call.direction}` : "", where ? ` to ${where}` : "", call.trunk ? muted(` via ${call.trunk}`) : null),
     billedAmountsPanel(call, places), correctionNotes(call, records),
     panel("Numbers and Call-ID", await partiesView(places[0], session, signal)),
     known.length > 1 ? recordedBeside(known, choices.rows, null, calledNumber(call)) : onlyRecordView(known[0], call),
@@ -35,23 +35,24 @@ export const showSettledCall = settlementPage("Calls", async (main, { tx, index,
         h("a", { href: `v1/records/${place}/receipt`, download: `receipt-${side ? call.partner : "ours"}.json` }, side ? `${call.partner}'s` : "yours")]),
       muted(" Anyone can verify a record with its receipt.")]],
       ["Dispute", disputeLink(call)],
-      ["That day", h("a", { href: viewUrl("settlement", { period: call.start.slice(0, 10), partner: call.partner }) }, `Calls with ${call.partner} on ${f.dayName(call.start.slice(0, 10))}`)],
+      ["Same day", h("a", { href: viewUrl("settlement", { period: call.start.slice(0, 10), partner: call.partner }) }, `Calls with ${call.partner} on ${f.dayName(call.start.slice(0, 10))}`)],
     )), places[0] && session.maySign ? callCorrectionForm(call) : null);
-  return `A call with ${call.partner}`;
+  return `Call with ${call.partner}`;
 });
 
 /** Return a note for each side whose billed duration is not that of its record. */
 const correctionNotes = (call, records) => records.map((found, side) => {
   const recorded = found && f.billedSeconds(f.talkMs(found.record));
   return found && recorded !== call[`seconds_${SIDES[side]}`] ? h("p", { class: "banner" },
-    `${side ? `${call.partner}'s` : "Your"} record on the ledger has ${f.count(recorded)}\u00a0s, and was changed by a `, link("settlement/corrections", "correction"), ".") : null;
+    `${side ? `${call.partner}'s` : "Your"} record on the ledger shows ${f.count(recorded)}\u00a0s, but was changed by a `, link("settlement/corrections", "correction"), ".") : null;
 });
 
 /** Return the numbers and the Call-ID from our own record at `place`. They are never on the ledger. */
 async function partiesView(place, session, signal) {
   const note = (text) => h("p", { class: "empty-note" }, text);
-  if (!place) return note("Only the partner has a record of this call, so its numbers are unknown.");
-  if (!session.roles.includes("private")) return note("Hidden. To see them, your token also needs the private role.");
+  if (!place) return note("Only the partner has a record of this call, so the phone numbers are not available.");
+  if (!session.roles.includes("private")) return note("The phone numbers and Call-ID are hidden. To see them, use a " +
+    "token that also has the private role.");
   const text = (value) => (value === null ? muted("erased") : value ? h("code", { class: "id" }, value) : muted("not recorded"));
   return requestSettlement(`/calls/${place}/parties`, { signal }).then(
     ({ caller, callee, call_id: callId }) => factList(["Calling number", text(caller)], ["Called number", text(callee)], ["Call-ID", text(callId)]),
@@ -68,7 +69,7 @@ function disputeLink(call) {
 
 /** Return the row for the called number. Records only contain a code of it, which is the same for the same number. */
 const calledNumber = ({ why, destination, prefix }) => (why !== "called number" ? []
-  : [{ name: "Called number", texts: [destination || prefix || "by your CDR", "a different number"], differs: true }]);
+  : [{ name: "Called number", texts: [destination || prefix || "as in your CDR", "a different number"], differs: true }]);
 
 function billedAmountsPanel(call, places) {
   const side = (name, at) => h("div", null, h("h2", null, name),
@@ -79,13 +80,13 @@ function billedAmountsPanel(call, places) {
   return h("section", { class: "panel bill", "aria-label": "Billed amounts" }, side("You", 0), side(call.partner, 1),
     h("div", { class: isAlike ? "" : "apart" }, h("h2", null, "Difference"),
       h("p", { class: "value" }, worth === null ? "–" : money(worth.replace("-", ""), ""), worth === null ? null : h("span", { class: "unit" }, ` ${call.currency}`)),
-      h("p", { class: "note" }, worth === null ? "The price is unknown." : isAlike ? "Both bill the same amount." : `more by ${worth.startsWith("-") ? "your" : `${call.partner}'s`} record`)));
+      h("p", { class: "note" }, worth === null ? "The price is unknown." : isAlike ? "Both sides bill the same amount." : `higher in ${worth.startsWith("-") ? "your" : `${call.partner}'s`} record`)));
 }
 
 function onlyRecordView({ record, member_id: member }, call) {
   const text = call.outcome === "duplicate" ? "This record is a duplicate and does not count."
     : call.outcome === "waiting" ? "The partner's record is not final yet." : `${member === call.partner ? "You have" : `${call.partner} has`} no record of this call.`;
-  return panel(`What ${member} recorded`, h("p", null, text), factList(
-    ["Set up", `${f.utcSecond(record.setup_ms)} UTC`], ["Answered", record.answer_ms ? `${f.utcSecond(record.answer_ms)} UTC` : "never"],
+  return panel(`Record from ${member}`, h("p", null, text), factList(
+    ["Start", `${f.utcSecond(record.setup_ms)} UTC`], ["Answered", record.answer_ms ? `${f.utcSecond(record.answer_ms)} UTC` : "never"],
     ["Ended", `${f.utcSecond(record.end_ms)} UTC`], ["Duration", f.exactSeconds(f.talkMs(record))], ["SIP response", f.sip(record.sip_code)]));
 }

@@ -20,7 +20,7 @@ function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, g
   return section(`Account with ${partner}`, muted(`Billing cycle: ${cycle}, ${zone}`),
     listing(`Periods with ${partner}`, [["Period"], ["Last day"], ["State"], ["Amount", "long"], ["Digest"]], periods.map((row) => [
       link(statementPath(partner, row.period), periodName(row.period)), row.last_day, periodTag(row.state),
-      [asSentence(paymentsText(row.payments, own)), row.digest ? null : muted(" by your records, before adjustments")],
+      [asSentence(paymentsText(row.payments, own)), row.digest ? null : muted(" based on your records, before adjustments")],
       row.digest ? h("code", null, row.digest.slice(0, 12)) : emptyCell()]), "No calls yet."),
     adjustments.length ? [h("h3", null, "On the next statement"),
       listing(`Open adjustments with ${partner}`, [["Adjustment", "long"], ["Charged by"], ["Calls", "n"], ["Minutes", "n"], ["Amount", "n"]],
@@ -30,17 +30,17 @@ function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, g
 
 /** Return the calls that an amount does not include. */
 export const gapList = (gaps, partner) => h("ul", { class: "gaps" }, gaps.map((gap) => h("li", null, capitalised(gap.text),
-  gap.kind === "unpriced" ? [" ", h("a", { href: viewUrl("settlement/unpriced", { partner }) }, "Show them")] : null)));
+  gap.kind === "unpriced" ? [" ", h("a", { href: viewUrl("settlement/unpriced", { partner }) }, "Show these calls")] : null)));
 
 export const showUnpriced = settlementPage("Statements", async (page, { query }, signal) => {
   const { groups } = await requestSettlement(`/unpriced${queryString({ partner: query.partner })}`, { signal });
-  const cause = (group) => (group.direction === "" ? "only the partner has a record" : group.prefix ? "no rate for this prefix" : "called number unknown");
+  const cause = (group) => (group.direction === "" ? "recorded only by the partner" : group.prefix ? "no rate for this prefix" : "called number unknown");
   setContent(page, pageHeading("Calls without a price", query.partner ? ` with ${query.partner}` : ""),
     section("By month and prefix", link("settlement/rates", "Rates"),
       listing("Calls without a price", [["Month"], ["Partner"], ["Direction"], ["Prefix"], ["Cause", "long"], ["Calls", "n"], ["Minutes", "n"], ["Example"]],
         groups.map((group) => [periodName(group.month), group.partner, group.direction || emptyCell(), group.prefix ? `+${group.prefix}` : emptyCell(), cause(group),
           f.count(group.calls), minutes(group.seconds), link(`settlement/call/${group.record}`, "Call")]), "All calls have a price."),
-      h("p", { class: "note" }, "A rate notice prices future calls only. To bill these calls, agree on a ", link("settlement/corrections", "credit or debit note"),
-        ", or on a new agreement that starts before them.")));
+      h("p", { class: "note" }, "A rate notice applies only to future calls. To bill these calls, agree on a ", link("settlement/corrections", "credit or debit note"),
+        ", or on a new agreement with an earlier start date.")));
   return "Calls without a price";
 });

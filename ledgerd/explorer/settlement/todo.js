@@ -44,7 +44,7 @@ function overview(data, own) {
   const news = [...data.partners.flatMap(sentOfferItems), ...noticeItems(notices, own), ...each(correctionItems), ...gapItems(accounts)];
   return [
     problemBanners(problems),
-    section("Needs action", tasks.length ? muted(f.plural(tasks.length, "item")) : null, tasks.length ? itemList(tasks) : h("p", { class: "empty-note" }, "Nothing needs action.")),
+    section("Needs action", tasks.length ? muted(f.plural(tasks.length, "item")) : null, tasks.length ? itemList(tasks) : h("p", { class: "empty-note" }, "No action is needed.")),
     news.length ? section("For your information", null, itemList(news)) : null,
     accountsPanel(accounts, own),
   ];
@@ -58,7 +58,7 @@ export const itemList = (items) => h("ul", { class: "tasks" }, items.map(({ kind
 function agreementItems({ partner, agreement, offers }, isOnlyPartner) {
   const open = offers.filter((offer) => offer.state === "open");
   const items = open.filter((offer) => offer.sender === partner).map((offer) => ({
-    kind: "Agreement", title: `${partner} proposes an agreement from ${f.dayName(offer.first_day)}`, detail: `Answer by ${utcMinute(offer.expires_ms)} (${timeLeft(offer.expires_ms)}).`,
+    kind: "Agreement", title: `${partner} proposes an agreement from ${f.dayName(offer.first_day)}`, detail: `Respond by ${utcMinute(offer.expires_ms)} (${timeLeft(offer.expires_ms)}).`,
     isUrgent: offer.expires_ms - Date.now() < URGENT_MS, href: `#/${offerPath(offer)}`, action: "Review",
   }));
   return agreement || open.length || !isOnlyPartner ? items : [{
@@ -70,8 +70,8 @@ function agreementItems({ partner, agreement, offers }, isOnlyPartner) {
 function sentOfferItems({ partner, offers: [latest] }) {
   if (!latest || latest.sender === partner || !["open", "declined"].includes(latest.state) || latest.expires_ms < Date.now()) return [];
   return [{
-    kind: "Agreement", title: latest.state === "open" ? `${partner} has not answered your offer yet` : `${partner} declined your offer`,
-    detail: latest.steps.find((step) => step.step === "decline")?.words ?? "", href: `#/${offerPath(latest)}`, action: "Show",
+    kind: "Agreement", title: latest.state === "open" ? `${partner} has not responded to your offer yet` : `${partner} declined your offer`,
+    detail: latest.steps.find((step) => step.step === "decline")?.words ?? "", href: `#/${offerPath(latest)}`, action: "View",
   }];
 }
 
@@ -81,9 +81,9 @@ function disputeItems(disputes) {
     kind: "Claim",
     title: isRefused(dispute) ? rejectionText(dispute)
       : `${dispute.partner} ${dispute.opened_by === dispute.partner ? "claims" : "offers"} ${dispute.standing === null ? "an unreadable amount" : money(dispute.standing, dispute.currency)}`,
-    detail: dispute.due_ms ? `Answer by ${utcMinute(dispute.due_ms)} (${timeLeft(dispute.due_ms)}), or the claim is ${dispute.unanswered}.` : "No deadline.",
+    detail: dispute.due_ms ? `Respond by ${utcMinute(dispute.due_ms)} (${timeLeft(dispute.due_ms)}), or the claim will be ${dispute.unanswered}.` : "No deadline.",
     isUrgent: dispute.due_ms !== null && dispute.due_ms - Date.now() < URGENT_MS,
-    href: `#/settlement/dispute/${dispute.id}`, action: "Answer",
+    href: `#/settlement/dispute/${dispute.id}`, action: "Respond",
   }));
 }
 
@@ -95,7 +95,7 @@ function timeLeft(dueMs) {
 const inState = ({ periods }, state) => periods.filter((row) => row.state === state).reverse();
 
 const receivedItems = (account, own) => inState(account, "received").map(({ period, payments }) => ({
-  kind: "Statement", title: `${account.partner} sent its statement for ${periodName(period)}`, detail: `${asSentence(paymentsText(payments, own))}.`,
+  kind: "Statement", title: `${account.partner} sent a statement for ${periodName(period)}`, detail: `${asSentence(paymentsText(payments, own))}.`,
   href: `#/${statementPath(account.partner, period)}`, action: "Review",
 }));
 
@@ -103,32 +103,35 @@ const receivedItems = (account, own) => inState(account, "received").map(({ peri
 function dueItems(account, own) {
   const [oldest, ...later] = inState(account, "due");
   return oldest ? [{
-    kind: "Statement", title: `${periodName(oldest.period)} with ${account.partner} has no statement yet`,
-    detail: `By your records, before adjustments, ${paymentsText(oldest.payments, own)}.${later.length ? ` ${f.plural(later.length, "later period")} also ${later.length === 1 ? "needs" : "need"} a statement.` : ""}`,
+    kind: "Statement", title: `The account with ${account.partner} has no statement for ${periodName(oldest.period)} ` +
+      "yet",
+    detail: "Based on your records and before adjustments, " +
+      `${paymentsText(oldest.payments, own)}.${later.length ? ` ${f.plural(later.length, "later period")} also ${later.length === 1 ? "needs" : "need"} a statement.` : ""}`,
     href: `#/${statementPath(account.partner, oldest.period)}`, action: "Prepare",
   }] : [];
 }
 
 const noteItems = ({ partner, notes }, own) => notes.filter((note) => note.turn.includes("accept")).map((note) => ({
   kind: "Note", title: `${partner} proposes a note for ${periodName(note.period)}: ${paymentText(note.payment, own)}`, detail: note.words,
-  href: `#/settlement/note/${note.id}`, action: "Answer",
+  href: `#/settlement/note/${note.id}`, action: "Respond",
 }));
 
 const unpricedItems = ({ partner, gaps }) => gaps.filter((gap) => gap.kind === "unpriced").map((gap) => ({
   kind: "Unpriced", title: `${f.plural(gap.calls, "call")} with ${partner} ${gap.calls === 1 ? "has" : "have"} no price`,
-  detail: `${minutes(gap.seconds)} minutes are not billed.`, isUrgent: true, href: viewUrl("settlement/unpriced", { partner }), action: "Show",
+  detail: `${minutes(gap.seconds)} minutes are not billed.`, isUrgent: true, href: viewUrl("settlement/unpriced", { partner }), action: "View",
 }));
 
 const lateItems = ({ partner, adjustments }) => adjustments.filter((line) => line.causes.includes("late")).map((line) => ({
-  kind: "Late calls", title: `${line.text}, with ${partner}`,
-  detail: `${f.plural(line.calls, "call")}, ${minutes(line.seconds)} minutes. The next statement adds ${money(line.amount, line.currency)}, charged by ${line.charged_by}.`,
-  href: viewUrl("settlement/statements", { partner }), action: "Show",
+  kind: "Late calls", title: `${line.text} (${partner})`,
+  detail: `${f.plural(line.calls, "call")}, ${minutes(line.seconds)} minutes. The next statement will include ` +
+    `${money(line.amount, line.currency)}, charged by ${line.charged_by}.`,
+  href: viewUrl("settlement/statements", { partner }), action: "View",
 }));
 
 const noticeItems = (notices, own) => notices.filter((notice) => (notice.sender !== own || notice.problem) && Math.max(notice.sent_ms, notice.last_change_ms) > Date.now() - RECENT_MS).map((notice) => ({
   kind: "Rates", title: notice.sender === own ? `Your rate notice to ${notice.partner} is void` : `${notice.partner} ${notice.problem ? "sent a void rate notice" : "is changing its rates"}`,
   detail: notice.problem ? `${capitalised(notice.problem)}.` : `${f.plural(notice.increases, "increase")} and ${f.plural(notice.decreases, "decrease")}, from ${utcMinute(notice.effective_ms)}.`,
-  href: `#/settlement/rates/${notice.id}`, action: "Show",
+  href: `#/settlement/rates/${notice.id}`, action: "View",
 }));
 
 /** The partner's corrections, until an agreed statement has billed them. */
@@ -136,8 +139,8 @@ function correctionItems({ partner, corrections, periods, adjustments }) {
   const isOpen = (row) => row.state !== "agreed" && row.state !== "superseded" || adjustments.some((line) => line.period === row.period && line.causes.includes("correction"));
   const isUnbilled = (correction) => periods.some((row) => isOpen(row) && row.first_day <= correction.last_day && correction.first_day <= row.last_day);
   return corrections.filter((correction) => correction.made_by === partner && isUnbilled(correction)).map((correction) => ({
-    kind: "Correction", title: `${partner} changed ${f.plural(correction.records.length, "record")}`, detail: correction.reason,
-    href: `#/settlement/correction/${correction.id}`, action: "Show",
+    kind: "Correction", title: `${partner} corrected ${f.plural(correction.records.length, "record")}`, detail: correction.reason,
+    href: `#/settlement/correction/${correction.id}`, action: "View",
   }));
 }
 

@@ -16,16 +16,19 @@ export const showTransit = settlementPage("Transit", async (page, { query }, sig
   setContent(page, pageHeading("Transit"),
     h("div", { class: "tools" }, choiceLinks("Period, UTC", periods.map((name) => [periodName(name), viewUrl("settlement/transit", { period: name }), name === period])),
       routes.length ? downloadButtons(`transit-${period}`, () => routes.map(downloadRow)) : null),
-    total("unpriced") ? h("p", { class: "banner warn" }, `The margin leaves out ${f.plural(total("unpriced"), "call")} (${minutes(total("unpriced_seconds"))} minutes) without a price on one side.`) : null,
+    total("unpriced") ? h("p", { class: "banner warn" }, `The margin excludes ${f.plural(total("unpriced"), "call")} ` +
+      `(${minutes(total("unpriced_seconds"))} minutes) with no price on the incoming or outgoing side.`) : null,
     routes.length ? h("section", { class: "tiles three", "aria-label": "Totals" },
       tile("Revenue", sums(routes, "revenue", "revenue_currency", money), `${f.plural(total("calls"), "call")}, ${minutes(total("seconds"))} minutes`),
-      tile("Cost", sums(routes, "cost", "cost_currency", money), "charged by the partners that took the calls"),
+      tile("Cost", sums(routes, "cost", "cost_currency", money), "charged by the partners you routed the calls to"),
       tile("Margin", sums(routes, "margin", "revenue_currency", signedMoney), `${f.plural(total("loss_calls"), "call")} at a loss`)) : null,
     section("Margin by route", muted(periodName(period)),
       listing("Margin by route", [["From"], ["To"], ["Destination", "long"], ["Calls", "n"], ["Minutes", "n"], ["Revenue", "n"], ["Cost", "n"], ["Margin", "n"]],
         routes.map((route) => [route.source, route.target, route.destination || emptyCell(), [f.count(route.calls), route.unpriced ? h("span", { class: "second warn" }, `${f.count(route.unpriced)} unpriced`) : null],
-          minutes(route.seconds), ...(route.unpriced === route.calls ? [emptyCell(), emptyCell(), emptyCell()] : [money(route.revenue, route.revenue_currency), money(route.cost, route.cost_currency), margin(route)])]), "No calls went from one partner to another in this period."),
-      h("p", { class: "note" }, "Answered calls, by your own records and the agreed rates, before disputes and notes. The lowest margins come first.")));
+          minutes(route.seconds), ...(route.unpriced === route.calls ? [emptyCell(), emptyCell(), emptyCell()] : [money(route.revenue, route.revenue_currency), money(route.cost, route.cost_currency), margin(route)])]), "No " +
+            "calls were routed from one partner to another in this period."),
+      h("p", { class: "note" }, "Covers answered calls, based on your own records and the agreed rates, before " +
+        "disputes and notes. Routes with the lowest margin are listed first.")));
   return "Transit";
 });
 

@@ -61,9 +61,11 @@ export async function mountTrunks(page, { path, own, partners, mayEdit }) {
 
   async function assign(partner, { field: name, value, direction }) {
     const effect = partner === own ? `Mark ${value} as not belonging to a partner?`
-      : `Assign ${value} to ${partner}? ${partner} will see the calls that use it${state.held ? ", including those that are being held" : " from now on"}. Calls cannot be taken back once they are shared.`;
+      : `Assign ${value} to ${partner}? ${partner} will see the calls that use it${state.held ? ", including those that are being held" : " from now on"}. Once a call has been shared, this cannot be undone.`;
     const assumed = partner === own || !lacksDirection({ field: name, value, direction }) ? ""
-      : ` This trunk has no direction. Unless a CDR shows that its call is incoming, the call counts as outgoing and you pay ${partner} for it. If the trunk only carries calls from ${partner}, cancel and add it as incoming in the form below.`;
+      : " No direction is set for this trunk. Unless a CDR shows that a call is incoming, the call is treated as " +
+        `outgoing and you pay ${partner} for it. If the trunk only carries calls from ${partner}, cancel and add it ` +
+        "as an incoming trunk in the form below.";
     return await ask(effect + assumed, "Assign") && change(partner, (trunks) => [...trunks, { field: name, value, direction }], `Assigned ${value}.`);
   }
 
@@ -71,12 +73,13 @@ export async function mountTrunks(page, { path, own, partners, mayEdit }) {
     const isOther = (other) => keyOf(other) !== keyOf(trunk);
     if (!await ask(`Remove the assignment of ${trunk.value}? This affects new calls only.`, "Remove")) return;
     const isDone = await change(partner, (trunks) => trunks.filter(isOther), `Removed ${trunk.value}.`);
-    if (isDone && !(state.assigned[partner] ?? []).every(isOther)) await notify("This assignment is in a configuration file. Ask your operator to remove it there.");
+    if (isDone && !(state.assigned[partner] ?? []).every(isOther)) await notify("This assignment is defined in a " +
+      "configuration file. Ask your operator to remove it from that file.");
   }
 
   function ownerCell(trunk) {
     if (trunk.partner || !mayEdit) return trunk.partner ? tag(ownerName(trunk.partner), trunk.partner === own ? "" : "good") : tag("unassigned", "warn-tag");
-    const choice = Object.assign(select("partner", owners), { required: true, ariaLabel: `Partner of ${trunk.value}` });
+    const choice = Object.assign(select("partner", owners), { required: true, ariaLabel: `Partner for ${trunk.value}` });
     const onsubmit = (event) => {
       event.preventDefault();
       assign(choice.value, trunk);
@@ -99,9 +102,10 @@ export async function mountTrunks(page, { path, own, partners, mayEdit }) {
 }
 
 function explanation(held) {
-  const earlier = !held ? "An assignment applies to new calls. To settle earlier calls, ask your operator to reassign them."
+  const earlier = !held ? "Assignments apply only to new calls. To settle earlier calls, ask your operator to reassign them."
     : held.unassigned ? `${f.plural(held.unassigned, "call")} with no partner ${held.unassigned === 1 ? "is" : "are"} being held. Calls are held for 35 days, and are settled once you assign their trunk.` : "";
-  return h("p", { class: "lead soft" }, `A call is settled with the partner whose trunk or address it used. ${earlier}`);
+  return h("p", { class: "lead soft" }, "Each call is settled with the partner that its trunk or IP address is " +
+    `assigned to. ${earlier}`);
 }
 
 /**
@@ -113,11 +117,12 @@ function seenTable(seen, text, ownerCell) {
   const sum = (ends) => ends.reduce((calls, end) => calls + end.calls, 0);
   const rows = [...Map.groupBy(matches, keyOf).values()].sort((a, b) => Number(!!a[0].partner) - Number(!!b[0].partner) || sum(b) - sum(a));
   const hasTimes = seen.some((trunk) => trunk.last_ms);
-  const usage = (ends) => ends.map((end) => end.direction).filter(Boolean).sort().join(" and ") || "not known";
+  const usage = (ends) => ends.map((end) => end.direction).filter(Boolean).sort().join(" and ") || "unknown";
   return [
-    listing("Trunks of recent calls", [["Trunk", "long"], ["Direction"], ["Calls", "n"], ...(hasTimes ? [["Last seen, UTC"]] : []), ["Partner", "long"]], rows.slice(0, LISTED_TRUNKS).map((ends) => [
+    listing("Trunks used by recent calls", [["Trunk", "long"], ["Direction"], ["Calls", "n"], ...(hasTimes ? [["Last seen, UTC"]] : []), ["Partner", "long"]], rows.slice(0, LISTED_TRUNKS).map((ends) => [
       trunkCell(ends[0]), usage(ends), f.count(sum(ends)), ...(hasTimes ? [f.utcHour(Math.max(...ends.map((end) => end.last_ms)))] : []), ownerCell(ends[0]),
-    ]), seen.length ? "No trunks match this filter." : "No trunks have been seen yet. They appear here once your platform sends calls."),
+    ]), seen.length ? "No trunks match this filter." : "No trunks have been seen yet. They will appear here once " +
+      "your platform starts sending CDRs."),
     rows.length > LISTED_TRUNKS ? h("p", { class: "note" }, `Showing ${LISTED_TRUNKS} of ${f.count(rows.length)}. Use the filter to find the others.`) : null,
   ];
 }
@@ -129,7 +134,7 @@ function trunkForm(owners, assign) {
   return signingForm("Assign another address or trunk", submit,
     h("div", { class: "fields-grid wide" }, field("Belongs to", Object.assign(select("partner", owners), { required: true })),
       field("IP address, network or trunk name", textInput("value", { required: true, maxlength: 500, placeholder: "e.g. 203.0.113.0/24 or beta-*" })),
-      field("CDR field (for a trunk name only)", textInput("name", { maxlength: 200, placeholder: "e.g. dstchannel" })),
-      field("Direction (for a trunk name only)", select("direction", [["", "not known"], ["incoming", "incoming"], ["outgoing", "outgoing"]]))),
+      field("CDR field (trunk names only)", textInput("name", { maxlength: 200, placeholder: "e.g. dstchannel" })),
+      field("Direction (trunk names only)", select("direction", [["", "unknown"], ["incoming", "incoming"], ["outgoing", "outgoing"]]))),
     h("p", { class: "filter-end" }, h("button", null, "Add"), muted("In a trunk name, * matches any text.")));
 }
