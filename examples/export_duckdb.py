@@ -1,8 +1,8 @@
-"""Copy all final records into a DuckDB database, and add them up.
+"""Copy all final records into a DuckDB database and print their totals.
 
     python examples/export_duckdb.py calls.duckdb
 
-This holds all records in memory. For more than a million, use `ledgerctl export calls.parquet`, which DuckDB reads too.
+All records are loaded into memory. For over a million, use `ledgerctl export calls.parquet` and query that file.
 """
 
 import sys
@@ -18,4 +18,4 @@ with TemporaryDirectory() as folder, Client() as ledger, duckdb.connect(sys.argv
     file.write_bytes(ledger.get_bytes("/v1/records/calls.jsonl"))
     database.execute("CREATE OR REPLACE TABLE calls AS FROM read_json(?)", [str(file)])
     for row in database.sql("SELECT carrier, count(*), sum(talk_s) FROM calls GROUP BY carrier").fetchall():
-        print("{}: {} calls, {} s of talk".format(*row))
+        print("{}: {} calls, total duration {} s".format(*row))

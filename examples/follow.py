@@ -1,4 +1,4 @@
-"""Print each block once it is final, from the first one on or from the one after HEIGHT.
+"""Print each block once it is final, starting at the first block or after HEIGHT.
 
 python examples/follow.py [HEIGHT]
 """

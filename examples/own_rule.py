@@ -1,8 +1,8 @@
-"""Write a rule of your own, and check two calls with it.
+"""Define a custom rule and check two calls against it.
 
     python examples/own_rule.py
 
-`ledgerctl rule try` checks the calls of a chain with a rule, and `ledgerctl rule propose` has the members decide on it:
+`ledgerctl rule try` tests a rule on a chain's calls, and `ledgerctl rule propose` puts it to a vote of the members:
 see docs/operate/members.md, "Write a rule".
 """
 

@@ -1,8 +1,8 @@
-"""Verify a receipt with the genesis file alone.
+"""Verify a receipt using only the genesis file.
 
     python examples/verify_receipt.py receipt.json genesis.json
 
-No node is asked. Get the genesis file from somebody you trust; `ledgerctl receipt` fetches a receipt.
+No node is contacted. Get the genesis file from a source you trust, and the receipt with `ledgerctl receipt`.
 """
 
 import sys

@@ -74,7 +74,7 @@ _build() {
     # itself, so nothing is left behind.
     if command -v flock >/dev/null; then
         exec 9<"$ROOT"
-        flock -n 9 || { _say "Waiting for another script that sets up .venv ..." && flock 9; }
+        flock -n 9 || { _say "Waiting for another script to finish setting up .venv ..." && flock 9; }
         _up_to_date "$kind" && return 0
     fi
 
@@ -89,7 +89,7 @@ _build() {
         for candidate in "${_FOUND[@]}"; do
             _say "Setting up .venv with $(_version "$candidate"); the first time takes about a minute ..."
             rm -rf "$ROOT/.venv"
-            _step "making .venv" "$candidate" -m venv "$ROOT/.venv" || _failed
+            _step "creating .venv" "$candidate" -m venv "$ROOT/.venv" || _failed
             _install "$kind" && break
             # No wheel for this interpreter on this machine: an older one may have them all.
             _lacks_wheel || _failed
@@ -105,7 +105,7 @@ _build() {
 _install() {
     local lock=$ROOT/requirements.lock
     [ "$1" = dev ] && lock=$ROOT/requirements-dev.lock
-    _pip "installing what ${lock##*/} names" --require-hashes --only-binary :all: -r "$lock" &&
+    _pip "installing the packages in ${lock##*/}" --require-hashes --only-binary :all: -r "$lock" &&
         _pip "installing the project" --no-deps --no-build-isolation --editable "$ROOT"
 }
 
@@ -144,7 +144,7 @@ _failed() {
     if grep -qE "$_NETWORK_TROUBLE" "$_LOG"; then
         _say "Setting up .venv failed: the package index could not be reached. Check the network and run this again."
     else
-        _say "Setting up .venv failed: the reason is above. Running this again starts over."
+        _say "Setting up .venv failed; see the error above. Run this command again to start over."
     fi
     exit 2
 }
@@ -205,7 +205,7 @@ _how_to_install() {
 }
 
 _no_interpreter_left() {
-    _say "None of the Pythons found has wheels for all packages; Python 3.12 or newer has them on every platform."
+    _say "Some packages have no wheels for the installed Python versions. Install Python 3.12 or later."
     rm -rf "$ROOT/.venv"
     exit 2
 }

@@ -70,10 +70,10 @@ KEYS = [bytes([number]) * 16 for number in range(4)]
     [
         (KEYS, KEYS, []),
         (KEYS, KEYS[:3], ["1 missing from the chain"]),
-        (KEYS[:3], KEYS, ["1 on the chain, handed in by nobody"]),
+        (KEYS[:3], KEYS, ["1 on the chain but never submitted"]),
         (KEYS, [*KEYS, KEYS[2]], ["1 on the chain more than once"]),
-        ([*KEYS, KEYS[1]], KEYS, ["1 handed in under one key more than once"]),
-        (KEYS[:2], KEYS[2:], ["2 missing from the chain", "2 on the chain, handed in by nobody"]),
+        ([*KEYS, KEYS[1]], KEYS, ["1 submitted more than once with the same key"]),
+        (KEYS[:2], KEYS[2:], ["2 missing from the chain", "2 on the chain but never submitted"]),
     ],
 )
 def test_each_kind_of_difference_is_reported(handed_in: list[bytes], counted: list[bytes], said: list[str]) -> None:

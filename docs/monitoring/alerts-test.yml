@@ -1,5 +1,5 @@
-# Each alert fires where it should and nowhere else: promtool test rules alerts-test.yml
-# Series named ill must fire it at the second time asked and not yet at the first; well, and others, never.
+# Tests that each alert fires only when it should. Run: promtool test rules alerts-test.yml
+# The series named "ill" must fire the alert at the second evaluation, but not at the first. No other series may fire it.
 rule_files:
   - alerts.yml
 

@@ -10,7 +10,7 @@ groups:
           severity: page
         annotations:
           summary: "Node {{ $labels.instance }} is down"
-          description: "Check the process and its log. The chain continues while a quorum is up. See docs/operate/runbook.md, A program is down."
+          description: "Check the process and its log. The chain keeps running as long as a quorum of nodes is up. See docs/operate/runbook.md, A program is down."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-program-is-down"
 
       - alert: LedgerFinalityStalled
@@ -20,7 +20,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.instance }} has pending records, but no block has become final for {{ $value | humanizeDuration }}"
-          description: "Run ledgerctl doctor against all nodes to see who is not voting, and start the missing producers. See docs/operate/runbook.md, Nothing becomes final."
+          description: "Run ledgerctl doctor against all nodes to find the producers that are not voting, and start them. See docs/operate/runbook.md, Nothing becomes final."
           runbook_url: "https://wiki.example/ledgerd/runbook#nothing-becomes-final"
 
       - alert: LedgerNodeBehind
@@ -50,7 +50,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.instance }} is not voting or not sealing blocks"
-          description: "ledgerctl status shows why and until when. Fault tolerance is reduced, so do not stop another producer. See docs/operate/runbook.md, A node does not sign."
+          description: "Run ledgerctl status to see the reason and when signing will resume. Fault tolerance is reduced, so do not stop another producer. See docs/operate/runbook.md, A node does not sign."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-does-not-sign"
 
       - alert: LedgerVoterSilent
@@ -60,7 +60,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.producer }} has not voted for {{ $value }} blocks, according to {{ $labels.instance }}"
-          description: "Fault tolerance is reduced. Check with ledgerctl doctor whether its node is connected, and notify the member. See docs/operate/runbook.md, Nothing becomes final."
+          description: "Fault tolerance is reduced. Run ledgerctl doctor to check whether the producer's node is connected, and notify its operator. See docs/operate/runbook.md, Nothing becomes final."
           runbook_url: "https://wiki.example/ledgerd/runbook#nothing-becomes-final"
 
       - alert: LedgerClockOff
@@ -93,12 +93,12 @@ groups:
 
       - alert: LedgerStoreDamaged
         expr: ledgerd_store_damaged == 1
-        for: 30m # most damage mends itself within seconds, that of an index in the node's turn
+        for: 30m # most damage is repaired automatically within seconds; an index takes longer
         labels:
           severity: page
         annotations:
           summary: "The store on {{ $labels.instance }} is damaged"
-          description: "Automatic repair has not succeeded yet. The log names the file and what the node is waiting for. See docs/operate/runbook.md, The disk is damaged."
+          description: "Automatic repair has not succeeded yet. Check the log for the affected file and the reason for the delay. See docs/operate/runbook.md, The disk is damaged."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-disk-is-damaged"
 
       - alert: LedgerStoreRefuses
@@ -118,7 +118,7 @@ groups:
           severity: ticket
         annotations:
           summary: "The disk on {{ $labels.instance }} will be full within two weeks at the current rate"
-          description: "Add space or archive old blocks. Plan for 250 bytes per record, counting all members. See docs/operate/runbook.md, The disk is full."
+          description: "Add space or archive old blocks. Plan for 250 bytes per record, including the records of all other members. See docs/operate/runbook.md, The disk is full."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-disk-is-full"
 
       - alert: LedgerAllowanceNearlyUsed
@@ -132,12 +132,12 @@ groups:
 
       - alert: LedgerDiskRots
         expr: ledgerd_scrub_damaged > 0 or ledger_agent_vault_damaged > 0
-        for: 1h # what peers have is fetched from them before
+        for: 1h # allows time for the repair from peers
         labels:
           severity: ticket
         annotations:
           summary: "Corrupt data was found on the disk of {{ $labels.instance }}"
-          description: "It could not be repaired from peers. Run ledgerctl doctor for the affected files and the fix. See docs/operate/runbook.md, The disk is damaged."
+          description: "The data could not be repaired from peers. Run ledgerctl doctor to see the affected files and how to repair them. See docs/operate/runbook.md, The disk is damaged."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-disk-is-damaged"
 
       - alert: LedgerSlotsMissed
@@ -149,7 +149,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.producer }} is missing most of its slots, according to {{ $labels.instance }}"
-          description: "Check that its node is up and in sync, and that its clock is correct. Missing over half an epoch ranks it last in the next election. See docs/operate/runbook.md, Nothing becomes final."
+          description: "Check that the producer's node is up and in sync, and that its clock is correct. A producer that misses over half of its slots in an epoch is ranked last in the next election. See docs/operate/runbook.md, Nothing becomes final."
           runbook_url: "https://wiki.example/ledgerd/runbook#nothing-becomes-final"
 
       - alert: LedgerSetChangeStuck
@@ -159,7 +159,7 @@ groups:
           severity: ticket
         annotations:
           summary: "A voting set change has been pending for 30 minutes, according to {{ $labels.instance }}"
-          description: "Both the old and the new set need a quorum. ledgerctl producers lists them, and ledgerctl doctor shows who is not voting. See docs/operate/runbook.md, Nothing becomes final."
+          description: "Both the old and the new set need a quorum. Run ledgerctl producers to list both sets, and ledgerctl doctor to find the producers that are not voting. See docs/operate/runbook.md, Nothing becomes final."
           runbook_url: "https://wiki.example/ledgerd/runbook#nothing-becomes-final"
 
       - alert: LedgerFinalitySlow
@@ -185,7 +185,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.instance }} is overloaded: event loop lag is {{ $value | humanizeDuration }}"
-          description: "Its blocks and votes are delayed. Give it a dedicated core, and spread submissions across other nodes. See docs/operate/runbook.md, A node refuses or delays records."
+          description: "The node's blocks and votes are delayed. Give it a dedicated core, and spread submissions across other nodes. See docs/operate/runbook.md, A node refuses or delays records."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-refuses-or-delays-records"
 
       - alert: LedgerCallsDiverted
@@ -212,7 +212,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.instance }} received {{ $value | humanize }} calls with forged caller numbers"
-          description: "Check which interconnections they arrive on. If all the numbers belong to one carrier, ask whether its proxies announce calls. See docs/operate/runbook.md, Calls are diverted or forged."
+          description: "Check which interconnections these calls arrive on. If all the numbers belong to one carrier, ask whether its proxies announce calls. See docs/operate/runbook.md, Calls are diverted or forged."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-diverted-or-forged"
 
       - alert: LedgerVerdictsSlow
@@ -223,7 +223,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "Call verdicts on {{ $labels.instance }} take {{ $value | humanizeDuration }}, longer than proxies wait"
+          summary: "Call verdicts on {{ $labels.instance }} take {{ $value | humanizeDuration }}, which exceeds the proxy timeout"
           description: "Give the node a dedicated core, or submit records to another node. See docs/operate/runbook.md, Calls are diverted or forged."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-diverted-or-forged"
 
@@ -265,7 +265,7 @@ groups:
           severity: page
         annotations:
           summary: "Agent {{ $labels.instance }} is down"
-          description: "Check its log. Proxies queue their CDRs meanwhile, if configured to. See docs/operate/runbook.md, A program is down."
+          description: "Check the agent's log. In the meantime, proxies queue their CDRs if they are configured to do so. See docs/operate/runbook.md, A program is down."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-program-is-down"
 
       - alert: LedgerAgentNoRoom
@@ -274,7 +274,7 @@ groups:
           severity: page
         annotations:
           summary: "Agent {{ $labels.instance }} is refusing CDRs because its disk is nearly full"
-          description: "Free some space. Proxies queue their CDRs meanwhile. See docs/operate/runbook.md, The disk is full."
+          description: "Free some space. Proxies queue their CDRs in the meantime. See docs/operate/runbook.md, The disk is full."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-disk-is-full"
 
       - alert: LedgerAgentWatchFailing
@@ -284,7 +284,7 @@ groups:
           severity: page
         annotations:
           summary: "Agent {{ $labels.instance }} cannot read from watch.{{ $labels.watch }}"
-          description: "Check its log for a missing directory, a permission error or a full disk. See docs/operate/runbook.md, The agent cannot read its files or topics."
+          description: "Check the agent's log for a missing directory, a permission error or a full disk. See docs/operate/runbook.md, The agent cannot read its files or topics."
           runbook_url: "https://wiki.example/ledgerd/runbook#the-agent-cannot-read-its-files-or-topics"
 
       - alert: LedgerAgentStuck
@@ -294,7 +294,7 @@ groups:
           severity: page
         annotations:
           summary: "A CDR on agent {{ $labels.instance }} has been pending for {{ $value | humanizeDuration }}"
-          description: "It stays queued until it leaves the record window. Run ledgerctl doctor NODE... AGENT to check finality and the agent's connections. See docs/operate/runbook.md, Records wait at the agent."
+          description: "The CDR stays queued until it is too old for the chain to accept. Run ledgerctl doctor NODE... AGENT to check finality and the agent's connections. See docs/operate/runbook.md, Records wait at the agent."
           runbook_url: "https://wiki.example/ledgerd/runbook#records-wait-at-the-agent"
 
       - alert: LedgerAgentSlow
@@ -307,7 +307,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Agent {{ $labels.instance }} takes {{ $value | humanizeDuration }} to respond (99th percentile)"
-          description: "A few milliseconds is normal. Proxies queue their CDRs meanwhile. Check for slow disk syncs or an overloaded machine. See docs/operate/runbook.md, A node refuses or delays records."
+          description: "A few milliseconds is normal. Proxies queue their CDRs in the meantime. Check for slow disk syncs or an overloaded machine. See docs/operate/runbook.md, A node refuses or delays records."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-node-refuses-or-delays-records"
 
       - alert: LedgerHandingOnFailing
@@ -317,7 +317,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Node {{ $labels.instance }} cannot publish final records to Kafka"
-          description: "Check its log. The node keeps retrying, and nothing is lost. See docs/operate/runbook.md, Final records do not reach Kafka."
+          description: "Check the node's log. The node keeps retrying, and no records are lost. See docs/operate/runbook.md, Final records do not reach Kafka."
           runbook_url: "https://wiki.example/ledgerd/runbook#final-records-do-not-reach-kafka"
 
       - alert: LedgerAgentDeadLetters
@@ -326,7 +326,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Agent {{ $labels.instance }} has {{ $value }} dead letters"
-          description: "Run ledger-agent dead list to see why each was refused. See docs/operate/runbook.md, CDRs were refused."
+          description: "Run ledger-agent dead list to see why each CDR was refused. See docs/operate/runbook.md, CDRs were refused."
           runbook_url: "https://wiki.example/ledgerd/runbook#cdrs-were-refused"
 
       - alert: LedgerAgentFileFailed
@@ -335,7 +335,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Agent {{ $labels.instance }} had errors reading from {{ $labels.watch }}"
-          description: "Look in failed/ for the file and its errors. For a followed file or a topic, rotation or retention removed unread data. See docs/operate/runbook.md, CDRs were refused."
+          description: "Look in failed/ for the file and its errors. If the source is a followed file or a Kafka topic, unread data was removed by rotation or retention. See docs/operate/runbook.md, CDRs were refused."
           runbook_url: "https://wiki.example/ledgerd/runbook#cdrs-were-refused"
 
       - alert: LedgerAgentPacketsLost
@@ -356,7 +356,7 @@ groups:
           severity: ticket
         annotations:
           summary: "The settlement service on {{ $labels.instance }} is down"
-          description: "Check its log and restart it. It resumes where it stopped. See docs/operate/runbook.md, A program is down."
+          description: "Check the log and restart the service, which resumes where it stopped. See docs/operate/runbook.md, A program is down."
           runbook_url: "https://wiki.example/ledgerd/runbook#a-program-is-down"
 
       - alert: LedgerSettleStuck
@@ -366,7 +366,7 @@ groups:
           severity: ticket
         annotations:
           summary: "The settlement service on {{ $labels.instance }} has been behind the chain for {{ $value | humanizeDuration }}"
-          description: "Check its log for an unreachable node or agent, or an unavailable encrypted message. See docs/operate/runbook.md, Settlement stands still."
+          description: "Check the service's log for an unreachable node or agent, or an unavailable encrypted message. See docs/operate/runbook.md, Settlement stands still."
           runbook_url: "https://wiki.example/ledgerd/runbook#settlement-stands-still"
 
       - alert: LedgerSettleDifference
@@ -375,7 +375,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "The last day's calls with {{ $labels.partner }} differ by {{ $value }} {{ $labels.currency }}, over 2 % of the charges"
+          summary: "Calls with {{ $labels.partner }} in the last day differ by {{ $value }} {{ $labels.currency }}, which is over 2 % of the charges"
           description: "The explorer's Settlement pages show the trunks and destinations responsible. See docs/operate/runbook.md, Settlement stands still."
           runbook_url: "https://wiki.example/ledgerd/runbook#settlement-stands-still"
 
@@ -385,7 +385,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizeDuration }} left to respond to a dispute"
-          description: "Find it with ledger-settle dispute list. dispute show explains what happens if you do not respond. See docs/operate/runbook.md, Settlement stands still."
+          description: "Run ledger-settle dispute list to find the dispute, and ledger-settle dispute show to see what happens if you do not respond. See docs/operate/runbook.md, Settlement stands still."
           runbook_url: "https://wiki.example/ledgerd/runbook#settlement-stands-still"
 
       - alert: LedgerSettleAlertLost
@@ -394,7 +394,7 @@ groups:
           severity: ticket
         annotations:
           summary: "The settlement service on {{ $labels.instance }} could not deliver an alert"
-          description: "Its log contains the alert and the webhook's error. See docs/operate/runbook.md, Settlement stands still."
+          description: "The service's log contains the alert and the webhook's error. See docs/operate/runbook.md, Settlement stands still."
           runbook_url: "https://wiki.example/ledgerd/runbook#settlement-stands-still"
 
   - name: ledgerd-serve
@@ -405,8 +405,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "Chain {{ $labels.chain }} on {{ $labels.instance }}, or its settlement, is not running"
-          description: "Run ledgerctl doctor for the cause. Its calls are held meanwhile. See docs/operate/runbook.md, Calls wait for a partner."
+          summary: "Chain {{ $labels.chain }} or its settlement service is not running on {{ $labels.instance }}"
+          description: "Run ledgerctl doctor to find the cause. Calls for this chain are held in the meantime. See docs/operate/runbook.md, Calls wait for a partner."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-wait-for-a-partner"
 
       - alert: LedgerCallsWaiting
@@ -416,7 +416,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Calls with {{ $labels.partner }} that ended {{ $value | humanizeDuration }} ago are still being held"
-          description: "Run ledgerctl doctor to see what they are waiting for. See docs/operate/runbook.md, Calls wait for a partner."
+          description: "Run ledgerctl doctor to see why the calls are being held. See docs/operate/runbook.md, Calls wait for a partner."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-wait-for-a-partner"
 
   - name: record-window
@@ -430,7 +430,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Pending calls on {{ $labels.instance }} will expire within two weeks"
-          description: "Run ledgerctl doctor to see when, and what they are waiting for. See docs/operate/runbook.md, Calls are about to expire."
+          description: "Run ledgerctl doctor to see when the calls expire and why they are pending. See docs/operate/runbook.md, Calls are about to expire."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-about-to-expire"
 
       - alert: LedgerCallsAboutToExpire
@@ -441,7 +441,7 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "Pending calls on {{ $labels.instance }} will expire within three days, or already have"
+          summary: "Pending calls on {{ $labels.instance }} have expired or will expire within three days"
           description: "Expired calls become dead letters and are not billed. See docs/operate/runbook.md, Calls are about to expire."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-about-to-expire"
 
@@ -452,5 +452,5 @@ groups:
           severity: ticket
         annotations:
           summary: "Calls on unassigned trunks on {{ $labels.instance }} will expire within two weeks"
-          description: "Assign each trunk in ledgerctl trunks list to its partner, or to your own name. See docs/operate/runbook.md, Calls are about to expire."
+          description: "Run ledgerctl trunks list, and assign each trunk to its partner, or to your own carrier if it does not belong to a partner. See docs/operate/runbook.md, Calls are about to expire."
           runbook_url: "https://wiki.example/ledgerd/runbook#calls-are-about-to-expire"

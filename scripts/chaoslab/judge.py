@@ -22,11 +22,11 @@ from ledger.transaction import Kind, Transaction
 from ledgerd.audit.chain.export import ExportReader
 
 NEVER: Final = {
-    "request failed": "a fault of the program",
-    "producer proven faulty": "an honest node signed what it must not",
-    "peer banned": "an honest node was taken for a liar",
-    "store is damaged": "a disk that was only torn is called damaged",
-    "store damaged": "a disk that was only torn is called damaged",
+    "request failed": "internal error",
+    "producer proven faulty": "an honest node signed conflicting messages",
+    "peer banned": "an honest node was banned",
+    "store is damaged": "a torn write was reported as disk corruption",
+    "store damaged": "a torn write was reported as disk corruption",
 }
 """Events that no fault of a machine or a network excuses."""
 AUDIT_S: Final = 1800.0
@@ -87,7 +87,7 @@ def check_history(machines: Sequence[Machine]) -> int:
     height = min(point["height"] for point in points.values())
     if height:
         ids = {m.name: m.client.get(f"/v1/blocks/{height}")["block_id"] for m in machines if m.name in points}
-        held(f"all have the same block {height}: {ids}", len(set(ids.values())) == 1)
+        held(f"all nodes have the same block {height}: {ids}", len(set(ids.values())) == 1)
     return int(height)
 
 
@@ -102,7 +102,7 @@ def check_promises(url: str, promised: dict[str, list[bytes]]) -> tuple[int, int
     known = set(expected)
     unpromised = [key for key, times in counted.items() if key not in known and times == 1]
     wrong = differences([*expected, *unpromised], _Found(counted))
-    held(f"every promised record is on the chain once: {'; '.join(wrong)}", not wrong)
+    held(f"every acknowledged record is on the chain exactly once: {'; '.join(wrong)}", not wrong)
     return height, counted.total()
 
 
@@ -132,6 +132,6 @@ def audit(machine: Machine, genesis: Path) -> str:
     done: subprocess.CompletedProcess[str] = run_program(
         "ledgerd.cli.verify.verify", "chain", machine.place.data, "--genesis", genesis, timeout=AUDIT_S
     )
-    said = (done.stdout.strip() or done.stderr.strip()).splitlines() or ["(said nothing)"]
-    held(f"the audit of {machine.name} holds: {said[-1]}", done.returncode == 0)
+    said = (done.stdout.strip() or done.stderr.strip()).splitlines() or ["(no output)"]
+    held(f"the audit of {machine.name} passes: {said[-1]}", done.returncode == 0)
     return said[-1]

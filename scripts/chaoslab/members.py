@@ -45,7 +45,7 @@ class Members:
         keys = [word for option in files.items() for word in option]
         try:
             self._decide(lambda names: place.member_id in names, "admit", place.member_id, "--weight", WEIGHT, *keys)
-            self._until(f"{place.member_id} is in step", lambda: _is_in_step(guest))
+            self._until(f"{place.member_id} is in sync", lambda: _is_in_step(guest))
         except BaseException:
             guest.kill()
             raise

@@ -28,7 +28,9 @@ class Release:
         """Look for it. Raises ConfigError where it is not there."""
         found = [folder.absolute() / name for name in PYTHONS if (folder / name).exists()]
         if not found:
-            raise ConfigError("no release is installed here", where=str(folder), expected=" or ".join(PYTHONS))
+            raise ConfigError(
+                "no release is installed in this directory", where=str(folder), expected=" or ".join(PYTHONS)
+            )
         self._python = str(found[0])
         self._format: bytes | None = None
 
@@ -45,7 +47,9 @@ class Release:
             check=False,
         )
         if done.returncode:
-            raise ConfigError(f"the earlier release makes no network: {done.stderr.strip()}", where=self._python)
+            raise ConfigError(
+                f"the earlier release failed to create a network: {done.stderr.strip()}", where=self._python
+            )
         genesis = genesis_from_json((directory / "genesis.json").read_bytes())
         return Cluster(directory, genesis, tuple(_read_home(directory / name) for name in names))
 

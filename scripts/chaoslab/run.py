@@ -120,7 +120,7 @@ class Chaos:
         without = frozenset() if has_disks() else plan.AT_DISK
         self.screen.title(
             f"{options.nodes} nodes, slots of {options.slot_ms} ms, seed {options.seed}, {options.faults} faults"
-            + (f" without {', '.join(without)}: only root can have disks for it" if without else "")
+            + (f" skipping {', '.join(without)}: these faults require root" if without else "")
         )
         for node in self.nodes:
             node.start()
@@ -189,12 +189,12 @@ class Chaos:
         self._watch_over()
         slots, level_s = self._level()
         faults = self.logs.look(self.nodes)
-        held(f"no log tells of a fault of the program:\n{chr(10).join(faults[:5])}", not faults)
+        held(f"no internal errors are logged:\n{chr(10).join(faults[:5])}", not faults)
         first, last = wave[0].number, wave[-1].number
         promised = sum(len(sender.promised) for sender in self.senders)
         self.screen.say(
-            f"faults {first} to {last}: finality back after {slots:.1f} slots, all level after {level_s:.1f} s; "
-            f"{promised} transactions so far"
+            f"faults {first} to {last}: finality resumed after {slots:.1f} slots, all nodes in sync after "
+            f"{level_s:.1f} s; {promised} transactions so far"
         )
 
     def _watch_over(self) -> None:
@@ -224,14 +224,14 @@ class Chaos:
                 back_s = now_s
             if back_s is not None and len(heights) == len(self.nodes) and min(heights.values()) > before:
                 break
-            held(f"all nodes are level within {LEVEL_S:.0f} s ({heights}, at the end {before})", now_s < LEVEL_S)
+            held(f"all nodes are in sync within {LEVEL_S:.0f} s ({heights}, at the end {before})", now_s < LEVEL_S)
             time.sleep(LOOK_S)
         check_history(self.nodes)
         slots = back_s * 1000 / self.options.slot_ms
         if self._wave:
             self.figures.back_slots.append(slots)
             self.figures.level_s.append(now_s)
-            held(f"finality is back within {BACK_SLOTS} slots, not {slots:.1f}", slots <= BACK_SLOTS)
+            held(f"finality resumes within {BACK_SLOTS} slots (it took {slots:.1f})", slots <= BACK_SLOTS)
         return slots, now_s
 
     # -- faults -------------------------------------------------------------------------------------------------------
@@ -313,13 +313,15 @@ class Chaos:
 
     def _judge(self) -> None:
         """See that every promise was kept, on every node."""
-        self.screen.title("The chain against what was promised")
+        self.screen.title("Comparing the chain with the acknowledged records")
         promised = {tx_id: keys for sender in self.senders for tx_id, keys in sender.promised.items()}
         self._wait_final(list(promised))
         check_history(self.nodes)
         for node in self.nodes:
             height, records = check_promises(node.url, promised)
-            self.screen.say(f"{node.name}: {records} records in {height} blocks, every promised one of them once")
+            self.screen.say(
+                f"{node.name}: {records} records in {height} blocks, with every acknowledged record exactly once"
+            )
         for name, status in stop_all(self.nodes).items():
             held(f"{name} stopped cleanly (status {status})", status == 0)
         for node in self.nodes[: self.options.audits]:
@@ -337,27 +339,28 @@ class Chaos:
 
     def _tell_figures(self) -> None:
         figures = self.figures
-        self.screen.title("What happened")
+        self.screen.title("Summary")
         self.screen.say(", ".join(f"{count} {kind}" for kind, count in figures.faults.most_common()))
-        self.screen.say(f"{figures.moves} times a member joined or left")
+        self.screen.say(f"membership changes: {figures.moves}")
         if figures.changes:
             self.screen.say("nodes were " + ", ".join(f"{what}: {n}" for what, n in figures.changes.items()))
         back = sorted(figures.back_slots)
         if back:
             self.screen.say(
-                f"finality back after {median(back):.1f} slots (median), {back[-1]:.1f} at most; "
-                f"all nodes level after {median(figures.level_s):.1f} s, {max(figures.level_s):.1f} s at most"
+                f"finality resumed after {median(back):.1f} slots (median), {back[-1]:.1f} at most; all "
+                f"nodes in sync after {median(figures.level_s):.1f} s, {max(figures.level_s):.1f} s at "
+                "most"
             )
         refusals: Counter[str] = sum((sender.refusals for sender in self.senders), Counter())
         asked = sum(sender.asked_again for sender in self.senders)
-        self.screen.say(f"senders had to ask again {asked} times; refused as wrong: {dict(refusals) or 'never'}")
+        self.screen.say(f"senders retried {asked} times; rejected as invalid: {dict(refusals) or 'none'}")
         self.screen.say(f"logged: {dict(self.logs.counts.most_common())}")
 
     def _tell_failure(self, error: Exception) -> None:
         """Say how to see it again, and keep what is needed to understand it."""
         names = [node.name for node in self.nodes]
         self.screen.title(f"FAILED with seed {self.options.seed}: {error}")
-        self.screen.say("the faults of this wave:")
+        self.screen.say("faults in this wave:")
         for fault in self._wave:
             self.screen.say(f"  {fault.number} at {fault.at_s:.1f} s: {fault.told(names)}")
         self.screen.say(f"logs: {self.folder}/network/*/ledgerd.log; all faults: {self.folder}/faults.log")

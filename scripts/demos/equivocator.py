@@ -1,4 +1,4 @@
-"""A producer that equivocates on command: the real node, whose engine signs more than it may when it is told to.
+"""Run a real node that signs conflicting votes or blocks when it receives a signal.
 
 For tests and demonstrations of evidence. Start it as ``python scripts/demos/equivocator.py --config NODE.toml`` in the
 place of ``ledgerd --config NODE.toml`` (``LocalNode(place, program=EQUIVOCATOR)``), and tell it by signals:
@@ -106,7 +106,9 @@ def check_chain_is_local(config: NodeConfig) -> None:
     addresses |= {f"--peers {peer}": peer for peer in config.peers}
     for where, address in addresses.items():
         if address and urlsplit(address).hostname not in LOOPBACK:
-            raise ConfigError("not on this machine: this program commits faults", where=where, actual=address)
+            raise ConfigError(
+                "must be on this machine, because this program misbehaves on purpose", where=where, actual=address
+            )
 
 
 def order(number: int, _frame: Any) -> None:
@@ -120,8 +122,10 @@ def order(number: int, _frame: Any) -> None:
 def main(arguments: list[str] | None = None) -> int:
     """Run the node of a configuration file until it is stopped; return the exit status."""
     parser = argparse.ArgumentParser(prog="equivocator", description=(__doc__ or "").split("\n", 1)[0])
-    parser.add_argument("--config", type=Path, required=True, help="TOML file of the node, as for ledgerd")
-    parser.add_argument("--surround", action="store_true", help="SIGUSR1 casts a surrounding vote instead")
+    parser.add_argument("--config", type=Path, required=True, help="the node's TOML configuration file, as for ledgerd")
+    parser.add_argument(
+        "--surround", action="store_true", help="cast a surrounding vote on SIGUSR1, instead of a double vote"
+    )
     parser.add_argument("--log-format", default=None, help="auto | text | json")
     options = parser.parse_args(arguments)
     Orders.is_surrounding = options.surround

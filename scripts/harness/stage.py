@@ -30,7 +30,7 @@ class NotHeld(Exception):
 def held(what: str, is_so: bool) -> None:
     """Fail the run where something is not so."""
     if not is_so:
-        raise NotHeld(f"did not hold: {what}")
+        raise NotHeld(f"check failed: {what}")
 
 
 def until(is_so: Callable[[], bool], what: str) -> None:
@@ -38,7 +38,7 @@ def until(is_so: Callable[[], bool], what: str) -> None:
     deadline = time.monotonic() + STEP_SECONDS
     while not is_so():
         if time.monotonic() > deadline:
-            raise NotHeld(f"waited {STEP_SECONDS:.0f} s in vain for {what}")
+            raise NotHeld(f"timed out after {STEP_SECONDS:.0f} s waiting for {what}")
         time.sleep(0.1)
 
 
@@ -102,7 +102,7 @@ def play(
         made = make(folder, screen)
         made.run()
         status = 0
-        screen.title(f"Everything held, in {screen.seconds:.0f} s.")
+        screen.title(f"All checks passed in {screen.seconds:.0f} s.")
     except KeyboardInterrupt:
         status = 130
         print("\ninterrupted", file=sys.stderr)

@@ -42,7 +42,7 @@ def main(arguments: list[str] | None = None) -> int:
         packages.append("baresip-core")
     if packages:
         print(
-            f"sip-lab needs programs that are not here. On Debian: apt-get install {' '.join(packages)}",
+            (f"sip-lab requires programs that are not installed. On Debian, run: apt-get install {' '.join(packages)}"),
             file=sys.stderr,
         )
         return 2
@@ -52,7 +52,7 @@ def main(arguments: list[str] | None = None) -> int:
         print(f"sip-lab: {error}", file=sys.stderr)
         return 1
     except (KeyboardInterrupt, asyncio.CancelledError):
-        print("sip-lab: interrupted; everything it started has been ended", file=sys.stderr)
+        print("sip-lab: interrupted; all processes have been stopped", file=sys.stderr)
         return 130
 
 
@@ -60,45 +60,57 @@ def parse(arguments: list[str] | None) -> argparse.Namespace:
     """Return the options."""
     parser = argparse.ArgumentParser(
         prog="sip-lab",
-        description="Real calls through Kamailio and rtpengine on loopback; their CDRs go to a node, or are printed.",
+        description=(
+            "Make real calls through Kamailio and rtpengine on loopback, and send their CDRs to a node or print them."
+        ),
     )
-    parser.add_argument("--ingest-url", help="where Kamailio posts its CDRs; default: a sink that prints them")
+    parser.add_argument(
+        "--ingest-url", help="URL to which Kamailio posts its CDRs (default: a built-in sink that prints them)"
+    )
     parser.add_argument("--token", help="bearer token for --ingest-url")
-    parser.add_argument("--calls", type=int, default=2, help="answered calls with RTCP, 1 to 100 (default 2)")
+    parser.add_argument("--calls", type=int, default=2, help="number of answered calls with RTCP, 1 to 100 (default 2)")
     parser.add_argument(
         "--path",
         action="append",
         default=[],
         metavar="LOSS,DELAY,JITTER",
-        help="one more call over a network that loses LOSS %% of packets, with DELAY and up to JITTER ms more each way",
+        help=(
+            "add a call over a network with LOSS %% packet loss, DELAY ms of delay and up to JITTER ms of "
+            "jitter in each direction"
+        ),
     )
-    parser.add_argument("--busy", type=int, default=1, help="calls to a busy number, 1 to 1000 (default 1)")
-    parser.add_argument("--baresip", action="store_true", help="one more call, of 14 s, from Debian's baresip")
+    parser.add_argument("--busy", type=int, default=1, help="number of calls to a busy number, 1 to 1000 (default 1)")
+    parser.add_argument("--baresip", action="store_true", help="add a 14-second call from Debian's baresip")
     parser.add_argument("--out", type=Path, help="write calls and CDRs to this file as JSON")
-    parser.add_argument("--keep-logs", type=Path, help="leave configuration and logs of the programs in this folder")
+    parser.add_argument("--keep-logs", type=Path, help="keep the programs' configuration and logs in this directory")
     parser.add_argument("--config", type=Path, default=CONFIG, help="Kamailio configuration to run")
-    parser.add_argument("--sink-refuses", type=int, default=0, help="the sink first answers 503 so many times")
     parser.add_argument(
-        "--private-mib", type=int, default=PRIVATE_MIB, help="memory of each Kamailio process, 8 to 256 (default 32)"
+        "--sink-refuses",
+        type=int,
+        default=0,
+        help="number of requests that the sink answers with 503 before it accepts CDRs",
+    )
+    parser.add_argument(
+        "--private-mib", type=int, default=PRIVATE_MIB, help="memory per Kamailio process in MiB, 8 to 256 (default 32)"
     )
     options = parser.parse_args(arguments)
     if not 8 <= options.private_mib <= 256:
-        parser.error("--private-mib: 8 to 256")
+        parser.error("--private-mib must be between 8 and 256")
     if not 1 <= options.calls <= 100:
-        parser.error("--calls: 1 to 100")
+        parser.error("--calls must be between 1 and 100")
     if not 1 <= options.busy <= 1000:
-        parser.error("--busy: 1 to 1000")
+        parser.error("--busy must be between 1 and 1000")
     try:
         options.path = [NetworkPath.parse(text) for text in options.path]
     except ValueError:
-        parser.error("--path: LOSS,DELAY,JITTER: percent below 100, milliseconds up to 2000")
+        parser.error("--path must be LOSS,DELAY,JITTER, with a loss below 100 percent and times of up to 2000 ms")
     if options.ingest_url and not options.ingest_url.startswith(("http://", "https://")):
-        parser.error(f"--ingest-url: http://HOST:PORT{INGEST_PATH}")
+        parser.error(f"--ingest-url must have the form http://HOST:PORT{INGEST_PATH}")
     if options.ingest_url and not options.token:
-        parser.error("--ingest-url needs --token")
+        parser.error("--ingest-url requires --token")
     for name in ("ingest_url", "token"):
         if re.search(r'["\s\\]', getattr(options, name) or ""):
-            parser.error(f"--{name.replace('_', '-')}: no quotes, spaces or backslashes")
+            parser.error(f"--{name.replace('_', '-')} must not contain quotes, spaces or backslashes")
     return options
 
 
@@ -144,13 +156,15 @@ def check_ingest(url: str, token: str) -> None:
         error.close()
     except urllib.error.URLError as error:
         reason = getattr(error.reason, "strerror", None) or error.reason
-        raise LabError(f"--ingest-url {url}: nobody answers: {reason}. Is the node or agent running?") from None
+        raise LabError(f"--ingest-url {url}: no response: {reason}. Check that the node or agent is running") from None
     except (OSError, ValueError, http.client.HTTPException) as error:
         raise LabError(f"--ingest-url {url}: {error}. It should be http://HOST:PORT{INGEST_PATH}") from None
     if status in {401, 403}:
-        raise LabError(f"--token: not known to {url}, or without the role submit. Was it started since it was made?")
+        raise LabError(
+            f"--token: unknown to {url}, or lacks the submit role. If the token is new, restart the node or agent"
+        )
     if status in {404, 405}:
-        raise LabError(f"--ingest-url {url}: CDRs are not taken there. Its path should be {INGEST_PATH}")
+        raise LabError(f"--ingest-url {url}: this URL does not accept CDRs. Its path should be {INGEST_PATH}")
 
 
 def print_cdr(cdr: dict[str, str]) -> None:
@@ -202,7 +216,7 @@ async def until(attempt: Callable[[], object], program: Program, what: str) -> N
             await asyncio.to_thread(attempt)
         except LabError:
             if time.monotonic() > deadline:
-                raise LabError(f"gave up after {START_DEADLINE_S:.0f} s waiting for {what}") from None
+                raise LabError(f"timed out after {START_DEADLINE_S:.0f} s waiting for {what}") from None
             await asyncio.sleep(0.1)
         else:
             return
@@ -264,7 +278,7 @@ async def until_delivered(kamailio: Program, outcomes: list[Outcome]) -> None:
             refused = next(line for line in log.splitlines() if "ledger: dead letter" in line)
             # Without the CDR, which is long; --keep-logs has it whole.
             answer = refused.partition("dead letter, ")[2].partition(", CDR ")[0]
-            raise LabError(f"a CDR was refused for good: {answer}")
+            raise LabError(f"a CDR was permanently rejected: {answer}")
         if time.monotonic() > deadline:
             tail = "\n".join(line for line in log.splitlines() if "ledger:" in line or "ERROR" in line)
             odd = ", ".join(f"{o.kind} {o.status}" for o in outcomes if o.status != EXPECTED_STATUS[o.kind])

@@ -98,14 +98,14 @@ async def make_calls(folder: Path, proxy: Proxy, load: Load) -> None:
             async with asyncio.timeout(planned_s + ENDED_WITHIN_S):
                 status = await near.process.wait()
         except TimeoutError:
-            raise LabError(f"SIPp did not end its {load.count} calls in time") from None
+            raise LabError(f"SIPp did not complete its {load.count} calls in time") from None
         finally:
             await near.stop()
     finally:
         await far.stop()
     if status:
         tail = "\n".join(near.output().splitlines()[-30:])
-        raise LabError(f"SIPp ended with status {status}: not every call went as planned\n{tail}")
+        raise LabError(f"SIPp exited with status {status}: some calls failed\n{tail}")
 
 
 def caller_scenario(body: str, talk_ms: int) -> str:

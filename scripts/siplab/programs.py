@@ -81,7 +81,7 @@ def free_udp_range(span: int = PORT_SPAN) -> int:
                 probe = held.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
                 probe.bind(("127.0.0.1", port))
             return first
-    raise LabError(f"no {span} free UDP ports in a row on 127.0.0.1")
+    raise LabError(f"no range of {span} free UDP ports on 127.0.0.1")
 
 
 class Program:
@@ -115,7 +115,7 @@ class Program:
         """Raise LabError with the last lines of its output if it has ended."""
         if self.process.returncode is not None:
             tail = "\n".join(self.output().splitlines()[-12:])
-            raise LabError(f"{self.name} ended with status {self.process.returncode}:\n{tail}")
+            raise LabError(f"{self.name} exited with status {self.process.returncode}:\n{tail}")
 
     async def stop(self) -> None:
         """Ask it to end, wait, and insist; its whole process group is gone afterwards."""

@@ -26,13 +26,17 @@ def fault_of(outcome: Outcome, cdr: Mapping[str, str] | None, *, is_seen: bool) 
     if outcome.kind not in MEASURED:
         return ""
     if measured_sources(outcome.rtpengine) < len(SIDES):
-        return "rtpengine measured no voice quality of both sides"
+        return "rtpengine did not measure voice quality on both sides"
     if cdr is None:
         return ""
     deaf = [side for field, side in SIDES.items() if not cdr.get(field)]
     if len(deaf) == len(SIDES) and not cdr.get("mos_avg"):
-        return "no voice quality in its CDR, though rtpengine measured it"
-    return f"no voice quality of the {' and the '.join(deaf)} in its CDR, though rtpengine measured it" if deaf else ""
+        return "voice quality is missing from the CDR, although rtpengine measured it"
+    return (
+        (f"voice quality of the {' and the '.join(deaf)} is missing from the CDR, although rtpengine measured it")
+        if deaf
+        else ""
+    )
 
 
 def summarise(

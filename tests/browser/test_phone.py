@@ -72,10 +72,12 @@ async def test_a_call_that_both_ends_sign(carrier: StandIn, telephone: Open) -> 
     anna, ben = await telephone(ANNA), await telephone(BEN)
     assert anna.url == f"{carrier.url}#/phone"  # the key is not in the address any more
     await anna.get_by_label("Number to call").fill("020 7946 0000")
-    await expect(anna.get_by_text(f"Calls +{BEN}")).to_be_visible()
+    await expect(anna.get_by_text(f"Will call +{BEN}")).to_be_visible()
     await anna.keyboard.press("Enter")
     await expect(ben.get_by_role("heading", name=f"Call from +{ANNA}")).to_be_focused()
-    await expect(ben.locator("[data-verdict=announced]")).to_contain_text("alpha has confirmed that the call is from this number")
+    await expect(ben.locator("[data-verdict=announced]")).to_contain_text(
+        "alpha has confirmed that the call is from this number"
+    )
     assert await ben.title() == f"Call from +{ANNA}"
     await ben.keyboard.press("Tab")
     await ben.keyboard.press("Enter")
@@ -257,7 +259,9 @@ async def test_an_ordinary_telephone_and_a_server_that_is_away(carrier: StandIn,
     await talk(anna, ben)
     await anna.get_by_role("button", name="Hang up").click()
     await expect(anna.locator("[data-signers='1']")).to_be_visible()
-    await expect(anna.get_by_role("alert")).to_contain_text("Recording will be retried the next time you open this page")
+    await expect(anna.get_by_role("alert")).to_contain_text(
+        "Recording will be retried the next time you open this page"
+    )
     for socket in list(carrier.sockets.values()):
         await socket.close()
     await expect(anna.locator("[data-line='ready']")).to_be_visible()

@@ -98,7 +98,9 @@ async def receipt_of(page: Page, phones: Phones, folder: Path) -> str:
 async def test_both_parties_sign_the_call_duration(phones: Phones, tmp_path: Path) -> None:
     anna, ben = phones.anna, phones.ben
     await dial(anna, BEN)
-    await expect(ben.locator("[data-verdict=announced]")).to_contain_text("alpha has confirmed that the call is from this number.")
+    await expect(ben.locator("[data-verdict=announced]")).to_contain_text(
+        "alpha has confirmed that the call is from this number."
+    )
     await ben.get_by_role("button", name="Accept").click()
     await expect(anna.locator(".clock")).to_be_visible()
     await asyncio.sleep(TALK_S)

@@ -65,9 +65,9 @@ def differences(expected: Iterable[bytes], found: ChainRecords) -> list[str]:
     """Return a sentence for each way in which a chain does not hold each expected key exactly once."""
     wanted = Counter(expected)
     cases = {
-        "handed in under one key more than once": {key for key, times in wanted.items() if times > 1},
+        "submitted more than once with the same key": {key for key, times in wanted.items() if times > 1},
         "missing from the chain": wanted.keys() - found.counted.keys(),
-        "on the chain, handed in by nobody": found.counted.keys() - wanted.keys(),
+        "on the chain but never submitted": found.counted.keys() - wanted.keys(),
         "on the chain more than once": {key for key, times in found.counted.items() if times > 1},
     }
     return [f"{len(keys)} {what}, such as {min(keys).hex()}" for what, keys in cases.items() if keys]

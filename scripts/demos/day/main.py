@@ -1,7 +1,7 @@
-"""A carrier's day through a real agent and a real cluster of four nodes, with kill -9 of both at random moments.
+"""Send a day of CDRs through an agent and four nodes, killing the processes at random moments.
 
-Holds where every call is on the chain exactly once: the keys that the chain has, read back from a node, are those that
-the platforms' documents have, each once.
+The run passes if every call is on the chain exactly once: the record keys read back from a node must match those of
+the CDRs.
 """
 
 from __future__ import annotations
@@ -65,10 +65,10 @@ class Facts:
         hour, busiest = self.hours.most_common(1)[0]
         unmeasured = self.answered - self.measured
         return (
-            f"{count:,} calls, {self.answered / count:.0%} answered, {unmeasured / max(self.answered, 1):.0%} of these "
-            f"without MOS; {busiest:,} in the busy hour from {hour:02d}:00; "
-            + ", ".join(f"{platform} {self.platforms[platform]:,}" for platform in PLATFORMS)
-        )
+            f"{count:,} calls, {self.answered / count:.0%} answered, "
+            f"{unmeasured / max(self.answered, 1):.0%} of these without MOS; {busiest:,} in the busy hour "
+            f"from {hour:02d}:00; "
+        ) + ", ".join(f"{platform} {self.platforms[platform]:,}" for platform in PLATFORMS)
 
 
 class Day:
@@ -119,7 +119,7 @@ class Day:
         count = self.options.records
         self.screen.say(self.facts.sentence())
         self.screen.say(
-            f"{count:,} records final {seconds:.1f} s after the first post: {count / seconds:,.0f} a second"
+            f"{count:,} records final {seconds:.1f} s after the first request: {count / seconds:,.0f} per second"
         )
         self.check()
 
@@ -127,7 +127,7 @@ class Day:
 
     def hand_in_and_kill(self) -> None:
         """Let the platforms post the whole day, and kill and start again meanwhile; return when all is final."""
-        self.screen.title("The day's CDRs go to the agent, in order; what is not answered 2xx goes again")
+        self.screen.title("Sending the day's CDRs to the agent in order, retrying any request without a 2xx response")
         maker = threading.Thread(target=self._make, name="day", daemon=True)
         for thread in (*self.proxies, maker):
             thread.start()
@@ -149,11 +149,11 @@ class Day:
             if now_s - told_s >= TELL_S:
                 told_s, settled = now_s, self._settled
                 a_second = rate.since(settled)
-                self.screen.say(f"{self.acknowledged:,} taken by the agent, {settled:,} final, {a_second:,.0f}/s")
+                self.screen.say(f"{self.acknowledged:,} accepted by the agent, {settled:,} final, {a_second:,.0f}/s")
             refusals = [proxy.refusal for proxy in self.proxies if proxy.refusal]
             held(f"no CDR is refused ({' '.join(refusals)})", not refusals)
-            held(f"the day can be made ({self.failure!r})", self.failure is None)
-            held(f"it goes on ({self.agent.health()})", now_s - moved_s < STALL_S)
+            held(f"the day's CDRs can be generated ({self.failure!r})", self.failure is None)
+            held(f"the agent is making progress ({self.agent.health()})", now_s - moved_s < STALL_S)
 
     def _make(self) -> None:
         """Make the documents and give each to its platform."""
@@ -196,7 +196,7 @@ class Day:
     def kill(self, victim: LocalProcess, down_s: float) -> None:
         """Kill as a power cut would, to be started again after ``down_s``."""
         share = self.acknowledged / self.options.records
-        self.screen.say(f"kill -9 {victim.name}, with {share:.0%} of the day handed in, {self._settled:,} final")
+        self.screen.say(f"kill -9 {victim.name}, with {share:.0%} of the CDRs submitted and {self._settled:,} final")
         victim.kill()
         self._started.discard(victim)
         self.down[victim] = time.monotonic() + down_s
@@ -215,26 +215,26 @@ class Day:
                 self._started.remove(victim)
                 self.screen.say(f"{victim.name} is back")
             else:
-                held(f"{victim.name} starts again", victim.is_running and now_s < due_s + STEP_S)
+                held(f"{victim.name} restarts", victim.is_running and now_s < due_s + STEP_S)
 
     # -- the proof ----------------------------------------------------------------------------------------------------
 
     def check(self) -> None:
         """Hold what the chain has against what was handed in."""
-        self.screen.title("The chain, read back, against the documents")
+        self.screen.title("Reading the chain back and comparing it with the CDRs")
         head = self.ledger[0].client.get("/v1/head")["final"]
         for node in self.ledger:
-            self.until(lambda node=node: final_height(node) >= head["height"], f"{node.name} to be level")
+            self.until(lambda node=node: final_height(node) >= head["height"], f"{node.name} to be in sync")
             block_id = node.client.get(f"/v1/blocks/{head['height']}")["block_id"]
             held(f"{node.name} has the same block {head['height']}", block_id == head["block_id"])
-        self.screen.say(f"all four have the same block {head['height']}")
+        self.screen.say(f"all four nodes have the same block {head['height']}")
         reader = self.ledger[-1]
         found = read_chain(reader.url)
         self.compare(found, reader.name)
         health = self.agent.health() or {}
         held(f"no dead letters ({health.get('dead_letters')})", health.get("dead_letters") == 0)
         repeated = sum(proxy.repeated for proxy in self.proxies)
-        self.screen.say(f"no dead letters; {repeated} posts had to be sent again")
+        self.screen.say(f"no dead letters; {repeated} requests were retried")
         for name, status in stop_all(self.nodes).items():
             held(f"{name} stopped cleanly (status {status})", status == 0)
         self.audit(self.ledger[1])
@@ -244,10 +244,13 @@ class Day:
         command = [sys.executable, "-m", "ledgerd.cli.verify.verify", "chain", str(node.place.data)]
         command += ["--genesis", str(self.cluster.genesis_file)]
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=5 * STEP_S)
-        said = (done.stdout.strip() or done.stderr.strip()).splitlines() or ["(said nothing)"]
+        said = (done.stdout.strip() or done.stderr.strip()).splitlines() or ["(no output)"]
         self.screen.say(f"ledger-verify on the disk of {node.name}: {said[-1]}")
-        held("the audit holds", done.returncode == 0)
-        held("it counts the same", f" {self.options.records + self.void:,} records ({self.void:,} void)" in said[-1])
+        held("the audit passes", done.returncode == 0)
+        held(
+            "the audit counts the same number of records",
+            f" {self.options.records + self.void:,} records ({self.void:,} void)" in said[-1],
+        )
 
     def compare(self, found: ChainRecords, name: str) -> None:
         """Fail where keys or counts differ."""
@@ -255,16 +258,16 @@ class Day:
         facts = self.facts
         wrong = differences(facts.keys, found)
         held(f"every call is on the chain exactly once: {'; '.join(wrong)}", not wrong)
-        held("as many documents as asked for", len(facts.keys) == self.options.records)
+        held("the requested number of CDRs was generated", len(facts.keys) == self.options.records)
         held(
-            f"as many MOS as the platforms gave ({found.measured} of {facts.measured})",
+            f"every MOS that the platforms reported is on the chain ({found.measured} of {facts.measured})",
             found.measured == facts.measured,
         )
         self.screen.say(
             f"{len(facts.keys):,} documents, {found.counted.total():,} records on the chain of {name}, "
             f"{len(found.counted):,} keys, the same set: every call exactly once"
         )
-        self.screen.say(f"{found.void:,} void records (handed in twice, counted once); {found.measured:,} with MOS")
+        self.screen.say(f"{found.void:,} void records (submitted twice, counted once); {found.measured:,} with MOS")
 
     def until(self, is_so, what: str) -> None:
         """Wait until something is so."""
@@ -276,7 +279,7 @@ class Day:
             except LedgerError:
                 pass
             if time.monotonic() > deadline:
-                raise NotHeld(f"waited {STEP_S:.0f} s in vain for {what}")
+                raise NotHeld(f"timed out after {STEP_S:.0f} s waiting for {what}")
             time.sleep(0.1)
 
 
@@ -294,15 +297,24 @@ def plan_kills(chance: Random, count: int, processes: list[LocalProcess]) -> lis
 def parse(arguments: list[str] | None) -> argparse.Namespace:
     """Return the options."""
     parser = argparse.ArgumentParser(prog="day", description=__doc__)
-    parser.add_argument("--records", type=int, default=RECORDS, help=f"{RECORDS_MIN} to {RECORDS_MAX} (default 170000)")
-    parser.add_argument("--seed", type=int, default=None, help="the same day and kills again (default: drawn)")
-    parser.add_argument("--kills", type=int, default=3, help=f"0 to {KILLS_MAX} (default 3)")
-    parser.add_argument("--keep-files", action="store_true", help="leave the files at the end, and say where")
+    parser.add_argument(
+        "--records", type=int, default=RECORDS, help=f"number of CDRs, {RECORDS_MIN} to {RECORDS_MAX} (default 170000)"
+    )
+    parser.add_argument(
+        "--seed",
+        type=int,
+        default=None,
+        help="random seed; the same seed repeats the same CDRs and kills (default: random)",
+    )
+    parser.add_argument(
+        "--kills", type=int, default=3, help=f"number of processes to kill, 0 to {KILLS_MAX} (default 3)"
+    )
+    parser.add_argument("--keep-files", action="store_true", help="keep the files at the end, and print their location")
     options = parser.parse_args(arguments)
     if not RECORDS_MIN <= options.records <= RECORDS_MAX:
-        parser.error(f"--records: {RECORDS_MIN} to {RECORDS_MAX}")
+        parser.error(f"--records must be between {RECORDS_MIN} and {RECORDS_MAX}")
     if not 0 <= options.kills <= KILLS_MAX:
-        parser.error(f"--kills: 0 to {KILLS_MAX}")
+        parser.error(f"--kills must be between 0 and {KILLS_MAX}")
     if options.seed is None:
         options.seed = secrets.randbelow(1_000_000)
     return options

@@ -44,11 +44,11 @@ class Kind(NamedTuple):
 
 
 TALK: Final = Kind("beta missed the end of the call", "differs", "talk", 12)
-ANSWER: Final = Kind("alpha has it as not answered", "differs", "answered", 5)
-NUMBER: Final = Kind("they have other called numbers", "differs", "called number", 4)
+ANSWER: Final = Kind("alpha recorded it as unanswered", "differs", "answered", 5)
+NUMBER: Final = Kind("the called numbers differ", "differs", "called number", 4)
 ONLY_ALPHA: Final = Kind("beta has no record of it", "only-ours", None, 6)
 ONLY_BETA: Final = Kind("alpha has no record of it", "only-theirs", None, 5)
-TWICE: Final = Kind("beta has it twice", "duplicate", None, 3)
+TWICE: Final = Kind("beta recorded it twice", "duplicate", None, 3)
 KINDS: Final = (TALK, ANSWER, NUMBER, ONLY_ALPHA, ONLY_BETA, TWICE)
 
 

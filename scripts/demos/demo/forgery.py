@@ -24,7 +24,7 @@ def forge_record(data: Path) -> str:
             forged = _forged(store.body(tx_id) or b"")
             if forged is not None:
                 store.write(WriteBatch(bodies=[(tx_id, forged[0])]))
-                return f"record {tx_id.hex()[:16]}.../{forged[1]} on a copied disk: a minute of talk more to bill"
+                return f"record {tx_id.hex()[:16]}.../{forged[1]} in a copy of the data: call extended by one minute"
     finally:
         store.close()
     raise ValueError("no record to forge")
@@ -49,4 +49,4 @@ def forge_receipt(receipt: Path, forged: Path) -> str:
     record = document["record"]
     record["end_ms"] += 60_000
     forged.write_text(json.dumps(document))
-    return "the record in a copied receipt: ends a minute later"
+    return "the record in a copy of the receipt: call extended by one minute"

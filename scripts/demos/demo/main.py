@@ -1,6 +1,6 @@
-"""The demonstration: four nodes, real traffic's likeness, a crash, an audit, a proof and a forgery. See --help.
+"""Run four nodes with realistic traffic, then demonstrate a crash, an audit, a receipt and a forgery.
 
-Every step says what it shows and fails the run where it does not hold.
+Each step prints its result, and the run fails if a check does not pass.
 """
 
 from __future__ import annotations
@@ -125,19 +125,23 @@ class Demo:
     # -- the network ----------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        self.screen.title("Four carriers, a node each, with fresh keys")
+        self.screen.title("Starting four carriers, each with its own node and new keys")
         for node in self.nodes:
             start(node)
         for node in self.nodes:
             node.wait_ready()
             self.screen.say(f"{node.name:<6} API {node.place.url}   peers on {node.place.listen}")
         self.watcher.start()
-        until(lambda: all(len(node.client.get("/v1/peers")["peers"]) == 3 for node in self.nodes), "all nodes to peer")
-        self.screen.say("every node has proven its membership to every other; 3 of 4 make a quorum, one may fail")
+        until(
+            lambda: all(len(node.client.get("/v1/peers")["peers"]) == 3 for node in self.nodes), "all nodes to connect"
+        )
+        self.screen.say("all nodes have authenticated each other; the quorum is 3 of 4, so one node can fail")
 
     def feed(self) -> None:
         count = self.options.records
-        self.screen.title(f"{count} call records over the HTTP API of three nodes; the fourth is killed on the way")
+        self.screen.title(
+            f"Submitting {count} call records over the HTTP API of three nodes, while the fourth node is killed"
+        )
         streams = [self.records_of(node, seed) for seed, node in enumerate(self.nodes[:FED], 1)]
         victim, done, killed_at, is_back = self.nodes[-1], 0, 0, False
         for i in range(BATCHES):
@@ -149,11 +153,11 @@ class Demo:
                 self.handed += [(node, handed) for handed in group]
             done += len(batch)
             if i % 8 == 7:
-                self.screen.say(f"{done} records in, each on a node's disk before it was answered")
+                self.screen.say(f"{done} records submitted, each written to disk before it was acknowledged")
             if i == BATCHES // 4:
                 victim.kill()
                 killed_at = final_height(self.nodes[0])
-                self.screen.say(f"kill -9 {victim.name}: the other three are a quorum and go on")
+                self.screen.say(f"kill -9 {victim.name}: the other three nodes form a quorum and continue")
             elif i >= 3 * BATCHES // 4 and not is_back:
                 held("blocks became final with one node down", final_height(self.nodes[0]) > killed_at)
                 self.revive(victim)
@@ -175,8 +179,8 @@ class Demo:
         behind = target - final_height(node)
         until(lambda: final_height(node) >= target, f"{node.name} to catch up")
         self.screen.say(
-            f"{node.name} is back, {max(behind, 0)} final blocks behind, "
-            f"and caught up by itself in {time.monotonic() - begun:.1f} s"
+            f"{node.name} restarted {max(behind, 0)} final blocks behind, and caught up automatically in "
+            f"{time.monotonic() - begun:.1f} s"
         )
 
     def settle(self) -> None:
@@ -187,7 +191,7 @@ class Demo:
         for tx_id, (_, handed) in last.items():
             for node in self.nodes:
                 until(lambda node=node, handed=handed: promise(node, handed) == "final", f"{tx_id} on {node.name}")
-        held("no record is missing and none counts twice", self.watcher.records == fed)
+        held("no record is missing or counted twice", self.watcher.records == fed)
         head = self.nodes[0].client.get("/v1/head")["final"]
         for node in self.nodes:
             until(lambda node=node: final_height(node) >= head["height"], f"{node.name} to have block {head['height']}")
@@ -196,37 +200,37 @@ class Demo:
         delays = sorted(self.watcher.delays_ms)
         median, worst = delays[len(delays) // 2] / 1000, delays[-1] / 1000
         self.screen.say(f"{fed} records final on all four nodes, in {len(last)} transactions")
-        self.screen.say(f"finality after the start of the slot: median {median:.1f} s, longest {worst:.1f} s")
+        self.screen.say(f"time from slot start to finality: median {median:.1f} s, maximum {worst:.1f} s")
         totals = sum_totals(self.watcher.totals)
         for mos in totals["mos"]:
             mean = mos["sum_milli"] / mos["count"] / 1000
             self.screen.say(
-                f"MOS {mean:.2f} over {mos['count']} calls by {method_name(mos)}, "
-                f"lowest {mos['minimum_milli'] / 1000:.2f}"
+                f"mean MOS {mean:.2f} over {mos['count']} calls ({method_name(mos)}), lowest "
+                f"{mos['minimum_milli'] / 1000:.2f}"
             )
         unmeasured = totals["records"] - sum(mos["count"] for mos in totals["mos"])
-        self.screen.say(f"no MOS for {unmeasured} calls: not answered, too short, or nobody measured")
+        self.screen.say(f"no MOS for {unmeasured} calls, which were unanswered, too short or not measured")
         self.screen.say(
-            f"{totals['talk_ms'] // 60_000:,} minutes of talk used {energy_wh(totals):,.1f} Wh, "
-            f"{totals['co2_ug'] / 1_000_000:,.1f} g of CO2e"
+            f"{totals['talk_ms'] // 60000:,} call minutes used {energy_wh(totals):,.1f} Wh and emitted "
+            f"{totals['co2_ug'] / 1000000:,.1f} g of CO2e"
         )
 
     def refuse(self) -> None:
-        self.screen.title("What contradicts itself, or comes twice")
+        self.screen.title("Submitting a duplicate record and an inconsistent record")
         node, place = self.handed[0]
         record = node.client.record(place.tx_id, place.index)["record"]
         again = submit(node.client, [{"record": record}])[0]
-        held("the same record again is known", again.outcome == "already stored")
-        self.screen.say("the same record again: already stored, does not count twice")
+        held("the duplicate record is recognised", again.outcome == "already stored")
+        self.screen.say("duplicate record: already stored, and not counted twice")
         record = self.measured_record()
         record["quality"]["mean"]["mos_milli"] += 50
         record["quality"]["best"] = None
         refused = node.client.submit([{"record": record}])[0]
-        held("a record with an embellished MOS is refused", refused.outcome == "refused" and bool(refused.problem))
+        held("a record with an inflated MOS is refused", refused.outcome == "refused" and bool(refused.problem))
         problem = refused.problem or {}
         self.screen.say(
-            f"a MOS embellished by 0.05: refused by rule {problem.get('rule')} "
-            f"(expected {problem.get('expected')}, found {problem.get('actual')})"
+            f"MOS inflated by 0.05: refused by rule {problem.get('rule')} (expected "
+            f"{problem.get('expected')}, found {problem.get('actual')})"
         )
 
     def measured_record(self) -> dict[str, Any]:
@@ -236,12 +240,12 @@ class Demo:
             quality = record["quality"]
             if quality and quality["method"] == "g107" and quality["mean"] != quality["best"]:
                 return record
-        raise NotHeld("no such record among a thousand")
+        raise NotHeld("no suitable record among the first thousand")
 
     # -- real calls -----------------------------------------------------------------------------------------------
 
     def call(self) -> None:
-        self.screen.title("Real SIP calls through Kamailio and rtpengine")
+        self.screen.title("Making real SIP calls through Kamailio and rtpengine")
         node = self.nodes[0]
         before = final_height(node)
         command = [sys.executable, str(ROOT / "scripts" / "sip-lab"), "--token", node.place.token]
@@ -266,13 +270,13 @@ class Demo:
             mos = f"MOS {quality['mean']['mos_milli'] / 1000:.1f} by {quality['method']}" if quality else "no MOS"
             length_s = (record["end_ms"] - record["setup_ms"]) / 1000
             self.screen.say(
-                f"on all four: SIP {record['sip_code']}, {length_s:.1f} s, {mos}, {energy['co2_ug']} ug CO2e"
+                f"on all four nodes: SIP {record['sip_code']}, {length_s:.1f} s, {mos}, {energy['co2_ug']} ug CO2e"
             )
 
     # -- the evidence ---------------------------------------------------------------------------------------------
 
     def prove(self) -> Path:
-        self.screen.title("A receipt: one record, provable without any node")
+        self.screen.title("Fetching a receipt, which proves one record without access to a node")
         _, place = self.handed[len(self.handed) // 2]
         # From a node that did not take the record in.
         body = self.nodes[-1].client.get_bytes(f"/v1/records/{place.tx_id}/{place.index}/receipt")
@@ -284,38 +288,38 @@ class Demo:
         return receipt
 
     def stop(self) -> None:
-        self.screen.title("Stop, and audit what each node has on disk")
+        self.screen.title("Stopping the nodes and auditing their data")
         self.watcher.stopping = True
         for node in self.nodes:
-            until(lambda node=node: final_height(node) >= int(self.head.split(":")[0]), f"{node.name} to be level")
+            until(lambda node=node: final_height(node) >= int(self.head.split(":")[0]), f"{node.name} to be in sync")
         for name, status in stop_all(self.nodes).items():
             held(f"{name} stopped cleanly (status {status})", status == 0)
-        self.screen.say("all four stopped")
+        self.screen.say("all four nodes stopped")
 
     def audit(self) -> None:
         for node in self.nodes:
             status, said = self.verify("chain", node.place.data, "--since", self.head)
             self.screen.say(f"{node.name:<6} {said}")
-            held(f"the audit of {node.name} holds", status == 0)
+            held(f"the audit of {node.name} passes", status == 0)
 
     def check_receipt(self, receipt: Path) -> None:
         status, said = self.verify("receipt", receipt)
         self.screen.say(f"receipt {said}")
-        held("the receipt holds", status == 0)
+        held("the receipt is valid", status == 0)
 
     def forge(self, receipt: Path) -> None:
-        self.screen.title("And a forger")
+        self.screen.title("Tampering with a copy of the data and with a receipt")
         copy = self.folder / "forged"
         shutil.copytree(self.nodes[0].place.data, copy)
-        self.screen.say(forge_record(copy) + "; checksums mended")
+        self.screen.say(forge_record(copy) + ", checksums recomputed")
         status, said = self.verify("chain", copy)
         self.screen.say(f"audit  {said}")
-        held("the forged copy is caught", status == 1)
+        held("the forged copy is detected", status == 1)
         forged = self.folder / "forged.json"
         self.screen.say(forge_receipt(receipt, forged))
         status, said = self.verify("receipt", forged)
         self.screen.say(f"receipt {said}")
-        held("the forged receipt is caught", status == 1)
+        held("the forged receipt is detected", status == 1)
 
     def verify(self, subcommand: str, target: Path, *options: str) -> tuple[int, str]:
         """Run ledger-verify as anyone would; return its status and verdict."""
@@ -323,10 +327,10 @@ class Demo:
         command += ["--genesis", str(self.cluster.genesis_file), *options]
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=3 * STEP_SECONDS)
         lines = (done.stdout.strip() or done.stderr.strip()).splitlines()
-        return done.returncode, lines[-1] if lines else "(said nothing)"
+        return done.returncode, lines[-1] if lines else "(no output)"
 
     def keep(self) -> None:
-        self.screen.title("The network goes on, as --keep asked")
+        self.screen.title("The network is still running (--keep)")
         for node in self.nodes:
             start(node)
         for node in self.nodes:
@@ -334,7 +338,7 @@ class Demo:
             pid = node.process.pid if node.process else 0
             self.screen.say(f"{node.name:<6} {node.place.url}  token in {node.place.home / 'token'}  pid {pid}")
         pids = " ".join(str(node.process.pid) for node in self.nodes if node.process)
-        self.screen.say(f"stop it with: kill {pids}; then remove {self.folder}")
+        self.screen.say(f"to stop it, run: kill {pids}; then remove {self.folder}")
 
 
 def submit(client: Client, documents: list[dict[str, Any]]) -> list[SubmitResult]:
@@ -349,7 +353,7 @@ def submit(client: Client, documents: list[dict[str, Any]]) -> list[SubmitResult
             time.sleep(0.5)
             continue
         refused = [result.problem for result in results if result.problem]
-        held(f"records are taken{f' (refused: {refused[0]})' if refused else ''}", not refused)
+        held(f"records are accepted{f' (refused: {refused[0]})' if refused else ''}", not refused)
         return results
 
 
@@ -373,17 +377,21 @@ def records_after(node: LocalNode, height: int) -> list[dict[str, Any]]:
 
 def parse(arguments: list[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="demo", description=__doc__)
-    parser.add_argument("--sip", action="store_true", help="real SIP calls too; needs Kamailio and rtpengine")
+    parser.add_argument("--sip", action="store_true", help="also make real SIP calls (requires Kamailio and rtpengine)")
     parser.add_argument("--keep", action="store_true", help="leave the network running at the end")
-    parser.add_argument("--records", type=int, help=f"{RECORDS_MIN} to {RECORDS_MAX} (default {RECORDS})")
-    parser.add_argument("--settle", action="store_true", help="two carriers that settle their calls, instead")
+    parser.add_argument(
+        "--records", type=int, help=f"number of call records, {RECORDS_MIN} to {RECORDS_MAX} (default {RECORDS})"
+    )
+    parser.add_argument("--settle", action="store_true", help="run the settlement demo instead")
     parser.add_argument(
         "--calls",
         type=int,
         nargs="?",
         const=0,
-        help=f"real calls that two carriers arrange, instead; with --settle how many: {CALLS_MIN} to {CALLS_MAX} "
-        f"(default {CALLS})",
+        help=(
+            f"run the call verification demo instead; with --settle, the number of calls, {CALLS_MIN} to "
+            f"{CALLS_MAX} (default {CALLS})"
+        ),
     )
     parser.add_argument(
         "--phone",
@@ -391,26 +399,26 @@ def parse(arguments: list[str] | None) -> argparse.Namespace:
         nargs="?",
         const=0,
         metavar="SECONDS",
-        help="two carriers whose customers call from browsers, instead; until Ctrl-C, or for so many seconds",
+        help="run the browser phone demo instead, until Ctrl-C or for the given number of seconds",
     )
     options = parser.parse_args(arguments)
     if options.phone is not None:
         if len(arguments if arguments is not None else sys.argv[1:]) > 2 or options.phone < 0:
-            parser.error("--phone goes alone, or with how many seconds")
+            parser.error("--phone cannot be combined with other options, and accepts only a number of seconds")
         return options
     if options.settle and (options.sip or options.records is not None):
-        parser.error("--settle has no SIP calls and no --records: it goes with --calls and --keep")
+        parser.error("--settle can only be combined with --calls and --keep")
     options.arranged = options.calls == 0 and not options.settle
     if options.arranged and (options.sip or options.records is not None):
-        parser.error("--calls goes alone or with --keep, or with a number and --settle")
+        parser.error("--calls without a number can only be combined with --keep")
     if options.calls and not options.settle:
-        parser.error("--calls N goes with --settle")
+        parser.error("--calls N requires --settle")
     options.records = RECORDS if options.records is None else options.records
     options.calls = CALLS if options.calls is None else options.calls
     if not RECORDS_MIN <= options.records <= RECORDS_MAX:
-        parser.error(f"--records: {RECORDS_MIN} to {RECORDS_MAX}")
+        parser.error(f"--records must be between {RECORDS_MIN} and {RECORDS_MAX}")
     if not options.arranged and not CALLS_MIN <= options.calls <= CALLS_MAX:
-        parser.error(f"--calls: {CALLS_MIN} to {CALLS_MAX}")
+        parser.error(f"--calls must be between {CALLS_MIN} and {CALLS_MAX}")
     return options
 
 
@@ -419,11 +427,17 @@ def main(arguments: list[str] | None = None) -> int:
     options = parse(arguments)
     if options.phone is not None:
         if packages := missing_packages(NEEDED_MODULES | PHONE_MODULES):
-            print(f"demo --phone needs programs: apt-get install {' '.join(packages)}", file=sys.stderr)
+            print(
+                (f"demo --phone requires programs that are not installed. Run: apt-get install {' '.join(packages)}"),
+                file=sys.stderr,
+            )
             return 2
         return play("demo", lambda folder, screen: Phones(options, folder, screen))
     if options.arranged and (packages := missing_packages()):
-        print(f"demo --calls needs programs that are not here: apt-get install {' '.join(packages)}", file=sys.stderr)
+        print(
+            f"demo --calls requires programs that are not installed. Run: apt-get install {' '.join(packages)}",
+            file=sys.stderr,
+        )
         return 2
     steps = Settlement if options.settle else Arranged if options.arranged else Demo
     return play("demo", lambda folder, screen: steps(options, folder, screen), keeps_running=options.keep)

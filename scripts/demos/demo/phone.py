@@ -70,7 +70,7 @@ class PhoneCarrier:
         environment = {**os.environ, "LEDGERCTL_URL": self.node.url, "LEDGERCTL_TOKEN": self.node.place.token}
         command = [sys.executable, "-m", "ledgerd.cli.ledgerctl", *words]
         done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=COMMAND_S, check=False)
-        held(f"ledgerctl {' '.join(words[:2])} works: {done.stderr}", done.returncode == 0)
+        held(f"ledgerctl {' '.join(words[:2])} succeeds: {done.stderr}", done.returncode == 0)
         return done.stdout
 
     def grant(self, customer: Customer) -> None:
@@ -161,7 +161,9 @@ class Phones:
                 name, number = carrier.customer.name, carrier.customer.number
                 self._screen.title(f"{name}, {number}, is a customer of {carrier.customer.carrier}:")
                 print(carrier.link(), flush=True)
-            self._screen.title("Open both links in windows side by side, and have one call the other. Ctrl-C ends it.")
+            self._screen.title(
+                "Open the two links in separate windows, and call one number from the other. Press Ctrl-C to stop."
+            )
             for number in INTERRUPTIONS:
                 loop.add_signal_handler(number, ended.set)
             with suppress(TimeoutError):

@@ -137,7 +137,7 @@ class Carrier:
         with closing(connection):
             connection.request("POST", "/v1/ingest/kamailio", json.dumps(documents), headers)
             status = connection.getresponse().status
-        held(f"{self.name}'s agent takes all records (status {status})", status == HTTPStatus.ACCEPTED)
+        held(f"{self.name}'s agent accepts all records (status {status})", status == HTTPStatus.ACCEPTED)
 
     def _run(self, module: str, *words: str) -> str:
         done = subprocess.run(
@@ -182,19 +182,19 @@ class Settlement:
             self.keep()
 
     def begin(self) -> None:
-        self.screen.title("Two carriers, each with a node of its own; both nodes keep the same ledger")
+        self.screen.title("Starting two carriers, each with its own node on the same ledger")
         self._start([carrier.node for carrier in self.carriers])
         for name, country in zip(NAMES, COUNTRIES, strict=True):
-            self.screen.say(f"{name:<5} has its customers in {country}")
+            self.screen.say(f"{name:<5} serves customers in {country}")
 
     def agree(self) -> None:
-        self.screen.title("They agree on what each charges for calls to its customers")
+        self.screen.title("The carriers agree on their rates")
         ours, theirs = self.carriers
         decks = [ours.home / f"{name}.csv" for name in NAMES]
         for side, deck in enumerate(decks):
             deck.write_text(price_list(side))
             for _, destination, rate in PRICES[side]:
-                self.screen.say(f"{NAMES[side]:<5} charges {rate} EUR a minute to {destination}")
+                self.screen.say(f"{NAMES[side]:<5} charges {rate} EUR per minute to {destination}")
         theirs.settle("agreement", "mailbox")
         lists = ("--prices", decks[0], "--their-prices", decks[1])
         offered = ours.settle("agreement", "propose", theirs.name, *lists, "--from", self.date)
@@ -203,7 +203,7 @@ class Settlement:
 
     def call(self) -> None:
         alpha, beta = NAMES
-        self.screen.title(f"{self.options.calls:,} calls of {self.date}, which both carriers record, each by itself")
+        self.screen.title(f"Each carrier independently records the {self.options.calls:,} calls made on {self.date}")
         for side, carrier in enumerate(self.carriers):
             carrier.know_partner(NAMES[1 - side], ADDRESSES[1 - side])
         self._start([process for carrier in self.carriers for process in carrier.processes[1:]])
@@ -215,21 +215,21 @@ class Settlement:
         )
         for carrier, documents in zip(self.carriers, self.day.documents, strict=True):
             carrier.post(documents)
-            self.screen.say(f"{carrier.name}'s agent has {len(documents):,} records")
+            self.screen.say(f"{carrier.name}'s agent received {len(documents):,} records")
 
     def compare(self) -> None:
-        self.screen.title("Each carrier finds by itself which calls the other has differently; no file is exchanged")
+        self.screen.title("Each carrier finds the calls that differ, without exchanging any files")
         expected = Counter({(kind.outcome, kind.why): count for kind, count in self.day.kinds.items()})
         ours = self._found(self.carriers[0], expected)
         mirrored = Counter({(MIRRORED.get(one, one), why): count for (one, why), count in expected.items()})
         theirs = _turned(self._found(self.carriers[1], mirrored))
         heads = ("calls", "alpha, EUR", "beta, EUR", "difference")
-        self.screen.say(f"{'':<33}{'{:>5}{:>11}{:>11}{:>12}'.format(*heads)}   for example, talk by alpha / by beta")
+        self.screen.say(f"{'':<33}{'{:>5}{:>11}{:>11}{:>12}'.format(*heads)}   example (alpha's / beta's duration)")
         for kind in KINDS:
             # Of a record that only beta has, only beta knows where the call went.
             rows = theirs if kind in {ONLY_BETA, TWICE} else ours
             self.screen.say(_line(kind, [row for row in rows if _kind_of(row) == (kind.outcome, kind.why)]))
-        self.screen.say("each of them, at any time: ledger-settle differences")
+        self.screen.say("to list these calls at any time, run: ledger-settle differences")
 
     def _found(self, carrier: Carrier, expected: Counter[tuple[str, str | None]]) -> list[dict[str, Any]]:
         """Return what a carrier finds, once that is all and nothing else."""
@@ -244,31 +244,31 @@ class Settlement:
         return rows
 
     def dispute(self) -> None:
-        self.screen.title("alpha does not agree with what beta's records come to")
+        self.screen.title("alpha disputes beta's statement")
         ours, theirs = self.carriers
         theirs.settle("balance", "send", ours.name, self.date)
         ours.settle("statement", theirs.name, self.date)
         words = "Your switch missed the end of these calls"
         opened = ours.settle("dispute", "open", theirs.name, self.date, "--reason", "duration", "--words", words)
         name = opened.split()[1]
-        said = theirs.settle("dispute", "accept", name, "--words", "We have found them in our traces")
+        said = theirs.settle("dispute", "accept", name, "--words", "Confirmed in our traces")
         held(f"dispute {name} is settled", "Closed (accepted)" in said)
 
     def balance(self) -> None:
-        self.screen.title("What one pays the other")
+        self.screen.title("The carriers agree on the amount to pay")
         ours, theirs = self.carriers
         theirs.settle("balance", "send", ours.name, self.date)
-        self.screen.say("the other differences are worth less than another dispute: alpha lets them go")
+        self.screen.say("alpha accepts the remaining differences, which are too small to dispute")
         review = ours.review(theirs.name, self.date)
         (difference,) = review["differences"]
         accepted = ("--accept-difference", difference["amount"], "--digest", review["digest"][:16])
         ours.settle("balance", "agree", theirs.name, self.date, *accepted)
         page = ours.home / "balance.pdf"
         ours.settle("balance", "show", theirs.name, self.date, "--pdf", page)
-        held("the balance is there as a page to pay by", page.read_bytes().startswith(b"%PDF"))
+        held("the statement is available as a PDF", page.read_bytes().startswith(b"%PDF"))
 
     def keep(self) -> None:
-        self.screen.title("Both carriers go on, as --keep asked")
+        self.screen.title("Both carriers are still running (--keep)")
         for carrier in self.carriers:
             variables = carrier.home / "variables"
             lines = [f"export {name}={shlex.quote(value)}\n" for name, value in carrier.environment.items()]
@@ -278,7 +278,7 @@ class Settlement:
             )
             self.screen.say(f"      in a browser: {carrier.page()}  token: {carrier.analyst_token()}")
         pids = " ".join(str(one.process.pid) for one in self.nodes if one.process)
-        self.screen.say(f"stop it with: kill {pids}; then remove {self.folder}")
+        self.screen.say(f"to stop them, run: kill {pids}; then remove {self.folder}")
 
     def _start(self, processes: Sequence[LocalProcess]) -> None:
         for process in processes:

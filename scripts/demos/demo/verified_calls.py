@@ -239,18 +239,18 @@ class Arranged:
 
     def begin(self) -> None:
         """Start both nodes."""
-        own = "a network of its own" if self.alpha.place.namespace is not None else "an address of its own"
+        own = "its own network" if self.alpha.place.namespace is not None else "its own address"
         self.screen.title(f"Two carriers, each with {own}, a node, an agent, Kamailio and rtpengine")
         for carrier in self.carriers:
             carrier.start([carrier.node])
         for carrier in self.carriers:
             carrier.wait_ready(carrier.node)
             self.screen.say(f"{carrier.name:<5} is at {carrier.place.host}")
-        self.screen.say(f"{STRANGER} is at {self.outside.host}: a carrier that is no member and has no node")
+        self.screen.say(f"{STRANGER} is at {self.outside.host}: this carrier is not a member and has no node")
 
     def agree(self) -> None:
         """Say who serves which numbers, and that calls between the two are settled."""
-        self.screen.title("They say who serves which numbers, and that all their calls are announced")
+        self.screen.title("The carriers publish their number ranges and declare that they announce all their calls")
         served = list(zip(NAMES, RANGES, strict=True))
         at_once(
             *(partial(carrier.control, "numbers", "grant", *each) for carrier in self.carriers for each in served),
@@ -269,7 +269,7 @@ class Arranged:
 
     async def connect(self) -> None:
         """Start agents and proxies."""
-        self.screen.title("Each proxy is told where its node is: docs/kamailio/calls.cfg")
+        self.screen.title("Each proxy is configured to query its carrier's node (docs/kamailio/calls.cfg)")
         await self.stranger.open()
         stranger = f"{self.outside.host}:{self.stranger.port}"
         pairs = ((self.alpha, self.beta), (self.beta, self.alpha))
@@ -289,7 +289,7 @@ class Arranged:
             routing = routing_of(f"{host}:{port}", stranger)
             carrier.wait_ready(carrier.service)
             await carrier.border.open(settings, routing)
-            self.screen.say(f"{carrier.name}'s proxy takes calls at {':'.join(map(str, carrier.border.address))}")
+            self.screen.say(f"{carrier.name}'s proxy accepts calls at {':'.join(map(str, carrier.border.address))}")
 
     # -- calls ---------------------------------------------------------------------------------------------------------
 
@@ -299,23 +299,23 @@ class Arranged:
         heard = await self.alpha.border.call(ANNA, BEN, talk_s=TALK_S)
         self.direct = heard.call_id
         self._arrived(heard, "announced")
-        self.screen.say("beta: announced. alpha has said that this call is on its way; Ben's phone shows a mark")
+        self.screen.say("beta: announced. alpha announced this call, so Ben's phone shows it as verified")
 
     async def call_changed(self) -> None:
         """A call with another caller is labelled."""
-        self.screen.title(f"Anna calls by way of {STRANGER}, who is cheaper, and changes her number")
+        self.screen.title(f"Anna's call is routed through {STRANGER}, a cheaper carrier that changes her number")
         heard = await self.alpha.border.call(ANNA, CHANGED)
         shown = self._arrived(heard, "altered").one("From").partition(" <")[0]
-        held("a call with another caller is labelled", shown == f'"Doubtful: {NOBODYS}"')
+        held("a call with a changed caller number is labelled", shown == f'"Doubtful: {NOBODYS}"')
         self.screen.say(f"beta: altered. The phone shows {shown}")
 
     async def call_kept(self) -> None:
         """A call that somebody else answers raises an alarm."""
-        self.screen.title(f"{STRANGER} does not hand a call on, but answers it, and bills alpha for it")
+        self.screen.title(f"{STRANGER} answers a call itself instead of forwarding it, and bills alpha")
         began = time.monotonic()
         heard = await self.alpha.border.call(ANNA, KEPT, talk_s=0.5)
         held("the call was answered", heard.status == 200)
-        held("it never came to beta", heard.call_id not in self.beta.border.invites)
+        held("the call never reached beta", heard.call_id not in self.beta.border.invites)
         until(lambda: self.alpha.alarm_about(heard.call_id) == "call-not-arrived", "alpha's node to notice")
         self.screen.say(f"alpha: alarm after {time.monotonic() - began:.1f} s: answered, but never arrived at beta")
 
@@ -323,52 +323,58 @@ class Arranged:
         """A call of somebody whom nobody knows rings as ever."""
         self.screen.title(f"A customer of {STRANGER} calls Ben")
         self._arrived(await self._from_outside(NOBODYS), "")
-        self.screen.say("beta: unknown. No member serves that number, and the phone rings as ever")
+        self.screen.say("beta: unknown. No member serves that number, so the phone rings as usual")
 
     async def call_withheld(self) -> None:
         """A call with a withheld number is announced, and the phone does not show the number."""
         self.screen.title("Anna calls Ben and withholds her number (Privacy: id)")
         withheld = ("P-Asserted-Identity", f"<sip:{ANNA}@alpha.example>"), ("Privacy", "id")
         invite = self._arrived(await self.alpha.border.call(ANNA, BEN, talk_s=1.0, headers=withheld), "announced")
-        held("Ben's phone does not get the number", ANNA not in invite.encode().decode())
+        held("Ben's phone does not receive the number", ANNA not in invite.encode().decode())
         self.screen.say(f"beta: announced. The phone shows {invite.one('From').partition(' <')[0]}")
 
     async def call_from_elsewhere(self) -> None:
         """Genuine calls from alpha's numbers ring, although they come through other networks."""
-        self.screen.title("Customers with numbers of alpha call Ben through other networks, which announce nothing")
+        self.screen.title("Customers with alpha's numbers call Ben through other networks, which do not announce calls")
         for status, number in ELSEWHERE.items():
             self._arrived(await self._from_outside(number), "")
-            self.screen.say(f"{status}: the phone rings. alpha has told its node that this number calls elsewhere, too")
+            self.screen.say(
+                f"{status}: the phone rings. alpha has registered that this number can also call through other networks"
+            )
 
     async def call_forwarded(self) -> None:
         """A call rings that a customer of a carrier that is no member forwards back to a member."""
-        self.screen.title(f"Anna calls a customer of {STRANGER}, who has calls forwarded to Ben")
+        self.screen.title(f"Anna calls a customer of {STRANGER} who forwards calls to Ben")
         calling = asyncio.create_task(self.alpha.border.call(ANNA, STRANGERS, talk_s=TALK_S))
         await asyncio.sleep(TALK_S / 5)
         self._arrived(await self._from_outside(ANNA), "")
         held("Anna's call was answered", (await calling).status == 200)
-        self.screen.say("beta: unknown. alpha knows that Anna is calling somebody, who may forward the call")
+        self.screen.say("beta: unknown. alpha reports that Anna is calling another party, who may forward the call")
 
     async def forge(self) -> None:
         """A forged caller is refused."""
-        self.screen.title(f"{STRANGER} calls Ben with Anna's number")
+        self.screen.title(f"{STRANGER} calls Ben using Anna's number")
         phone, began = self.beta.border.callee, time.monotonic()
         at_once_s, phone.ring_s = phone.ring_s, RING_S
         while (heard := await self._from_outside(ANNA)).status == 200 and time.monotonic() < began + SURE_S:
             verdict, why = self.beta.verdict_on(ANNA, BEN)
             # Meanwhile it may have become sure.
-            held(f"beta knows that the caller is forged (it said: {why})", verdict == "contradicted" or why in SLOW)
-            self.screen.say("beta: unknown. This machine has too much to do for a node to be sure. Again")
+            held(
+                f"beta detects the forged caller number (reason given: {why})", verdict == "contradicted" or why in SLOW
+            )
+            self.screen.say("beta: unknown. This machine is too busy for the node to reach a verdict. Retrying")
             await asyncio.sleep(AGAIN_S)
         phone.ring_s = at_once_s
         has_rung = heard.call_id in self.beta.border.invites
         held(f"a forged caller is refused (status {heard.status})", heard.status == (487 if has_rung else 403))
-        how = "The call was ended while it rang" if has_rung else "Refused with 403"
-        self.screen.say(f"beta: contradicted. alpha did not send it, and Anna can only call through alpha. {how}")
+        how = "The call was ended while ringing" if has_rung else "Refused with 403"
+        self.screen.say(
+            f"beta: contradicted. alpha did not send this call, and Anna can only call through alpha. {how}"
+        )
 
     async def call_without_nodes(self) -> None:
         """Nothing waits for what is down."""
-        self.screen.title("Every node is stopped; somebody calls for help, and Anna calls Ben")
+        self.screen.title("With all nodes stopped, a customer makes an emergency call and Anna calls Ben")
         stop_all([carrier.node for carrier in self.carriers])
         for what, callee, border in (
             ("the emergency call", EMERGENCY, self.alpha.border),
@@ -380,7 +386,7 @@ class Arranged:
 
     def keep(self) -> None:
         """Leave both carriers running."""
-        self.screen.title("Both carriers go on, as --keep asked")
+        self.screen.title("Both carriers are still running (--keep)")
         for carrier in self.carriers:
             carrier.start([carrier.node])
         for carrier in self.carriers:
@@ -390,7 +396,7 @@ class Arranged:
         processes = [each.process.pid for each in self.nodes if each.process]
         processes += [pid for carrier in self.carriers for pid in carrier.border.pids]
         self._is_kept = True
-        self.screen.say(f"stop them with: kill {' '.join(map(str, processes))}; then remove {self._folder}")
+        self.screen.say(f"to stop them, run: kill {' '.join(map(str, processes))}; then remove {self._folder}")
 
     async def _from_outside(self, caller: str) -> Heard:
         phone = Caller(self.beta.border.address, self.outside)
@@ -409,45 +415,55 @@ class Arranged:
         held(f"the call was answered by beta's customer (status {heard.status})", heard.status == 200 and bool(invite))
         assert invite
         said = invite.one("X-Call-Verdict")
-        held(f'the phone is told "{verdict}" (it was "{said}")', said == verdict)
+        held(f'the phone receives "{verdict}" (it received "{said}")', said == verdict)
         return invite
 
     async def choose_point(self) -> None:
         """A call goes to the point of interconnection that ranks first by carbon and voice quality."""
-        self.screen.title("beta takes calls at three points; alpha's node ranks them by carbon and voice quality")
+        self.screen.title(
+            "beta accepts calls at three interconnection points, which alpha's node ranks by emissions and "
+            "voice quality"
+        )
         host = self.beta.place.host
         for (name, zone), port in zip(POINTS.items(), self.beta.border.points, strict=True):
             self.beta.control("numbers", "points", name, f"sip:{host}:{port}", "--zone", zone)
-        until(lambda: len(self.alpha.points_for(BEN)) == len(POINTS), "alpha's node to know the points")
-        heard = "the quality of the calls before"
         until(
-            lambda: any(point["mos_records"] for point in self.alpha.points_for(BEN)), f"alpha's node to know {heard}"
+            lambda: len(self.alpha.points_for(BEN)) == len(POINTS), "alpha's node to receive the interconnection points"
+        )
+        heard = "the quality of the earlier calls"
+        until(
+            lambda: any(point["mos_records"] for point in self.alpha.points_for(BEN)),
+            f"alpha's node to receive {heard}",
         )
         points = self.alpha.points_for(BEN)
         for point in points:
             heard = f"MOS {point['mos_milli'] / 1000:.1f}" if point["mos_records"] else "no calls yet"
-            self.screen.say(f"{point['name']:<9} {point['grid_zone']}  {point['co2_ug']} ug CO2e a call, {heard}")
+            self.screen.say(f"{point['name']:<9} {point['grid_zone']}  {point['co2_ug']} ug CO2e per call, {heard}")
         carbon = [point["co2_ug"] for point in points]
-        held(f"the node knows the carbon of each point: {carbon}", None not in carbon)
-        held(f"the point with the least carbon is first: {carbon}", carbon[0] == min(carbon) < max(carbon))
+        held(f"the node reports the emissions of each point: {carbon}", None not in carbon)
+        held(f"the point with the lowest emissions is ranked first: {carbon}", carbon[0] == min(carbon) < max(carbon))
         self.alpha.border.dispatch([point["address"] for point in points])
         with self.alpha.place.inside():
             self.alpha.border.reload_dispatcher()
         arrived = self._arrived(await self.alpha.border.call(ANNA, BY_POINT), "announced")
         way = arrived.all("Record-Route")
-        held(f"the call took the way by {points[0]['name']}: {way}", f"<{points[0]['address']};" in "".join(way))
+        held(f"the call was routed via {points[0]['name']}: {way}", f"<{points[0]['address']};" in "".join(way))
         saved = 100 - 100 * carbon[0] * len(carbon) // sum(carbon)
         self.screen.say(
-            f"Anna's next call goes by {points[0]['name']}: {saved} % less carbon than the mean of all three"
+            f"Anna's next call is routed via {points[0]['name']}, with {saved} % lower emissions than the "
+            "mean of all three"
         )
 
     # -- afterwards ----------------------------------------------------------------------------------------------------
 
     def settle(self) -> None:
         """Both carriers have the direct calls, and match them."""
-        self.screen.title("Both carriers have recorded the calls between them, and match them by their announcements")
+        self.screen.title("Both carriers have recorded their calls, and match them by announcement ID")
         for carrier, other in ((self.alpha, self.beta), (self.beta, self.alpha)):
-            until(lambda carrier=carrier, other=other: carrier.has_matched(other.name), f"{carrier.name} to match it")
+            until(
+                lambda carrier=carrier, other=other: carrier.has_matched(other.name),
+                f"{carrier.name} to match the call",
+            )
         ids = {carrier.announcement_of(self.direct) for carrier in self.carriers}
-        held("both records name the same announcement", len(ids) == 1 and "" not in ids)
-        self.screen.say(f"alpha and beta have one call of the same length, announced as {ids.pop()}")
+        held("both records refer to the same announcement", len(ids) == 1 and "" not in ids)
+        self.screen.say(f"alpha and beta recorded the same call with the same duration, announced as {ids.pop()}")

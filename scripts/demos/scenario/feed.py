@@ -74,7 +74,7 @@ class Feeder:
             member = number % len(self._names)
             tx_id, raw = self._make(member)
             if not self._hand_in(raw, member):
-                self.failure = f"no node took transaction {tx_id} within {GIVE_UP_S:.0f} s"
+                self.failure = f"no node accepted transaction {tx_id} within {GIVE_UP_S:.0f} s"
                 return
             self.sent[tx_id] = RECORDS
 
@@ -204,23 +204,22 @@ class OfficeWatch:
         change = _difference(before["producers"], now["producers"])
         if change:
             count = len(now["producers"])
-            self._screen.say(f"epoch {now['epoch']}: elected {change}; {count} produce in it")
+            self._screen.say(f"epoch {now['epoch']}: elected {change}; {count} producers")
 
     def _tell_voting(self, before: dict[str, Any], now: dict[str, Any]) -> None:
         old, pending, new = before["voting"], now["pending"], now["voting"]
         if pending is not None and before["pending"] is None:
             change = _difference(new["producers"], pending["producers"])
             self._screen.say(
-                f"block {pending['height']} begins a change of the voting set: {change}; "
-                f"until it is final, quorums of both sign"
+                f"block {pending['height']} starts a voting set change: {change}; both sets must sign until it is final"
             )
         if new["set_id"] != old["set_id"]:
             # By name: by rank, who missed many turns would be last.
             names = ", ".join(sorted(producer["member_id"] for producer in new["producers"]))
             quorum, faults = now["quorum"], now["faults_tolerated"]
             self._screen.say(
-                f"voting set {new['set_id']}: {len(new['producers'])} vote ({names}), "
-                f"{quorum} make a quorum, {faults} may be faulty"
+                f"voting set {new['set_id']}: {len(new['producers'])} voters ({names}), quorum {quorum}, "
+                f"up to {faults} faulty"
             )
 
     def _tell_struck(self, before: dict[str, Any], now: dict[str, Any]) -> None:
@@ -245,5 +244,5 @@ def wait_for(what: str, is_so: Callable[[], bool], seconds: float, check: Callab
     while not is_so():
         check()
         if time.monotonic() > deadline:
-            raise NotHeld(f"waited {seconds:.0f} s in vain for {what}")
+            raise NotHeld(f"timed out after {seconds:.0f} s waiting for {what}")
         time.sleep(0.1)

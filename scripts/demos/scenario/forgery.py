@@ -191,7 +191,7 @@ class Chain(LightSource):
         for sealed in self.sealed[height:]:
             if sealed.certificate is not None and len(sealed.certificate.parts) == 2:
                 return sealed.header.height
-        raise NotHeld(f"no block above {height} carries the votes of two sets")
+        raise NotHeld(f"no block above {height} contains votes from two sets")
 
     def tell_voting(self, index: int, voting: VotingEntry) -> None:
         """Let the block of a set change have another voting entry in its state, proven by its header."""
@@ -224,16 +224,16 @@ def take_chain(client: Client, genesis: Genesis, keys: list[PrivateKey]) -> Chai
                 final.voting,
                 list(final.siblings),
             )
-    raise NotHeld("the chain does not rest: its export and its final block are never of one height")
+    raise NotHeld("the chain is still growing: the export never matches the final height")
 
 
 def try_forgeries(chain: Chain, path: Path, say: Callable[[str], None]) -> int:
     """Serve every forgery to both and tell why they refuse it; return how many. Raises NotHeld where one is taken."""
     rules = RuleSet(chain.genesis.rules, carbon_basis=chain.genesis.parameters.carbon_basis)
     report = audit(chain, path, rules)
-    held(f"the audit takes the chain as it is ({report.sentence()})", report.ok)
+    held(f"the audit accepts the unmodified chain ({report.sentence()})", report.ok)
     refusal = follow(chain)
-    held(f"the light client takes the chain as it is ({refusal})", not refusal)
+    held(f"the light client accepts the unmodified chain ({refusal})", not refusal)
     for what, forge in FORGERIES.items():
         forged = copy.copy(chain)
         for name in ("sealed", "bodies", "transactions", "changes", "siblings"):
@@ -268,7 +268,7 @@ def follow(chain: Chain) -> str:
             pass
     except LedgerError as error:
         return error.sentence()
-    return "" if follower.client.point.height == len(chain.sealed) else "it ended below the last block"
+    return "" if follower.client.point.height == len(chain.sealed) else "it stopped before the last block"
 
 
 def _short(text: str) -> str:
@@ -456,45 +456,47 @@ def _joint(edit: Callable[[list[CertificatePart]], list[CertificatePart]]) -> Ca
 
 
 FORGERIES: dict[str, Callable[[Chain], None]] = {
-    "a minute of talk more in a block's totals": lambda chain: _dearer(chain, link=False),
-    "the same, with every block above sealed anew": lambda chain: _dearer(chain, link=True),
-    "a transaction left out of a block, all sealed anew": _without_transaction,
-    "a block left out": lambda chain: _left_out(chain, link=False),
-    "a block left out, all above sealed anew": lambda chain: _left_out(chain, link=True),
-    "two blocks in each other's place": _swapped,
-    "the last five blocks cut off": _cut,
-    "another state under the last block": lambda chain: chain.change(len(chain.sealed), state_root=ZERO32),
-    "another history under the last block": lambda chain: chain.change(len(chain.sealed), history_root=ZERO32),
-    "the last block in another slot": lambda chain: chain.change(
+    "an extra call minute in a block's totals": lambda chain: _dearer(chain, link=False),
+    "the same, with all later blocks resealed": lambda chain: _dearer(chain, link=True),
+    "a transaction removed from a block, with all blocks resealed": _without_transaction,
+    "a block removed": lambda chain: _left_out(chain, link=False),
+    "a block removed, with all later blocks resealed": lambda chain: _left_out(chain, link=True),
+    "two blocks swapped": _swapped,
+    "the last five blocks removed": _cut,
+    "a different state root in the last block": lambda chain: chain.change(len(chain.sealed), state_root=ZERO32),
+    "a different history root in the last block": lambda chain: chain.change(len(chain.sealed), history_root=ZERO32),
+    "the last block moved to a different slot": lambda chain: chain.change(
         len(chain.sealed), slot=chain.sealed[-1].header.slot + 1
     ),
-    "a block of another chain": lambda chain: chain.change(_busy(chain), chain_id=ZERO32),
-    "a block sealed by one who holds no seat any more": _by_former,
-    "a block without the certificate it carried": lambda chain: chain.carry(_busy(chain), None),
-    "a block with the certificate of the one below": _carried_twice,
-    "the last block final by a vote too few": lambda chain: _final(chain, _one_short),
-    "the last block final by a vote counted twice": lambda chain: _final(chain, _counted_twice),
-    "the last block final by a vote that does not verify": lambda chain: _final(chain, _flipped),
-    "the last block final by a voter who is not in the set": lambda chain: _final(chain, _outside),
-    "the last block final by a set to come": lambda chain: _final(
+    "a block from another chain": lambda chain: chain.change(_busy(chain), chain_id=ZERO32),
+    "a block sealed by a former producer": _by_former,
+    "a block with its certificate removed": lambda chain: chain.carry(_busy(chain), None),
+    "a block with the previous block's certificate": _carried_twice,
+    "the last block finalised with one vote too few": lambda chain: _final(chain, _one_short),
+    "the last block finalised with a vote counted twice": lambda chain: _final(chain, _counted_twice),
+    "the last block finalised with an invalid vote signature": lambda chain: _final(chain, _flipped),
+    "the last block finalised by a voter outside the set": lambda chain: _final(chain, _outside),
+    "the last block finalised by a future voting set": lambda chain: _final(
         chain, lambda part: replace(part, set_id=part.set_id + 1)
     ),
-    "the last block final by the set of founders": _by_founding_set,
-    "the last block final by those who left": _by_those_who_left,
-    "the last block final with a vote by a key that ended": _with_old_key,
-    "the last block final by a certificate on another child": lambda chain: setattr(
+    "the last block finalised by the founders' voting set": _by_founding_set,
+    "the last block finalised by former members": _by_those_who_left,
+    "the last block finalised with a vote from a revoked key": _with_old_key,
+    "the last block finalised by a certificate for a different child block": lambda chain: setattr(
         chain, "certificate", replace(chain.certificate, t_id=ZERO32)
     ),
-    "the last block merely justified, by its real voters": _merely_justified,
-    "the last block's parent made final in its place": _from_below,
-    "a change of voters signed by the old set alone": _joint(lambda parts: parts[:1]),
-    "a change of voters signed by the new set alone": _joint(lambda parts: parts[1:]),
-    "a change of voters with the sets in the wrong order": _joint(lambda parts: parts[::-1]),
-    "a change of voters with a vote of the new set too few": _joint(lambda parts: [parts[0], _one_short(parts[1])]),
-    "a change of voters left out": _change_left_out,
-    "two changes of voters in the wrong order": _changes_swapped,
-    "a change of voters complete at once": _completed_early,
-    "a change of voters that leaves in who was put out": _struck_stays,
-    "a change of voters whose proof leads elsewhere": _other_siblings,
+    "the last block only justified, by its real voters": _merely_justified,
+    "the last block's parent finalised in its place": _from_below,
+    "a voting set change signed only by the old set": _joint(lambda parts: parts[:1]),
+    "a voting set change signed only by the new set": _joint(lambda parts: parts[1:]),
+    "a voting set change with the sets in the wrong order": _joint(lambda parts: parts[::-1]),
+    "a voting set change with one vote too few from the new set": _joint(
+        lambda parts: [parts[0], _one_short(parts[1])]
+    ),
+    "a voting set change omitted": _change_left_out,
+    "two voting set changes in the wrong order": _changes_swapped,
+    "a voting set change completed immediately": _completed_early,
+    "a voting set change that retains a removed member": _struck_stays,
+    "a voting set change with a proof for a different root": _other_siblings,
 }
 """What each is, and what the forger does to the chain."""

@@ -1,6 +1,6 @@
-"""A network through its life, with real nodes: growth, a new key, a liar, an absentee, and a forger. See --help.
+"""Take a network of real nodes through new members, a key rotation, a faulty producer, an outage and forgeries.
 
-Every step says what it shows and fails the run where it does not hold.
+Each step prints its result, and the run fails if a check does not pass.
 """
 
 from __future__ import annotations
@@ -104,7 +104,9 @@ class Scenario:
 
     def check(self) -> None:
         """Fail the run where records are no longer taken."""
-        held(f"records are taken{f': {self.feeder.failure}' if self.feeder.failure else ''}", not self.feeder.failure)
+        held(
+            f"records are accepted{f': {self.feeder.failure}' if self.feeder.failure else ''}", not self.feeder.failure
+        )
 
     # -- the acts -------------------------------------------------------------------------------------------------
 
@@ -115,24 +117,28 @@ class Scenario:
             start(node)
         for node in self.nodes[: len(FOUNDERS)]:
             node.wait_ready()
-        self.until("the founders to peer", lambda: all(self.peers(node) == 3 for node in self.nodes[:4]))
-        self.screen.say("alpha, beta, gamma and delta produce and vote; from now on records flow until the end")
+        self.until("the founders to connect", lambda: all(self.peers(node) == 3 for node in self.nodes[:4]))
+        self.screen.say(
+            "alpha, beta, gamma and delta are producing and voting; records are submitted throughout the run"
+        )
         self.finality.start()
         self.offices.start()
         self.feeder.start()
 
     def grow(self) -> None:
         """Three members are admitted, join, stand, are elected, prove themselves, and vote."""
-        self.screen.title("Three more carriers: admitted, joined, elected, and then, having sealed, voting")
+        self.screen.title("Three more carriers are admitted, join the network, are elected and start voting")
         for name in NEWCOMERS:
             start(self.node(name))
         self.admit()
-        self.screen.say("alpha proposed each, the other founders approved: two-thirds of the weight admits")
+        self.screen.say(
+            "alpha proposed each carrier and the other founders approved; admission requires two-thirds of the weight"
+        )
         for name in NEWCOMERS:
             node = self.node(name)
             node.wait_ready()
-            self.until(f"{name} to be in step", partial(self.is_in_step, node))
-            self.screen.say(f"{name} has joined: it fetched the chain by itself and is in step")
+            self.until(f"{name} to be in sync", partial(self.is_in_step, node))
+            self.screen.say(f"{name} has joined: it fetched the chain automatically and is in sync")
         calls = []
         for name in NEWCOMERS:
             place = self.node(name).place
@@ -144,8 +150,8 @@ class Scenario:
             )
         self.ctl_all(calls)
         self.ctl_all([["delegate", f"{name}={WEIGHT}", *self.signing(name)] for name in NEWCOMERS])
-        self.screen.say("each stands for a seat, with its own weight behind it")
-        self.until("seven to vote", lambda: len(self.offices.voters()) == len(FOUNDERS) + len(NEWCOMERS), epochs=4)
+        self.screen.say("each new member stands for election with its own weight")
+        self.until("seven voters", lambda: len(self.offices.voters()) == len(FOUNDERS) + len(NEWCOMERS), epochs=4)
 
     def admit(self) -> None:
         """Let alpha propose each newcomer and the other founders approve."""
@@ -174,19 +180,21 @@ class Scenario:
         self.nodes[self.nodes.index(node)] = rotated
         start(rotated)
         rotated.wait_ready()
-        self.until(f"{ROTATING} to be in step", partial(self.is_in_step, rotated))
-        self.screen.say(f"{ROTATING} was started again with both keys at hand")
+        self.until(f"{ROTATING} to be in sync", partial(self.is_in_step, rotated))
+        self.screen.say(f"{ROTATING} was restarted with both keys")
         liar = self.node(LIAR)
         assert liar.process is not None
         liar.process.send_signal(signal.SIGUSR1)
         self.ctl("key", "rotate", old.key_id.hex(), home / "next.pem", *self.signing(ROTATING))
         self.until(f"evidence against {LIAR}", lambda: LIAR in self.struck(), epochs=1)
         self.show("evidence", LIAR, "--url", self.nodes[0].place.url)
-        self.until(f"{LIAR} to vote no longer", lambda: LIAR not in (self.offices.voters() or {LIAR}), epochs=2)
+        self.until(f"{LIAR} to stop voting", lambda: LIAR not in (self.offices.voters() or {LIAR}), epochs=2)
         self.until("the new key to vote", lambda: self.offices.voters().get(ROTATING) == new.key_id.hex(), epochs=4)
         key = self.key_of(old.key_id.hex())
-        held("the old key has ended", key["standing"] == "revoked")
-        self.screen.say(f"the old key of {ROTATING} is {key['standing']}; {LIAR} is out, and no finality was lost")
+        held("the old key is revoked", key["standing"] == "revoked")
+        self.screen.say(
+            f"the old key of {ROTATING} is {key['standing']}; {LIAR} was ejected, and finality was not interrupted"
+        )
 
     def lie_dead(self) -> None:
         """One node dies, lies dead for two epochs, and comes back."""
@@ -202,32 +210,34 @@ class Scenario:
             time.sleep(LOOK_S)
         gained = final_height(self.nodes[0]) - before
         held(f"blocks became final without {ABSENT}", gained > self.epoch_s)
-        self.screen.say(f"{gained} blocks became final without it; it missed up to {missed} turns an epoch")
+        self.screen.say(f"{gained} blocks became final without it; it missed up to {missed} slots per epoch")
         start(node)
         node.wait_ready()
         target, begun = final_height(self.nodes[0]), time.monotonic()
         self.until(f"{ABSENT} to catch up", partial(self.has_final, node, target))
-        self.until(f"{ABSENT} to be in step", partial(self.is_in_step, node))
-        self.screen.say(f"{ABSENT} is back and fetched what it missed by itself in {time.monotonic() - begun:.1f} s")
+        self.until(f"{ABSENT} to be in sync", partial(self.is_in_step, node))
+        self.screen.say(f"{ABSENT} restarted and caught up automatically in {time.monotonic() - begun:.1f} s")
 
     def shrink(self) -> None:
         """The newcomers that are left withdraw: four vote again."""
         leaving = [name for name in NEWCOMERS if name != LIAR]
         self.screen.title(f"{' and '.join(leaving)} withdraw")
         self.ctl_all([["candidate", "withdraw", *self.signing(name)] for name in leaving])
-        self.until("the four founders alone to vote", lambda: set(self.offices.voters()) == set(FOUNDERS), epochs=3)
+        self.until(
+            "the four founders to be the only voters", lambda: set(self.offices.voters()) == set(FOUNDERS), epochs=3
+        )
         # Some more blocks by these four alone.
         height = final_height(self.nodes[0])
-        self.until("finality by four", lambda: final_height(self.nodes[0]) > height + 4)
+        self.until("finality with four voters", lambda: final_height(self.nodes[0]) > height + 4)
 
     def settle(self) -> None:
         """Stop the records and count them, on every honest node."""
-        self.screen.title("What was handed in")
+        self.screen.title("Checking the submitted records")
         self.feeder.stop()
         self.check()
         sent = self.feeder.sent
         for node in self.honest:
-            self.until(f"all to be final on {node.name}", partial(self.is_all_final, node))
+            self.until(f"all records to be final on {node.name}", partial(self.is_all_final, node))
         self.offices.stop()
         self.finality.stop()
         height = final_height(self.nodes[0])
@@ -237,16 +247,16 @@ class Scenario:
             times, void, block_id = self.walk(node, height)
             missing = [tx_id for tx_id in sent if not times[tx_id]]
             held(f"every transaction is final on {node.name} (missing: {missing[:3]})", not missing)
-            held(f"none is there twice on {node.name}", max(times.values()) == 1)
-            held(f"no record of them is void on {node.name}", void == 0)
+            held(f"no transaction appears twice on {node.name}", max(times.values()) == 1)
+            held(f"none of the records is void on {node.name}", void == 0)
             ids.add(block_id)
-        held(f"all have the same block {height}", len(ids) == 1)
+        held(f"all nodes have the same block {height}", len(ids) == 1)
         records = sum(sent.values())
         self.screen.say(
             f"{records} records in {len(sent)} transactions, each final exactly once on all of "
             f"{', '.join(node.name for node in self.honest)}"
         )
-        self.screen.say(f"{self.feeder.retries} times another node had to be asked, {ABSENT} being dead")
+        self.screen.say(f"{self.feeder.retries} requests were retried on another node while {ABSENT} was down")
         gap = self.finality.gap_s * 1000 / SLOT_MS
         self.screen.say(
             f"finality never paused longer than {self.finality.gap_s:.1f} s, {gap:.1f} slots "
@@ -254,17 +264,17 @@ class Scenario:
         )
         held(f"finality never paused for more than {GAP_SLOTS} slots", gap <= GAP_SLOTS)
         sizes = self.offices.sizes
-        self.screen.say(f"who voted, by number: {' -> '.join(map(str, sizes))}")
+        self.screen.say(f"voting set sizes: {' -> '.join(map(str, sizes))}")
         # A newcomer that had no turn in its first epoch waits for the next.
         grown = sizes[: sizes.index(SEATS) + 1] if SEATS in sizes else []
         held("the voting set grew from 4 to 7", grown[:1] == [4] and grown == sorted(grown))
-        held("it shrank to 4 again", sizes[-1] == 4 and 6 in sizes)
+        held("the voting set shrank back to 4", sizes[-1] == 4 and 6 in sizes)
 
     def judge(self) -> None:
         """Audit the chain, follow it, and forge it."""
         from demos.scenario.forgery import take_chain, try_forgeries
 
-        self.screen.title("Whoever trusts no node")
+        self.screen.title("Auditing the chain without trusting any node")
         followed = ["alpha", "epsilon"]
         urls = [self.node(name).place.url for name in followed]
         self.show("follow", *urls, "--genesis", self.cluster.genesis_file, "--once", "--headers", only=("voters", "OK"))
@@ -275,7 +285,10 @@ class Scenario:
             held(f"{name} stopped cleanly (status {status})", status == 0)
         self.verify("data of delta", self.node(ABSENT).place.data)
         self.verify("export of gamma", export)
-        self.screen.title("A forger with the node keys of zeta, epsilon, eta, and beta's old one, and every seal")
+        self.screen.title(
+            "Forging the chain with the node keys of zeta, epsilon and eta, beta's old key, and the ability "
+            "to seal any block"
+        )
         count = try_forgeries(chain, self.folder / "forged.export", self.screen.say)
         self.screen.say(f"{count} forgeries of this chain, each refused by ledger-verify and by the light client")
 
@@ -369,9 +382,9 @@ class Scenario:
     def verify(self, what: str, target: Path) -> None:
         """Run ``ledger-verify`` as anyone would; it must accept."""
         done = run_all("ledgerd.cli.verify.verify", [["chain", target, "--genesis", self.cluster.genesis_file]])[0]
-        lines = (done.stdout.strip() or done.stderr.strip()).splitlines() or ["(said nothing)"]
+        lines = (done.stdout.strip() or done.stderr.strip()).splitlines() or ["(no output)"]
         self.screen.say(f"ledger-verify, {what}: {lines[-1]}")
-        held(f"the audit of the {what} holds", done.returncode == 0)
+        held(f"the audit of the {what} passes", done.returncode == 0)
 
 
 def run_all(module: str, calls: Sequence[Sequence[object]]) -> list[subprocess.CompletedProcess[str]]:
@@ -407,14 +420,14 @@ def run_all(module: str, calls: Sequence[Sequence[object]]) -> list[subprocess.C
 def parse(arguments: list[str] | None) -> argparse.Namespace:
     """Return the options."""
     parser = argparse.ArgumentParser(prog="scenario", description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="epochs of 12 slots")
-    parser.add_argument("--epoch-slots", type=int, default=None, help="10 to 200 (default 20)")
-    parser.add_argument("--keep-files", action="store_true", help="leave the files at the end, and say where")
+    parser.add_argument("--quick", action="store_true", help="use epochs of 12 slots")
+    parser.add_argument("--epoch-slots", type=int, default=None, help="slots per epoch, 10 to 200 (default 20)")
+    parser.add_argument("--keep-files", action="store_true", help="keep the files at the end, and print their location")
     options = parser.parse_args(arguments)
     if options.epoch_slots is None:
         options.epoch_slots = 12 if options.quick else 20
     if not 10 <= options.epoch_slots <= 200:
-        parser.error("--epoch-slots: 10 to 200")
+        parser.error("--epoch-slots must be between 10 and 200")
     return options
 
 

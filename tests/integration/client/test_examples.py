@@ -87,7 +87,7 @@ def test_the_chain_is_followed(folder: Folder) -> None:
 
 def test_records_are_copied_into_a_database(folder: Folder) -> None:
     for _ in range(2):
-        assert folder.printed("export_duckdb.py", "calls.duckdb") == "dev: 2 calls, 120.0 s of talk\n"
+        assert folder.printed("export_duckdb.py", "calls.duckdb") == "dev: 2 calls, total duration 120.0 s\n"
 
 
 def test_a_receipt_is_verified_without_a_node(folder: Folder) -> None:

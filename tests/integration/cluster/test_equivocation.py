@@ -110,5 +110,5 @@ def test_a_chain_that_is_not_of_this_machine_is_refused(tmp_path: Path) -> None:
         set_option(place, name, value)
         command = [sys.executable, *EQUIVOCATOR, "--config", str(place.config)]
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=30)
-        assert (done.returncode, "not on this machine" in done.stderr) == (1, True), done.stderr
+        assert (done.returncode, "must be on this machine" in done.stderr) == (1, True), done.stderr
         place.config.write_text(before)

@@ -237,7 +237,7 @@ class TestWithPromtool:
 
 
 PROMETHEUS = shutil.which("prometheus")
-WITHOUT_EVENTS = {"Suspicious records", "Invalid messages and reorganisations", "Watched files"}
+WITHOUT_EVENTS = {"Flagged records", "Invalid messages and reorganisations", "Watched files"}
 """Panels of which something must have happened, or been set up, to be seen."""
 
 

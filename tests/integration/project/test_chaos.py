@@ -41,5 +41,5 @@ def test_a_network_outlasts_a_wave_of_faults(tmp_path: Path, capsys: pytest.Capt
         stop_all(chaos.nodes)
         chaos.links.close()
     said = capsys.readouterr().out
-    assert said.count("every promised one of them once") == 4
+    assert said.count("with every acknowledged record exactly once") == 4
     assert "ledger-verify, disk of alpha: OK" in said

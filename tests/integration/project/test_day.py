@@ -71,7 +71,7 @@ def test_every_call_is_on_the_chain_exactly_once(environment: dict[str, str], re
 
 
 def test_an_interrupted_day_leaves_nothing(environment: dict[str, str]) -> None:
-    said = interrupt(DAY, environment=environment, after="taken by the agent", running=5)
+    said = interrupt(DAY, environment=environment, after="accepted by the agent", running=5)
     assert said == ("\ninterrupted\n", 130)
 
 

@@ -87,7 +87,7 @@ def test_every_step_holds(environment: dict[str, str]) -> None:
     assert (done.stderr, done.returncode) == ("", 0)
     for words in (
         "kill -9 delta",
-        "caught up by itself",
+        "caught up automatically",
         "300 records final on all four nodes",
         "already stored",
         "refused by rule voice-quality/mos",
@@ -95,7 +95,7 @@ def test_every_step_holds(environment: dict[str, str]) -> None:
         "receipt OK: ",
         "audit  NOT OK: ",
         "receipt NOT OK: ",
-        "Everything held",
+        "All checks passed",
     ):
         assert words in done.stdout
 
@@ -128,10 +128,10 @@ def test_two_carriers_arrange_their_calls(environment: dict[str, str]) -> None:
         "roaming: the phone rings",
         "who may forward the call",
         "beta: contradicted",
-        "have one call of the same length, announced as",
-        "Anna's next call goes by paris",
+        "recorded the same call with the same duration, announced as",
+        "Anna's next call is routed via paris",
         "the emergency call goes through",
-        "Everything held",
+        "All checks passed",
     ):
         assert words in done.stdout
 

@@ -42,19 +42,19 @@ def test_every_step_holds(environment: dict[str, str]) -> None:
     done = run_program(SCENARIO, "--quick", environment=environment, timeout=SECONDS)
     assert (done.stderr, done.returncode) == ("", 0)
     for words in (
-        "zeta has joined: it fetched the chain by itself",
-        "7 vote (alpha, beta, delta, epsilon, eta, gamma, zeta), 5 make a quorum, 2 may be faulty",
+        "zeta has joined: it fetched the chain automatically",
+        "7 voters (alpha, beta, delta, epsilon, eta, gamma, zeta), quorum 5, up to 2 faulty",
         "zeta voted twice for height",
-        "the old key of beta is revoked; zeta is out",
+        "the old key of beta is revoked; zeta was ejected",
         "blocks became final without it",
-        "4 vote (alpha, beta, delta, gamma), 3 make a quorum, 1 may be faulty",
+        "4 voters (alpha, beta, delta, gamma), quorum 3, up to 1 faulty",
         "each final exactly once on all of alpha, beta, gamma, delta, epsilon, eta",
         "finality never paused longer than",
         "-> 7 -> 6 -> ",
         "2 nodes agree",
         "ledger-verify, data of delta: OK: ",
         "ledger-verify, export of gamma: OK: ",
-        "Everything held",
+        "All checks passed",
     ):
         assert words in done.stdout
     refused = [line for line in done.stdout.splitlines() if " refused: " in line]
@@ -79,7 +79,7 @@ def test_voters_are_named_in_one_order_whatever_their_ranks(capsys: pytest.Captu
     watch.stop()
     assert watch.sizes == [3, 4]
     said = capsys.readouterr().out
-    assert "voting set 4: 4 vote (alpha, beta, delta, gamma), 3 make a quorum, 1 may be faulty" in said
+    assert "voting set 4: 4 voters (alpha, beta, delta, gamma), quorum 3, up to 1 faulty" in said
 
 
 def office(set_id: int, *names: str) -> dict[str, Any]:

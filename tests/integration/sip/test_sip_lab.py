@@ -336,7 +336,7 @@ def test_interrupted_it_leaves_nothing(tmp_path, number):
     finally:
         os.kill(lab.pid, number)
         _, errors = lab.communicate(timeout=20)
-    assert (lab.returncode, errors) == (130, "sip-lab: interrupted; everything it started has been ended\n")
+    assert (lab.returncode, errors) == (130, "sip-lab: interrupted; all processes have been stopped\n")
     assert processes_under(logs) == []
 
 
@@ -350,12 +350,15 @@ def test_missing_programs_are_named(monkeypatch, capsys):
 @pytest.mark.parametrize(
     ("options", "complaint"),
     [
-        (["--calls", "0"], "--calls: 1 to 100"),
-        (["--busy", "1001"], "--busy: 1 to 1000"),
-        (["--private-mib", "7"], "--private-mib: 8 to 256"),
-        (["--ingest-url", "http://127.0.0.1:1/"], "--ingest-url needs --token"),
-        (["--ingest-url", "127.0.0.1:8080", "--token", "t"], "--ingest-url: http://HOST:PORT/v1/ingest/kamailio"),
-        (["--ingest-url", 'http://"', "--token", "t"], "--ingest-url: no quotes"),
+        (["--calls", "0"], "--calls must be between 1 and 100"),
+        (["--busy", "1001"], "--busy must be between 1 and 1000"),
+        (["--private-mib", "7"], "--private-mib must be between 8 and 256"),
+        (["--ingest-url", "http://127.0.0.1:1/"], "--ingest-url requires --token"),
+        (
+            ["--ingest-url", "127.0.0.1:8080", "--token", "t"],
+            "--ingest-url must have the form http://HOST:PORT/v1/ingest/kamailio",
+        ),
+        (["--ingest-url", 'http://"', "--token", "t"], "--ingest-url must not contain quotes"),
     ],
 )
 def test_bad_options(options, complaint, capsys):
@@ -392,8 +395,8 @@ def answering(status: int) -> Iterator[str]:
 @pytest.mark.parametrize(
     ("status", "complaint"),
     [
-        (401, "--token: not known"),
-        (403, "--token: not known"),
+        (401, "--token: unknown to"),
+        (403, "--token: unknown to"),
         (404, "Its path should be"),
         (405, "Its path should be"),
     ],
@@ -412,7 +415,7 @@ def test_a_place_that_takes_cdrs_passes() -> None:
 
 @pytest.mark.parametrize(
     ("url", "complaint"),
-    [("http://127.0.0.1:1/v1/ingest/kamailio", "nobody answers"), ("http://[", "It should be http://")],
+    [("http://127.0.0.1:1/v1/ingest/kamailio", "no response"), ("http://[", "It should be http://")],
 )
 def test_an_address_where_nobody_is(url: str, complaint: str) -> None:
     """A wrong port, or no address at all."""

@@ -41,12 +41,15 @@ def test_a_run_as_planned(cdrs: list[dict[str, str]] | None) -> None:
     ("cdrs", "fault"),
     [
         ([cdr for cdr in RUN["cdrs"] if cdr["call_id"] != FIRST], "no CDR"),
-        (without("mos_avg", "mos_avg_a", "mos_avg_b"), "no voice quality in its CDR, though rtpengine measured it"),
+        (
+            without("mos_avg", "mos_avg_a", "mos_avg_b"),
+            "voice quality is missing from the CDR, although rtpengine measured it",
+        ),
         (
             without("mos_avg_a", "mos_avg_b"),
-            "no voice quality of the caller and the callee in its CDR, though rtpengine measured it",
+            "voice quality of the caller and the callee is missing from the CDR, although rtpengine measured it",
         ),
-        (without("mos_avg_b"), "no voice quality of the callee in its CDR, though rtpengine measured it"),
+        (without("mos_avg_b"), "voice quality of the callee is missing from the CDR, although rtpengine measured it"),
     ],
 )
 def test_a_cdr_that_lacks_something(cdrs: list[dict[str, str]], fault: str) -> None:
@@ -57,7 +60,7 @@ def test_a_cdr_that_lacks_something(cdrs: list[dict[str, str]], fault: str) -> N
     ("change", "fault"),
     [
         ({"status": 503}, "ended with 503, not 200"),
-        ({"rtpengine": {"SSRC": {}, "tags": {}}}, "rtpengine measured no voice quality of both sides"),
+        ({"rtpengine": {"SSRC": {}, "tags": {}}}, "rtpengine did not measure voice quality on both sides"),
     ],
 )
 def test_a_call_that_went_wrong(change: dict[str, Any], fault: str) -> None:
