@@ -13,7 +13,7 @@ import pytest
 import pytest_asyncio
 from playwright.async_api import Browser, ConsoleMessage, Page, async_playwright, expect
 
-from tests.browser.kit import CHROMIUM, DevNode, running_node
+from tests.browser.kit import CHROMIUM, DevNode, close_page, running_node
 
 LAPTOP = {"width": 1280, "height": 800}
 PATIENCE_MS = 20_000
@@ -56,7 +56,12 @@ async def page(browser: Browser, faults: list[str]) -> AsyncIterator[Page]:
     page = await context.new_page()
     page.set_default_timeout(PATIENCE_MS)
 
+    is_over = False
+
     def on_console(message: ConsoleMessage) -> None:
+        # A page keeps polling after its test has stopped the server.
+        if is_over and message.text.startswith("Failed to load resource"):
+            return
         address = (message.location or {}).get("url", "")
         # The browser asks for an icon by itself wherever a document names none, as JSON does.
         if message.type in {"error", "warning"} and not address.endswith("/favicon.ico"):
@@ -65,7 +70,8 @@ async def page(browser: Browser, faults: list[str]) -> AsyncIterator[Page]:
     page.on("console", on_console)
     page.on("pageerror", lambda error: faults.append(f"exception: {error}"))
     yield page
-    await context.close()
+    is_over = True
+    await close_page(page)
 
 
 @pytest.fixture(scope="session")

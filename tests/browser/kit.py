@@ -124,6 +124,13 @@ def wait_until(what: str, is_so: Callable[[], Any], seconds: float = 60) -> None
         time.sleep(0.05)
 
 
+async def close_page(page: Page) -> None:
+    """Close a page and its context. Playwright would raise the error of an interrupted route in the next test."""
+    if not page.is_closed():
+        await page.unroute_all(behavior="ignoreErrors")
+    await page.context.close()
+
+
 MODULES_URL = "http://localhost/"
 """Where ``serve_modules`` puts them: an origin that browsers hold for secure, as WebCrypto demands."""
 

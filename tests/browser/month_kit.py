@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
+import time
 import urllib.request
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -132,6 +134,9 @@ class Analyst:
 
     page: Page
 
+    def __post_init__(self) -> None:
+        self.page.set_default_timeout(CHAIN_MS)
+
     async def sign_in(self, token: str) -> None:
         await self.page.get_by_label("Token").fill(token)
         await self.page.get_by_role("button", name="Sign in").click()
@@ -146,19 +151,29 @@ class Analyst:
             await shown.wait_for_element_state("hidden")
         await expect(link).to_have_attribute("aria-current", "page")
 
-    async def take_task(self, text: str) -> None:
+    async def take_task(self, text: str | re.Pattern[str]) -> None:
         """Wait for an item on the first page, and follow its link."""
         await self.go("To do")
         item = self.page.get_by_role("listitem").filter(has_text=text)
-        await item.get_by_role("link").click(timeout=CHAIN_MS)
-        await expect(self.page.get_by_role("heading", level=1)).not_to_have_text("Settlement")
+        await item.get_by_role("link").click()
+        await expect(self.page.get_by_role("heading", level=1)).not_to_have_text("Settlement", timeout=CHAIN_MS)
 
     async def sees(self, *texts: str) -> None:
         for text in texts:
             await expect(self.page.get_by_role("main")).to_contain_text(text, timeout=CHAIN_MS)
 
+    async def reload_until(self, target: Locator) -> None:
+        """Reload a page that does not update itself, until it has caught up and ``target`` is there and enabled."""
+        deadline = time.monotonic() + CHAIN_MS / 1000
+        while True:
+            await self.page.locator("main:not([aria-busy]) .settlement").wait_for()
+            if await target.and_(self.page.locator(":not(:disabled)")).count():
+                return
+            assert time.monotonic() < deadline, await self.page.get_by_role("main").inner_text()
+            await self.page.reload()
+
     async def press(self, button: str, *, confirm: bool = False) -> None:
-        await self.page.get_by_role("button", name=button).click(timeout=CHAIN_MS)
+        await self.page.get_by_role("button", name=button).click()
         if confirm:
             await self.page.get_by_role("dialog").get_by_role("button", name=button).click()
 
@@ -168,12 +183,12 @@ class Analyst:
         await row.get_by_role("combobox").select_option(label=owner)
         await row.get_by_role("button", name="Assign").click()
         await self.page.get_by_role("dialog").get_by_role("button", name="Assign").click()
-        await expect(self.region("Assigned").get_by_role("row", name=trunk)).to_contain_text(owner)
+        await expect(self.region("Assigned").get_by_role("row", name=trunk)).to_contain_text(owner, timeout=CHAIN_MS)
 
     def region(self, name: str) -> Locator:
         return self.page.get_by_role("region", name=name, exact=True).first
 
     async def download(self, button: str) -> bytes:
-        async with self.page.expect_download(timeout=CHAIN_MS) as download:
+        async with self.page.expect_download() as download:
             await self.press(button)
         return await asyncio.to_thread(Path(await (await download.value).path()).read_bytes)

@@ -14,7 +14,18 @@ from ledgerd.setup.cluster import add_agent, make_cluster
 from ledgerd.setup.founding import DEFAULT_PARAMETERS
 from ledgerd.setup.local_processes import stop_all
 from tests.browser.kit import BROWSER
-from tests.browser.month_kit import ADDRESSES, CALLS, MONTH, RATES, Analyst, Network, post_calls, start_all, write_deck
+from tests.browser.month_kit import (
+    ADDRESSES,
+    CALLS,
+    CHAIN_MS,
+    MONTH,
+    RATES,
+    Analyst,
+    Network,
+    post_calls,
+    start_all,
+    write_deck,
+)
 from tests.integration.cluster_kit import WarmAgent, WarmNode, get, wait_until, wall_ms
 from tests.integration.openapi_check import check_answer
 from tests.integration.settlement.test_agreements import Carrier
@@ -58,11 +69,12 @@ def agent_without_partners(carrier):
 
 async def test_an_offer_is_declined_and_the_next_one_accepted(browser, network, tmp_path):
     network, agent = network
-    analysts, faults, responses = [], [], []
+    analysts, faults, sent, finished = [], [], [], []
     for name, carrier in network.carriers.items():
         page = await browser.new_page(viewport={"width": 1280, "height": 800})
         page.on("pageerror", lambda error: faults.append(str(error)))
-        page.on("response", lambda response: responses.append(response))  # noqa: PLW0108 - must not be a built-in
+        page.on("request", lambda request: sent.append(request))  # noqa: PLW0108 - must not be a built-in
+        page.on("requestfinished", lambda request: finished.append(request))  # noqa: PLW0108
         analysts.append(Analyst(page))
         await page.goto(f"{carrier.node.url}/#/settlement")
         await analysts[-1].sign_in(network.tokens[name])
@@ -90,7 +102,7 @@ async def test_an_offer_is_declined_and_the_next_one_accepted(browser, network, 
         await alpha.press("Accept the offer", confirm=True)
         await alpha.sees("Agreement 1 with beta", "billing-alpha for alpha accepted")
         await beta.go("To do")
-        await expect(beta.region("Accounts")).to_contain_text("week, UTC")
+        await expect(beta.region("Accounts")).to_contain_text("week, UTC", timeout=CHAIN_MS)
 
         await assign_trunks(alpha, network.carriers["alpha"], agent)
         await beta.go("Trunks")
@@ -101,7 +113,7 @@ async def test_an_offer_is_declined_and_the_next_one_accepted(browser, network, 
         await beta.page.get_by_label("Governance key file").set_input_files(keys["beta"])
         await beta.press("End the agreement", confirm=True)
         await beta.sees("This agreement has been ended")
-        await check_requests(responses, keys["beta"])
+        await check_requests(sent, finished, keys["beta"])
         assert faults == []
     finally:
         for analyst in analysts:
@@ -122,8 +134,8 @@ async def enable_offers(alpha, beta, keys, home):
         await beta.sees(outcome)
     await beta.page.get_by_label("Governance key file").set_input_files(keys["beta"])
     await beta.press("Enable offers")
-    await expect(beta.page.get_by_role("button", name="Enable offers")).to_be_hidden()
-    await alpha.page.reload()
+    await expect(beta.page.get_by_role("button", name="Enable offers")).to_be_hidden(timeout=CHAIN_MS)
+    await alpha.reload_until(alpha.page.get_by_role("button", name="Preview"))
 
 
 async def refuse_bad_input(alpha, deck, folder):
@@ -181,7 +193,7 @@ async def assign_trunks(alpha, carrier, agent):
         await alpha.page.get_by_label("IP address, network").fill(value)
         await alpha.press("Add")
         await alpha.page.get_by_role("dialog").get_by_role("button", name="Assign").click()
-        await expect(alpha.page.get_by_role("dialog")).to_contain_text(message)
+        await expect(alpha.page.get_by_role("dialog")).to_contain_text(message, timeout=CHAIN_MS)
         await alpha.press("Close")
     await record(CALLS[2])
     await asyncio.to_thread(lambda: (stop_all([agent]), start_all([agent])))
@@ -193,10 +205,12 @@ async def assign_trunks(alpha, carrier, agent):
     await alpha.sees("No trunks are assigned yet")
 
 
-async def check_requests(responses, key):
+async def check_requests(sent, finished, key):
     """The key was never sent, and the last answer of each route is as the API's document says."""
     secret = key.read_text().split("PRIVATE KEY-----")[1].split()[1]
-    assert not [response for response in responses if secret in (response.request.post_data or "")]
+    assert not [request for request in sent if secret in (request.post_data or "")]
+    # A response has no body if its request was aborted by a change of view.
+    responses = [await request.response() for request in finished.copy()]
     latest = {
         (response.request.method, response.url.partition("/v1/")[2].partition("?")[0]): response
         for response in responses

@@ -29,7 +29,8 @@ async def test_a_record_of_ones_own_call(page: Page, node: DevNode, faults: list
     node.ctl("key", "add", public_key, "--role", "submit", "--key", node.home / "govern.pem")
     await expect(page.locator("[data-standing]")).to_have_text("active, belongs to dev")
     await page.wait_for_selector("[data-packets]")
-    await expect(page.locator("[data-packets]")).to_have_attribute("data-packets", re.compile(r"^(2[5-9]|[3-9]\d)\d$"))
+    at_least_250 = re.compile(r"^(2[5-9]|[3-9]\d|\d{3,})\d$")
+    await expect(page.locator("[data-packets]")).to_have_attribute("data-packets", at_least_250)
     await page.keyboard.press("Enter")
 
     shown = json.loads(await page.locator("[data-record]").text_content() or "")

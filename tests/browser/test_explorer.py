@@ -54,11 +54,22 @@ CONTRAST = """
     return { looked, faults };
 }
 """
+CHANGE_HASH = """(url) => new Promise((resolve) => {
+    const { href } = new URL(url);
+    if (href === location.href) return resolve();
+    addEventListener("hashchange", (event) => event.newURL === href && resolve());
+    location.href = href;
+})"""
 
 
 async def show(page: Page, node: DevNode, path: str = "") -> None:
     """Go to a view and wait until it is there."""
-    await page.goto(f"{node.url}/#/{path}")
+    url = f"{node.url}/#/{path}"
+    if page.url.startswith(f"{node.url}/#"):
+        # goto() may return before the page has handled the change, while the previous view is still shown.
+        await page.evaluate(CHANGE_HASH, url)
+    else:
+        await page.goto(url)
     await expect(page.locator("main:not([aria-busy])")).to_be_visible()
 
 
@@ -96,10 +107,12 @@ async def test_the_overview_shows_what_the_chain_has(page: Page, node: DevNode, 
 
 async def test_an_hour_is_one_of_calls_and_not_of_their_arrival(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     """Calls of three hours ago that were handed in a moment ago were counted as calls of the last hour."""
+    now_s = time.time()
+    await page.clock.set_fixed_time(now_s)
     await show(page, node)
     await expect(page.get_by_role("button", name="Last hour")).to_have_attribute("aria-pressed", "true")
     # The hour of the page begins with a whole minute, 59 minutes before the present one.
-    minute = int(time.time()) // 60
+    minute = int(now_s) // 60
     recent = node.client.get(f"/v1/records/figures?from={(minute - 59) * 60_000}")["total"]["records"]
     records = page.locator("dl.stats dd").first
     await expect(records).to_contain_text("calls started in the last hour")
@@ -475,7 +488,8 @@ async def test_a_page_in_the_background_asks_nothing(page: Page, node: DevNode) 
     node.submit_records(2, seed=78)
     node.submit_records(2, seed=79)
     assert asked == []
-    await page.evaluate("delete document.hidden; document.dispatchEvent(new Event('visibilitychange'))")
+    async with page.expect_request("**/v1/events*"), page.expect_request("**/v1/explore"):
+        await page.evaluate("delete document.hidden; document.dispatchEvent(new Event('visibilitychange'))")
     await expect(page.locator("#live")).to_have_text("live")
     asked_for = {url.rpartition("/")[2].partition("?")[0] for url in asked}
     assert {"events", "explore"} <= asked_for <= {"events", "explore", "status", "figures"}

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from playwright.async_api import Browser, Page, Route, expect
 
-from tests.browser.kit import BROWSER, DevNode, serve_modules
+from tests.browser.kit import BROWSER, DevNode, close_page, serve_modules
 from tests.browser.test_explorer import show, views
 
 pytestmark = BROWSER
@@ -204,7 +204,7 @@ async def test_moments_in_tables_are_in_the_zone_that_they_say(
     moment = str(await newest.get_attribute("datetime"))
     await expect(newest).to_contain_text(moment[11:19])
     await expect(oldest).to_have_text("2023-11-14 22:13:20")
-    await context.close()
+    await close_page(page)
 
 
 async def test_the_newest_block_leads_to_no_next_one(page: Page, node: DevNode, tx_ids: list[str]) -> None:

@@ -16,7 +16,7 @@ from playwright.async_api import expect
 from python_calamine import CalamineWorkbook
 
 from tests.browser.kit import BROWSER
-from tests.browser.month_kit import CALLS, MONTH, RATES, Analyst, Call, post_calls, three_carriers, write_deck
+from tests.browser.month_kit import CALLS, CHAIN_MS, MONTH, RATES, Analyst, Call, post_calls, three_carriers, write_deck
 from tests.browser.test_looks import HIDDEN_CELLS
 
 pytestmark = [*BROWSER, pytest.mark.timeout(900)]
@@ -66,7 +66,7 @@ async def test_a_month_with_a_transit_carrier(browser, network, tmp_path):
         await raise_a_rate(gamma, beta, tmp_path)
         for name in ("alpha", "beta"):
             post_calls(network.carriers[name], [LATE])
-        await alpha.take_task("Late calls")
+        await alpha.take_task(re.compile(f"Late calls.*{LATE.charge('beta')}"))
         await alpha.sees("On the next statement", f"{LATE.charge('beta')}\xa0EUR")
         await audit(alpha, network.tokens["audit-alpha"], digest)
         assert faults == []
@@ -77,8 +77,9 @@ async def test_a_month_with_a_transit_carrier(browser, network, tmp_path):
 
 async def correct_a_call(gamma, beta):
     await gamma.go("Calls")
-    await gamma.sees("duration differs")
-    await gamma.page.get_by_role("table", name="Calls that differ").locator("tbody a").first.click()
+    row = gamma.page.get_by_role("table", name="Calls that differ").get_by_role("row", name="duration differs")
+    await gamma.reload_until(row)
+    await row.get_by_role("link").first.click()
     await gamma.sees("+447700900009", "+442079460123", "9@alpha.example")
     await gamma.page.get_by_label("Duration, seconds").fill(str(60 * CALLS[9].minutes - 5))
     await gamma.page.get_by_label("Reason for the correction").fill("BYE was lost")
@@ -120,6 +121,7 @@ async def settle_with_a_gap(gamma, beta):
     """Neither side can sign without accepting the unpriced calls, and the signature says so."""
     amount = total("gamma") - NOTE
     await gamma.take_task("with beta has no statement for")
+    await gamma.reload_until(gamma.page.get_by_role("button", name=f"Send: beta pays you {amount}"))
     await gamma.page.get_by_label("Continue without 2 unpriced calls").check()
     await gamma.press(f"Send: beta pays you {amount}")
     await gamma.sees("awaiting approval")
@@ -233,7 +235,7 @@ async def raise_a_rate(gamma, beta, folder):
 async def audit(alpha, token, digest):
     """A read-only user finds the statement by its digest, but sees no numbers and can sign nothing."""
     await alpha.press("Sign out")
-    await expect(alpha.page.get_by_role("button", name="Sign in")).to_be_visible()
+    await expect(alpha.page.get_by_role("button", name="Sign in")).to_be_visible(timeout=CHAIN_MS)
     await alpha.page.get_by_role("searchbox").fill(digest)
     await alpha.page.keyboard.press("Enter")
     await alpha.sees("agreed between alpha and beta")

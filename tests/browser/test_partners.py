@@ -28,7 +28,7 @@ def services(tmp_path):
     with serving(alpha) as ours, serving(beta) as theirs:
         ours.post_cdrs([kamailio_cdr(f"call-{n}", CUSTOMER, BETA, trunk=MARKUP) for n in range(3)])
         theirs.post_cdrs([kamailio_cdr(f"call-{n}", ALPHA, "10.0.0.8") for n in range(3)])
-        for served, path in ((ours, "/chains/beta"), (theirs, "/chains/alpha")):
+        for served, path in ((ours, "/chains/beta"), (ours, "/chains/gamma"), (theirs, "/chains/alpha")):
             served.until(lambda: served.request("GET", f"{path}/v1/settlement/session")[0] == 200)  # noqa: B023
         assert ours.request("POST", "/chains/beta/v1/settlement/mailbox", {})[0] == 200
         yield ours, theirs
@@ -54,14 +54,14 @@ async def test_one_page_covers_all_partners(page, faults, services):
     await page.get_by_label("Token").fill(ours.carrier.read_admin_token())
     await analyst.press("Sign in")
     await analyst.sees("beta proposes an agreement", "No trunk is assigned to beta", "Offer pending")
-    await expect(page.get_by_role("row", name="gamma")).to_contain_text("offline")
+    await expect(page.get_by_role("row", name="gamma")).to_contain_text("offline", timeout=CHAIN_MS)
     assert all("401" in fault for fault in faults)
     faults.clear()
 
     await page.get_by_role("link", name="Review").click()
     await analyst.press("Accept the offer", confirm=True)
-    await expect(page.locator("#live")).to_have_text("live")
-    await page.get_by_role("link", name="Check the trunks assigned to beta").click(timeout=CHAIN_MS)
+    await expect(page.locator("#live")).to_have_text("live", timeout=CHAIN_MS)
+    await page.get_by_role("link", name="Check the trunks assigned to beta").click()
     await analyst.sees("3 calls with no partner are being held", MARKUP)
     await analyst.assign(BETA, "beta")
     await analyst.assign(CUSTOMER, "Not a partner")

@@ -7,7 +7,7 @@ import os
 import re
 import subprocess
 import sys
-from contextlib import contextmanager
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 from zipfile import ZipFile
@@ -68,10 +68,36 @@ async def add_samples(page, **names):
         await page.set_input_files(f"#file-{role}", SAMPLES / name)
 
 
+@asynccontextmanager
+async def running_check(page, name):
+    """Press a button that starts a check. Its progress is withheld from the page until the block ends."""
+    is_held, may_pass, has_passed = asyncio.Event(), asyncio.Event(), asyncio.Event()
+
+    async def hold(route):
+        if route.request.method != "GET" or is_held.is_set():
+            await route.continue_()
+            return
+        response = await route.fetch()
+        is_held.set()
+        await may_pass.wait()
+        await route.fulfill(response=response)
+        has_passed.set()
+
+    await page.route("**/api/checks/*", hold)
+    await page.get_by_role("button", name=name).click()
+    async with asyncio.timeout(CHECK_MS / 1000):
+        await is_held.wait()
+        await expect(page.get_by_role("progressbar")).to_be_visible()
+        yield
+        may_pass.set()
+        await has_passed.wait()
+    await page.unroute("**/api/checks/*", hold)
+
+
 async def press(page, name):
     """Press a button that starts a check, and wait for its end."""
-    await page.get_by_role("button", name=name).click()
-    await expect(page.get_by_role("progressbar")).to_be_visible()
+    async with running_check(page, name):
+        pass
     await expect(page.get_by_role("progressbar")).to_be_hidden(timeout=CHECK_MS)
     assert not re.search(r"--[a-z]|ledger-settle", await page.inner_text("body"))
 
@@ -164,8 +190,8 @@ async def test_unsuitable_files_are_refused_and_a_check_can_be_cancelled(page, s
     await drop(page, "Supplier's calls", "large.csv", "x" * (1 << 20))
     await expect(page.get_by_role("alert")).to_contain_text("the limit is 1 MB")
     await drop(page, "Supplier's calls", "menu.csv", "Dish,Price\nsoup,4.50\nsalad,6.20\n")
-    await page.get_by_role("button", name="Compare calls").click()
-    await page.get_by_role("button", name="Cancel").click()
+    async with running_check(page, "Compare calls"):
+        await page.get_by_role("button", name="Cancel").click()
     await server.wait_for_deletion()
 
     await press(page, "Compare calls")
@@ -193,3 +219,5 @@ async def test_a_team_signs_in_and_a_crash_leaves_no_files(page, faults, tmp_pat
         assert any(server.temporary.rglob("ours.csv"))
         server.process.kill()
         await server.wait_for_deletion()
+    # The page's heartbeat may have been due since.
+    faults[:] = [fault for fault in faults if "net::ERR_CONNECTION" not in fault]
