@@ -1,6 +1,6 @@
 """Serves the files of the explorer's web page, with a strict Content-Security-Policy.
 
-Source: docs/start/explorer.md, "What the page may do".
+Source: docs/start/explorer.md, "Security and privacy".
 """
 
 from __future__ import annotations

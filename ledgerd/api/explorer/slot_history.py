@@ -3,7 +3,7 @@
 The chain itself counts them only for the current epoch, which may last a few minutes, so it does not show that a
 producer was down an hour ago. The counts here are in memory, and begin anew when the node restarts.
 
-Source: docs/start/explorer.md, "What the figures are".
+Source: docs/start/explorer.md, "Understand the figures".
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Does no I/O, and uses only integers. A header has the number of records and their totals. The distribution of MOS, the
 grid zones and the number of answered calls are only in the records; of a large block only a sample of these is read.
 
-Source: docs/start/explorer.md, "What the figures are".
+Source: docs/start/explorer.md, "Understand the figures".
 """
 
 from __future__ import annotations

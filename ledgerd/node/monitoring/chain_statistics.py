@@ -2,7 +2,7 @@
 
 This runs in threads, in small steps. Of a block with very many records only a sample is read, to limit the load.
 
-Source: docs/start/explorer.md, "What the figures are".
+Source: docs/start/explorer.md, "Understand the figures".
 """
 
 from __future__ import annotations
