@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from playwright.async_api import Browser, Page, Route, expect
 
-from tests.browser.kit import BROWSER, DevNode, serve_modules
+from tests.browser.kit import BROWSER, DevNode, close_page, serve_modules
 from tests.browser.test_explorer import show, views
 
 pytestmark = BROWSER
@@ -103,7 +103,7 @@ async def test_panels_come_with_what_is_in_them(page: Page, node: DevNode, tx_id
 async def test_selection_causes_no_layout_shift(page: Page, node: DevNode, tx_ids: list[str]) -> None:
     await show(page, node)
     places = "(all) => all.map((one) => Math.round(10 * one.getBoundingClientRect().left))"
-    for group, chosen in ((".tabs a", "Members"), (".choice button", "Last day")):
+    for group, chosen in ((".tabs a", "Members"), (".choice button", "Last 24 hours")):
         before = await page.locator(group).evaluate_all(places)
         await page.locator(group).get_by_text(chosen).click()
         assert await page.locator(group).evaluate_all(places) == before
@@ -204,7 +204,7 @@ async def test_moments_in_tables_are_in_the_zone_that_they_say(
     moment = str(await newest.get_attribute("datetime"))
     await expect(newest).to_contain_text(moment[11:19])
     await expect(oldest).to_have_text("2023-11-14 22:13:20")
-    await context.close()
+    await close_page(page)
 
 
 async def test_the_newest_block_leads_to_no_next_one(page: Page, node: DevNode, tx_ids: list[str]) -> None:

@@ -120,7 +120,7 @@ async def test_slow_signing_is_awaited_again(tmp_path: Path, folder: Path, monke
         (f"/v1/settlement/calls/{'ab' * 32}/3/parties", 403, "role private"),
         ("/v1/settlement?order=random", 400, "invalid sort order"),
         ("/v1/settlement/calls/ab/3", 400, "invalid record position"),
-        (f"/v1/settlement/calls/{'ab' * 32}/3", 404, "no call with a partner has this record"),
+        (f"/v1/settlement/calls/{'ab' * 32}/3", 404, "this record does not belong to any call with a partner"),
     ],
 )
 async def test_questions_without_an_answer(tmp_path: Path, folder: Path, path: str, status: int, said: str) -> None:
@@ -185,7 +185,11 @@ async def test_missing_input_gets_a_readable_error(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("answer", "said"),
-    [(b'{"time_ms":0,"differences":[]}', "earlier release"), (b"what?", "does not answer"), (b"", "does not answer")],
+    [
+        (b'{"time_ms":0,"differences":[]}', "earlier release"),
+        (b"what?", "is not responding"),
+        (b"", "is not responding"),
+    ],
     ids=["an earlier release", "something else", "a crash"],
 )
 async def test_a_service_that_speaks_otherwise(tmp_path: Path, answer: bytes, said: str) -> None:
