@@ -102,7 +102,7 @@ async def test_an_offer_is_declined_and_the_next_one_accepted(browser, network, 
         await alpha.press("Accept the offer", confirm=True)
         await alpha.sees("Agreement 1 with beta", "billing-alpha for alpha accepted")
         await beta.go("To do")
-        await expect(beta.region("Accounts")).to_contain_text("week, UTC", timeout=CHAIN_MS)
+        await expect(beta.region("Accounts")).to_contain_text("Weekly, UTC", timeout=CHAIN_MS)
 
         await assign_trunks(alpha, network.carriers["alpha"], agent)
         await beta.go("Trunks")

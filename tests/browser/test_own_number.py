@@ -51,7 +51,7 @@ async def test_calls_to_ones_own_number(page: Page, node: DevNode, tmp_path: Pat
     await expect(state).to_contain_text(f"{NUISANCE} · announced by dev")
     await expect(state.locator("[data-state]")).to_have_text("declined by you")
     assert verdict(node, NUISANCE, refused) == ("announced", True)
-    await expect(state.locator("[data-state]")).to_have_text("refused · announced")
+    await expect(state.locator("[data-state]")).to_have_text("declined · announced")
 
     taken = call(node, FRIEND)
     state = page.locator(f"[data-call='{taken}']")
@@ -83,7 +83,7 @@ async def test_a_call_that_rings_is_refused_by_hand(page: Page, node: DevNode) -
     state = page.locator(f"[data-call='{ringing}']")
     await expect(state).to_be_visible()
     assert verdict(node, FRIEND, ringing) == ("announced", False)
-    await expect(state.locator("[data-state]")).to_have_text("rings \u00b7 announced")
+    await expect(state.locator("[data-state]")).to_have_text("ringing \u00b7 announced")
     await state.get_by_role("button", name="Decline").click()
     await expect(state.locator("[data-state]")).to_have_text("declined by you")
     assert verdict(node, FRIEND, ringing) == ("announced", True)

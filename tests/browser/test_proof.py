@@ -39,7 +39,7 @@ async def test_a_record_is_proven_against_the_hash_that_a_person_trusts(
     await expect(verdict(page)).to_have_text("Proven, provided that you trust this genesis.")
     steps = page.locator("[data-step]")
     await expect(steps).to_have_count(10)
-    assert await steps.locator("summary .tag").all_inner_texts() == ["holds"] * 10
+    assert await steps.locator("summary .tag").all_inner_texts() == ["passed"] * 10
 
     trusted = page.get_by_label("Trusted genesis hash")
     chain_id = chain_id_of(node.genesis()).hex()

@@ -234,7 +234,7 @@ function utc(ms) {
   return `${new Date(Number(ms)).toLocaleString("en-GB", form)} UTC`;
 }
 
-const STEP_RESULTS = new Map([[null, ["…", ""]], [true, ["holds", "good"]], [false, ["fails", "bad"]]]);
+const STEP_RESULTS = new Map([[null, ["…", ""]], [true, ["passed", "good"]], [false, ["failed", "bad"]]]);
 
 function stepView({ name, title, ok, facts: found }) {
   const [word, kind] = STEP_RESULTS.get(ok);

@@ -103,7 +103,7 @@ class NumberPage {
     if (!call) return;
     if (event.event === "call" && isRefused) await this.answer(call, isRefused(event.caller));
     if (event.event === "arrived") {
-      setContent(call.state, event.refused ? "refused" : "rings", " \u00b7 ", h("span", { class: "tag" }, event.verdict));
+      setContent(call.state, event.refused ? "declined" : "ringing", " \u00b7 ", h("span", { class: "tag" }, event.verdict));
       if (event.refused) setContent(call.buttons);
     }
     if (event.event === "ended") {
@@ -136,7 +136,7 @@ class NumberPage {
     setContent(call.state, "ended, creating the receipt");
     const receipt = await this.own.prove(call.event, ended);
     const href = URL.createObjectURL(new Blob([receipt], { type: "application/json" }));
-    setContent(call.state, "over \u00b7 ", h("a", { href, download: `receipt-${call.event.id}.json` }, "receipt"));
+    setContent(call.state, "ended \u00b7 ", h("a", { href, download: `receipt-${call.event.id}.json` }, "receipt"));
   }
 }
 

@@ -7,10 +7,9 @@ import { reloadPage } from "../lib/sign_in.js";
 import { commentField, readOnlyNote, runForm, signingForm, submitForm } from "./forms.js";
 import { settlementPage } from "./frame.js";
 import { keyField, submitGoverned } from "./governance_key.js";
-import { capitalised, listing, offerTag, section, signer, utcMinute } from "./parts.js";
+import { CYCLES, capitalised, listing, offerTag, section, signer, utcMinute } from "./parts.js";
 import { isZero, requestFile, requestSettlement } from "./settlement_api.js";
 
-const CYCLES = { day: "Daily", week: "Weekly", "half-month": "Twice a month", month: "Monthly" };
 const STEPS = { propose: "proposed", accept: "accepted", decline: "declined" };
 
 export const showOffer = settlementPage("Agreements", async (page, { partner, id, session }, signal) => {

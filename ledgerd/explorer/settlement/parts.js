@@ -15,6 +15,8 @@ export const listing = (caption, columns, rows, empty) => (rows.length ? table(c
 export const tag = (text, kind = "") => h("span", { class: `tag ${kind}` }, text);
 export const capitalised = (text) => text.replace(/^./, (first) => first.toUpperCase());
 export const minutes = (seconds) => new Intl.NumberFormat("en", { minimumFractionDigits: 1, maximumFractionDigits: 1 }).format(seconds / 60);
+export const CYCLES = { day: "Daily", week: "Weekly", "half-month": "Twice a month", month: "Monthly" };
+
 export const utcMinute = (ms) => `${f.utcHour(ms)} UTC`;
 
 /** Return an amount with a proper minus sign. */
@@ -40,7 +42,7 @@ const OFFER_STATES = { agreed: ["accepted", "good"], declined: ["declined", "bad
 export const offerTag = ({ state, sender, partner }) => tag(...OFFER_STATES[state] ?? (sender === partner ? ["to review", "warn-tag"] : ["awaiting response", ""]));
 
 const PERIOD_STATES = {
-  running: ["running", ""], due: ["ready to send", "warn-tag"], draft: ["draft", ""], sent: ["awaiting approval", ""], received: ["to review", "warn-tag"],
+  running: ["in progress", ""], due: ["ready to send", "warn-tag"], draft: ["draft", ""], sent: ["awaiting approval", ""], received: ["to review", "warn-tag"],
   agreed: ["agreed", "good"], superseded: ["superseded", ""],
 };
 

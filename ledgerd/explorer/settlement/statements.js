@@ -6,7 +6,7 @@ import { h, link, setContent } from "../lib/dom.js";
 import * as f from "../lib/format.js";
 import { periodName, requestSettlement } from "./settlement_api.js";
 import { settlementPage } from "./frame.js";
-import { amountText, asSentence, capitalised, listing, minutes, paymentsText, periodTag, problemBanners, section, statementPath } from "./parts.js";
+import { CYCLES, amountText, asSentence, capitalised, listing, minutes, paymentsText, periodTag, problemBanners, section, statementPath } from "./parts.js";
 
 export const showStatements = settlementPage("Statements", async (page, { query, session }, signal) => {
   const { accounts, problems } = await requestSettlement(`/accounts${queryString({ partner: query.partner })}`, { signal });
@@ -17,7 +17,7 @@ export const showStatements = settlementPage("Statements", async (page, { query,
 });
 
 function accountPanel({ partner, cycle, time_zone: zone, periods, adjustments, gaps }, own) {
-  return section(`Account with ${partner}`, muted(`Billing cycle: ${cycle}, ${zone}`),
+  return section(`Account with ${partner}`, muted(`Billing cycle: ${CYCLES[cycle]}, ${zone}`),
     listing(`Periods with ${partner}`, [["Period"], ["Last day"], ["State"], ["Amount", "long"], ["Digest"]], periods.map((row) => [
       link(statementPath(partner, row.period), periodName(row.period)), row.last_day, periodTag(row.state),
       [asSentence(paymentsText(row.payments, own)), row.digest ? null : muted(" based on your records, before adjustments")],

@@ -7,7 +7,7 @@ import * as f from "../lib/format.js";
 import { errorText, money, periodName, refreshRegularly, requestSettlement } from "./settlement_api.js";
 import { isRefused, mustAnswer, rejectionText } from "./disputes.js";
 import { settlementPage } from "./frame.js";
-import { asSentence, capitalised, listing, minutes, offerPath, paymentsText, paymentText, problemBanners, section, statementPath, tag, utcMinute } from "./parts.js";
+import { CYCLES, asSentence, capitalised, listing, minutes, offerPath, paymentsText, paymentText, problemBanners, section, statementPath, tag, utcMinute } from "./parts.js";
 
 const DAY_MS = 86_400_000;
 /** A deadline is highlighted this long before it ends. */
@@ -157,6 +157,6 @@ function accountsPanel(accounts, own) {
     return row ? [link(statementPath(account.partner, row.period), periodName(row.period)), h("span", { class: "second" }, paymentsText(row.payments, own))] : emptyCell();
   };
   return section("Accounts", null, listing("Accounts by partner", [["Partner"], ["Billing cycle"], ["Current period", "long"], ["Last agreed", "long"], ["Open adjustments", "n"]],
-    accounts.map((account) => [h("a", { href: viewUrl("settlement/statements", { partner: account.partner }) }, account.partner), `${account.cycle}, ${account.time_zone}`,
+    accounts.map((account) => [h("a", { href: viewUrl("settlement/statements", { partner: account.partner }) }, account.partner), `${CYCLES[account.cycle]}, ${account.time_zone}`,
       cell(account, "running"), cell(account, "agreed"), f.count(account.adjustments.length)]), "You have no agreement with a partner yet."));
 }
