@@ -105,7 +105,9 @@ def test_a_second_added_to_every_call_is_disputed_although_the_calls_match(worke
     write("theirs.csv", [header, *([*row[:2], int(row[2]) + 1] for row in rows)])
     findings = worker.answer(RunCheck(FILES, Choices())).findings
     assert findings.lines[0].reasons == ["Durations that differ within the tolerance"]
-    assert findings.package_note.startswith(f"The letter disputes {findings.figures[2].value[1:]} EUR")
+    assert findings.package_note.startswith(
+        f"The letter disputes the net difference of {findings.figures[2].value[1:]} EUR"
+    )
 
 
 def test_the_package_of_an_invoice_has_the_disputed_lines_only(worker):
@@ -122,7 +124,7 @@ def test_the_package_of_an_invoice_has_the_disputed_lines_only(worker):
     )
     for text in ("Łódź Telekom", "invoice 1042 for 1 to 30 November 2026", "dispute 12.53 EUR", "It's <b>due</b>"):
         assert text in letter
-    assert "2 calls that only you have" in letter
+    assert "2 calls that only you recorded" in letter
     assert f"({len(calls)} calls)" in letter
     assert {call["Line"] for call in calls} == {"France Mobile", "Germany Mobile", "United Kingdom Mobile"}
     assert ["Difference", 12.53] in sheets["Summary"]
