@@ -111,7 +111,7 @@ def parse_request(data: bytes, secret: bytes, names: Dictionary, arrival_s: int)
         raise EncodingError("malformed request", where="radius", expected="RFC 2866", actual=error) from None
     if packet.code not in {protocol.AccountingRequest, protocol.StatusServer}:
         raise EncodingError(
-            "not an accounting request", where="radius", expected="Accounting-Request", actual=packet.code
+            "the packet is not an accounting request", where="radius", expected="Accounting-Request", actual=packet.code
         )
     if not is_genuine:
         raise EncodingError("wrong shared secret", where="radius", expected="the secret in the clients file")

@@ -49,8 +49,8 @@ class NumberPage {
     };
     this.button = h("button", { type: "submit", class: "primary" }, "Listen for calls");
     setContent(this.container,
-      h("p", null, "Get notified of calls to your number before it rings, decline unwanted ones, and keep a receipt for "
-        + "each call that no carrier can change."),
+      h("p", null, "Get notified of calls to your number before your phone rings, decline unwanted calls, and keep a " +
+        "tamper-proof receipt for each call."),
       factList(["Public key", h("code", { "data-public-key": true }, this.publicKey)]),
       h("form", { onsubmit },
         h("div", { class: "call-form" }, field("My number", number),
@@ -103,7 +103,7 @@ class NumberPage {
     if (!call) return;
     if (event.event === "call" && isRefused) await this.answer(call, isRefused(event.caller));
     if (event.event === "arrived") {
-      setContent(call.state, event.refused ? "refused" : "rings", " \u00b7 ", h("span", { class: "tag" }, event.verdict));
+      setContent(call.state, event.refused ? "declined" : "ringing", " \u00b7 ", h("span", { class: "tag" }, event.verdict));
       if (event.refused) setContent(call.buttons);
     }
     if (event.event === "ended") {
@@ -136,7 +136,7 @@ class NumberPage {
     setContent(call.state, "ended, creating the receipt");
     const receipt = await this.own.prove(call.event, ended);
     const href = URL.createObjectURL(new Blob([receipt], { type: "application/json" }));
-    setContent(call.state, "over \u00b7 ", h("a", { href, download: `receipt-${call.event.id}.json` }, "receipt"));
+    setContent(call.state, "ended \u00b7 ", h("a", { href, download: `receipt-${call.event.id}.json` }, "receipt"));
   }
 }
 

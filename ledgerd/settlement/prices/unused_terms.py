@@ -72,7 +72,7 @@ class UnusedTerms:
         sentences = (part.strip('" ') for line in lines for part in _SENTENCE_END.split(line))
         fields = {text: self._field_of_sentence(text, seconds) for text in sentences}
         return [
-            self._doubt(DECK_NOTE, f'{self._file} says "{text[:160]}", which is not applied', field)
+            self._doubt(DECK_NOTE, f'{self._file} contains the note "{text[:160]}", which is not applied', field)
             for text, field in fields.items()
             if field and field not in self._given
         ][:QUOTED_MAX]
