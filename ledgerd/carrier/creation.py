@@ -28,11 +28,11 @@ INCOMPLETE_MARK: Final = ".incomplete"
 """Present while the directory is being created, so that another attempt may overwrite what an interrupted one left."""
 _COMMENTS: Final = {
     "name": "your name on every chain; do not change it",
-    "endpoint": "where partners reach this machine; empty if it can only dial out",
-    "listen": "the port for partners, with TLS",
+    "endpoint": "the address that partners connect to; empty for outbound connections only",
+    "listen": "listen address for partners (TLS)",
     "api": "API and web page; keep it inside your network",
     "agent_listen": "where your platform posts CDRs",
-    "token_for_reading": "false lets anyone who reaches the API read your chains",
+    "token_for_reading": "if false, anyone who can reach the API can read your chains",
 }
 
 
@@ -45,7 +45,9 @@ def create_carrier(path: Path, settings: CarrierSettings) -> Carrier:
             if is_initialised(path):
                 raise ConfigError("already initialised", where=str(path), hint="Choose another directory with --home")
             if not mark.exists() and any(each.name != "lost+found" for each in path.iterdir()):
-                raise ConfigError("the directory is not empty", where=str(path), hint="Choose another with --home")
+                raise ConfigError(
+                    "the directory is not empty", where=str(path), hint="Choose another directory with --home"
+                )
             mark.touch()
             path.chmod(0o700)
             for folder in (carrier.chains_path, carrier.invitations_path):

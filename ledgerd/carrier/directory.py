@@ -178,9 +178,9 @@ class Carrier:
         path = home_path(home)
         if not is_initialised(path):
             raise ConfigError(
-                "not a carrier's directory, or not readable by this user",
+                ("the carrier's directory does not exist, is not initialised, or is not readable by this user"),
                 where=str(path),
-                hint=f"Create one with ledgerctl init, or name yours with --home or {HOME_VARIABLE}",
+                hint=f"Create it with ledgerctl init, or specify its location with --home or {HOME_VARIABLE}",
             )
         return cls(path, _read_settings(path / SETTINGS_FILE, CarrierSettings))
 
@@ -211,7 +211,7 @@ class Carrier:
         """Return the chain with a name; without one, the only open chain. Raises ConfigError."""
         chains = self.chains()
         if not chains:
-            hint = "Start one with ledgerctl invite PARTNER, or ledgerctl join CODE"
+            hint = "Create one with ledgerctl invite PARTNER, or join one with ledgerctl join CODE"
             raise ConfigError(f"{self.name} has no chain yet", where=str(self.chains_path), hint=hint)
         if name:
             found = [each for each in chains if each.name == name]

@@ -47,9 +47,12 @@ def format_trunk(trunk: Trunk) -> str:
 def direction_warnings(partner: str, trunks: Iterable[Trunk]) -> list[str]:
     """Return a warning for each of a partner's trunks that has no direction, saying what settlement assumes."""
     return [
-        f"Warning: {format_trunk(trunk)} has no direction. Unless a CDR shows that its call is incoming, the call "
-        f"counts as outgoing and you pay {partner} for it. If this trunk only carries calls from {partner}, run this "
-        f"now: ledgerctl trunks assign {partner} {shlex.quote(f'{INCOMING}:{format_trunk(trunk)}')}"
+        (
+            f"Warning: {format_trunk(trunk)} has no direction. Its calls are treated as outgoing unless the "
+            f"CDR marks them as incoming, so you pay {partner} for them. If this trunk only carries calls "
+            f"from {partner}, run this now: ledgerctl trunks assign {partner} "
+            f"{shlex.quote(f'{INCOMING}:{format_trunk(trunk)}')}"
+        )
         for trunk in trunks
         if trunk.field != ADDRESS_FIELD and not trunk.direction
     ]

@@ -172,7 +172,7 @@ class ChainRunner:
         except StoreDamaged as damage:
             if self.genesis is None or not can_rebuild(config, damage):
                 raise
-            self.error = "its store is damaged, and is being rebuilt from its peers"
+            self.error = "the store is damaged and is being rebuilt from peers"
             if not await rebuild_store(config, self.genesis, damage, self._serve, self.stop):
                 # Not tried again as long as the damaged index works: the chain lacks a node during each attempt.
                 self.config = replace(config, rebuild="no")

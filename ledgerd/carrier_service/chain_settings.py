@@ -79,7 +79,11 @@ def read_platform(carrier: Carrier) -> AgentConfig:
     """Return how the platform is connected, from ``agent.toml`` and the environment. Raises ConfigError."""
     file = carrier.agent_config if carrier.agent_config.exists() else None
     if file is not None and (own := read_toml(file).keys() & _OWN_AGENT_OPTIONS):
-        raise ConfigError("the service sets this option itself", where=f"{file}: {min(own)}", hint="Remove it")
+        raise ConfigError(
+            "this option is managed by the service and cannot be set",
+            where=f"{file}: {min(own)}",
+            hint="Remove it from the file",
+        )
     return replace(load_agent_config({}, os.environ, file), spool=carrier.spool)
 
 
@@ -99,7 +103,9 @@ def node_options(options: Mapping[str, Any], file: Path) -> dict[str, Any]:
         where = f"{file}: node.{name}"
         if name in _OWN_NODE_OPTIONS:
             raise ConfigError(
-                "the service sets this option itself", where=where, hint="See docs/operate/service.md, Settings"
+                "this option is managed by the service and cannot be set",
+                where=where,
+                hint="See docs/operate/service.md, Settings",
             )
         if name not in OPTIONS:
             raise ConfigError("unknown option", where=where, expected=suggest_name(name, OPTIONS))

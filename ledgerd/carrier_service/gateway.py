@@ -203,8 +203,9 @@ def _not_running(runner: ChainRunner) -> ServiceDown:
 def service_document() -> bytes:
     """Return the OpenAPI 3.1 document of the service's own routes."""
     description = (
-        "The routes of `ledgerd serve` itself. Each chain's API is under `/chains/NAME`, and is described by "
-        "`/chains/NAME/openapi.json`. By default, every route except `/healthz` requires a token."
+        "The service-level routes of `ledgerd serve`. Each chain's API is under `/chains/NAME`, and is "
+        "described by `/chains/NAME/openapi.json`. By default, every route except `/healthz` requires a "
+        "token."
     )
     return make_document({"title": "ledgerd serve", "description": description}, ROUTES)
 
@@ -224,7 +225,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         "/v1/trunks/{partner}",
         put_trunks,
         "putTrunks",
-        "Replace the trunks of a partner",
+        "Replace a partner's trunks",
         parameters=[Parameter("partner", MemberName, "The partner's name.")],
         body=Content(PartnerTrunks, example={"trunks": [{"field": "address", "value": "203.0.113.7"}]}),
         roles=["settle"],
@@ -236,7 +237,10 @@ ROUTES: Final[tuple[Route, ...]] = (
         get_health,
         "getHealth",
         "Check whether the service accepts CDRs",
-        responses={200: Content(ServiceHealth, "It does."), 503: Content(ServiceHealth, "It is full or has failed.")},
+        responses={
+            200: Content(ServiceHealth, "The service is accepting CDRs."),
+            503: Content(ServiceHealth, "The service is out of disk space or has failed."),
+        },
     ),
     Route(
         "GET",
@@ -252,7 +256,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         "/openapi.json",
         get_openapi,
         "getOpenapi",
-        "Get this document",
+        "Get this OpenAPI document",
         responses={200: Content(JsonObject)},
         errors=[401],
     ),

@@ -61,7 +61,7 @@ class PeerPort:
                 reader.release()
         if transport is None:
             ws.hello = None
-            await close(ws, CloseReason("this chain is not running here", CloseCode.HANDSHAKE))
+            await close(ws, CloseReason("this chain is not running on this server", CloseCode.HANDSHAKE))
         else:
             await transport.accept(request, ws)
         return ws

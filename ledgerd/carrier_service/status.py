@@ -139,24 +139,28 @@ def _settlement_metrics(runner: ChainRunner) -> list[Metric]:
 
 def service_metrics(status: ServiceStatus) -> Iterator[Metric]:
     """Yield the metrics of the service itself."""
-    up = GaugeMetricFamily("ledgerd_service_chain_up", "1 while all parts of an open chain run.", labels=["chain"])
+    up = GaugeMetricFamily(
+        "ledgerd_service_chain_up", "1 if all components of an open chain are running, 0 otherwise.", labels=["chain"]
+    )
     for chain in status.chains:
         if chain.state != "closed":
             up.add_metric([chain.name], int(chain.state == "running" and not chain.settlement_error))
     calls = GaugeMetricFamily(
         "ledgerd_service_calls",
-        'Routed calls, by `state`: docs/operate/service.md, "Where a call goes".',
+        'Routed calls, by `state`. See docs/operate/service.md, "Where a call goes".',
         labels=["state"],
     )
     for state, count in status.calls.items():
         if state != AMBIGUOUS:
             calls.add_metric([state], count)
     age = GaugeMetricFamily(
-        "ledgerd_service_waiting_age_seconds", "Age of the oldest call that waits for a partner.", labels=["partner"]
+        "ledgerd_service_waiting_age_seconds",
+        "Age of the oldest call waiting for delivery to a partner.",
+        labels=["partner"],
     )
     left = GaugeMetricFamily(
         "ledgerd_service_window_left_seconds",
-        "Time until the oldest call that waits for a partner leaves the record window; negative afterwards.",
+        ("Time until the oldest call waiting for a partner falls outside the record window; negative once it has."),
         labels=["partner"],
     )
     for partner, waiting in status.waiting.items():
@@ -164,7 +168,7 @@ def service_metrics(status: ServiceStatus) -> Iterator[Metric]:
         left.add_metric([partner], waiting.window_left_ms / 1000)
     unassigned = GaugeMetricFamily(
         "ledgerd_service_unassigned_left_seconds",
-        "Time in which assigning a trunk can still deliver the oldest unassigned call; absent if there is none.",
+        ("Time left to assign a trunk before the oldest unassigned call expires; absent if there are no such calls."),
     )
     if status.unassigned_left_ms is not None:
         unassigned.add_metric([], status.unassigned_left_ms / 1000)

@@ -32,7 +32,7 @@ class LedgerctlCommands(Program):
     sections = {  # noqa: RUF012 - nothing changes it
         "Getting started": {
             "init": ("carrier.init:init", "Create your carrier's keys, tokens and configuration."),
-            "invite": ("carrier.invite:invite", "Invite a partner to a chain with you."),
+            "invite": ("carrier.invite:invite", "Invite a partner to start a chain with you."),
             "join": ("carrier.join:join", "Accept an invitation."),
             "trunks": ("ctl.trunks:trunks_app", "Show and assign the trunks of your partners."),
         },
@@ -48,21 +48,21 @@ class LedgerctlCommands(Program):
             "records": ("ctl.records:records", "Search final records by time, carrier, quality and more."),
             "export": ("ctl.export:export", "Write final records to Parquet, CSV or JSON files."),
             "receipt": ("ctl.show:receipt", "Fetch the proof that a record is on the chain."),
-            "numbers": ("ctl.numbers:numbers_app", "Show and change who serves which telephone numbers."),
+            "numbers": ("ctl.numbers:numbers_app", "Show and change which member serves which phone numbers."),
             "mos": ("ctl.mos:mos", "Calculate the MOS of a call from delay, jitter and loss."),
             "energy": (
                 "ctl.energy:energy_app",
-                "Show how the energy of calls is estimated, and compare places by carbon.",
+                "Show call energy estimates, and compare locations by emissions.",
             ),
             "erasures": ("ctl.erasures:erasures", "Show which private fields members have erased."),
         },
-        "Files of a node": {
+        "Node files": {
             "keygen": ("ctl.keys:keygen", "Generate a key pair or a member secret."),
-            "key": ("ctl.keys:key_app", "Show keys, and add, rotate or revoke those of a member."),
-            "token": ("ctl.tokens:token_app", "Manage access tokens of a node or an agent."),
+            "key": ("ctl.keys:key_app", "Show, add, rotate or revoke member keys."),
+            "token": ("ctl.tokens:token_app", "Manage the access tokens of a node or agent."),
             "genesis": ("ctl.genesis:genesis_app", "Create or inspect a genesis file."),
             "network": ("ctl.genesis:network_app", "Create a test network on this machine."),
-            "template": ("ctl.template:template", "Print a systemd unit or a proxy's configuration."),
+            "template": ("ctl.template:template", "Print a systemd unit or a proxy configuration."),
             "backup": ("ctl.backup:backup", "Back up chains, vaults, keys and configuration."),
             "restore": ("ctl.backup:restore", "Restore a backup."),
             "archive": ("ctl.archive:archive", "Write final blocks to compressed files that can be verified."),
@@ -70,19 +70,19 @@ class LedgerctlCommands(Program):
         },
         "Governance": {
             "members": ("ctl.members:members", "Show the members, their weights and seats."),
-            "producers": ("ctl.members:producers", "Show who produces blocks and votes."),
+            "producers": ("ctl.members:producers", "Show block producers and their votes."),
             "candidates": ("ctl.members:candidates", "Show the candidates for a seat."),
             "proposals": ("ctl.members:proposals", "Show open proposals."),
             "evidence": ("ctl.evidence:evidence", "Show who was ejected for double signing, with the proof."),
-            "prove": ("ctl.follow:prove", "Show an entry of the chain's state, proven without trusting a node."),
-            "candidate": ("ctl.govern:candidate_app", "Stand for a seat, or withdraw."),
+            "prove": ("ctl.follow:prove", "Show a state entry and verify it without trusting a node."),
+            "candidate": ("ctl.govern:candidate_app", "Stand for election as a block producer, or withdraw."),
             "delegate": ("ctl.govern:delegate", "Split this member's weight among candidates."),
             "propose": ("ctl.govern:propose_app", "Propose a new member, a weight, or another change."),
             "approve": ("ctl.govern:approve", "Approve a proposal."),
-            "upgrade": ("ctl.upgrade:upgrade_app", "Change the version, the rules and the parameters of the chain."),
+            "upgrade": ("ctl.upgrade:upgrade_app", "Change the chain's protocol version, rules and parameters."),
             "rule": ("ctl.rule:rule_app", "Write, test and propose rules for calls."),
-            "close": ("ctl.closing:close", "Close a chain of two without the partner, and archive it."),
-            "carry-over": ("ctl.closing:carry_over", "Move the account of a closed chain to its successor."),
+            "close": ("ctl.closing:close", "Close a two-member chain unilaterally, and archive it."),
+            "carry-over": ("ctl.closing:carry_over", "Move a closed chain's account to its successor."),
             "submit-transaction": ("ctl.govern:submit_transaction", "Submit a transaction that was signed elsewhere."),
         },
     }
@@ -103,7 +103,9 @@ def main() -> None:
         if os.environ.get("LEDGERCTL_DEBUG"):
             raise
         what = f"internal error: {type(error).__name__}: {error}"
-        print_error(LedgerError(what, hint="Please report it, including the output with LEDGERCTL_DEBUG=1"))
+        print_error(
+            LedgerError(what, hint="Please report this bug, and include the output of a run with LEDGERCTL_DEBUG=1")
+        )
         sys.exit(1)
 
 

@@ -62,7 +62,7 @@ EXIT_PROGRAM_TOO_OLD = 4
 @app.callback(invoke_without_command=True)
 @add_config_options(NodeConfig)
 def run(context: typer.Context, config: ConfigFile = None, _version: Version = False, *, flags: dict[str, Any]) -> None:
-    """Run a node of a call-record ledger.
+    """Run a node of the call record ledger.
 
     To try it out: ledgerd --dev. In production, put the options in a file: ledgerd --config node.toml.
 
@@ -79,13 +79,14 @@ def serve(
     ] = None,
     log_level: Annotated[
         Literal["debug", "info", "warning", "error"],
-        typer.Option(envvar="LEDGERD_LOG_LEVEL", help="Lowest level to log."),
+        typer.Option(envvar="LEDGERD_LOG_LEVEL", help="Minimum log level."),
     ] = "info",
     log_format: Annotated[
-        Literal["auto", "text", "json"], typer.Option(envvar="LEDGERD_LOG_FORMAT", help="auto: text on a terminal.")
+        Literal["auto", "text", "json"],
+        typer.Option(envvar="LEDGERD_LOG_FORMAT", help="Log format; auto uses text on a terminal and JSON otherwise."),
     ] = "auto",
 ) -> None:
-    """Run the node, agent and settlement of every chain in a carrier's directory."""
+    """Run the node, agent and settlement service for every chain in a carrier's directory."""
     import_structlog()
     from ledgerd.carrier.directory import Carrier
     from ledgerd.carrier_service.main import run_service
@@ -105,7 +106,7 @@ def serve(
     add_help_option=False,
 )
 def simulate(context: typer.Context) -> None:
-    """Run a whole cluster on a virtual clock, network and disks: ledgerd sim --seed N."""
+    """Simulate a whole cluster with a virtual clock, network and disks: ledgerd sim --seed N."""
     from ledgerd.simulator.run import main as run_simulation
 
     sys.exit(run_simulation(context.args))

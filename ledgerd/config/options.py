@@ -127,7 +127,7 @@ def _parse_nodes(value: Any, *, where: str) -> tuple[str, ...]:
 
 def _parse_node(value: Any, where: str) -> str:
     if is_topic_address(value):
-        hint = "The node publishes final records to a topic: ledgerd --publish-to, see docs/connect/kafka.md"
+        hint = "To publish final records to a topic, run the node with --publish-to; see docs/connect/kafka.md"
         raise ConfigError(
             "expected a node URL, got a Kafka topic", where=where, expected="http://HOST:PORT", actual=value, hint=hint
         )
@@ -141,14 +141,20 @@ def _parse_node(value: Any, where: str) -> str:
     if not is_good:
         raise ConfigError("invalid node URL", where=where, expected="http://HOST:PORT", actual=value)
     if parts.username is not None:
-        raise ConfigError("the URL must not contain credentials", where=where, expected="a token, in --token-file")
+        raise ConfigError(
+            "the URL must not contain credentials",
+            where=where,
+            expected="a URL without credentials, and the token in --token-file",
+        )
     return text.rstrip("/")
 
 
 _WARNINGS = [reason.name.lower().replace("_", "-") for reason in WarningReason]
 _LOG_LEVEL = "debug | info | warning | error"
 _LOG_FORMAT = "auto | text | json"
-_REGION = "Country of national phone numbers in CDRs, such as GB. Without it, only international ones are read."
+_REGION = (
+    "Country for phone numbers in national format, e.g. GB. Without it, only international numbers are recognised."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,50 +166,59 @@ class NodeConfig:
     )
     """Required except with ``--dev``."""
     data: Path = option(
-        Path("ledgerd-data"), parse_path, "The node's data directory; nothing else may write there.", secret=True
+        Path("ledgerd-data"), parse_path, "The node's data directory. No other program may write to it.", secret=True
     )
     key: Path | None = option(None, parse_path, "PEM file of the node key.", secret=True)
     next_key: Path | None = option(None, parse_path, "PEM file of the key that will replace the node key.", secret=True)
     """See docs/operate/keys.md, "Change a node key"."""
     await_admission: bool = option(
-        False, parse_bool, "Start even if no member has the node key yet, and wait until one does."
+        False, parse_bool, "Start even if the node key is not registered on the chain yet, and wait until it is."
     )
     """See docs/start/join.md, "Join a chain"."""
     initial_sync: str = option(
-        "blocks", parse_choice("blocks", "snapshot"), "blocks | snapshot: what to fetch into an empty data directory."
+        "blocks", parse_choice("blocks", "snapshot"), "blocks | snapshot: how to initialise an empty data directory."
     )
     """See docs/start/join.md, "Join by a snapshot"."""
     retention: int | None = option(
         None, parse_duration, "Archive and drop blocks older than this, e.g. 400d.", default_text="keep all"
     )
-    """Hours are written as ``36h``. See docs/operate/archive.md, "Keep a year, archive the rest"."""
+    """For hours, use e.g. ``36h``. See docs/operate/archive.md, "Keep a year, archive the rest"."""
     archive: str = option(
-        "", parse_text, "Directory or store for dropped blocks, such as s3://bucket.", default_text="archive in --data"
+        "",
+        parse_text,
+        "Directory or object store for archived blocks, e.g. s3://bucket.",
+        default_text="archive in --data",
     )
     records_retention: int | None = option(
-        None, parse_duration, "Drop older partitions from the table of records, e.g. 90d.", default_text="keep all"
+        None,
+        parse_duration,
+        "Drop partitions older than this from the records table, e.g. 90d.",
+        default_text="keep all",
     )
     """See docs/settle/records.md, "Retention"."""
     records_archive: str = option(
-        "", parse_text, "Directory or store for copies of closed partitions, e.g. s3://bucket/calls."
+        "", parse_text, "Directory or object store for copies of closed partitions, e.g. s3://bucket/calls."
     )
     """See docs/settle/records.md, "Retention"."""
     scrub_interval: int = option(
-        30 * DAY_MS, parse_duration, "How often to read and verify everything on the disk.", default_text="30d"
+        30 * DAY_MS, parse_duration, "How often to read and verify all stored data.", default_text="30d"
     )
     """See docs/operate/troubleshooting.md, "The store is damaged"."""
     rebuild: str = option(
         "yes",
         parse_choice("yes", "keep", "no"),
-        "yes | keep | no: rebuild a damaged index from peers; keep also saves the damaged one.",
+        (
+            "yes | keep | no: whether to rebuild a damaged index from peers; keep also saves a copy of the "
+            "damaged index."
+        ),
     )
     """See docs/operate/troubleshooting.md, "The store is damaged"."""
-    listen: Address = option(Address("127.0.0.1", 9090), parse_address, "HOST:PORT for peers.")
+    listen: Address = option(Address("127.0.0.1", 9090), parse_address, "HOST:PORT to listen on for peers.")
     """Port 0 selects a free port."""
     api: Address = option(Address("127.0.0.1", 8080), parse_address, "HOST:PORT of the API and the explorer.")
     """Port 0 selects a free port."""
     public_api: Address | None = option(
-        None, parse_address, "HOST:PORT of a restricted API for customers and the internet."
+        None, parse_address, "HOST:PORT of a restricted API that can be exposed to customers and the internet."
     )
     """Port 0 selects a free port and prints it. See docs/operate/network.md, "The address for customers"."""
     trusted_proxies: tuple[IPv4Network | IPv6Network, ...] = option(
@@ -215,15 +230,15 @@ class NodeConfig:
     """The node trusts their ``X-Forwarded-For`` header for the client's address. The default is
     ``127.0.0.0/8,::1``.
     """
-    peers: tuple[str, ...] = option((), _parse_peers, "ws://HOST:PORT of peers to connect to, separated by commas.")
-    """Use ``wss://`` for TLS. Further peers are learned from these."""
+    peers: tuple[str, ...] = option((), _parse_peers, "Peers to connect to (ws://HOST:PORT), separated by commas.")
+    """Use ``wss://`` for TLS. The node discovers other peers through them."""
     endpoint: str = option("", _parse_endpoint, "Address that peers should use, if it differs from --listen.")
-    """``none`` if they cannot reach this node: docs/operate/network.md, "Nodes that can only dial out"."""
+    """Use ``none`` if peers cannot reach this node. See docs/operate/network.md, "Nodes that can only dial out"."""
     submit_key: Path | None = option(
-        None, parse_path, "PEM file of the key that signs records submitted here.", secret=True
+        None, parse_path, "PEM file of the key that signs records submitted to this node.", secret=True
     )
     """It must have the ``submit`` role."""
-    member_secret: Path | None = option(None, parse_path, "File with the member's secret.", secret=True)
+    member_secret: Path | None = option(None, parse_path, "File containing the member secret.", secret=True)
     """Used for call commitments and the vault."""
     region: str = option("", parse_country_code, _REGION)
     """For calls in progress, the default is the country in which you serve numbers, if there is only one. See
@@ -231,73 +246,75 @@ class NodeConfig:
     """
     tokens: Path | None = option(None, parse_path, "JSON file of API tokens, created with ledgerctl token new.")
     """Without it, all submissions are refused."""
-    allowed_hosts: tuple[str, ...] = option(
-        (), parse_list, "Host names under which the API may be used, besides loopback."
-    )
+    allowed_hosts: tuple[str, ...] = option((), parse_list, "Host names that the API accepts, in addition to loopback.")
     """Ports are ignored."""
     tls_certificate: Path | None = option(
         None, parse_path, "PEM certificate for connections from peers.", reloadable=True
     )
     """Peers then use ``wss://``. It may be self-signed, because the handshake binds it to the node key."""
-    tls_key: Path | None = option(None, parse_path, "PEM key of that certificate.", secret=True, reloadable=True)
-    allow_plaintext: bool = option(False, parse_bool, "Allow peers on other machines without TLS.")
-    """Only for encrypted tunnels."""
+    tls_key: Path | None = option(
+        None, parse_path, "PEM file of the TLS certificate's private key.", secret=True, reloadable=True
+    )
+    allow_plaintext: bool = option(False, parse_bool, "Allow connections to peers on other machines without TLS.")
+    """Use this only over an encrypted tunnel."""
     log_level: str = option("info", parse_choice(*_LOG_LEVEL.split(" | ")), _LOG_LEVEL, reloadable=True)
     log_format: str = option("auto", parse_choice(*_LOG_FORMAT.split(" | ")), _LOG_FORMAT, reloadable=True)
-    """``auto`` is text on a terminal and JSON otherwise."""
-    dev: bool = option(False, parse_bool, "Run a development chain of one node, with new keys and a token.")
-    """Also allows the development keys."""
+    """``auto`` uses text on a terminal and JSON otherwise."""
+    dev: bool = option(False, parse_bool, "Run a single-node development chain, with generated keys and a token.")
+    """Also allows the published development keys to be used."""
     energy: Mapping[str, Any] = option({}, parse_table)
     """See docs/reference/configuration.md, "Energy"."""
     sensitive: Mapping[str, Any] = option({}, parse_table)
     """Calls whose caller and callee are never stored. See docs/operate/privacy.md, "Sensitive calls"."""
     calls_api: Address | None = option(
-        None, parse_address, "HOST:PORT where proxies announce calls and ask for verdicts, besides the API."
+        None, parse_address, "Additional HOST:PORT where proxies announce calls and request verdicts."
     )
-    """A separate process serves it, even while the node is busy with records. Port 0 selects a free port and prints
-    it. See docs/connect/calls.md.
+    """It is served by a separate process, so it responds even while the node is busy with records. Port 0 selects a
+    free port and prints it. See docs/connect/calls.md.
     """
     calls_listen: Address | None = option(
         None, parse_address, "HOST:PORT where other members' nodes report calls.", default_text="a free port"
     )
-    """The default is at the host of ``listen`` and changes with each start. Behind a firewall, choose a port and open
-    it: docs/operate/network.md, "Ports to open".
+    """By default, the node uses the host of ``listen`` and a different port at each start. Behind a firewall, choose a
+    port and open it. See docs/operate/network.md, "Ports to open".
     """
     refuse_calls: tuple[str, ...] = option(
         (),
         parse_choices("contradicted", "altered", "unknown", *_WARNINGS),
-        "Reasons for proxies to refuse a call, e.g. contradicted,altered,pumped.",
+        "Reasons for which proxies should refuse a call, e.g. contradicted,altered,pumped.",
     )
-    """Takes the verdicts ``contradicted``, ``altered`` and ``unknown`` (docs/develop/api.md, "Call verification") and
-    the reasons of warnings (docs/operate/numbers.md).
+    """Accepts the verdicts ``contradicted``, ``altered`` and ``unknown`` (docs/develop/api.md, "Call verification")
+    and the warning reasons (docs/operate/numbers.md).
     """
     number_status: str = option(
-        "", parse_text, "CSV file, SQLite database or http://... that says which numbers can only call through you."
+        "",
+        parse_text,
+        ("CSV file, SQLite database or HTTP URL that lists the numbers that can only place calls through you."),
     )
     """Without it, no call from your numbers is refused as forged. See
     docs/operate/numbers.md, "Which numbers can only call through you".
     """
     stir_roots: Path | None = option(
-        None, parse_path, "PEM file of the authorities whose signatures (STIR) prove a caller's number."
+        None, parse_path, "PEM file of the STIR certificate authorities trusted to attest caller numbers."
     )
     """See docs/connect/calls.md, "Calls from other networks"."""
     stir_key: Path | None = option(None, parse_path, "PEM file of the key that signs your calls (STIR).", secret=True)
     """See docs/connect/calls.md, "Calls from other networks"."""
-    stir_certificate: str = option("", parse_text, "HTTPS URL where other networks fetch that key's certificate.")
+    stir_certificate: str = option("", parse_text, "HTTPS URL from which other networks fetch your STIR certificate.")
     """Required with ``stir_key``."""
     stir_cps_list: Path | None = option(
         None, parse_path, "JSON file that maps called numbers to STIR call placement services."
     )
-    """For networks that drop them, see docs/connect/calls.md, "Signatures that get lost"."""
+    """For networks that drop STIR signatures in transit. See docs/connect/calls.md, "Signatures that get lost"."""
     stir_cps_listen: Address | None = option(
         None, parse_address, "HOST:PORT where other networks post STIR signatures of calls to your numbers."
     )
     """Requires ``stir_roots``, ``tls_certificate`` and ``tls_key``."""
     certificate_keys: tuple[str, ...] = option(
-        (), parse_key_ids, "Ids of the submit keys that may sign number certificates."
+        (), parse_key_ids, "IDs of the submit keys that may sign number certificates."
     )
-    """As ``ledgerctl key list`` shows them; without this option, no key may. Use the same value on all your nodes. See
-    docs/connect/own-number.md.
+    """Use the IDs shown by ``ledgerctl key list``. By default, no key may sign them. Use the same value on all your
+    nodes. See docs/connect/own-number.md.
     """
     revoked_certificates: Path | None = option(
         None, parse_path, "File that lists revoked number certificates and phone links."
@@ -305,50 +322,58 @@ class NodeConfig:
     """Changes apply without a restart. Keep the same list on all your nodes. See
     docs/connect/own-number.md, "Revoke a link".
     """
-    phone_url: str = option("", parse_text, "wss://HOST:PORT of your SIP proxy for telephones in browsers.")
-    """For example ``wss://phone.alpha.example/sip``. Pages of this node may connect to it. See docs/connect/phone.md.
+    phone_url: str = option("", parse_text, "wss://HOST:PORT of your SIP proxy for browser phones.")
+    """For example, ``wss://phone.alpha.example/sip``. The node's web pages are allowed to connect to it. See
+    docs/connect/phone.md.
     """
-    phone_address: str = option("", parse_text, "HOST:PORT at which others call these telephones through that proxy.")
+    phone_address: str = option("", parse_text, "HOST:PORT at which that SIP proxy accepts calls to browser phones.")
     """Required with ``phone_url``."""
-    phone_secret: Path | None = option(None, parse_path, "File with the secret that proxy and node share.", secret=True)
-    """Both compute the telephones' passwords from it. Required with ``phone_url``; ``ledgerctl keygen --secret FILE``
-    creates one.
+    phone_secret: Path | None = option(
+        None, parse_path, "File containing the secret shared by the SIP proxy and the node.", secret=True
+    )
+    """Both derive the phones' passwords from it. Required with ``phone_url``; create it with
+    ``ledgerctl keygen --secret FILE``.
     """
     agent_spool: Path | None = option(
         None, parse_path, "Run an agent in this process, with this spool directory.", secret=True
     )
     """See docs/connect/agent.md."""
-    agent_listen: Address = option(Address("127.0.0.1", 8090), parse_address, "HOST:PORT of that agent.")
+    agent_listen: Address = option(Address("127.0.0.1", 8090), parse_address, "HOST:PORT of the built-in agent.")
     """Port 0 selects a free port and prints it."""
     checkpoint_key: Path | None = option(
-        None, parse_path, "PEM file of the key that signs /checkpoint, from ledgerctl keygen --log.", secret=True
+        None,
+        parse_path,
+        "PEM file of the key that signs /checkpoint; create it with ledgerctl keygen --log.",
+        secret=True,
     )
     """See docs/audit/transparency-log.md."""
     witnesses: tuple[str, ...] = option((), parse_list, "Verifier keys of witnesses, separated by commas.")
     """``/checkpoint`` shows their cosignatures."""
     sources: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
-    """Tables ``[sources.NAME]`` of the agent that ``agent_spool`` runs, see docs/connect/agent.md, "Options"."""
+    """``[sources.NAME]`` tables for the built-in agent (``agent_spool``). See docs/connect/agent.md, "Options"."""
     watch: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
-    """Tables ``[watch.NAME]`` of that agent."""
+    """``[watch.NAME]`` tables for the built-in agent."""
     publish_to: TopicAddress | None = option(
         None, parse_topic_address, "Kafka topic for final records: kafka://HOST:PORT/TOPIC."
     )
     """Each record is published with its receipt. See docs/connect/kafka.md, "Final records"."""
     publish_records: str = option(
-        "own", parse_choice("own", "all"), "own | all: publish this member's records or everybody's."
+        "own", parse_choice("own", "all"), "own | all: publish only this member's records, or those of all members."
     )
     publish_begin: str = option(
-        "start", parse_choice("start", "end"), "start | end: publish or skip records that are final at the first start."
+        "start",
+        parse_choice("start", "end"),
+        "start | end: on the first start, publish or skip records that are already final.",
     )
-    publish_fields: str = option("", parse_text, "Private fields to publish, such as caller,call_id; or all.")
+    publish_fields: str = option("", parse_text, "Private fields to publish, e.g. caller,call_id, or all.")
     kafka_config: Path | None = option(
         None, parse_path, "The Kafka cluster's client.properties file, for TLS and passwords.", secret=True
     )
-    """For ``publish_to``, and for topics that the agent in this process reads. See
+    """Used for ``publish_to``, and for topics that the built-in agent reads. See
     docs/connect/kafka.md, "TLS and passwords".
     """
     settle_folder: Path | None = option(
-        None, parse_path, "Directory of ledger-settle run, whose results the API and the explorer show."
+        None, parse_path, "Data directory of ledger-settle run. The API and the explorer show its results."
     )
     """See docs/operate/settlement-service.md, "In the browser"."""
 
@@ -362,10 +387,13 @@ class AgentConfig:
     listen beyond loopback.
     """
     spool: Path = option(
-        Path("ledger-agent-spool"), parse_path, "The agent's directory; nothing else may write there.", secret=True
+        Path("ledger-agent-spool"),
+        parse_path,
+        "The agent's spool directory. No other program may write to it.",
+        secret=True,
     )
-    """It contains personal data: use mode 0700 and an encrypted disk. Each agent needs its own; a second agent is
-    refused.
+    """It contains personal data, so use mode 0700 and an encrypted disk. Each agent needs its own directory; a second
+    agent refuses to start.
     """
     from_: TopicAddress | DatabaseAddress | None = option(
         None,
@@ -374,9 +402,11 @@ class AgentConfig:
     )
     """See docs/connect/kafka.md and docs/connect/databases.md."""
     source: str = option(
-        "", parse_text, "With --from: the platform that writes the CDRs to a topic, or your own mapping of a table."
+        "",
+        parse_text,
+        ("With --from: the platform that writes CDRs to the topic, or your own mapping for a database table."),
     )
-    """Databases of known platforms need none. See docs/connect/mapping.md."""
+    """Not needed for the databases of supported platforms. See docs/connect/mapping.md."""
     kafka_config: Path | None = option(
         None, parse_path, "The Kafka cluster's client.properties file, for TLS and passwords.", secret=True
     )
@@ -389,71 +419,75 @@ class AgentConfig:
     hep: Address | None = option(None, parse_address, "HOST:PORT where SIP servers mirror their traffic (HEP).")
     """UDP and TCP. See docs/connect/hep.md."""
     hep_senders: tuple[IPv4Network | IPv6Network, ...] = option(
-        (), parse_networks, "With --hep: addresses of these servers, such as 192.0.2.10,10.0.0.0/8."
+        (), parse_networks, "With --hep: addresses of the SIP servers, e.g. 192.0.2.10,10.0.0.0/8."
     )
     hep_key_file: Path | None = option(
-        None, parse_path, "With --hep: file with the authentication key of senders.", secret=True
+        None, parse_path, "With --hep: file containing the senders' authentication key.", secret=True
     )
-    """Any address may send with this key."""
-    nodes: tuple[str, ...] = option((), _parse_nodes, "http://HOST:PORT of nodes' APIs, separated by commas.")
-    """Required. They are tried in this order, starting with the one that answered last."""
+    """Packets with this key are accepted from any address."""
+    nodes: tuple[str, ...] = option(
+        (), _parse_nodes, "API addresses of the nodes (http://HOST:PORT), separated by commas."
+    )
+    """Required. They are tried in order, starting with the one that responded last."""
     genesis: Path | None = option(None, parse_path, "The chain's genesis file.")
-    """Required. The agent applies its rules and its record window before it signs."""
-    member: str = option("", parse_text, "Member that the submit key belongs to, if the genesis file lacks the key.")
+    """Required. The agent applies the chain's rules and record window before it signs."""
+    member: str = option("", parse_text, "Member that owns the submit key, if the key is not in the genesis file.")
     """Needed if the key was added to the chain after genesis."""
     submit_key: Path | None = option(None, parse_path, "PEM file of the key that signs records.", secret=True)
     """Required. It must have the ``submit`` role."""
-    member_secret: Path | None = option(None, parse_path, "File with the member's secret.", secret=True)
+    member_secret: Path | None = option(None, parse_path, "File containing the member secret.", secret=True)
     """Required."""
     vault: Path | None = option(
-        None, parse_path, "Directory of private fields.", default_text="vault in --spool", secret=True
+        None, parse_path, "Directory in which private fields are stored.", default_text="vault in --spool", secret=True
     )
-    """Also has the records that are not final yet. Back it up: it outlives the calls."""
+    """It also contains the records that are not final yet. Back it up, because it holds long-term data."""
     leg: str = option(
         "originating",
         parse_choice(*(leg.name.lower() for leg in Leg)),
-        "originating | terminating | transit: the side of the calls that the proxy serves.",
+        "originating | terminating | transit: the call leg that the proxy handles.",
     )
-    """If it serves both, the platform's page says how they are told apart."""
+    """If the proxy handles both sides, see the platform's page for how they are distinguished."""
     service: str = option(
         "voice",
         parse_choice(*(service.name.lower() for service in Service)),
         "Service type of calls whose CDRs do not specify one.",
     )
     region: str = option("", parse_country_code, _REGION)
-    """Emergency numbers are then not recognised either, and the log and ``ledgerctl doctor`` warn of ``numbers in
-    national form``: these calls are found only as the platform wrote the number. See
+    """Without it, emergency numbers are not recognised either, and the log and ``ledgerctl doctor`` warn of ``numbers
+    in national form``. These calls can only be found by the number exactly as the platform wrote it. See
     docs/operate/privacy.md, "Numbers without a country".
     """
-    token_file: Path | None = option(None, parse_path, "File with the token for the nodes.", secret=True)
+    token_file: Path | None = option(
+        None, parse_path, "File containing the token used to access the nodes.", secret=True
+    )
     ca_file: Path | None = option(None, parse_path, "Trust only these certificate authorities for HTTPS nodes.")
-    """A PEM file; without it, those of the system are trusted."""
-    ingest_tokens: Path | None = option(None, parse_path, "JSON file of the tokens with which proxies submit CDRs.")
+    """A PEM file. By default, the system's certificate authorities are trusted."""
+    ingest_tokens: Path | None = option(None, parse_path, "JSON file of the tokens that proxies use to submit CDRs.")
     links: Path | None = option(
-        None, parse_path, "File that ledger-settle keeps, to mark calls with partners.", secret=True
+        None, parse_path, "Link key file from ledger-settle, used to mark calls with partners.", secret=True
     )
     """See docs/connect/agent.md, "Calls with partners"."""
     links_on: str = option("partners", parse_choice("partners", "all"), "partners | all: which records to mark.")
-    """With ``all``, other members cannot tell which records are of calls with partners."""
-    reserve_mib: int = option(64, parse_count, "MiB to leave free on the disk.")
-    """With less, CDRs are answered with 507 and stay with the proxy."""
+    """With ``all``, other members cannot tell which records belong to calls with partners."""
+    reserve_mib: int = option(64, parse_count, "Disk space to keep free, in MiB.")
+    """Below this limit, the agent rejects CDRs with HTTP 507 and the proxy keeps them."""
     incomplete_call_timeout_s: int = option(86_400, parse_count, "Seconds to wait for the missing parts of a call.")
     """After that, the parts become dead letters."""
     log_level: str = option("info", parse_choice(*_LOG_LEVEL.split(" | ")), _LOG_LEVEL, reloadable=True)
     log_format: str = option("auto", parse_choice(*_LOG_FORMAT.split(" | ")), _LOG_FORMAT, reloadable=True)
-    """``auto`` is text on a terminal and JSON otherwise. No log line contains a field of a CDR."""
+    """``auto`` uses text on a terminal and JSON otherwise. CDR fields are never logged."""
     energy: Mapping[str, Any] = option({}, parse_table)
-    """How to calculate the energy of a call, see docs/reference/energy.md."""
+    """Settings for calculating the energy of a call. See docs/reference/energy.md."""
     sensitive: Mapping[str, Any] = option({}, parse_table)
     """Calls whose caller and callee are never stored. See docs/operate/privacy.md, "Sensitive calls"."""
     sources: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
-    """Tables ``[sources.NAME]``: options of each platform's adapter, and ``join_wait_s``."""
+    """``[sources.NAME]`` tables: options for each platform's adapter, and ``join_wait_s``."""
     watch: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
-    """Tables ``[watch.NAME]``: directories, files, topics and databases to read CDRs from, see
+    """``[watch.NAME]`` tables: directories, files, topics and databases to read CDRs from. See
     docs/connect/agent.md, "Watched files".
     """
     partners: Mapping[str, Mapping[str, Any]] = option({}, parse_tables)
-    """Tables ``[partners.MEMBER]``: how calls with other carriers are recognised, see
+    """``[partners.MEMBER]`` tables: how calls with other carriers are recognised. See
     docs/connect/agent.md, "Calls with partners".
     """
 

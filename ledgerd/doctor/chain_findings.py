@@ -24,7 +24,7 @@ SILENT_BLOCKS: Final = 3
 """A producer's last known vote may be this many blocks old, because later blocks carry the votes for a block."""
 MISSED_MIN: Final = 3
 """Fewer missed slots in an epoch are not reported, because a restart causes them."""
-NO_TOLERANCE: Final = "but the chain tolerates no failure"
+NO_TOLERANCE: Final = "but the chain tolerates no failures"
 EXPIRES_SOON_MS: Final = 86_400_000
 ALLOWANCE_WARN_PERCENT: Final = 80
 ALLOWANCE_PARTS: Final = {"records": "records", "other": "encrypted messages and other data"}
@@ -44,9 +44,9 @@ def findings_of_chain(answers: Answers) -> Iterator[Finding]:
                 both,
                 conflict.what,
                 (
-                    "The histories conflict. Run ledger-verify compare with both addresses to see where they "
-                    "diverge and who signed both. Save the output, notify every member, and trust neither "
-                    "until this is resolved"
+                    "The histories conflict. Run ledger-verify compare with both addresses to see where "
+                    "they diverge and who signed both. Save the output, notify every member, and do not "
+                    "trust either node until this is resolved"
                 ),
             )
         else:
@@ -54,7 +54,10 @@ def findings_of_chain(answers: Answers) -> Iterator[Finding]:
                 "chain",
                 both,
                 f"could not confirm a common history: {conflict.what}",
-                "Run this again. If it persists, contact both operators and run ledger-verify compare",
+                (
+                    "Run this command again. If the problem persists, contact both operators and run "
+                    "ledger-verify compare"
+                ),
             )
     if best is None:
         return
@@ -73,7 +76,10 @@ def _check_identity(answers: Answers, best: NodeAnswers) -> Iterator[Finding]:
     if len(chains) > 1:
         what = "; ".join(f"{node.name} is on {chain_id[:16]}" for chain_id, node in sorted(chains.items()))
         yield bad(
-            "chain", "all", f"these nodes are on {len(chains)} chains: {what}", "Check the nodes of one chain at a time"
+            "chain",
+            "all",
+            f"these nodes are on {len(chains)} different chains: {what}",
+            "Check one chain's nodes at a time",
         )
     elif not answers.conflicts:
         yield good("chain", "all", f"chain {best.status.chain_name}, {best.status.chain_id[:16]}")
@@ -86,12 +92,14 @@ def _check_finality(answers: Answers, best: NodeAnswers) -> Finding:
             f"the chain starts in {duration_text(-status.slot * answers.slot_ms)}, according to its "
             "genesis; there are no blocks until then"
         )
-        return warn("finality", "chain", what, "Wait. Records submitted now expire after twelve hours")
+        return warn(
+            "finality", "chain", what, "Wait for the chain to start. Records submitted now expire after twelve hours"
+        )
     # At a node that is syncing, records may be pending that are final elsewhere.
     pools = [node.status.pool_records for node in answers.nodes if node.status.sync.state != "syncing"]
     pool = max(pools, default=0)
-    what = f"block {status.final.height:,} is final, begun {duration_text(status.final_age_ms)} ago; "
-    what += f"{format_count(pool, 'record')} wait" + ("s" if pool == 1 else "")
+    what = f"block {status.final.height:,} is final, created {duration_text(status.final_age_ms)} ago; "
+    what += f"{format_count(pool, 'record')} pending"
     # A node that is in step knows that its pending records have just arrived, or do not wait for votes.
     is_overdue = any(n.status.pool_records and n.status.sync.state in {"stalled", "alone"} for n in answers.nodes)
     limit_ms = (
@@ -100,8 +108,8 @@ def _check_finality(answers: Answers, best: NodeAnswers) -> Finding:
     if status.final_age_ms > limit_ms:
         full = [node.name for node in answers.nodes if node.status.is_disk_full]
         voters = best.producers.voting.producers if best.producers is not None else []
-        todo = f"Free some space at {', '.join(full)}" if full else "Start the producers that are not voting"
-        todo += ": records are stored and queued; no other action is needed"
+        todo = f"Free up disk space on {', '.join(full)}" if full else "Start the producers that are not voting"
+        todo += ". Records are stored and queued; no other action is needed"
         if not full and voters and all(_has_live_node(answers, voter.member_id) for voter in voters):
             todo = f"All producers are up. If no other check shows a cause, wait for {duration_text(limit_ms)}"
         return bad("finality", "chain", f"{what}: finality has stalled", todo)
@@ -116,7 +124,7 @@ def _check_votes(answers: Answers, best: NodeAnswers) -> Iterator[Finding]:
     if producers is None:
         return
     if not best.status.head.height:
-        yield good("votes", "chain", "no block yet to vote for")
+        yield good("votes", "chain", "there are no blocks to vote on yet")
         return
     # While nothing becomes final, producers that are up go on voting for new blocks.
     newest = max(best.status.final.height, best.status.head.height - 1)
@@ -137,8 +145,8 @@ def _check_votes(answers: Answers, best: NodeAnswers) -> Iterator[Finding]:
     for member_id, what in silent:
         bears = _describe_tolerance(tolerated - len(silent))
         todo = (
-            "Ask the member to check that its node is up, connected and able to sign. Meanwhile, do not stop "
-            "any other producer"
+            "Ask the member to check that its node is up, connected and able to sign. Meanwhile, do not "
+            "stop any other producer"
         )
         level = bad if len(silent) >= max(tolerated, 1) else warn
         yield level("votes", member_id, f"{what}; {bears}", todo)
@@ -147,21 +155,27 @@ def _check_votes(answers: Answers, best: NodeAnswers) -> Iterator[Finding]:
             "votes",
             ", ".join(unheard),
             "no vote seen since the queried nodes started",
-            ("Retry in a minute, or query more nodes: a node that has just started only knows the votes of a quorum"),
+            (
+                "Retry in a minute, or query more nodes. A node that has just started has only seen the "
+                "votes of a quorum"
+            ),
         )
     # A chain with a single producer is a trial, where nobody expects fault tolerance.
     if not silent and not unheard and not tolerated and voters > 1:
-        what = f"all {format_count(voters, 'producer')} vote, {NO_TOLERANCE}"
+        what = f"all {format_count(voters, 'producer')} are voting, {NO_TOLERANCE}"
         todo = (
-            "If one goes down, finality stops for everyone. Have members stand for a seat until there are "
-            "four producers"
+            "If one goes down, finality stops for everyone. Ask members to stand for a seat until there "
+            "are four producers"
         )
         yield warn("votes", "chain", what, todo)
     elif not silent and not unheard:
         yield good(
             "votes",
             "chain",
-            (f"all {format_count(voters, 'producer')} vote; the chain tolerates {format_count(tolerated, 'failure')}"),
+            (
+                f"{voters} of {format_count(voters, 'producer')} voting; the chain tolerates "
+                f"{format_count(tolerated, 'failure')}"
+            ),
         )
 
 
@@ -174,22 +188,22 @@ def _check_next_election(best: NodeAnswers) -> Iterator[Finding]:
     count = min(standing, producers.producer_count)
     tolerated = max(0, faults_tolerated(count))
     if tolerated < producers.faults_tolerated:
-        bears = format_count(tolerated, "failure") if tolerated else "no failure"
+        bears = format_count(tolerated, "failure") if tolerated else "no failures"
         what = (
-            f"{format_count(count, 'producer')} will be left after the next election, and the chain then "
-            f"tolerates {bears}"
+            f"{format_count(count, 'producer')} will be left after the next election, and the chain will "
+            f"then tolerate {bears}"
         )
-        todo = "Have members stand for a seat before then: docs/operate/members.md, Stand for a seat"
+        todo = "Ask members to stand for a seat before then. See docs/operate/members.md, Stand for a seat"
         yield warn("votes", "chain", what, todo)
 
 
 def _describe_tolerance(left: int) -> str:
     if left < 0:
-        return "too many are silent for blocks to become final"
+        return "too few producers are voting for blocks to become final"
     return (
         f"the chain tolerates {format_count(left, 'more failure')}"
         if left
-        else "the chain tolerates no further failure"
+        else "the chain tolerates no further failures"
     )
 
 
@@ -216,10 +230,10 @@ def _check_slots(best: NodeAnswers) -> Iterator[Finding]:
         yield warn(
             "slots",
             seat.member_id,
-            f"missed {seat.missed:,} of {format_count(seat.missed + seat.sealed, 'slot')} of this epoch",
+            f"missed {seat.missed:,} of {format_count(seat.missed + seat.sealed, 'slot')} in this epoch",
             (
-                "Check that its node is up and in sync, and its clock correct. A producer that misses more "
-                "than half ranks last in the next election"
+                "Check that the member's node is up and in sync, and that its clock is correct. A "
+                "producer that misses more than half of its slots ranks last in the next election"
             ),
         )
     if not missing:
@@ -246,14 +260,14 @@ def _check_versions(answers: Answers) -> Iterator[Finding]:
         rule_sets.setdefault(node.status.rule_set, []).append(node.name)
     if len(rule_sets) > 1:
         what = "; ".join(f"{rules[:16]} at {', '.join(names)}" for rules, names in sorted(rule_sets.items()))
-        todo = "They validate records differently: install the release that the chain's members use"
+        todo = "These nodes validate records differently. Install the release that the chain's members use"
         yield bad("versions", "all", f"rules differ: {what}", todo)
     if len(versions) > 1:
         what = "; ".join(f"{version} at {', '.join(sorted(names))}" for version, names in sorted(versions.items()))
-        yield warn("versions", "all", f"programs differ: {what}", "Finish the upgrade, one node at a time")
+        yield warn("versions", "all", f"versions differ: {what}", "Finish the upgrade, one node at a time")
     elif len(rule_sets) == 1:
         (version,) = versions
-        yield good("versions", "all", f"{version} and the same rules everywhere")
+        yield good("versions", "all", f"all nodes run {version} with the same rules")
 
 
 def _check_governance(best: NodeAnswers) -> Iterator[Finding]:
@@ -265,11 +279,16 @@ def _check_governance(best: NodeAnswers) -> Iterator[Finding]:
     renewed = {key.member_id for key in keys if key.standing == "active" and "node" in key.roles}
     for key in keys:
         if key.standing == "retiring":
-            what, todo = f"its key {key.key_id[:8]} is being retired but is still in use", "Keep both keys on its node"
+            what, todo = (
+                f"key {key.key_id[:8]} is being retired but is still in use",
+                "Keep both keys on the member's node",
+            )
             if key.member_id not in renewed:
                 what += ", and the member has no other node key"
-                todo = "To add one, see docs/operate/keys.md, Change a node key. Leave its node running"
-            found.append(warn("governance", key.member_id, what, f"{todo} until ledgerctl key list says revoked"))
+                todo = "To add one, see docs/operate/keys.md, Change a node key. Leave the node running"
+            found.append(
+                warn("governance", key.member_id, what, f"{todo} until ledgerctl key list shows the key as revoked")
+            )
     yield from found or [good("governance", "chain", "no open proposals, ejected members or retiring keys")]
 
 
@@ -281,10 +300,10 @@ def _check_allowances(best: NodeAnswers) -> Iterator[Finding]:
         for part, use in parts.items():
             if use.used_bytes * 100 >= use.limit_bytes * ALLOWANCE_WARN_PERCENT:
                 used, limit = megabytes_text(use.used_bytes), megabytes_text(use.limit_bytes)
-                what = f"it has used {used} of {limit} for {ALLOWANCE_PARTS[part]} today"
+                what = f"the member has used {used} of {limit} for {ALLOWANCE_PARTS[part]} today"
                 todo = (
                     "If this is normal traffic, vote for a larger allowance. Otherwise check for a "
-                    "stolen submit key: docs/operate/runbook.md"
+                    "stolen submit key. See docs/operate/runbook.md"
                 )
                 found.append(warn("allowance", member_id, what, todo))
     if allowances:
@@ -295,7 +314,7 @@ def _check_proposals(best: NodeAnswers) -> Iterator[Finding]:
     for each in best.proposals or ():
         left_ms = each.proposal.expires_ms - best.status.now_ms
         about, lacks = f"proposal {each.proposal_id[:8]}", each.weight_needed - each.weight
-        what = f"by {each.proposer}, lacks weight {lacks:,}, expires in {duration_text(max(0, left_ms))}"
+        what = f"proposed by {each.proposer}, needs {lacks:,} more weight, expires in {duration_text(max(0, left_ms))}"
         if left_ms < EXPIRES_SOON_MS:
             todo = "See ledgerctl proposals. Approve it in time, or let it expire and propose it again"
             yield warn("governance", about, what, todo)
@@ -313,13 +332,15 @@ def _check_decisions(best: NodeAnswers) -> Iterator[Finding]:
         assert decided is not None
         about, lacks = f"decision {each.decision_id[:8]}", -(-2 * decided.weight // 3) - each.weight
         if lacks > 0:
-            yield good("governance", about, f"on the rules, lacks weight {lacks:,}")
+            yield good("governance", about, f"the rule change needs {lacks:,} more weight")
         elif each.not_able:
             names = ", ".join(each.not_able)
-            todo = "Their nodes will stop when it takes effect: have them upgraded to the newest release first"
-            yield warn("governance", about, f"on the rules, is approved; may not be supported by: {names}", todo)
+            todo = (
+                "Their nodes will stop when it takes effect. Ask these members to upgrade to the newest release first"
+            )
+            yield warn("governance", about, f"the rule change is approved, but may not be supported by: {names}", todo)
         else:
-            yield good("governance", about, "on the rules, is approved, and all voters support it")
+            yield good("governance", about, "the rule change is approved, and all voters support it")
 
 
 def _check_members(producers: Producers) -> Iterator[Finding]:
@@ -327,8 +348,11 @@ def _check_members(producers: Producers) -> Iterator[Finding]:
         yield warn(
             "governance",
             struck.member_id,
-            "it was proven faulty and is ejected until readmitted",
-            "ledgerctl evidence shows what it signed; docs/operate/troubleshooting.md, A producer was ejected",
+            "the member was proven faulty and is ejected until readmitted",
+            (
+                "Run ledgerctl evidence to see what it signed. See docs/operate/troubleshooting.md, A "
+                "producer was ejected"
+            ),
         )
 
 
@@ -336,11 +360,9 @@ def _check_set_change(best: NodeAnswers, producers: Producers) -> Iterator[Findi
     if producers.pending is None or best.pending_since_ms is None:
         return
     since_ms = max(0, best.status.now_ms - best.pending_since_ms)
-    what = (
-        f"a change of the voting set was scheduled in block {producers.pending.height:,}, {duration_text(since_ms)} ago"
-    )
+    what = f"a voting set change was scheduled in block {producers.pending.height:,}, {duration_text(since_ms)} ago"
     if since_ms > CHANGE_WARN_MS:
-        todo = "A quorum of the old set and of the new one must vote: ledgerctl producers shows both"
-        yield (bad if since_ms > CHANGE_BAD_MS else warn)("governance", "chain", f"{what}, and is not final", todo)
+        todo = "A quorum of both the old and the new set must vote. Run ledgerctl producers to see both sets"
+        yield (bad if since_ms > CHANGE_BAD_MS else warn)("governance", "chain", f"{what}, and is not final yet", todo)
     else:
         yield good("governance", "chain", what)

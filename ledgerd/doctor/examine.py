@@ -33,15 +33,15 @@ _SIP_FINDINGS: Final = (
         "unmatched",
         "SIP message",
         "matched no call",
-        "Check that the servers mirror both directions and are all senders",
+        "Check that the servers mirror both directions and are all listed in senders",
     ),
     ("uncertain", "record", "marked as uncertain", "The `uncertain` field of each CDR gives the reason"),
-    ("guessed_ends", "call", "ended by a guess", "Check that BYE requests pass through a mirroring server"),
+    ("guessed_ends", "call", "with an estimated end time", "Check that BYE requests pass through a mirroring server"),
     (
         "late_byes",
         "BYE",
-        "arrived after the record",
-        "These records are too short; compare them with the platform's CDRs",
+        "arrived after the call was recorded",
+        "The recorded durations are too short; compare them with the platform's CDRs",
     ),
     (
         "twins",
@@ -77,21 +77,22 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[Finding]:
         yield bad(
             "agent",
             about,
-            "it is refusing CDRs: its disk is nearly full",
-            "Free some disk space; the proxies keep their CDRs",
+            "the agent is refusing CDRs because its disk is nearly full",
+            "Free up disk space. The proxies keep their CDRs in the meantime",
         )
     elif health.status != "ok":
-        todo = "Check its log. It will exit with status 1 and must be restarted; nothing is lost"
-        yield bad("agent", about, f"it reports {health.status}: one of its components has stopped", todo)
+        todo = "Check the agent's log. It will exit with status 1 and must be restarted; nothing is lost"
+        yield bad("agent", about, f"the agent reports {health.status}: one of its components has stopped", todo)
     if agent.failing_watches:
         errors = [watch.error for name, watch in health.watches.items() if name in agent.failing_watches]
         todo = (
-            "; ".join(filter(None, errors)) or "Check its log for a missing directory, wrong permissions or a full disk"
+            "; ".join(filter(None, errors))
+            or "Check the agent's log for a missing directory, wrong permissions or a full disk"
         )
         yield bad(
             "agent",
             about,
-            f"nothing can be read from {', '.join(f'watch.{name}' for name in agent.failing_watches)}",
+            f"cannot read from {', '.join(f'watch.{name}' for name in agent.failing_watches)}",
             todo,
         )
     yield from _check_topics(agent)
@@ -99,40 +100,53 @@ def findings_of_agent(agent: AgentAnswers) -> Iterator[Finding]:
     yield from _check_mirrored_calls(agent)
     yield from _check_tables(agent)
     yield from _check_durations(agent)
+    yield from _check_storage_and_delivery(agent)
+
+
+def _check_storage_and_delivery(agent: AgentAnswers) -> Iterator[Finding]:
+    """Yield the findings about an agent's vault, backlog, dead letters and free space."""
+    health, about = agent.health, f"agent {agent.url}"
     if agent.metrics_fault:
-        what = f"its metrics cannot be read ({agent.metrics_fault}), so vault and file problems are not shown here"
-        yield warn("agent", about, what, f"Open {agent.url}/metrics, and see its log")
+        what = (
+            f"the agent's metrics cannot be read ({agent.metrics_fault}), so vault and file problems are not shown here"
+        )
+        yield warn("agent", about, what, f"Open {agent.url}/metrics, and check the agent's log")
     if agent.vault_damaged:
         todo = (
-            "Its log names them. Restore the vault from a backup: docs/operate/troubleshooting.md, The store is damaged"
+            "The agent's log has the details. Restore the vault from a backup. See "
+            "docs/operate/troubleshooting.md, The store is damaged"
         )
-        yield warn("agent", about, f"{format_count(agent.vault_damaged, 'place')} in its vault cannot be read", todo)
+        yield warn("agent", about, f"the vault is damaged in {format_count(agent.vault_damaged, 'place')}", todo)
     backlog = (
-        f"{format_count(health.backlog, 'document')} not final, the oldest for {duration_text(health.oldest_age_ms)}"
+        f"{format_count(health.backlog, 'document')} not final, the oldest waiting for "
+        f"{duration_text(health.oldest_age_ms)}"
     )
     if health.oldest_age_ms > BACKLOG_AGE_WARN_MS:
         level = bad if health.oldest_age_ms > BACKLOG_AGE_BAD_MS else warn
         yield level(
-            "agent", about, backlog, "Check finality and its connection to the nodes. The calls wait on its disk"
+            "agent",
+            about,
+            backlog,
+            "Check finality and the agent's connection to the nodes. The calls stay queued on its disk",
         )
     yield from _check_time_left(agent)
     if health.nodes_failing:
-        todo = "Check its log for the nodes and the cause. Undelivered records stay on its disk"
+        todo = "Check the agent's log for the affected nodes and the cause. Undelivered records stay on its disk"
         yield warn("agent", about, f"delivery to {format_count(health.nodes_failing, 'node')} is failing", todo)
     if health.dead_letters:
-        todo = "ledger-agent dead list shows the reason for each"
+        todo = "Run ledger-agent dead list to see the reason for each"
         yield warn("agent", about, f"{format_count(health.dead_letters, 'dead letter')}", todo)
     if health.unread_numbers:
-        what = f"{format_count(health.unread_numbers, 'call')} with a national number of an unknown country"
+        what = f"{format_count(health.unread_numbers, 'call')} with a national number whose country is unknown"
         todo = (
-            "Set its region option to the country of its platforms, e.g. GB; otherwise these calls are "
-            "hard to find and erase"
+            "Set the agent's region option to the country of its platforms, e.g. GB; otherwise these "
+            "calls are hard to find and erase"
         )
         yield warn("agent", about, what, todo)
     room = f"{bytes_text(health.disk_free_bytes)} free"
     if health.status != "full" and not health.disks and health.disk_free_bytes < FREE_WARN_BYTES:
         level = bad if health.disk_free_bytes < FREE_BAD_BYTES else warn
-        yield level("agent", about, room, "Free some disk space, or it will start refusing CDRs")
+        yield level("agent", about, room, "Free up disk space, or the agent will start refusing CDRs")
     if health.status == "ok" and health.oldest_age_ms <= BACKLOG_AGE_WARN_MS:
         yield good("agent", about, f"{backlog}; {room}" if health.backlog else f"no backlog; {room}")
 
@@ -144,7 +158,7 @@ def _check_time_left(agent: AgentAnswers) -> Iterator[Finding]:
         yield check_disk(about if len(health.disks) == 1 else f"{about}, {name}", disk)
     if health.window_left_ms is not None:
         level = expiry_level(health.window_left_ms)
-        todo = "" if level is Level.OK else f"After that it becomes a dead letter: {EXPIRY_ADVICE}"
+        todo = "" if level is Level.OK else f"After that, the call becomes a dead letter. See {EXPIRY_ADVICE}"
         yield Finding(level, "agent", about, f"the oldest waiting call {expiry_text(health.window_left_ms)}", todo)
 
 
@@ -159,12 +173,17 @@ def _check_ports(agent: AgentAnswers) -> Iterator[Finding]:
         if lost:
             yield warn("agent", about, f"port {name}: {format_count(lost, 'packet')} lost", f"See {page}")
         if refused:
-            todo = f"If its log names a server of yours, allow it: {page}"
-            yield warn("agent", about, f"port {name}: {format_count(refused, 'packet')} from others refused", todo)
+            todo = f"If the agent's log shows one of your own servers, add it as a sender. See {page}"
+            yield warn(
+                "agent",
+                about,
+                f"port {name}: {format_count(refused, 'packet')} refused from unauthorised senders",
+                todo,
+            )
         if read:
             yield good("agent", about, f"port {name}: {format_count(read, 'packet')} read")
         else:
-            todo = f"Configure your servers to send to this port: {page}"
+            todo = f"Configure your servers to send to this port. See {page}"
             yield warn("agent", about, f"port {name}: no packets received yet", todo)
 
 
@@ -179,9 +198,16 @@ def _check_tables(agent: AgentAnswers) -> Iterator[Finding]:
             what += f", {figures}" if figures else ""
             what += f"; {counts['late']:,} arrived late" if counts.get("late") else ""
             if counts.get("refused") and agent.health.dead_letters:
-                yield warn("agent", about, what, "Refused rows became dead letters: ledger-agent dead list says why")
+                yield warn(
+                    "agent",
+                    about,
+                    what,
+                    "Refused rows became dead letters. Run ledger-agent dead list to see the reasons",
+                )
             elif counts.get("skipped") and not counts.get("recorded") and not name.endswith("missed_calls"):
-                yield warn("agent", about, what, "No row counts as a call: ledger-agent connect shows why")
+                yield warn(
+                    "agent", about, what, "No rows were recognised as calls. Run ledger-agent connect to see why"
+                )
             else:
                 yield good("agent", about, what)
 
@@ -204,7 +230,7 @@ def _check_mirrored_calls(agent: AgentAnswers) -> Iterator[Finding]:
                 yield (
                     good("agent", about, what)
                     if is_rare
-                    else warn("agent", about, what, f"{advice}: docs/connect/hep.md")
+                    else warn("agent", about, what, f"{advice}. See docs/connect/hep.md")
                 )
 
 
@@ -218,5 +244,7 @@ def _check_topics(agent: AgentAnswers) -> Iterator[Finding]:
             waiting = f"{format_count(watch.waiting, 'message')} to be read" if watch.waiting else "up to date"
             yield good("agent", about, f"topic {name}: {format_count(watch.partitions, 'partition')}, {waiting}")
         else:
-            todo = "The topic has fewer partitions than its group has agents; add some, or stop this agent"
-            yield warn("agent", about, f"topic {name}: no partition is left for this agent", todo)
+            todo = (
+                "The consumer group has more agents than the topic has partitions. Add partitions, or stop this agent"
+            )
+            yield warn("agent", about, f"topic {name}: no partition is assigned to this agent", todo)

@@ -38,26 +38,26 @@ class Finding:
 
 
 CHECKS: Final = {
-    "answer": "whether each address responds, and as a node or an agent",
-    "chain": "whether all nodes are on one chain, and it matches the genesis file",
+    "answer": "whether each address responds, and whether it is a node or an agent",
+    "chain": "whether all nodes are on the same chain, and whether it matches the genesis file",
     "proof": "the final block, verified from the genesis file alone",
     "disk": "free space, growth, days left",
-    "clock": "clock differences between nodes, and from this machine",
+    "clock": "clock differences between the nodes and this machine",
     "sync": "whether a node that reports being in sync really is",
     "finality": "time since the last final block",
-    "votes": "who is not voting, and since which height",
-    "slots": "who misses slots",
+    "votes": "which producers are not voting, and since which height",
+    "slots": "which producers are missing slots",
     "signing": "whether a node may vote and seal",
     "scrub": "when the disk was last verified, and any damage",
     "archive": "what is archived, and any archiving errors",
-    "peers": "too few, not mutual, without TLS",
-    "calls": "whether the numbers of calls can be read",
+    "peers": "missing peers, one-sided connections, and connections without TLS",
+    "calls": "whether the phone numbers in calls can be parsed",
     "topic": "whether final records reach their Kafka topic",
-    "versions": "programs and rules that differ",
+    "versions": "whether nodes run different versions or rules",
     "governance": "expiring proposals, decisions, stalled voting set changes, ejected members, retiring keys",
-    "allowance": "who has used most of their daily allowance",
+    "allowance": "which members have used most of their daily allowance",
     "agent": "backlog, oldest document, dead letters, free space, watched files",
-    "routing": "partners without trunks, and calls that wait for a chain or an agreement",
+    "routing": "partners without trunks, and calls waiting for a chain or an agreement",
 }
 """All checks, in the order of the report. Causes of many faults, such as a full disk, come first."""
 

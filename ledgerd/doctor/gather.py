@@ -62,7 +62,8 @@ PROOF_S: Final = 60.0
 """Time limit for following a node from the genesis file on."""
 DECISIONS: Final = "/v1/decisions"
 START_HINT: Final = (
-    "Check that it is running and that this is the api address in its log. If it is down or hung, restart it"
+    "Check that the service is running, and that this is the api address shown in its log. If it is down "
+    "or hung, restart it"
 )
 
 
@@ -121,7 +122,7 @@ def _run_all(work: Mapping[str, Callable[[], T]], limit_s: float) -> dict[str, T
 
 
 def _timeout_answer(url: str, limit_s: float) -> NoAnswer:
-    what = f"it responds, but did not finish within {duration_text(round(1000 * limit_s))}"
+    what = f"the server responds, but the checks did not finish within {duration_text(round(1000 * limit_s))}"
     return NoAnswer(url, what, "Check whether the machine or the network is overloaded, or raise --timeout")
 
 
@@ -133,7 +134,7 @@ def _address_examiner(client: Client, genesis: Genesis | None, timeout_s: float)
             return _AddressResult(NoAnswer(client.url, error.sentence(), START_HINT))
         except Exception as error:  # noqa: BLE001 - one address must not keep the others from being looked at
             what = f"internal error: {type(error).__name__}: {error}"
-            return _AddressResult(NoAnswer(client.url, what, "Please report it"))
+            return _AddressResult(NoAnswer(client.url, what, "Please report this bug"))
 
     return ask
 
@@ -149,8 +150,10 @@ def _examine_address(client: Client, genesis: Genesis | None, timeout_s: float) 
     try:
         status = read_answer(document, StatusAnswer)
     except EncodingError as error:
-        todo = "Check that it is a ledgerd of this release; ledgerctl status shows its response"
-        return _AddressResult(NoAnswer(client.url, f"its status does not match this release: {error.sentence()}", todo))
+        todo = "Check that the node runs this release of ledgerd. Run ledgerctl status to see its response"
+        return _AddressResult(
+            NoAnswer(client.url, f"the status response does not match this release: {error.sentence()}", todo)
+        )
     middle_ms = (began_ms + ended_ms) // 2
     clock = ClockOffset(status.now_ms - middle_ms, (ended_ms - began_ms + 1) // 2)
     node = _complete_node_answers(client, NodeAnswers(client.url, middle_ms, clock, status), timeout_s)
@@ -181,16 +184,22 @@ def _foreign_answer_error(status: int, body: bytes, document: Any) -> ApiFault:
         hint = str(document.get("hint", ""))
         # The hint is reported separately.
         what = document["detail"].removesuffix(f". {hint}")
-        return ApiFault(f"it returned {status}: {what}", status=status, hint=hint)
+        return ApiFault(f"the server returned {status}: {what}", status=status, hint=hint)
     if status in {401, 403}:
-        what, hint = f"it requires authentication (HTTP {status})", "If a proxy is in between, query the node directly"
+        what, hint = (
+            f"the server requires authentication (HTTP {status})",
+            "If the node is behind a proxy, query it directly",
+        )
     elif body.lstrip()[:1] == b"<":
-        what, hint = f"a web page (HTTP {status}), not a ledgerd", "Another program or a proxy is using this port"
+        what, hint = (
+            f"received a web page (HTTP {status}), not a ledgerd response",
+            "Another program or a proxy is using this port",
+        )
     elif 300 <= status < 400:
-        what, hint = f"it redirects (HTTP {status})", "Use the address that it redirects to"
+        what, hint = f"the server returned a redirect (HTTP {status})", "Use the address that it redirects to"
     else:
-        what = f"HTTP {status} with {len(body)} bytes, not a ledgerd response"
-        hint = "Use the api address in its log, not the peer address"
+        what = f"received HTTP {status} with {len(body)} bytes, not a ledgerd response"
+        hint = "Use the api address shown in the node's log, not the peer address"
     return ApiFault(what, status=status, hint=hint)
 
 
@@ -230,7 +239,7 @@ def _add_metrics(agent: AgentAnswers, client: Client) -> AgentAnswers:
     """Return an agent's answers, completed with its metrics."""
     status, body = client.get_response("/metrics", bytes_max=ANSWER_BYTES_MAX)
     if status != 200:
-        return replace(agent, metrics_fault=f"HTTP {status}" if status else "no answer")
+        return replace(agent, metrics_fault=f"HTTP {status}" if status else "no response")
     try:
         families = list(text_string_to_metric_families(body.decode()))
     except ValueError:

@@ -26,16 +26,23 @@ RECENT_KNOWN_MS: Final = 60_000
 """The number of records in recent blocks must be measured for this long. Shorter times may show a single burst."""
 
 SYNC_TODO: Final = {
-    "syncing": "Wait; it serves the blocks it has meanwhile. If the number does not fall, check its peers",
-    "joining": "Have its key admitted: docs/start/join.md, Join a chain",
-    "alone": "Check its peers option, the firewall, and 'peer connection failed' lines in its log",
+    "syncing": (
+        "Wait for the node to catch up; meanwhile it serves the blocks that it has. If it makes no progress, "
+        "check its peers"
+    ),
+    "joining": "Ask the members to admit the node's key. See docs/start/join.md, Join a chain",
+    "alone": "Check the node's peers option and the firewall, and look for 'peer connection failed' in its log",
     "stalled": "Start the producers that are not voting; no other action is needed",
 }
 SIGNING_TODO: Final = {
-    "asking": "It is asking its peers what it has signed. If this takes more than a few seconds, check its peers",
+    "asking": (
+        "The node is asking its peers what it has signed. If this takes more than a few seconds, check its peers"
+    ),
     "new": "On a new chain, start the other nodes; otherwise this clears by itself. Leave the node running",
-    "lost": "Check that its data option names the right directory, then leave it running until the wait ends",
-    "old": "First check for a second node with this key, then leave it running until the wait ends",
+    "lost": (
+        "Check that the node's data option points to the right directory, then leave it running until the wait is over"
+    ),
+    "old": "First check for a second node with this key, then leave this node running until the wait is over",
     "clock-off": "Fix that machine's clock (chrony, ntpd) and leave the node running",
 }
 
@@ -44,7 +51,7 @@ def findings_of_nodes(answers: Answers) -> Iterator[Finding]:
     """Yield the findings about every node."""
     for node in answers.nodes:
         status = node.status
-        yield good("answer", node.name, f"ledgerd {status.version} of chain {status.chain_name}")
+        yield good("answer", node.name, f"ledgerd {status.version} on chain {status.chain_name}")
         for path, why in node.unanswered.items():
             yield warn("answer", node.name, f"{path}: {why}", "Retry, and check the node's log")
         yield from _check_proof(node, answers)
@@ -67,25 +74,30 @@ def _check_proof(node: NodeAnswers, answers: Answers) -> Iterator[Finding]:
         yield bad(
             "chain",
             node.name,
-            (f"it is on chain {node.status.chain_id[:16]}, but the genesis file is for {answers.chain_id[:16]}"),
+            (f"the node is on chain {node.status.chain_id[:16]}, but the genesis file is for {answers.chain_id[:16]}"),
             "Check the node's address and the genesis file: they belong to different chains",
         )
     elif proof is not None and proof.false_answer:
-        todo = "Do not trust this node. ledgerctl follow shows the evidence"
-        yield bad("proof", node.name, f"its final block has an invalid proof: {proof.false_answer}", todo)
+        todo = "Do not trust this node. Run ledgerctl follow to see the evidence"
+        yield bad("proof", node.name, f"the node's final block has an invalid proof: {proof.false_answer}", todo)
     elif proof is not None and proof.missing_answer:
-        yield warn("proof", node.name, f"nothing could be proven: {proof.missing_answer}", "Ask again")
+        yield warn("proof", node.name, f"could not obtain a proof: {proof.missing_answer}", "Run this command again")
     elif proof is not None and said - proof.height > _height_tolerance(node, node, answers):
-        todo = "Do not trust it above that height. ledgerctl follow shows how far it is proven"
-        yield bad("proof", node.name, f"it reports block {said:,} as final, but only proves {proof.height:,}", todo)
+        todo = "Do not trust the node above that height. Run ledgerctl follow to see how much of its chain is proven"
+        yield bad(
+            "proof", node.name, f"the node reports block {said:,} as final, but only proves {proof.height:,}", todo
+        )
     elif proof is not None:
-        yield good("proof", node.name, f"block {proof.height:,} is proven final by the genesis file alone")
+        yield good("proof", node.name, f"block {proof.height:,} is proven final from the genesis file alone")
 
 
 def _check_calls(node: NodeAnswers) -> Iterator[Finding]:
     if node.status.unread_numbers:
-        what = f"{format_count(node.status.unread_numbers, 'national number')} of calls could not be read"
-        todo = "Set its region option to the country of its proxies, e.g. GB; otherwise other carriers see no caller"
+        what = f"{format_count(node.status.unread_numbers, 'national number')} in calls could not be parsed"
+        todo = (
+            "Set the node's region option to the country of its proxies, e.g. GB; otherwise other carriers "
+            "cannot see the caller's number"
+        )
         yield warn("calls", node.name, what, todo)
 
 
@@ -95,7 +107,7 @@ def _check_topic(node: NodeAnswers) -> Iterator[Finding]:
         return
     behind = max(node.status.final.height - handing_on.height, 0)
     if handing_on.problem:
-        what = f"final records are not published, {format_count(behind, 'block')} behind: {handing_on.problem}"
+        what = f"final records are not being published, {format_count(behind, 'block')} behind: {handing_on.problem}"
         yield bad(
             "topic",
             node.name,
@@ -120,24 +132,27 @@ def _check_sync(node: NodeAnswers, answers: Answers) -> Finding:
                 "sync",
                 node.name,
                 (
-                    f"it reports being in sync, but its final block is {format_count(behind, 'block')} below "
-                    f"{best.name}'s"
+                    "the node reports being in sync, but its final block is "
+                    f"{format_count(behind, 'block')} below {best.name}'s"
                 ),
-                "Check its peers. If the higher block is proven (--genesis), restart this node",
+                "Check the node's peers. If the higher block is proven (use --genesis), restart this node",
             )
     if sync.state == "in-step":
         return good("sync", node.name, f"in sync, final block {node.status.final.height:,}")
     what = f"{sync.state}: at block {node.status.head.height:,}"
     if sync.behind_blocks:
         what += f", {format_count(sync.behind_blocks, 'block')} behind"
-    todo = SYNC_TODO.get(sync.state, "docs/operate/troubleshooting.md, The node lags")
+    todo = SYNC_TODO.get(sync.state, "See docs/operate/troubleshooting.md, The node lags")
     if sync.state == "joining" and node.status.member_id is not None:
         what += ", and its key is no longer valid"
-        todo = "Start it with the member's current key (see ledgerctl key list). If the member was removed, stop it"
+        todo = (
+            "Start the node with the member's current key (see ledgerctl key list). If the member was "
+            "removed, stop the node"
+        )
     elif sync.state in {"syncing", "stalled"} and node.status.is_disk_full:
-        todo = "Free some space on its disk"
+        todo = "Free up disk space on the node"
     elif sync.state in {"syncing", "stalled"} and abs(node.status.clock_skew_ms) > answers.slot_ms // REFUSE_PART:
-        todo = "Correct its clock"
+        todo = "Correct the node's clock"
     return (bad if sync.state in {"alone", "stalled"} else warn)("sync", node.name, what, todo)
 
 
@@ -150,14 +165,14 @@ def _check_signing(node: NodeAnswers) -> Iterator[Finding]:
     signing = node.status.signing
     if signing.state == "clear":
         if node.status.is_producer:
-            yield good("signing", node.name, "it votes and seals")
+            yield good("signing", node.name, "the node is voting and sealing blocks")
         return
     if not node.status.is_producer:
         return
-    what = f"{signing.state}: {signing.reason}; waits for {signing.waits_for}"
+    what = f"{signing.state}: {signing.reason}; waiting for {signing.waits_for}"
     if signing.until_ms is not None:
         what += f", {duration_text(max(0, signing.until_ms - node.status.now_ms))} at most"
-    todo = SIGNING_TODO.get(signing.state, "docs/operate/troubleshooting.md, The node does not sign")
+    todo = SIGNING_TODO.get(signing.state, "See docs/operate/troubleshooting.md, The node does not sign")
     yield (warn if signing.state in {"asking", "new"} else bad)("signing", node.name, what, todo)
 
 
@@ -166,24 +181,25 @@ def _check_signing(node: NodeAnswers) -> Iterator[Finding]:
 
 def _check_damage(node: NodeAnswers) -> Iterator[Finding]:
     if node.status.is_store_damaged:
-        what = "its store is damaged: it serves intact data, and exits if it needs damaged data"
+        what = "the store is damaged: the node serves intact data, and exits if it needs damaged data"
         todo = (
-            "It repairs itself from its peers: transactions within a minute, its index when its turn "
-            "comes. If this persists, its log says what it is waiting for. If other nodes have the "
-            "chain, stop it, move everything except the vault and archive subdirectories out of its data "
-            "directory, and start it (with --await-admission if its member joined after genesis). "
-            "Otherwise restore a backup. See docs/operate/troubleshooting.md, The store is damaged"
+            "The node repairs itself from its peers: transactions within a minute, and the index when it "
+            "is this node's turn. If the problem persists, the log shows what the node is waiting for. "
+            "If other nodes have the chain, stop this one, move everything except the vault and archive "
+            "subdirectories out of its data directory, and start it (with --await-admission if its "
+            "member joined after genesis). Otherwise restore a backup. See "
+            "docs/operate/troubleshooting.md, The store is damaged"
         )
         yield bad("disk", node.name, what, todo)
 
 
 def _check_disk(node: NodeAnswers, answers: Answers) -> Finding:
-    todo = "Free some space, or stop the node and move the data directory to a larger disk"
+    todo = "Free up disk space, or stop the node and move the data directory to a larger disk"
     disk = node.status.disk
     if node.status.is_disk_full:
         return bad("disk", node.name, "the disk is full: nothing can be stored", todo)
     if disk is None:
-        return good("disk", node.name, "not measured")
+        return good("disk", node.name, "disk usage has not been measured")
     return check_disk(node.name, disk, todo, _estimate_growth(node, answers))
 
 
@@ -198,26 +214,30 @@ def _check_scrub(node: NodeAnswers) -> Iterator[Finding]:
         )
         yield warn("scrub", node.name, found, todo)
     if scrub.finished_ms is None:
-        yield good("scrub", node.name, f"its disk is being read for the first time, {scrub.done_percent} % so far")
+        yield good("scrub", node.name, f"the first disk scan is in progress, {scrub.done_percent} % done")
     elif not scrub.found:
         ago = duration_text(max(0, node.status.now_ms - scrub.finished_ms))
-        yield good("scrub", node.name, f"its whole disk was read {ago} ago, and nothing is damaged")
+        yield good("scrub", node.name, f"the last full disk scan finished {ago} ago, and nothing is damaged")
 
 
 def _check_archive(node: NodeAnswers) -> Iterator[Finding]:
     archive, joined = node.status.archive, node.status.joined
     if joined is not None:
-        what = f"it joined from a snapshot at block {joined.height}; earlier blocks are on other nodes"
+        what = f"the node joined from a snapshot at block {joined.height}; earlier blocks are on other nodes"
         yield good("archive", node.name, what)
     if archive is None:
         return
     if archive.problem:
         todo = "Old blocks stay on this disk until archiving works. See docs/operate/archive.md, Where files go"
-        yield warn("archive", node.name, f"it cannot archive: {archive.problem}", todo)
+        yield warn("archive", node.name, f"archiving failed: {archive.problem}", todo)
     elif archive.from_height <= 1:
-        yield good("archive", node.name, "it has all blocks; none is old enough to be archived")
+        yield good("archive", node.name, "the node has all blocks; none is old enough to be archived")
     else:
-        yield good("archive", node.name, f"it has all blocks from {archive.from_height} on; earlier ones are archived")
+        yield good(
+            "archive",
+            node.name,
+            f"the node has all blocks from {archive.from_height} onwards; earlier ones are archived",
+        )
 
 
 def _estimate_growth(node: NodeAnswers, answers: Answers) -> tuple[int, str] | None:
@@ -241,15 +261,15 @@ def _check_peers(node: NodeAnswers) -> Iterator[Finding]:
     voters = [voter.member_id for voter in node.producers.voting.producers]
     reached = sum(name in names or name == node.status.member_id for name in voters)
     absent = [name for name in voters if name not in names and name != node.status.member_id]
-    what = f"{format_count(len(node.peers), 'peer')}, with {reached} of {format_count(len(voters), 'voter')} in reach"
+    what = f"{format_count(len(node.peers), 'peer')}, with {reached} of {format_count(len(voters), 'voter')} reachable"
     if absent:
         what += f"; not connected: {', '.join(absent)}"
     todo = (
-        "Check that they are up, then the peers option on both sides, the firewall, and 'peer connection "
-        "failed' in the logs"
+        "Check that they are up. Then check the peers option on both sides and the firewall, and look "
+        "for 'peer connection failed' in the logs"
     )
     if reached < node.producers.quorum:
-        yield bad("peers", node.name, f"{what}; {node.producers.quorum} make a quorum", todo)
+        yield bad("peers", node.name, f"{what}; a quorum needs {node.producers.quorum}", todo)
     elif absent:
         yield warn("peers", node.name, what, todo)
     else:
@@ -259,7 +279,7 @@ def _check_peers(node: NodeAnswers) -> Iterator[Finding]:
         yield warn(
             "peers",
             node.name,
-            f"without TLS beyond this machine: {', '.join(plain)}",
+            f"remote peers connected without TLS: {', '.join(plain)}",
             "Unless the connection runs through an encrypted tunnel, set tls_certificate and use wss://",
         )
 
@@ -278,7 +298,7 @@ def _check_mutual_peers(answers: Answers) -> Iterator[Finding]:
                 yield warn(
                     "peers",
                     node.name,
-                    f"it lists {peer.member_id} as a peer, but not the other way round",
+                    f"the node lists {peer.member_id} as a peer, but not the other way round",
                     (
                         "The connection may be half-open, or two processes may share a node key. Retry in a "
                         "minute, then check for a second process and check the network between them"
@@ -308,8 +328,10 @@ def _check_clocks(answers: Answers) -> Iterator[Finding]:
         yield warn(
             "clock",
             "this machine",
-            f"its clock is {duration_text(abs(middle_ms))} {'behind' if middle_ms > 0 else 'ahead of'} the nodes' "
-            f"(give or take {duration_text(error_ms)})",
+            (
+                f"the clock is {duration_text(abs(middle_ms))} {'behind' if middle_ms > 0 else 'ahead of'} "
+                f"the nodes' clocks (give or take {duration_text(error_ms)})"
+            ),
             "Fix this machine's clock or, if there is only one node, check that node's clock too",
         )
 
@@ -320,7 +342,9 @@ def _check_clock(node: NodeAnswers, ahead_ms: int, slot_ms: int) -> Finding:
     what = f"{duration_text(abs(ahead_ms))} {which} the others, give or take {duration_text(node.clock.error_ms)}"
     todo = "Fix that machine's clock (chrony, ntpd) and leave the node running"
     if off_ms > slot_ms // REFUSE_PART:
-        return bad("clock", node.name, f"{what}: beyond half a slot it seals no blocks", todo)
+        return bad(
+            "clock", node.name, f"{what}: a node that is off by more than half a slot does not seal blocks", todo
+        )
     if off_ms > slot_ms // WARN_PART:
         return warn("clock", node.name, f"{what}: its blocks arrive too late for some peers", todo)
     return good("clock", node.name, what)

@@ -29,7 +29,7 @@ from ledgerd.runtime.count_format import format_count
 CHAINS_AT_ONCE: Final = 8
 _WAITING_ADVICE: Final = {
     "no chain": "Invite {0} (ledgerctl invite {0}), or remove its trunks (ledgerctl trunks remove {0})",
-    "not running": "They are delivered as soon as the chain runs again",
+    "not running": "The calls will be delivered as soon as the chain is running again",
     "no agreement": "Propose or accept an agreement with {0} whose first day covers these calls",
 }
 
@@ -44,8 +44,8 @@ def examine_service(carrier: Carrier, *, timeout_s: float, chain_name: str = "")
         status = msgspec.convert(Client(carrier.api_url, token, timeout_s=timeout_s).get("/v1/chains"), ServiceStatus)
     except (LedgerError, msgspec.ValidationError) as error:
         if isinstance(error, ApiFault) and not error.status:
-            return [bad("answer", carrier.api_url, "the service does not answer", "Start it with ledgerd serve")]
-        todo = f"Check that ledgerd serve, and no other program, runs there with the directory {carrier.path}"
+            return [bad("answer", carrier.api_url, "the service is not responding", "Start it with ledgerd serve")]
+        todo = f"Check that the program at this address is ledgerd serve, running with the directory {carrier.path}"
         return [bad("answer", carrier.api_url, f"unexpected response: {error}", todo)]
     chains = [chain for chain in status.chains if chain_name in {"", chain.name}]
     examine_chain = partial(_examine_chain, carrier, timeout_s=timeout_s, is_brief=not chain_name)
@@ -61,32 +61,34 @@ def examine_service(carrier: Carrier, *, timeout_s: float, chain_name: str = "")
 def findings_of_routes(status: ServiceStatus) -> Iterator[Finding]:
     """Yield the findings about the service's settings, and about calls that reach no chain."""
     open_count = sum(chain.state != "closed" for chain in status.chains)
-    yield good("answer", "service", f"ledgerd {status.version} of {status.member}, {format_count(open_count, 'chain')}")
+    yield good(
+        "answer", "service", f"ledgerd {status.version} for {status.member}, {format_count(open_count, 'chain')}"
+    )
     if not open_count:
         yield warn("chain", "service", "there is no open chain", "Run ledgerctl invite PARTNER, or ledgerctl join CODE")
     for problem in status.problems:
-        yield bad("routing", "settings", problem, "Correct the file; until then it is not applied")
+        yield bad("routing", "settings", problem, "Correct the file; it is not applied until you do")
     for partner in status.without_trunks:
-        todo = f"Assign one on the service's page, or with ledgerctl trunks assign {partner} TRUNK"
-        yield warn("routing", partner, "no trunk is assigned, so this partner gets no calls", todo)
+        todo = f"Assign one on the service's web page, or with ledgerctl trunks assign {partner} TRUNK"
+        yield warn("routing", partner, "no trunk is assigned, so no calls are recorded for this partner", todo)
     for partner, waiting in status.waiting.items():
         yield _check_waiting(partner, waiting)
     if status.unassigned_left_ms is not None and expiry_level(status.unassigned_left_ms) is not Level.OK:
-        what = f"the oldest call without a partner's trunk {expiry_text(status.unassigned_left_ms)}"
-        todo = f"Assign each trunk in ledgerctl trunks list to its partner, or to {status.member} if it has none"
+        what = f"the oldest call on an unassigned trunk {expiry_text(status.unassigned_left_ms)}"
+        todo = f"Assign each trunk in ledgerctl trunks list to its partner, or to {status.member} if it has no partner"
         yield warn("routing", "calls", what, todo)
     if ambiguous := status.calls.get("ambiguous"):
-        what = f"{format_count(ambiguous, 'call')} matched two partners, and went only to the first"
+        what = f"{format_count(ambiguous, 'call')} matched two partners and went only to the first"
         yield warn("routing", "calls", what, "Assign their trunks as incoming:FIELD=PATTERN or outgoing:FIELD=PATTERN")
     counts = ", ".join(f"{count:,} {state}" for state, count in status.calls.items() if count and state != "ambiguous")
-    yield good("routing", "calls", counts or "none has arrived yet")
+    yield good("routing", "calls", counts or "no calls have arrived yet")
 
 
 def _check_waiting(partner: str, waiting: WaitingStatus) -> Finding:
     what = f"{format_count(waiting.calls, 'call')} waiting ({waiting.reason})"
     what += f"; the oldest ended {duration_text(waiting.oldest_age_ms)} ago"
     what += f" and {expiry_text(waiting.window_left_ms)}"
-    todo = _WAITING_ADVICE.get(waiting.reason, "See the log").format(partner)
+    todo = _WAITING_ADVICE.get(waiting.reason, "Check the service log").format(partner)
     level = expiry_level(waiting.window_left_ms)
     if level is Level.OK:
         return warn("routing", partner, what, todo)
@@ -98,12 +100,13 @@ def _examine_chain(carrier: Carrier, status: ChainStatus, *, timeout_s: float, i
     if status.state == "closed":
         return [good("chain", about, "closed")]
     if status.state == "starting":
-        return [warn("chain", about, "it is starting", "Run this again in a minute")]
+        return [warn("chain", about, "the chain is starting", "Run this command again in a minute")]
     if status.state != "running":
-        return [bad("chain", about, f"not running: {status.error}", "Fix the cause; the service keeps restarting it")]
+        return [bad("chain", about, f"not running: {status.error}", "Fix the cause; the service retries automatically")]
     if status.awaits_admission:
         todo = (
-            "Ask the other members to approve the proposal (ledgerctl proposals). The service then connects by itself"
+            "Ask the other members to approve the proposal (ledgerctl proposals). The service then "
+            "connects automatically"
         )
         return [warn("chain", about, "waiting for admission", todo)]
     urls = [chain.api_url, f"{chain.api_url}/agent"]
@@ -117,7 +120,7 @@ def _examine_chain(carrier: Carrier, status: ChainStatus, *, timeout_s: float, i
     ]
     if status.settlement_error:
         what = f"settlement is not running: {status.settlement_error}"
-        findings.append(bad("chain", about, what, "Fix the cause; the service keeps restarting it"))
+        findings.append(bad("chain", about, what, "Fix the cause; the service retries automatically"))
     if not is_brief:
         return findings
     summary = f"{status.kind}, {format_count(status.peers, 'peer')}, block {status.final_height:,} is final"

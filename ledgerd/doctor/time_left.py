@@ -20,7 +20,7 @@ DAYS_BAD: Final = 3
 FREE_WARN_BYTES: Final = 2 << 30
 FREE_BAD_BYTES: Final = 256 << 20
 """With less free space the finding is urgent: the node accepts nothing more when 64 MiB are left."""
-MOVE_ADVICE: Final = "Free some space, or stop it and move its directory to a larger disk"
+MOVE_ADVICE: Final = "Free up disk space, or stop the service and move its directory to a larger disk"
 EXPIRY_ADVICE: Final = "docs/operate/runbook.md, Calls are about to expire"
 
 
@@ -32,10 +32,10 @@ def check_disk(
     estimate: the growth in bytes a day and what it is derived from, for use until the files have shown theirs.
     """
     if disk.growth_bytes_per_day is not None and disk.grown_ms >= GROWTH_KNOWN_MS:
-        estimate = disk.growth_bytes_per_day, f"based on its files in the last {duration_text(disk.grown_ms)}"
+        estimate = disk.growth_bytes_per_day, f"based on file growth in the last {duration_text(disk.grown_ms)}"
     growth = max(0, estimate[0]) if estimate else 0
     what = f"{bytes_text(disk.free_bytes)} free, {bytes_text(disk.store_bytes)} stored, "
-    what += f"grows {bytes_text(growth)} a day {estimate[1]}" if estimate else "growth rate not known yet"
+    what += f"growing by {bytes_text(growth)} a day {estimate[1]}" if estimate else "growth rate not known yet"
     days = disk.free_bytes // growth if growth else None
     if days is not None:
         what += f": full in {'more than ten years' if days > 3_650 else format_count(days, 'day')}"

@@ -50,9 +50,9 @@ def _agent_settings(
     assert config.agent_spool is not None
     if node.submit_key is None or node.member_secret is None:
         missing = "--submit-key" if node.submit_key is None else "--member-secret"
-        raise ConfigError("the agent cannot sign records without it", where=missing)
+        raise ConfigError("the built-in agent requires this option to sign records", where=missing)
     if node.member_id is None:
-        raise ConfigError("the chain does not know this node's member yet", where="--agent-spool")
+        raise ConfigError("this node's member is not registered on the chain yet", where="--agent-spool")
     host = "127.0.0.1" if api.host in {"0.0.0.0", "::", ""} else api.host  # noqa: S104 - compared, not bound
     return AgentSettings(
         spool=config.agent_spool,

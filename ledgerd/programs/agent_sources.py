@@ -86,7 +86,7 @@ def _settings_of_watch_and_from(config: AgentConfig) -> Mapping[str, Mapping[str
     if isinstance(config.from_, DatabaseAddress):
         return {**config.watch, FROM: {"source": config.source, "database": str(config.from_)}}
     if not config.source:
-        expected = "the name of a platform, or of a mapping"
+        expected = "a platform or mapping name"
         raise ConfigError("required when reading from a topic", where="--source", expected=expected)
     return {**config.watch, FROM: {"source": config.source, "topic": str(config.from_)}}
 

@@ -62,7 +62,7 @@ class TrunkAssignments:
         """Replace a partner's trunks from the next call on. Raises LedgerError."""
         partner = assignment.partner
         if self._links is None:
-            hint = "Ask your operator to give the agent the keys of your agreements"
+            hint = "Ask your operator to give the agent the link keys for your agreements"
             raise FieldError("the agent is not set up for calls with partners", hint=hint)
         async with self._lock:
             trunks = [trunk for trunk in assignment.trunks if trunk not in self._configured.get(partner, ())]
@@ -120,7 +120,9 @@ class TrunkAssignments:
         for other, theirs in self._with_configured(self._stored).items():
             for trunk in theirs:
                 if other != partner and (trunk.field, trunk.value) in wanted:
-                    raise FieldError(f"{trunk.value} is already assigned to {other}", hint="Remove it there first")
+                    raise FieldError(
+                        f"{trunk.value} is already assigned to {other}", hint="Remove it from that partner first"
+                    )
 
     def _with_configured(self, stored: _Trunks) -> _Trunks:
         return {

@@ -274,7 +274,9 @@ def partner_references_of(config: AgentConfig, secret: bytes) -> PartnerReferenc
     if not partners:
         return PartnerReferences((), (), is_for_all=True)
     file = _required_path(
-        config.links, "--links", "ledger-settle agreement accept creates it on the machine where it runs"
+        config.links,
+        "--links",
+        "The file is created by ledger-settle agreement accept, on the machine where that command is run",
     )
     links = read_reference_secrets(file, secret)
     missing = sorted({each.member_id for each in partners} - {link.member_id for link in links})
@@ -319,7 +321,7 @@ def _owner_of_submit_key(config: AgentConfig, genesis: Genesis, key_id: bytes) -
             "this key may not sign records",
             where="--submit-key",
             expected="a key with the submit role",
-            actual="one for " + " and ".join(str(role.name).lower() for role in Role if known[0][1].roles & role),
+            actual="a key for " + " and ".join(str(role.name).lower() for role in Role if known[0][1].roles & role),
             hint="Use the member's submit key, or create one: ledgerctl keygen FILE, then ledgerctl key add",
         )
     if config.member and found not in {"", config.member}:

@@ -367,7 +367,7 @@ def refuse_foreign_files(data: Path) -> None:
     except OSError:
         return
     if CLOSED_FILE in names and "FORMAT" in names:
-        hint = "A closed chain never runs again. Continue on a successor: ledgerctl carry-over"
+        hint = "A closed chain cannot be restarted. Continue on a successor chain with ledgerctl carry-over"
         raise ConfigError("this chain was closed", where=f"--data {data}", hint=hint)
     foreign = sorted(names - DATA_NAMES)
     if foreign and "FORMAT" not in names:

@@ -128,7 +128,7 @@ def free_ports(count: int) -> list[int]:
         port = next(candidates, None)
         if port is None:
             expected = f"{count} free ports from {FREE_PORTS.start} to {FREE_PORTS.stop - 1}"
-            raise ConfigError("too few free ports", where=HOST, expected=expected, actual=len(ports))
+            raise ConfigError("not enough free ports", where=HOST, expected=expected, actual=len(ports))
         with socket.socket() as probe, contextlib.suppress(OSError):
             probe.bind((HOST, port))
             ports.append(port)

@@ -94,7 +94,7 @@ def make_genesis(
             where="members",
             expected=f"at most {GENESIS_BYTES_MAX} bytes",
             actual=f"{size} bytes with {len(founders)} members",
-            hint="Found the chain with fewer members, and admit the others later by vote",
+            hint="Create the chain with fewer members, and admit the others later by vote",
         )
     return genesis
 
@@ -125,7 +125,7 @@ def parse_public_key(text: str, *, where: str) -> bytes:
             raise ConfigError(
                 f"cannot read the public key: {error.strerror}",
                 where=where,
-                expected="66 hex digits, or a file that ledgerctl keygen wrote",
+                expected="66 hex digits, or a file written by ledgerctl keygen",
                 actual=text,
             ) from None
         if b"-----BEGIN" in data:

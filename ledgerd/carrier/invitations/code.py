@@ -51,7 +51,7 @@ def parse_code(text: str) -> Code:
     letters = re.sub(r"[^0-9a-z]", "", unicodedata.normalize("NFKC", text).lower()).translate(_LOOK_ALIKES)
     prefix = PREFIX.translate(_LOOK_ALIKES)
     if not letters.startswith(prefix):
-        raise ConfigError("not an invitation code", where="CODE", expected=f"a code that begins with {PREFIX}")
+        raise ConfigError("invalid invitation code", where="CODE", expected=f"a code that begins with {PREFIX}")
     digits = letters.removeprefix(prefix)
     try:
         data = base64.b32decode(digits.translate(str.maketrans(_ALPHABET, _RFC_4648)) + "=" * (-len(digits) % 8))
@@ -68,7 +68,9 @@ def parse_endpoint(text: str, *, where: str) -> str:
     """Return ``wss://HOST:PORT`` for a host with an optional port. Raises ConfigError."""
     match = _ENDPOINT.fullmatch(text.strip().lower())
     if match is None or not 0 < int(match[2] or DEFAULT_PORT) <= 0xFFFF or not _is_diallable(match[1]):
-        expected = "the name or address that partners dial, e.g. ledger.alpha.example:9090 or [2001:db8::1]:9090"
+        expected = (
+            "the host name or address that partners connect to, e.g. ledger.alpha.example:9090 or [2001:db8::1]:9090"
+        )
         raise ConfigError("invalid endpoint", where=where, expected=expected, actual=text)
     return f"wss://{match[1]}:{int(match[2] or DEFAULT_PORT)}"
 

@@ -40,15 +40,18 @@ def ask_inviter(code: Code, request: Request) -> Reply:
             if response.length and len(body) < REPLY_BYTES_MAX:
                 raise http.client.IncompleteRead(body)
     except (OSError, UnicodeError, http.client.HTTPException) as error:
-        hint = "Check that the inviter runs ledgerd serve and that this port is open, then run the same command again"
+        hint = (
+            "Check that the inviter is running ledgerd serve and that this port is open, then run the same "
+            "command again"
+        )
         raise InviterUnreachable("cannot reach the inviter", where=code.endpoint, actual=error, hint=hint) from None
     if response.status != http.HTTPStatus.OK:
-        hint = "The log of its service has the reason"
+        hint = "Ask the inviter to check its service log for the reason"
         raise PeerError("the inviter refused the request", where=code.endpoint, actual=response.status, hint=hint)
     try:
         return decode(body, Reply)
     except EncodingError as error:
-        hint = "Check that both of you run the same release"
+        hint = "Check that you and the inviter run the same release"
         raise PeerError("invalid reply from the inviter", where=code.endpoint, actual=error, hint=hint) from None
 
 
@@ -61,5 +64,5 @@ def _check_pin(code: Code, certificate: bytes | None) -> None:
         raise PeerError(
             "the server's TLS key does not match the invitation code, so nothing was sent",
             where=code.endpoint,
-            hint="A proxy may be intercepting TLS, or the inviter has replaced its key and must send a new code",
+            hint="A proxy may be intercepting TLS. If the inviter has replaced its key, ask for a new code",
         )

@@ -24,12 +24,12 @@ from ledgerd.carrier.invitations.storage import (
 from ledgerd.setup.founding import make_genesis
 
 _REFUSALS: Final = {
-    "unknown": ("the inviter does not know this invitation code", "Ask for a new code"),
+    "unknown": ("the inviter does not recognise this invitation code", "Ask for a new code"),
     "expired": ("the invitation has expired", "Ask for a new code"),
     "declined": ("the invitation was declined or cancelled", "Ask for a new code"),
     "used": (
         "this invitation code has already been used with other keys",
-        "It may have been intercepted: tell the inviter by telephone not to confirm it, and ask for a new code",
+        ("The code may have been intercepted. Phone the inviter, tell them not to confirm it, and ask for a new code"),
     ),
 }
 
@@ -147,10 +147,10 @@ def _problem_of(offer: Offer, guest: Identity, code: Code) -> str:
     if offer.kind == "admit":
         return ""
     if offer.members or offer.peers or (offer.kind == "private" and len(offer.guests) != 1):
-        return "it has further members"
+        return "it contains unexpected members"
     genesis, founders = offer.genesis, [party.as_founder() for party in (offer.inviter, *offer.guests)]
     fair = make_genesis(genesis.name, founders, genesis_time_ms=0, parameters=genesis.parameters)
     has_seats = genesis.parameters.producer_count >= min(len(founders), PRODUCERS_MAX)
     if (genesis.members, genesis.delegations) != (fair.members, fair.delegations) or not has_seats:
-        return "its genesis has other members, or gives them unequal rights"
+        return "its genesis lists different members, or gives them unequal rights"
     return ""

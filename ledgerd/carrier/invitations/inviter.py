@@ -191,7 +191,7 @@ class Inviter:
         inviter = identity_of(self.carrier, keys)
         if not inviter.endpoint:
             hint = f"Ask the partner to invite you, or set endpoint in {self.carrier.settings_file}"
-            raise ConfigError("a carrier that can only dial out cannot invite", where="endpoint", hint=hint)
+            raise ConfigError("a carrier without an endpoint cannot send invitations", where="endpoint", hint=hint)
         guests = [Guest(name, secrets.token_bytes(SECRET_BYTES)) for name in names]
         return Invitation(
             id=secrets.token_hex(8),

@@ -14,9 +14,9 @@ class LedgerAgentCommands(Program):
 
     sections = {  # noqa: RUF012 - nothing changes it
         "Collect CDRs": {
-            "connect": ("agent.connect:connect", "Find a platform's calls, and write the agent's configuration."),
+            "connect": ("agent.connect:connect", "Locate a platform's CDRs and write the agent configuration."),
             "run": ("agent.run:run", "Run the agent: receive CDRs from proxies, files and topics, and deliver them."),
-            "feed": ("agent.run:feed", "Send the CDRs on standard input to an agent."),
+            "feed": ("agent.run:feed", "Send CDRs from standard input to an agent."),
             "dead": (
                 "agent.dead_letters:dead_app",
                 "Inspect, correct, retry or drop undeliverable CDRs.",
@@ -27,7 +27,7 @@ class LedgerAgentCommands(Program):
             "map": ("agent.mapping:map_app", "Test a mapping for a custom platform."),
         },
         "Private fields": {
-            "vault": ("agent.vault:app", "Show, disclose, delete or hold the private fields of records.")
+            "vault": ("agent.vault:app", "Show, disclose or delete private fields, or place them on hold.")
         },
     }
 

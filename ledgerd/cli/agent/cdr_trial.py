@@ -34,9 +34,11 @@ from ledgerd.tables.cell_values import mask_text
 SALTS: Final = [bytes(32)] * 7
 """Salts for the commitments in tried records. They need not be random, because these records are never published."""
 ANY_AGE_MS: Final = 100 * 366 * 86_400_000
-REPORT_NOTE: Final = "a quality report, which is added to its call"
-NO_FIGURES_NOTE: Final = "the platform reported no MOS, and round-trip time, jitter or loss is missing"
-MISSING_PART_NOTE: Final = "part of a call whose other part is missing"
+REPORT_NOTE: Final = "a quality report, which will be attached to its call"
+NO_FIGURES_NOTE: Final = (
+    "the platform reported no MOS, and it cannot be calculated without round-trip time, jitter and loss"
+)
+MISSING_PART_NOTE: Final = "incomplete call: the other part is missing"
 
 _COLUMNS: Final = re.compile(r".* \((.*)\)")
 """Matches the place of an error in a mapped CDR: a field, and in parentheses the columns that it is read from."""
@@ -172,7 +174,7 @@ def _explain_mos(record: CallRecord, call: SourceCall, warnings: Sequence[str]) 
         return "calculated by the simplified formula from latency, jitter and loss"
     if any(found.packets_expected and found.one_way_us == quality.one_way_us for found in call.qualities):
         return "calculated by G.107 from packet counts and one-way delay"
-    return "calculated by G.107 from round trip, jitter and loss"
+    return "calculated by G.107 from round-trip time, jitter and loss"
 
 
 def _join_call_parts(parts: Sequence[tuple[PendingDocument, Source]], trial: TrialSettings) -> Iterator[TrialResult]:

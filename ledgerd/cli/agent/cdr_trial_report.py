@@ -111,7 +111,7 @@ class TrialReport:
         identity = call.record.call_commitment, int(call.record.leg), bool(call.record.answer_ms)
         first = self._seen.setdefault(identity, call.line)
         if first != call.line:
-            self._add_remark("again", call.line, "duplicate of an earlier call: the ledger counts it once")
+            self._add_remark("again", call.line, "duplicate of an earlier call; the ledger counts it only once")
 
     def _add_remark(self, sort: str, line: int, text: str, key: str = "") -> None:
         kind = self._kinds[sort].setdefault(key or text, _RepeatedProblem(text))

@@ -48,11 +48,15 @@ ROWS_SHOWN: Final = 10
 
 
 def check(
-    file: Annotated[str, typer.Argument(metavar="FILE", help="CDRs or a packet capture; - for standard input.")],
-    source: Annotated[str, typer.Option(help="Platform, preset, or a mapping's name or file. [default: guessed]")] = "",
-    config: Annotated[Path | None, typer.Option(help="The agent's TOML file, for its mappings and platforms.")] = None,
+    file: Annotated[str, typer.Argument(metavar="FILE", help="CDR file or packet capture; - for standard input.")],
+    source: Annotated[
+        str, typer.Option(help="Platform, preset, mapping name or mapping file. [default: detected]")
+    ] = "",
+    config: Annotated[
+        Path | None, typer.Option(help="Agent configuration file (TOML) with mappings and platform settings.")
+    ] = None,
     rows: Annotated[int, typer.Option(min=0, help="Number of calls to show; all are checked.")] = ROWS_SHOWN,
-    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object for each CDR.")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object per CDR.")] = False,
 ) -> None:
     """Preview the records for a CDR file. Nothing is sent or stored.
 
@@ -141,7 +145,7 @@ def choose_adapter(source: str, options: AgentConfig, begin: bytes) -> tuple[str
         columns = ", ".join(find_column_names(begin))
         hint = f"Its columns are {columns}. " if columns else ""
         hint += "Specify the platform with --source. Unlisted platforms need a mapping: see docs/connect/mapping.md"
-        raise ConfigError("the platform cannot be recognised", where="FILE", expected=f"calls of {known}", hint=hint)
+        raise ConfigError("cannot detect the platform", where="FILE", expected=f"CDRs from {known}", hint=hint)
     return found[0], {**by_name, **presets}[found[0]]
 
 

@@ -81,7 +81,7 @@ def find_key_files(folder: Path | None, config: Path, settings: Mapping[str, Any
         if not missing:
             return {option: path for option, path in found.items() if folder is not None or option not in settings}
         if folder is not None:
-            raise ConfigError("files are missing", where=f"--keys {folder}", expected=", ".join(missing))
+            raise ConfigError("required files are missing", where=f"--keys {folder}", expected=", ".join(missing))
     return {}
 
 

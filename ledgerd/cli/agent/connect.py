@@ -54,33 +54,34 @@ def connect(
             metavar="[PLACE]",
             help=(
                 "Configuration file, directory, CDR file, packet capture, database, hep://HOST:PORT or "
-                "radius://HOST:PORT. [default: the platform on this machine]"
+                "radius://HOST:PORT. [default: the platform installed on this machine]"
             ),
         ),
     ] = "",
     config: Annotated[
         Path | None,
-        typer.Option(help="The agent's TOML file to write. [default: agent.toml, in the carrier's directory]"),
+        typer.Option(help="Agent configuration file to write. [default: agent.toml in the carrier's directory]"),
     ] = None,
     source: Annotated[str, typer.Option(help="Platform that wrote the CDRs. [default: detected]")] = "",
-    region: Annotated[str, typer.Option(help="Country of national phone numbers, such as GB.")] = "",
-    timezone: Annotated[str, typer.Option(help="Time zone of local timestamps. [default: this machine's]")] = "",
+    region: Annotated[str, typer.Option(help="Country for phone numbers in national format, e.g. GB.")] = "",
+    timezone: Annotated[str, typer.Option(help="Time zone of local timestamps. [default: the system time zone]")] = "",
     keys: Annotated[
-        Path | None, typer.Option(help="Directory with genesis.json, submit.pem, secret, tokens. [default: detected]")
+        Path | None,
+        typer.Option(help="Directory containing genesis.json, submit.pem, secret and tokens. [default: detected]"),
     ] = None,
     senders: Annotated[
         str, typer.Option(help="With hep://: addresses of your SIP servers. With radius://: the clients file.")
     ] = "",
     kafka_config: Annotated[Path | None, typer.Option(help="The Kafka cluster's client.properties file.")] = None,
-    wait: Annotated[int, typer.Option(min=1, help="Seconds to wait for calls on a port.")] = WAIT_S,
-    yes: Annotated[bool, typer.Option("--yes", help="Replace the file without asking.")] = False,
+    wait: Annotated[int, typer.Option(min=1, help="Seconds to wait for calls when listening on a port.")] = WAIT_S,
+    yes: Annotated[bool, typer.Option("--yes", help="Overwrite the configuration file without asking.")] = False,
     home: Home = None,
 ) -> None:
-    """Find a platform's calls, show the first ten as records, and write the agent's configuration.
+    """Locate a platform's CDRs, preview the first ten as records, and write the agent configuration.
 
     Example: ledger-agent connect /var/log/asterisk/cdr-csv/Master.csv --region GB
 
-    Nothing is sent, and nothing is changed at the platform.
+    Nothing is sent, and the platform is not modified.
     """
     is_service = config is None and keys is None and is_in_use(home)
     config = config or (Carrier.open(home).agent_config if is_service else Path("agent.toml"))
@@ -103,7 +104,7 @@ def connect(
         *_notes_on_missing_data(calls, settings.get("region", ""), has_reports=has_reports),
         *_notes_on_source(sample.source, zone, is_old=is_old),
     ]
-    print_line("\n".join(["", *(f"- {text}" for text in remarks or ["nothing is missing for billing"])]))
+    print_line("\n".join(["", *(f"- {text}" for text in remarks or ["all data needed for billing is present"])]))
     found, password_file = choose_password_file(sample.source, config.parent)
     settings = add_source(settings, found, skips_old=is_old)
     if not is_service:
@@ -111,7 +112,7 @@ def connect(
     if config.exists() and not yes:
         if not sys.stdin.isatty():
             raise ConfigError("the file already exists", where=str(config), expected="--yes to replace it")
-        typer.confirm(f"\nReplace {config}? Its settings are kept, its comments are not", abort=True, err=True)
+        typer.confirm(f"\nOverwrite {config}? Settings are kept, but comments are lost", abort=True, err=True)
     with keep_owner(config.parent) if is_service else nullcontext():
         save_config(config, settings, password_file, found.password)
     _print_next_step(config, settings, is_service=is_service)
@@ -121,7 +122,8 @@ def _print_next_step(config: Path, settings: Mapping[str, Any], *, is_service: b
     print_line(f"\nwrote {config}")
     if is_service:
         print_line(
-            "ledgerd serve applies it without a restart. To list the trunks of these calls: ledgerctl trunks list"
+            "ledgerd serve applies the change without a restart. To list the trunks of these calls, run: "
+            "ledgerctl trunks list"
         )
     elif "submit_key" in settings:
         print_line(f"To start the agent: ledger-agent run --config {config}")
@@ -129,7 +131,7 @@ def _print_next_step(config: Path, settings: Mapping[str, Any], *, is_service: b
         print_line(
             "The agent needs keys for a chain. To try it out, start a chain in this directory with: ledgerd --dev"
         )
-        print_line("Then run this command again. For a real chain see docs/connect/agent.md")
+        print_line("Then run this command again. For a production chain, see docs/connect/agent.md")
 
 
 def _remove_time_zones(sources: Mapping[str, Any]) -> dict[str, Any]:
@@ -147,7 +149,7 @@ def _find_platform_config() -> str:
     if len(places) != 1:
         expected = " or ".join(places) or "a file, a directory or an address"
         raise ConfigError(
-            "cannot determine where the calls are", where="PLACE", expected=expected, hint="See docs/connect/connect.md"
+            "cannot locate the CDRs", where="PLACE", expected=expected, hint="See docs/connect/connect.md"
         )
     return places[0]
 
@@ -165,7 +167,7 @@ def _apply_options(call_source: CallSource, source: str, senders: str) -> CallSo
             raise ConfigError("a list of senders is required", where="--senders", expected=expected)
         if "radius" in table:
             if not senders:
-                expected = "a file with the address and the secret of each device, see docs/connect/radius.md"
+                expected = "a file with each device's address and secret; see docs/connect/radius.md"
                 raise ConfigError("a list of senders is required", where="--senders", expected=expected)
             table["clients"] = str(Path(senders).absolute())
     return replace(call_source, watch=watch)
@@ -212,18 +214,18 @@ def _notes_on_missing_data(calls: Sequence[ConvertedCall], region: str, *, has_r
     unread = 0 if region else sum(any(is_national_number(party.encode()) for party in both) for both in parties)
     if unread:
         yield (
-            f"region: {unread} of {len(calls)} calls have numbers in national form. Specify their country, "
-            "e.g. --region GB"
+            f"region: {unread} of {len(calls)} calls have numbers in national format. Specify their "
+            "country, e.g. --region GB"
         )
     for side, name in enumerate(("caller", "callee")):
         without = sum(not both[side] for both in parties)
         if without:
-            yield f"{name}: {without} of {len(calls)} calls have none"
+            yield f"{name}: missing in {without} of {len(calls)} calls"
     # Quality reports that arrive separately from the CDRs are added later.
     answered = [] if has_reports else [call for call in calls if call.record.answer_ms and call.rating]
     unrated = sum(call.record.quality is None for call in answered)
     if unrated:
-        yield f"quality: {unrated} of {len(answered)} answered calls have no MOS, see docs/connect/voice-metrics.md"
+        yield (f"quality: {unrated} of {len(answered)} answered calls have no MOS; see docs/connect/voice-metrics.md")
 
 
 def _notes_on_source(source: CallSource, zone: str, *, is_old: bool) -> Iterator[str]:

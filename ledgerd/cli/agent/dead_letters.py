@@ -27,20 +27,20 @@ from ledgerd.runtime.clock import format_time, now_ms
 
 dead_app = command_group("Inspect, correct, retry or drop undeliverable CDRs.")
 SpoolOption = Annotated[Path, typer.Option("--spool", envvar="LEDGER_AGENT_SPOOL", help="The agent's spool directory.")]
-Ids = Annotated[list[str] | None, typer.Argument(help="Ids, as shown by dead list.")]
+Ids = Annotated[list[str] | None, typer.Argument(help="Dead letter IDs, as shown by dead list.")]
 All = Annotated[bool, typer.Option("--all", help="Select all dead letters.")]
 DOCUMENT_BYTES_MAX = 1024 * 1024
 
 
 @dead_app.command("list")
 def list_dead_letters(spool: SpoolOption, as_json: Json = False) -> None:
-    """List CDRs that could not be delivered, oldest first: id, time, stage and reason."""
+    """List undeliverable CDRs, oldest first, with ID, time, stage and reason."""
     letters = _open_queue(spool)
     for letter in letters:
         if as_json:
             print_line(msgspec.json.encode(letter_to_json(letter)).decode())
         else:
-            mark = "  (to be sent again)" if letters.is_retry_wanted(letter.id) else ""
+            mark = "  (queued for retry)" if letters.is_retry_wanted(letter.id) else ""
             when, reason = format_time(letter.time_ms), escape_unprintable(letter.reason)
             print_line(f"{letter.id}  {when}  {letter.stage:8}  {reason}{mark}")
     if not as_json and not len(letters):
@@ -49,13 +49,13 @@ def list_dead_letters(spool: SpoolOption, as_json: Json = False) -> None:
 
 @dead_app.command()
 def show(
-    id_: Annotated[str, typer.Argument(metavar="ID", help="Id, as shown by dead list.")],
+    id_: Annotated[str, typer.Argument(metavar="ID", help="Dead letter ID, as shown by dead list.")],
     spool: SpoolOption,
     document: Annotated[
         bool, typer.Option("--document", help="Print only the original CDR, e.g. to correct it.")
     ] = False,
 ) -> None:
-    """Show a CDR that could not be delivered, and why."""
+    """Show an undeliverable CDR and the reason it failed."""
     letter = _open_queue(spool).get(id_)
     data = letter.data if document else msgspec.json.format(msgspec.json.encode(letter_to_json(letter)), indent=2)
     sys.stdout.buffer.write(data + b"\n")
@@ -69,7 +69,7 @@ def retry(
     is_all: All = False,
     document: Annotated[str, typer.Option("--record", help="File with the corrected CDR; - for standard input.")] = "",
 ) -> None:
-    """Retry delivering CDRs. A running agent retries within seconds, a stopped one when it next starts."""
+    """Retry delivering CDRs. A running agent retries within seconds; a stopped agent retries when it next starts."""
     letters = _open_queue(spool)
     chosen = _select_ids(letters, ids, is_all=is_all)
     wanted = [QueueEvent("retry", id_, now_ms()) for id_ in chosen]
@@ -78,7 +78,7 @@ def retry(
             raise ConfigError(
                 "a corrected CDR can replace only one dead letter",
                 where="--record",
-                expected="one id",
+                expected="one ID",
                 actual=len(chosen),
             )
         data = read_file(document, bytes_max=DOCUMENT_BYTES_MAX).strip()
@@ -86,7 +86,7 @@ def retry(
         wanted = [corrected_document_event(chosen[0], data, time_ms=now_ms())]
     with keep_owner(spool):
         letters.add(wanted)
-    print_line(f"{len(chosen)} to be sent again")
+    print_line(f"{len(chosen)} queued for retry")
 
 
 def _check_corrected_cdr(kind: int, data: bytes) -> None:
@@ -124,7 +124,9 @@ def _open_queue(spool: Path) -> DeadLetterQueue:
 def _select_ids(letters: DeadLetterQueue, ids: list[str] | None, *, is_all: bool) -> list[str]:
     """Return the given ids, or those of all dead letters. Raises ConfigError if one of them does not exist."""
     if is_all == bool(ids):
-        raise ConfigError("specify which dead letters", where="ID", expected="ids as shown by dead list, or --all")
+        raise ConfigError(
+            "specify which dead letters to select", where="ID", expected="IDs as shown by dead list, or --all"
+        )
     chosen = list(dict.fromkeys(ids)) if ids else [letter.id for letter in letters]
     for id_ in chosen:
         letters.get(id_)

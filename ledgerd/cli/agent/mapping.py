@@ -25,10 +25,10 @@ map_app = command_group("Test a mapping for a custom platform.")
 @map_app.command()
 def check(
     mapping: Annotated[str, typer.Argument(metavar="MAPPING", help="A TOML file, or the name of a preset.")],
-    sample: Annotated[str, typer.Argument(metavar="[SAMPLE]", help="File of CDRs, - for standard input.")] = "",
-    timezone: Annotated[str, typer.Option(help="Time zone to use instead of the mapping's.")] = "",
+    sample: Annotated[str, typer.Argument(metavar="[SAMPLE]", help="CDR file; - for standard input.")] = "",
+    timezone: Annotated[str, typer.Option(help="Override the mapping's time zone.")] = "",
     rows: Annotated[int, typer.Option(min=0, help="Number of calls to show; all rows are checked.")] = ROWS_SHOWN,
-    as_json: Annotated[bool, typer.Option("--json", help="Print all fields: one JSON object for each row.")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="Print all fields, as one JSON object per row.")] = False,
 ) -> None:
     """Check a mapping and preview the records for sample CDRs, with private values masked.
 
@@ -42,7 +42,7 @@ def check(
         raise ConfigError("no such file or preset", where=mapping, expected=f"a TOML file, or one of {presets}")
     read = read_mapping("tried", None if is_preset else mapping, mapping if is_preset else None, timezone or None)
     if not sample:
-        print_line("the mapping is valid; add a CDR file to the command to test it")
+        print_line("the mapping is valid; pass a CDR file to test it")
         return
     trial = replace(trial_settings(AgentConfig()).accept_old_calls(), is_masked=True)
     raise typer.Exit(convert_and_print(sample, lambda _: (mapping, MappedAdapter(read)), trial, rows, as_json=as_json))

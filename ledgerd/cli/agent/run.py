@@ -59,23 +59,27 @@ def run(config: ConfigFile = None, *, flags: dict[str, Any]) -> None:
 
 def feed(
     source: Annotated[
-        str, typer.Argument(metavar="NAME", help="Platform that wrote the CDRs: kamailio, asterisk, ...")
+        str, typer.Argument(metavar="NAME", help="Platform that wrote the CDRs, e.g. kamailio or asterisk.")
     ],
-    config: Annotated[Path | None, typer.Option(help="The agent's TOML file, for its spool and platforms.")] = None,
-    url: Annotated[str, typer.Option(help="http://HOST:PORT of a running agent.")] = "",
-    token_file: Annotated[
-        Path | None, typer.Option(help="With --url: file with one of the agent's ingest tokens.")
+    config: Annotated[
+        Path | None, typer.Option(help="Agent configuration file (TOML) with the spool and platform settings.")
     ] = None,
-    spool: Annotated[str | None, typer.Option(help="Without --url: the spool of a stopped agent.")] = None,
+    url: Annotated[str, typer.Option(help="URL of a running agent (http://HOST:PORT).")] = "",
+    token_file: Annotated[
+        Path | None, typer.Option(help="File containing one of the agent's ingest tokens; used with --url.")
+    ] = None,
+    spool: Annotated[
+        str | None, typer.Option(help="Spool directory of a stopped agent; an alternative to --url.")
+    ] = None,
     home: Home = None,
 ) -> None:
-    """Send the CDRs on standard input to an agent.
+    """Send CDRs from standard input to an agent.
 
     Example: ledger-agent feed asterisk --url http://127.0.0.1:8090 --token-file token < Master.csv
 
-    Without --url, --spool or --config, they go to the service in the carrier's directory, if there is one.
+    Without --url, --spool or --config, the CDRs are sent to the service in the carrier's directory, if there is one.
 
-    The exit status is 0 if the agent has stored every CDR. Otherwise the error says how many were not stored.
+    The exit status is 0 if the agent stored every CDR. Otherwise the error reports how many were not stored.
     """
     from ledgerd.agent.intake.file_feed import AgentConnection, HttpSink
     from ledgerd.agent.intake.file_feed import feed as feed_all
@@ -90,7 +94,7 @@ def feed(
         url, token_file = carrier.agent_url, token_file or carrier.admin_token
         config = carrier.agent_config if carrier.agent_config.exists() else None
     if not url:
-        warn_unused_options("a token is only used with --url", {"--token-file": token_file})
+        warn_unused_options("a token can only be used with --url", {"--token-file": token_file})
     options = load_agent_config({"spool": spool}, os.environ, config)
     by_name = Adapters(options.sources).by_name
     if source not in by_name:

@@ -53,11 +53,16 @@ from ledgerd.vault.retention import parse_retention
 from ledgerd.vault.stored_spellings import stored_spellings
 from ledgerd.vault.vault import Vault, VaultRow
 
-app = command_group("Show, disclose, delete or hold the private fields of records. Stop the agent first.")
+app = command_group("Show, disclose or delete private fields, or place them on hold. Stop the agent first.")
 
-Key = Annotated[str, typer.Argument(metavar="RECORD_KEY", help="32 hex digits, as shown by the API and vault find.")]
+Key = Annotated[
+    str, typer.Argument(metavar="RECORD_KEY", help="Record key (32 hex digits), as shown by the API and vault find.")
+]
 Reason = Annotated[
-    str, typer.Option("--reason", help="The reason. It is stored and displayed, so do not include phone numbers.")
+    str,
+    typer.Option(
+        "--reason", help="Reason for the action. It is stored and displayed, so do not include phone numbers."
+    ),
 ]
 Who = Annotated[str, typer.Option("--by", help="Name of the person responsible.")]
 RECORD_KEY_BYTES = 16
@@ -86,7 +91,7 @@ def show(key: Key, vault: VaultOptions, as_json: Json = False) -> None:
 def disclose(
     key: Key,
     vault: VaultOptions,
-    field: Annotated[str, typer.Option("--field", help="caller, callee, call_id ...")],
+    field: Annotated[str, typer.Option("--field", help="Field to disclose, e.g. caller, callee or call_id.")],
     receipt: Annotated[
         Path | None,
         typer.Option(
@@ -98,7 +103,7 @@ def disclose(
 ) -> None:
     """Print one private field with its proof, as JSON for another carrier. The other fields stay hidden.
 
-    With --receipt the field is added to the record's receipt, which ledger-verify checks with the genesis file.
+    With --receipt, the field is added to the record's receipt, which ledger-verify can check against the genesis file.
     """
     if receipt is not None:
         _add_fields_to_receipt(key, vault, field, receipt)
@@ -138,7 +143,7 @@ def _add_fields_to_receipt(key: str, vault: VaultOptions, names: str, file: Path
     if names == "all":
         chosen = tuple(name for name in chosen if name in view.fields)
     write_private_file(file, add_revealed_fields(data, [RevealedField(*view.prove(name)) for name in chosen]))
-    print_line(f"{file} shows {', '.join(chosen) or 'nothing: all of it was shredded'}")
+    print_line(f"{file} shows {', '.join(chosen) or 'no fields: all of them were shredded'}")
 
 
 @app.command("check")
@@ -146,7 +151,7 @@ def check_disclosed(
     file: Annotated[str, typer.Argument(metavar="FILE", help="Output of vault disclose; - for standard input.")],
     commitment: Annotated[str, typer.Option("--commitment", help="The record's party_commitment, from the chain.")],
 ) -> None:
-    """Check a field that another carrier disclosed against the record on the chain. Needs no vault."""
+    """Verify a field disclosed by another carrier against the record on the chain. Does not require a vault."""
     try:
         document = msgspec.json.decode(read_file(file, bytes_max=DISCLOSED_BYTES_MAX))
         parts = [document["field"], bytes.fromhex(document["salt"]), bytes.fromhex(document["value_hex"])]
@@ -189,7 +194,7 @@ def shred(
     subject: Annotated[
         str, typer.Option("--subject", help="Phone number or URI; - to read it from standard input.")
     ] = "",
-    period: Annotated[str, typer.Option("--period", help="Month, such as 2026-11.")] = "",
+    period: Annotated[str, typer.Option("--period", help="Month to delete, e.g. 2026-11.")] = "",
     is_dry: Annotated[bool, typer.Option("--dry-run", help="Only show what would be deleted.")] = False,
     as_json: Json = False,
 ) -> None:
@@ -230,7 +235,7 @@ def shred(
                 # The number may be in a dropped dead letter, for example.
                 letters.purge(now_ms())
             # A typing error must not look like a deletion.
-            hint = "Nothing was deleted. This is also the result if the person's data was deleted earlier"
+            hint = "Nothing was deleted. This person's data may have been deleted already"
             raise ConfigError(_no_records_message(parties[0], config.region), where="--subject", hint=hint)
         if is_dry:
             done = _combine_erasures(
@@ -248,8 +253,8 @@ def shred(
     print_shredding(done, letters, report, left, is_dry=is_dry, as_json=as_json, held_calls=len(held))
     if party and config.partners and not as_json:
         print_line(
-            "link keys can still be used to test for the number: run ledger-settle agreement forget (see "
-            "docs/operate/privacy.md)"
+            "link keys can still reveal whether a call involved this number; to delete them, run "
+            "ledger-settle agreement forget (see docs/operate/privacy.md)"
         )
 
 
@@ -285,7 +290,7 @@ def log(vault: VaultOptions, as_json: Json = False) -> None:
             }
             for one in done
         ]
-        print_rows(rows, empty="nothing was shredded")
+        print_rows(rows, empty="nothing has been shredded")
 
 
 @app.command()
@@ -333,18 +338,18 @@ def holds(vault: VaultOptions, as_json: Json = False) -> None:
 @app.command()
 @expand_option_classes
 def release(
-    number: Annotated[int, typer.Argument(metavar="HOLD", help="Number of the hold, as shown by vault holds.")],
+    number: Annotated[int, typer.Argument(metavar="HOLD", help="Hold number, as shown by vault holds.")],
     vault: VaultOptions,
     agent: AgentOptions,
     who: Who,
 ) -> None:
-    """Release a hold. Deletions that it delayed happen now."""
+    """Release a hold and carry out any deletions that it was blocking."""
     with vault.open() as opened:
         opened.erasure.holds.release(number, who=who, now_ms=now_ms())
         gone = open_dead_letters(opened, vault.vault, agent).shred_after_hold(now_ms())
     print_line(f"hold {number} is released")
     for id_ in gone:
-        print_line(f"dead letter {id_} forgotten")
+        print_line(f"dead letter {id_} deleted")
 
 
 @app.command()
@@ -357,12 +362,18 @@ def retention(
         typer.Option("--days", help="Days to keep private fields after the end of their month; 0 keeps them forever."),
     ] = None,
     keep: Annotated[
-        str, typer.Option("--keep", help='"18 months", "2 years", "bill" (until billed), "6 months, bill", "forever".')
+        str,
+        typer.Option(
+            "--keep",
+            help='Retention period: "18 months", "2 years", "bill" (until billed), "6 months, bill" or "forever".',
+        ),
     ] = "",
     bill: Annotated[
-        str, typer.Option("--billed", help="Months whose bill is final, such as 2026-11 or 2026-09..2026-11.")
+        str, typer.Option("--billed", help="Months for which billing is final, e.g. 2026-11 or 2026-09..2026-11.")
     ] = "",
-    apply: Annotated[bool, typer.Option("--apply", help="Delete the months that are due.")] = False,
+    apply: Annotated[
+        bool, typer.Option("--apply", help="Delete the months whose retention period has expired.")
+    ] = False,
 ) -> None:
     """Show or set how long private fields and dead letters are kept; with --apply, delete older ones."""
     if keep and days is not None:
@@ -381,11 +392,11 @@ def retention(
             report = letters.shred(target, now_ms()) if apply else letters.find(target)
             if letters.spool is not None and (report.shredded or report.held):
                 lines = describe_dead_letters(letters, report, 0, is_dry=not apply)
-    print_line(f"private parts are kept {kept.describe('their', 'for ') if kept else 'for ever'}")
+    print_line(f"private fields are kept {kept.describe('their', 'for ') if kept else 'forever'}")
     for one in done:
         print_line(describe_vault_erasure(one))
     if not apply:
-        print_line(f"due: {', '.join(due)}" if due else "nothing is due")
+        print_line(f"due for deletion: {', '.join(due)}" if due else "nothing is due for deletion")
     for line in lines:
         print_line(line)
 
@@ -399,7 +410,7 @@ def parse_months(text: str, option: str) -> list[str]:
         expected = "a month such as 2026-11, or a range such as 2026-09..2026-11"
         raise ConfigError("invalid month or range", where=option, expected=expected, actual=text) from None
     if next_ms > end_ms:
-        raise ConfigError("the last month is before the first", where=option, actual=text)
+        raise ConfigError("the range ends before it starts", where=option, actual=text)
     months = [first]
     while next_ms < end_ms:
         months.append(month_of(next_ms))

@@ -71,7 +71,7 @@ def _waiting_documents(database: Path, vault: Vault) -> Iterator[StoredDocument]
             yield kind, vault.decrypt_with_member_secret(body, name), taken_ms
     except (sqlite3.Error, StoreDamaged):
         raise StoreDamaged(
-            "cannot be searched: it is damaged or belongs to another member", where=str(database)
+            "cannot search the vault: it is damaged or belongs to another member", where=str(database)
         ) from None
 
 

@@ -225,11 +225,14 @@ def print_shredding(
     ):
         print_line(line)
     if held_calls:
-        print_line(f"{format_count(held_calls, 'held call')} {'to be forgotten' if is_dry else 'forgotten'}")
+        print_line(f"{format_count(held_calls, 'held call')} {'to be deleted' if is_dry else 'deleted'}")
     if left.undelivered_calls:
         print_line(f"{format_count(left.undelivered_calls, 'call')} waiting for a partner: shred again after delivery")
     if waiting := left.waiting_documents:
-        print_line(f"{waiting} in the vault from incomplete calls: shred again when they are a day old")
+        print_line(
+            f"{format_count(waiting, 'CDR')} from incomplete calls still in the vault: shred again when they "
+            "are a day old"
+        )
     if left.mirrored_calls:
         print_line(f"{format_count(left.mirrored_calls, 'mirrored call')} still in progress: {MIRRORED_CALLS_HINT}")
 
@@ -240,7 +243,7 @@ def describe_vault_erasure(done: LoggedErasure, *, is_dry: bool = False) -> str:
     is_dry: they would be erased.
     """
     whose = "this subject" if done.kind == "subject" else f"period {done.what}"
-    text = f"{format_count(done.records)} of {whose} {'to be forgotten' if is_dry else 'forgotten'}"
+    text = f"{format_count(done.records)} of {whose} {'to be erased' if is_dry else 'erased'}"
     return f"{text}; {format_count(done.held)} kept by a hold until it is released" if done.held else text
 
 
@@ -249,8 +252,10 @@ def describe_dead_letters(
 ) -> list[str]:
     """Return lines about the deleted dead letters."""
     if letters.spool is None:
-        return ["dead letters were not checked: there is no spool next to this vault; specify it with --spool"]
-    lines = [f"{format_count(len(report.shredded), 'dead letter')} {'to be forgotten' if is_dry else 'forgotten'}"]
+        return [
+            ("dead letters were not checked because there is no spool next to this vault; specify one with --spool")
+        ]
+    lines = [f"{format_count(len(report.shredded), 'dead letter')} {'to be deleted' if is_dry else 'deleted'}"]
     lines += _id_lines(report.shredded)
     if report.held:
         lines += [
@@ -265,8 +270,8 @@ def describe_dead_letters(
         lines += _id_lines(report.undecided)
     if spooled:
         lines.append(
-            f"{spooled} in the spool, not yet built into records: start the agent, let it build them, "
-            "then stop it and shred again"
+            f"{format_count(spooled, 'CDR')} in the spool, not yet processed: run the agent until the "
+            "spool is processed, then stop it and shred again"
         )
     return lines
 

@@ -24,17 +24,17 @@ from ledgerd.vault.vault import Vault
 class VaultOptions:
     """The options of every command that opens a vault."""
 
-    vault: Annotated[Path, typer.Option("--vault", envvar="LEDGER_AGENT_VAULT", help="The vault's directory.")]
+    vault: Annotated[Path, typer.Option("--vault", envvar="LEDGER_AGENT_VAULT", help="Vault directory.")]
     member_secret: Annotated[
         Path,
-        typer.Option("--member-secret", envvar="LEDGER_AGENT_MEMBER_SECRET", help="File with the member's secret."),
+        typer.Option("--member-secret", envvar="LEDGER_AGENT_MEMBER_SECRET", help="File containing the member secret."),
     ]
 
     @contextmanager
     def open(self) -> Iterator[Vault]:
         """Open the vault. Raises ConfigError if there is none, and the errors of ``Vault``."""
         if not (self.vault / "vault.sqlite").exists():
-            hint = "The vault is the vault subdirectory of a node's data directory or an agent's spool"
+            hint = "Specify the vault subdirectory of a node's data directory or an agent's spool"
             raise ConfigError("vault not found", where=f"--vault {self.vault}", hint=hint)
         with keep_owner(self.vault):
             vault = Vault(self.vault, read_secret(self.member_secret), partial(typer.echo, err=True))
@@ -45,7 +45,10 @@ class VaultOptions:
 
 
 RegionOption = Annotated[
-    str, typer.Option("--region", envvar="LEDGER_AGENT_REGION", help="Country of national phone numbers, such as GB.")
+    str,
+    typer.Option(
+        "--region", envvar="LEDGER_AGENT_REGION", help="Country for phone numbers in national format, e.g. GB."
+    ),
 ]
 
 
@@ -55,11 +58,16 @@ class AgentOptions:
 
     region: RegionOption = ""
     config: Annotated[
-        Path | None, typer.Option("--config", help="The agent's TOML file: its region, spool and platforms.")
+        Path | None,
+        typer.Option("--config", help="Agent configuration file (TOML) with the region, spool and platform settings."),
     ] = None
     spool: Annotated[
         Path | None,
-        typer.Option("--spool", envvar="LEDGER_AGENT_SPOOL", help="The agent's spool, if the vault is not in it."),
+        typer.Option(
+            "--spool",
+            envvar="LEDGER_AGENT_SPOOL",
+            help="The agent's spool directory, if the vault is stored elsewhere.",
+        ),
     ] = None
 
     def load(self) -> AgentConfig:

@@ -78,13 +78,16 @@ def verify_forgotten(
     url: Annotated[str, typer.Option("--url", help="Compare the vault with this node's chain.")] = "",
     subject: Annotated[
         str,
-        typer.Option("--subject", help="Phone number or URI that must not be found; - to read it from standard input."),
+        typer.Option(
+            "--subject",
+            help="Check that no trace of this phone number or URI remains; - to read it from standard input.",
+        ),
     ] = "",
     as_json: Json = False,
 ) -> None:
-    """Check that deleted private fields and their keys are gone, and that the chain still proves the others.
+    """Check that deleted private fields and their keys are gone, and that the remaining fields match the chain.
 
-    Changes nothing. The exit status is 1 if something is left.
+    This command changes nothing. The exit status is 1 if any deleted data remains.
     """
     region = agent.load().region
     party = read_party(subject, region) if subject else ""
@@ -129,7 +132,7 @@ def verify_erasures(
         compare_with_chain(vault, url, result)
         compare_erasures(vault, url, result)
     else:
-        result.open.append("chain: remaining fields not checked against it; specify a node with --url")
+        result.open.append("chain: remaining fields not checked; specify a node with --url")
     return result
 
 
@@ -159,13 +162,13 @@ def _check_agent_cdrs(
 ) -> None:
     """Search the spool, dead letters and incomplete calls for CDRs of deleted records."""
     result.add(
-        "parts of calls", letters.count_incomplete_calls(target, vault), "document", "they are removed within a day"
+        "incomplete calls", letters.count_incomplete_calls(target, vault), "document", "they are removed within a day"
     )
     if HeldCalls.exist_in(vault):
         result.add("held calls", len(letters.find_held_calls(target, vault)), "call", SHRED_AGAIN_HINT)
     if letters.spool is None:
         result.open.append(
-            "spool, dead letters: not checked, as there is no spool next to this vault; specify it with --spool"
+            "spool, dead letters: not checked because there is no spool next to this vault; specify one with --spool"
         )
         return
     result.add("spool", letters.count_spooled_cdrs(target, includes_built=True), "document", SHRED_AGAIN_HINT)
@@ -181,7 +184,9 @@ def _check_agent_cdrs(
         )
     if report.undecided:
         names = ", ".join(report.undecided)
-        result.open.append(f"dead letters: unreadable; inspect (ledger-agent dead show ID) and drop these: {names}")
+        result.open.append(
+            f"dead letters: some are unreadable; inspect them with ledger-agent dead show ID, then drop them: {names}"
+        )
 
 
 def _check_backup(
@@ -201,7 +206,7 @@ def _check_backup(
     if unsure := len(matches) - sure:
         result.open.append(f"{folder}: {format_count(unsure, 'unreadable CDR')} may contain erased data")
     if any(_has_party_hashes(path) for path in folder.rglob("vault.sqlite")):
-        what = "made by an earlier release; its database reveals who called whom to anyone with the member secret"
+        what = "created by an earlier release; its database reveals who called whom to anyone with the member secret"
         result.wrong.append(f"{folder}: {what}; delete this backup")
 
 
@@ -219,9 +224,9 @@ def compare_with_chain(vault: Vault, url: str, result: VerificationResult) -> No
         count += 1
         others += record["party_commitment"] != one.root.hex()
     if others:
-        result.wrong.append(f"chain: it does not match the remaining fields of {format_count(others)}")
+        result.wrong.append(f"chain: the remaining fields of {format_count(others)} do not match")
     else:
-        result.good.append(f"chain: it matches the remaining fields of {format_count(count, 'record')}")
+        result.good.append(f"chain: the remaining fields of {format_count(count, 'record')} match")
 
 
 def compare_erasures(vault: Vault, url: str, result: VerificationResult) -> None:
@@ -238,11 +243,9 @@ def compare_erasures(vault: Vault, url: str, result: VerificationResult) -> None
             said = None
         others += said is None or said["promise"]["state"] != "final" or said["payload"] != _decode_payload(one)
     if others:
-        result.wrong.append(
-            f"chain: {format_count(others, 'receipt')} of erasures missing or different from this vault's"
-        )
+        result.wrong.append(f"chain: {format_count(others, 'erasure receipt')} missing or inconsistent with this vault")
     elif final:
-        result.good.append(f"chain: it has {format_count(len(final), 'receipt')} for this vault's erasures")
+        result.good.append(f"chain: found {format_count(len(final), 'receipt')} for this vault's erasures")
     if late := len(vault.erasure_reports.unreported_erasures()) + len(vault.erasure_reports.pending_reports()):
         result.open.append(
             f"chain: no receipt yet for {format_count(late, 'erasure')}; a running agent or node submits "

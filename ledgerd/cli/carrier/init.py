@@ -23,12 +23,17 @@ def init(
         str,
         typer.Option(
             metavar="HOST[:PORT]",
-            help=f"Where partners reach this machine; port {DEFAULT_PORT} by default. [default: none, dial out only]",
+            help=(
+                f"Address that partners connect to; port {DEFAULT_PORT} by default. [default: none, outbound "
+                "connections only]"
+            ),
         ),
     ] = "",
     listen: Annotated[
         str,
-        typer.Option(metavar="HOST:PORT", help="Address for partners. [default: all interfaces, the endpoint's port]"),
+        typer.Option(
+            metavar="HOST:PORT", help="Listen address for partners. [default: all interfaces, on the endpoint's port]"
+        ),
     ] = "",
     api: Annotated[str, typer.Option(metavar="HOST:PORT", help="Address of the API and web page.")] = "127.0.0.1:8080",
     agent_listen: Annotated[
@@ -50,14 +55,16 @@ def init(
     reach = (
         f"Partners connect to {endpoint}: open that port in your firewall."
         if endpoint
-        else "Without --endpoint this carrier only dials out, so its partners must send the invitations."
+        else (
+            "Without --endpoint, this carrier only makes outbound connections, so its partners must send the "
+            "invitations."
+        )
     )
     typer.echo(
-        f"Created the carrier {name} in {carrier.path}.\n{reach}\n\n"
-        f"Take this file offline once your first agreement is signed: {carrier.govern_key}\n"
-        "It is your governance key and cannot be recovered. Commands that need it will say so.\n\n"
-        f"Web page: {carrier.api_url} (sign in with the token in {carrier.admin_token})\n\n"
-        "Next, start the service:"
+        f"Created the carrier {name} in {carrier.path}.\n{reach}\n\nTake this file offline once your first "
+        f"agreement is signed: {carrier.govern_key}\nIt is your governance key and cannot be recovered. "
+        f"You will be told when a command needs it.\n\nWeb page: {carrier.api_url} (sign in with the token "
+        f"in {carrier.admin_token})\n\nNext, start the service:"
     )
     if carrier.path != home_path():
         typer.echo(f"  export {HOME_VARIABLE}={shlex.quote(str(carrier.path))}")

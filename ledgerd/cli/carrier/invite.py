@@ -34,18 +34,22 @@ PROPOSAL_DAYS: Final = 7
 
 
 def invite(
-    partners: Annotated[list[str], typer.Argument(help="The name that the partner gave to ledgerctl init.")],
+    partners: Annotated[list[str], typer.Argument(help="The partner's name, as passed to ledgerctl init.")],
     shared: Annotated[
         str,
         typer.Option(
             metavar="NAME",
-            help=("Create this shared chain with all the partners or, if it exists, propose the partner as a member."),
+            help=(
+                "Create a shared chain with this name for all the partners. If it exists, propose the "
+                "partner as a member."
+            ),
         ),
     ] = "",
     trunk: pairing.Trunks = None,
     valid_hours: Annotated[int, typer.Option(min=1, max=336, help="Hours until the code expires.")] = 48,
     record_window_days: Annotated[
-        int | None, typer.Option(min=1, max=366, help="Maximum age of a call when it is recorded. [default: 35]")
+        int | None,
+        typer.Option(min=1, max=366, help="Maximum age in days of a call when it is recorded. [default: 35]"),
     ] = None,
     weight: Annotated[
         int | None, typer.Option(min=1, max=10**9, help="Voting weight of a proposed member. [default: 100]")
@@ -73,7 +77,7 @@ def invite(
     chain = _shared_chain(carrier, shared) if shared else private_chain_with(carrier, partners[0])
     expires_ms = now_ms() + valid_hours * HOUR_MS
     if chain is not None and shared and not _are_founders(chain, partners):
-        refuse_unused_options("the chain exists", {"--record-window-days": record_window_days})
+        refuse_unused_options("the chain already exists", {"--record-window-days": record_window_days})
         key = key or governance_key_of(carrier)
         invitation = invitation or _invite_member(inviter, chain, partners, expires_ms)
         invitation = _pair(inviter, invitation)
@@ -99,7 +103,7 @@ def _check_partners(carrier: Carrier, partners: list[str], shared: str) -> None:
     for name in partners:
         pairing.check_member_name(name, where="PARTNERS")
     if len({carrier.name, *partners}) != len(partners) + 1:
-        raise ConfigError("each partner must be named once, and not by your own name", where="PARTNERS")
+        raise ConfigError("partner names must be unique and must differ from your own", where="PARTNERS")
     if shared and not re.fullmatch(r"[a-z0-9][a-z0-9._-]{0,63}", shared):
         expected = "up to 64 lower-case letters, digits, dots, underscores and hyphens"
         raise ConfigError("invalid chain name", where="--shared", expected=expected, actual=shared)
@@ -112,7 +116,7 @@ def _shared_chain(carrier: Carrier, name: str) -> Chain | None:
     """Return the shared chain with a local name; None if the name is free. Raises ConfigError."""
     chain = next((each for each in carrier.chains() if each.name == name), None)
     if chain is not None and (chain.is_closed or not chain.read_settings().shared):
-        what = "this chain is closed" if chain.is_closed else "a private chain cannot be opened to further members"
+        what = "this chain is closed" if chain.is_closed else "members cannot be added to a private chain"
         raise ConfigError(what, where=f"--shared {name}", hint="Choose another name to create a new chain")
     return chain
 
@@ -124,7 +128,7 @@ def _are_founders(chain: Chain, partners: list[str]) -> bool:
 
 def _invite_member(inviter: Inviter, chain: Chain, partners: list[str], expires_ms: int) -> Invitation:
     if len(partners) != 1:
-        raise ConfigError("members of an existing chain are proposed one at a time", where="PARTNERS")
+        raise ConfigError("only one member at a time can be proposed for an existing chain", where="PARTNERS")
     client = Client(chain.api_url, chain.carrier.read_admin_token())
     members = [member["member_id"] for member in client.get("/v1/members")["members"]]
     if partners[0] in members:
@@ -138,8 +142,9 @@ def _pair(inviter: Inviter, invitation: Invitation) -> Invitation:
     for guest in invitation.guests:
         if guest.identity is None:
             typer.echo(
-                f"Send this command to {guest.name}. It works once, until {format_time(invitation.expires_ms)}:\n\n"
-                f"  ledgerctl join {inviter.code_of(invitation, guest).to_text()}\n"
+                f"Send this command to {guest.name}. It can be used once, until "
+                f"{format_time(invitation.expires_ms)}:\n\n  ledgerctl join "
+                f"{inviter.code_of(invitation, guest).to_text()}\n"
             )
     invitation = _wait(inviter, invitation, lambda current: current.offer is not None, f"{', '.join(names)} to join")
     if not invitation.is_confirmed and invitation.offer is not None:
@@ -149,7 +154,7 @@ def _pair(inviter: Inviter, invitation: Invitation) -> Invitation:
                 typer.echo(warning, err=True)
         if not pairing.confirm_fingerprint(invitation.offer, inviter.carrier.name, names):
             inviter.decline(invitation)
-            hint = "Run this command again for a new code, and send it another way"
+            hint = "Run this command again to get a new code, and send it over a different channel"
             raise LedgerError("the fingerprint was not confirmed, so the invitation is cancelled", hint=hint)
         invitation = inviter.confirm(invitation, now_ms())
     return _wait(inviter, invitation, lambda current: current.is_agreed, f"{', '.join(names)} to confirm")
@@ -161,7 +166,7 @@ def _wait(inviter: Inviter, invitation: Invitation, is_done: Callable[[Invitatio
         invitation = inviter.refresh(invitation)
         if (status := invitation.status(now_ms())) in {"declined", "expired"}:
             what = "the invitation has expired" if status == "expired" else "the invitation was declined or cancelled"
-            raise LedgerError(what, hint="Run this command again for a new code")
+            raise LedgerError(what, hint="Run this command again to get a new code")
         if is_done(invitation):
             return invitation
         if not is_announced:
@@ -181,7 +186,7 @@ def _propose(chain: Chain, invitation: Invitation, key: Path, weight: int) -> No
             typer.echo("\n".join(proposal_status_lines(signer, entry["proposal_id"], 0)))
             return
     if any(each["public_key"] == node_key for each in signer.get("/v1/keys")["keys"]):
-        typer.echo(f"{guest.name} is a member.")
+        typer.echo(f"{guest.name} is now a member.")
         return
     keys = member_keys(guest.node, guest.submit, guest.govern)
     proposal = Proposal(ProposalAction.ADMIT, guest.name, weight, keys, 0, now_ms() + PROPOSAL_DAYS * DAY_MS)

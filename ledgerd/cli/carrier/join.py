@@ -24,7 +24,7 @@ RETRY_TIMEOUT_S: Final = 20.0
 
 def join(
     code: Annotated[
-        list[str], typer.Argument(help="The code from ledgerctl invite; spaces and letter case are ignored.")
+        list[str], typer.Argument(help="Invitation code from ledgerctl invite; spaces and case are ignored.")
     ],
     trunk: pairing.Trunks = None,
     key: pairing.GovernanceKey = None,
@@ -55,9 +55,9 @@ def join(
         pairing.finish(chain, offer.inviter.name if offer.kind == "private" else "", trunks, key, "ledgerctl join")
         return
     typer.echo(
-        f"{offer.inviter.name} has proposed you as a member of {chain.name}. Your service connects by itself once "
-        "members with two thirds of the weight have approved. Then open your mailbox for offers:\n"
-        f"  ledger-settle agreement mailbox --chain {chain.name}"
+        f"{offer.inviter.name} has proposed you as a member of {chain.name}. Your service connects "
+        "automatically once members with two thirds of the weight have approved. Then open your mailbox "
+        f"for offers:\n  ledger-settle agreement mailbox --chain {chain.name}"
     )
 
 

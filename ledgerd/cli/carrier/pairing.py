@@ -38,21 +38,23 @@ They cannot read phone numbers, Call-IDs, addresses, prices or amounts.
 A private chain, which ledgerctl invite creates without --shared, shows your calls to that one partner only.
 """
 
-NO_TRUNKS: Final = "on a shared chain, use ledgerctl trunks assign"
+NO_TRUNKS: Final = "trunks on a shared chain are assigned with ledgerctl trunks assign"
 
 Trunks = Annotated[
     list[str] | None,
     typer.Option(
         "--trunk",
         metavar="TRUNK",
-        help="How your CDRs show the partner: an IP address or network, incoming:FIELD=PATTERN or "
-        "outgoing:FIELD=PATTERN; may be repeated.",
+        help=(
+            "How to identify the partner in your CDRs: an IP address or network, incoming:FIELD=PATTERN or "
+            "outgoing:FIELD=PATTERN; may be repeated."
+        ),
     ),
 ]
 GovernanceKey = Annotated[
     Path | None,
     typer.Option(
-        "--key", envvar="LEDGERCTL_KEY", help="PEM file of the governance key, if it is not in the carrier's directory."
+        "--key", envvar="LEDGERCTL_KEY", help="Governance key file (PEM), if it is not in the carrier's directory."
     ),
 ]
 
@@ -110,15 +112,15 @@ def finish(chain: Chain, partner: str, trunks: Sequence[Trunk], key: Path | None
     key = key or chain.carrier.govern_key
     if not key.exists():
         typer.echo(
-            "Partners cannot send you offers until your mailbox is open, which needs the governance key:\n"
-            f"  ledger-settle agreement mailbox --chain {chain.name} --key FILE"
+            "Partners cannot send you offers until you open your mailbox, which requires the governance "
+            f"key:\n  ledger-settle agreement mailbox --chain {chain.name} --key FILE"
         )
         return
     typer.echo("Waiting for the first final block...")
     try:
         _open_mailbox(chain, key)
     except LedgerError as error:
-        hint = f"Check that all members run ledgerd serve, then repeat {again}"
+        hint = f"Check that all members are running ledgerd serve, then repeat {again}"
         what = "the chain was created, but your mailbox for offers could not be opened"
         raise LedgerError(what, where=chain.name, actual=error.sentence(), hint=hint) from None
     typer.echo(

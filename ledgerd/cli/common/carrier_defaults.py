@@ -40,7 +40,7 @@ ChainName = Annotated[
         "--chain",
         metavar="NAME",
         envvar=CHAIN_VARIABLE,
-        help="The chain in the carrier's directory, which supplies URL, token and keys. [default: the only one]",
+        help="Chain in the carrier's directory whose URL, token and keys are used. [default: the only chain]",
     ),
 ]
 SUBMIT_KEY: Final = "submit key"
@@ -71,7 +71,7 @@ def governance_key_of(carrier: Carrier) -> Path:
     """Return the governance key in the carrier's directory. Raises ConfigError if it was taken offline."""
     if not carrier.govern_key.exists():
         hint = "Specify the offline copy with --key FILE"
-        raise ConfigError("this command needs the governance key", where=str(carrier.govern_key), hint=hint)
+        raise ConfigError("this command requires the governance key", where=str(carrier.govern_key), hint=hint)
     return carrier.govern_key
 
 
@@ -168,7 +168,7 @@ def _choose_chain(home: Path | None, name: str, options: Mapping[str, Any]) -> C
     shared = [each for each in carrier.chains() if not each.is_closed and each.read_settings().shared]
     closed = [each for each in carrier.chains() if each.is_closed and each.name == partner]
     if closed and not shared:
-        hint = "See its balances with ledger-verify archive FILE, or invite the partner to a successor chain"
+        hint = "View its balances with ledger-verify archive FILE, or invite the partner to a successor chain"
         raise ConfigError(f"the chain with {partner} is closed", where=str(closed[0].path), hint=hint)
     return shared[0] if len(shared) == 1 else carrier.chain()
 

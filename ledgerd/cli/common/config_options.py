@@ -17,7 +17,9 @@ from ledgerd.cli.common.options import set_parameters
 from ledgerd.config.option_values import parse_bool
 from ledgerd.config.options import option_name
 
-ConfigFile = Annotated[Path | None, typer.Option("--config", help="TOML file with any of these options.")]
+ConfigFile = Annotated[
+    Path | None, typer.Option("--config", help="Configuration file (TOML); it can set any of these options.")
+]
 
 
 def add_config_options(kind: type[Any]) -> Callable[[Callable[..., None]], Callable[..., None]]:

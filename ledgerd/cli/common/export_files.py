@@ -95,7 +95,9 @@ class ExportFolder:
             if about.exists() and json.loads(about.read_bytes()) != request:
                 if not force and self._has_parts():
                     hint = "Use the same filters to resume it, or --force to start again"
-                    raise ConfigError("an unfinished export to this destination exists", where=str(folder), hint=hint)
+                    raise ConfigError(
+                        "an unfinished export to this destination already exists", where=str(folder), hint=hint
+                    )
                 shutil.rmtree(folder)
             folder.mkdir(exist_ok=True)
             try:

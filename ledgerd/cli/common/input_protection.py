@@ -70,7 +70,9 @@ def _check_outputs(options: Mapping[str, Any], outputs: frozenset[str]) -> None:
                 "the output would overwrite an input file", where=path, hint="Choose another name for the output"
             )
         if other_name in outputs and (_is_same_file(path, other_path) or _is_same_new_file(path, other_path)):
-            raise ConfigError("two outputs name the same file", where=path, hint="Choose a different name for each")
+            raise ConfigError(
+                "two outputs refer to the same file", where=path, hint="Choose a different name for each output"
+            )
 
 
 def _paths_in(options: Mapping[str, Any]) -> Iterator[tuple[str, str]]:

@@ -22,21 +22,25 @@ if TYPE_CHECKING:
 LOCAL_URL = "http://127.0.0.1:8080"
 
 Url = Annotated[str, typer.Option("--url", "--node", envvar="LEDGERCTL_URL", help="Address of the node's API.")]
-Urls = Annotated[list[str] | None, typer.Option("--url", "--node", help="The same as URLS; may be repeated.")]
+Urls = Annotated[
+    list[str] | None,
+    typer.Option("--url", "--node", help="Node URL, as an alternative to the URLS argument; may be repeated."),
+]
 Nodes = Annotated[
     list[str] | None,
     typer.Option(
         "--node",
         "--url",
         envvar="LEDGERCTL_URL",
-        help=f"Address of a node's API; several are tried in turn. [default: {LOCAL_URL}]",
+        help=f"Address of a node's API. If repeated, the addresses are tried in order. [default: {LOCAL_URL}]",
     ),
 ]
 Token = Annotated[str, typer.Option("--token", envvar="LEDGERCTL_TOKEN", help="Access token.", show_default=False)]
 TokenFile = Annotated[
     str,
     typer.Option(
-        "--token-file", help="File with the token. Safer than --token, which other users of this machine can see."
+        "--token-file",
+        help="File containing the token. Safer than --token, which is visible to other users of this machine.",
     ),
 ]
 Json = Annotated[bool, typer.Option("--json", help="Print JSON.")]

@@ -215,15 +215,17 @@ def warn_if_incomplete(answer: Mapping[str, Any]) -> None:
     joined = answer.get("from_height", 1) - 1
     if joined:
         sys.stderr.write(
-            f"The node has no records up to block {joined:,} (snapshot or retention): use another node for those\n"
+            f"The node has no records up to block {joined:,}, because it started from a snapshot or has "
+            "dropped old records. Use another node for these records\n"
         )
     height, final_height = answer.get("to_height"), answer["final_height"]
     if height is not None and height < final_height:
         sys.stderr.write(
-            f"The node is still reading its chain: results go up to block {height:,} of {final_height:,}\n"
+            f"The node is still indexing the chain: results go up to block {height:,} of {final_height:,}\n"
         )
     if unverified := answer.get("unverified_height", 0):
         sys.stderr.write(
-            "The node's table of records may have been changed, and is being verified up to block "
-            f"{unverified:,}: before you bill from this, retry later, or check a file with ledger-verify export\n"
+            "The node's records table may have been modified and is being verified up to block "
+            f"{unverified:,}. Before you use these results for billing, retry later or check an export "
+            "with ledger-verify export\n"
         )

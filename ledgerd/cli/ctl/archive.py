@@ -29,9 +29,9 @@ def archive(
         bool, typer.Option("--check", help="Verify existing files too, and replace damaged ones.")
     ] = False,
 ) -> None:
-    """Write final blocks to compressed files of 1,024 blocks, which ledger-verify can check one by one.
+    """Write final blocks to compressed files of 1,024 blocks each, which ledger-verify can check individually.
 
-    Run the same command again to add newer blocks; existing files stay.
+    Run the same command again to add newer blocks; existing files are kept.
     """
     storage, client = open_storage(target), Client(url)
     if genesis:
@@ -49,7 +49,10 @@ def archive(
             typer.echo(f"{storage.location_of(archive_name(span))}: {sentence}")
             made += 1
     if not spans:
-        typer.echo(f"block {final_height:,} is final; a file is written once 1,024 blocks are final", err=True)
+        typer.echo(
+            (f"nothing to archive yet: the latest final block is {final_height:,}, and each file holds 1,024 blocks"),
+            err=True,
+        )
     else:
         typer.echo(f"{target}: {made} new, {len(spans)} in total, up to block {spans[-1].last_height:,}", err=True)
         typer.echo(f"chain {chain_id_of(trusted).hex()}", err=True)

@@ -27,7 +27,7 @@ from ledgerd.runtime.count_format import format_count
 
 def backup(
     directory: Annotated[
-        str, typer.Argument(metavar="[DIRECTORY]", help="What to back up. [default: the whole installation]")
+        str, typer.Argument(metavar="[DIRECTORY]", help="Directory to back up. [default: the whole installation]")
     ],
     destination: Annotated[
         str, typer.Argument(metavar="FILE", help="The file to write; - for standard output.", show_default=False)
@@ -38,7 +38,9 @@ def backup(
     home: Home = None,
     chain: Annotated[
         bool,
-        typer.Option("--chain/--no-chain", help="--no-chain omits data that a node can fetch again from its peers."),
+        typer.Option(
+            "--chain/--no-chain", help="Use --no-chain to omit data that a node can fetch again from its peers."
+        ),
     ] = True,
     force: Annotated[bool, typer.Option("--force", help="Replace an existing file.")] = False,
 ) -> None:
@@ -57,13 +59,13 @@ def backup(
         contents, write = _plan_backup(directories, destination, with_chain=chain)
         if destination == "-":
             write(sys.stdout.buffer)
-            typer.echo(f"{contents}: written, not read back", err=True)
+            typer.echo(f"{contents}: written, but not verified", err=True)
             return
         path = Path(destination)
         files = _write_and_check(path, write, force=force)
     except OSError as error:
         raise store_error_of(error, error.filename or destination) from error
-    typer.echo(f"{destination}: {contents}, {files:,} files, {path.stat().st_size / 1e6:,.1f} MB, read back")
+    typer.echo(f"{destination}: {contents}, {files:,} files, {path.stat().st_size / 1000000.0:,.1f} MB, verified")
 
 
 def _default_directories(home: Path | None) -> list[Path]:
@@ -73,7 +75,8 @@ def _default_directories(home: Path | None) -> list[Path]:
     found = [] if is_in_use(home) else [path for path in PACKAGE_DIRECTORIES if path.exists()]
     if not found:
         hint = (
-            "Specify the carrier's directory with --home, or list directories: ledgerctl backup DIR FILE --include DIR"
+            "Specify the carrier's directory with --home, or list the directories to back up: ledgerctl "
+            "backup DIR FILE --include DIR"
         )
         raise ConfigError("no installation was found", where=str(home_path(home)), hint=hint)
     return found
@@ -89,10 +92,10 @@ def _plan_backup(
     found = Installation(directories)
     counts = {"chain": len(found.nodes), "agent": len(found.agents), "settlement database": len(found.settlements)}
     if not any(counts.values()) and not is_initialised(first) and not any(one.name == "keys" for one in found.files):
-        raise ConfigError("not the data directory of a node, agent or settlement service", where=str(first))
+        raise ConfigError("the directory contains no node, agent or settlement data", where=str(first))
     if destination != "-" and found.name_of(Path(destination).parent) is not None:
         hint = "Write it to another disk or machine"
-        raise ConfigError("the file is inside a directory that is backed up", where=destination, hint=hint)
+        raise ConfigError("the backup file is inside a directory that is being backed up", where=destination, hint=hint)
     parts = ", ".join(format_count(count, name) for name, count in counts.items())
     return f"{' '.join(map(str, found.roots))} ({parts})", lambda file: write_whole_backup(
         found, file, copy_database=_copy_database, with_chain=with_chain, now_ms=now_ms()
@@ -137,8 +140,8 @@ def restore(
 ) -> None:
     """Restore a backup.
 
-    Stop the services first, wherever they run. A restored node signs nothing until it knows what it signed after the
-    backup: for two minutes in a chain of two or three, otherwise for an epoch.
+    Stop the services first, on every machine. A restored node does not sign until it has established what it signed
+    after the backup. This takes two minutes on a chain with two or three members, and otherwise one epoch.
     """
     with ExitStack() as stack:
         try:
@@ -150,7 +153,9 @@ def restore(
             targets = restore_targets(reader.about, directory)
             restore_whole_backup(reader, targets, now_ms=now_ms())
         elif directory is None:
-            raise ConfigError(f"a directory is required for the backup of one {reader.about.kind}", where="DIRECTORY")
+            raise ConfigError(
+                f"a target directory is required to restore a single {reader.about.kind}", where="DIRECTORY"
+            )
         else:
             targets = [directory]
             restore_single_backup(reader, directory)

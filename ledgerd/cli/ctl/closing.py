@@ -42,17 +42,20 @@ class ChainOptions:
         str, typer.Option(metavar="NAME", help="The two-member chain. [default: the only matching one]")
     ] = ""
     config: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="For separately run services: the node's configuration.")
+        Path | None, typer.Option(metavar="FILE", help="Node configuration file, if the services run separately.")
     ] = None
     agent_config: Annotated[
-        list[Path] | None, typer.Option(metavar="FILE", help="With --config: an agent's configuration; repeatable.")
+        list[Path] | None,
+        typer.Option(metavar="FILE", help="With --config: an agent configuration file; may be repeated."),
     ] = None
-    folder: Annotated[Path | None, typer.Option(help="With --config: the directory of ledger-settle.")] = None
+    folder: Annotated[Path | None, typer.Option(help="With --config: the ledger-settle directory.")] = None
     submit_key: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="With --config: the submit key, if no configuration names it.")
+        Path | None,
+        typer.Option(metavar="FILE", help="With --config: the submit key, if no configuration file specifies it."),
     ] = None
     member_secret: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="With --config: the secret, if no configuration names it.")
+        Path | None,
+        typer.Option(metavar="FILE", help="With --config: the member secret, if no configuration file specifies it."),
     ] = None
 
     def find_files(self, *, is_closed: bool) -> ChainFiles:
@@ -60,7 +63,7 @@ class ChainOptions:
         from ledgerd.carrier.directory import Carrier
 
         if self.config is not None:
-            refuse_unused_options("--config names the chain", {"--chain": self.chain})
+            refuse_unused_options("--config already specifies the chain", {"--chain": self.chain})
             return self._separate_files(self.config)
         separate = {"--agent-config": self.agent_config, "--folder": self.folder, "--submit-key": self.submit_key}
         refuse_unused_options("it requires --config", separate | {"--member-secret": self.member_secret})
@@ -84,7 +87,7 @@ class ChainOptions:
             if value is None:
                 raise ConfigError(f"{option} is required")
         if folder is None or not folder.is_dir():
-            raise ConfigError("--folder must be the directory of ledger-settle", actual=folder or "")
+            raise ConfigError("--folder must be the ledger-settle directory", actual=folder or "")
         files = [
             AgentFiles(one.spool, one.vault or one.spool / "vault", PartnerReferences(parse_partners(one.partners), ()))
             for one in agents
@@ -92,7 +95,9 @@ class ChainOptions:
         if node.agent_spool is not None:
             files.append(AgentFiles(node.agent_spool, node.data / "vault", PartnerReferences((), ())))
         if not files and (folder / "links").exists():
-            raise ConfigError("--agent-config is required", hint="The agents have the records that are not final")
+            raise ConfigError(
+                "--agent-config is required", hint="Records that are not final yet are stored by the agents"
+            )
         return ChainFiles(replace(node, submit_key=key, member_secret=secret), folder, files)
 
 
@@ -113,11 +118,11 @@ def close(
     *,
     at: ChainOptions,
 ) -> None:
-    """Close a chain of two without the partner, and write an archive that ledger-verify accepts.
+    """Close a two-member chain unilaterally, and write an archive that ledger-verify can check.
 
     Example: ledgerctl close beta.closing --chain beta
 
-    Your node never signs on this chain again, so nothing more becomes final on it.
+    Your node will never sign on this chain again, so no more blocks can become final.
     """
     from ledgerd.backup.files_to_copy import CLOSED_FILE
     from ledgerd.closing.close import close_chain
@@ -148,8 +153,10 @@ def _next_steps(result: ClosingResult, *, can_invite: bool) -> list[str]:
     pairing = (
         f"ledgerctl invite {result.partner} --record-window-days {window}"
         if can_invite
-        else f"ledgerctl join CODE  # you only dial out: ask {result.partner} to invite you with "
-        f"--record-window-days {window}"
+        else (
+            f"ledgerctl join CODE  # you have no endpoint, so ask {result.partner} to invite you with "
+            f"--record-window-days {window}"
+        )
     )
     return [
         f"Make a new backup now. To continue with {result.partner} on a successor chain:",
@@ -162,10 +169,11 @@ def _next_steps(result: ClosingResult, *, can_invite: bool) -> list[str]:
 @expand_option_classes
 def carry_over(
     to: Annotated[
-        str, typer.Option(metavar="NAME", help="The successor. [default: the open chain with the same partner]")
+        str, typer.Option(metavar="NAME", help="The successor chain. [default: the open chain with the same partner]")
     ] = "",
     first: Annotated[
-        str, typer.Option("--from", metavar="DATE", help="Leave out earlier calls, e.g. because they were paid.")
+        str,
+        typer.Option("--from", metavar="DATE", help="Omit calls before this date, e.g. because they have been paid."),
     ] = "",
     accept_partner_periods: Annotated[
         bool, typer.Option("--accept-partner-periods", help="Carry over the same days as the partner did.")
@@ -173,11 +181,11 @@ def carry_over(
     *,
     at: ChainOptions,
 ) -> None:
-    """Carry the unbilled calls and the open adjustments of a closed chain over to its successor.
+    """Carry a closed chain's unbilled calls and open adjustments over to its successor.
 
     Example: ledgerctl carry-over --chain beta
 
-    The successor must be running, and have an agreement that covers these calls. The command can be repeated.
+    The successor must be running and have an agreement that covers these calls. It is safe to repeat this command.
     """
     import ledgerd
     from ledgerd.backup.files_to_copy import CLOSED_FILE
@@ -213,6 +221,6 @@ def _find_successor(carrier: Carrier, name: str, members: set[str]) -> Chain:
     if len(fitting) > 1:
         raise ConfigError("several chains match, so --to is required", expected=" | ".join(one.name for one in fitting))
     if not fitting:
-        what = f"there is no open chain of {' and '.join(sorted(members))}"
+        what = f"there is no open chain between {' and '.join(sorted(members))}"
         raise ConfigError(what, where="--to", actual=name, hint="Create one with ledgerctl invite and ledgerctl join")
     return fitting[0]

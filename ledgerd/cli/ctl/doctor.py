@@ -33,18 +33,20 @@ def doctor(
     urls: Annotated[
         list[str] | None,
         typer.Argument(
-            help="Addresses of nodes and agents; several are compared. [default: LEDGERCTL_URL, else the service of "
-            "the carrier's directory, else http://127.0.0.1:8080]"
+            help=(
+                "Addresses of the nodes and agents to check and compare. [default: LEDGERCTL_URL, else the "
+                "service in the carrier's directory, else http://127.0.0.1:8080]"
+            )
         ),
     ] = None,
     url: Urls = None,
     genesis: Annotated[Path | None, typer.Option(help="Trusted genesis file, used to verify final blocks.")] = None,
-    timeout: Annotated[float, typer.Option(min=0.1, max=600.0, help="Seconds to wait for each answer.")] = TIMEOUT_S,
-    quiet: Annotated[bool, typer.Option("--quiet", help="Print only warnings and faults.")] = False,
+    timeout: Annotated[float, typer.Option(min=0.1, max=600.0, help="Seconds to wait for each response.")] = TIMEOUT_S,
+    quiet: Annotated[bool, typer.Option("--quiet", help="Print only warnings and failures.")] = False,
     as_json: Json = False,
     home: Home = None,
-    chain: Annotated[str, typer.Option(metavar="NAME", help="Show every check for this chain of the service.")] = "",
-    token_file: Annotated[str, typer.Option(help="File with a token, for addresses that require one.")] = "",
+    chain: Annotated[str, typer.Option(metavar="NAME", help="Check only this chain, and show every result.")] = "",
+    token_file: Annotated[str, typer.Option(help="File containing a token, for addresses that require one.")] = "",
 ) -> None:
     """Diagnose problems with nodes and agents, and suggest fixes.
 

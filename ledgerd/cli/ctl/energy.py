@@ -30,7 +30,9 @@ from ledgerd.cli.common.command_groups import command_group
 from ledgerd.cli.common.options import Json, warn_unused_options
 from ledgerd.cli.common.output import print_json, print_line, print_rows
 
-energy_app = command_group("Show how the energy of calls is estimated, and compare places by carbon. Needs no node.")
+energy_app = command_group(
+    "Show how call energy is estimated, and compare locations by carbon emissions. Does not require a node."
+)
 
 
 class _Unit(NamedTuple):
@@ -64,7 +66,7 @@ Basis = Annotated[str, typer.Option("--basis", help="Carbon basis of the chain: 
 
 @energy_app.command()
 def defaults(as_json: Json = False) -> None:
-    """Show the default power of each class of device."""
+    """Show the default power consumption of each device class."""
     rows = [
         {
             "device_class": device_class.name.lower(),
@@ -84,10 +86,10 @@ def phone(
     feature: Annotated[
         list[str] | None, typer.Option("--feature", help="A feature, such as gigabit; may be repeated.")
     ] = None,
-    conference: Annotated[bool, typer.Option("--conference", help="For a conference telephone.")] = False,
+    conference: Annotated[bool, typer.Option("--conference", help="Use the allowance for a conference phone.")] = False,
     as_json: Json = False,
 ) -> None:
-    """Show how much power ENERGY STAR allows a telephone with these features. Without --feature, show all features.
+    """Show the ENERGY STAR power allowance for a phone with these features. Without --feature, list all features.
 
     Example: ledgerctl energy phone --feature gigabit --feature proxy
     """
@@ -119,11 +121,11 @@ def pops(
     server_mw: Annotated[
         int, typer.Option(help="Server power per call in milliwatts: total power divided by concurrent calls.")
     ],
-    duration: Annotated[int, typer.Option("--duration", help="Length of the call in seconds.")] = 180,
-    codec: Annotated[str, typer.Option(help="RTP name of its codec.")] = CODEC_DEFAULT,
+    duration: Annotated[int, typer.Option("--duration", help="Call duration in seconds.")] = 180,
+    codec: Annotated[str, typer.Option(help="RTP name of the codec.")] = CODEC_DEFAULT,
     basis: Basis = "lifecycle",
     dispatcher: Annotated[
-        int, typer.Option(help="Print a dispatcher.list for Kamailio with this set.", show_default=False)
+        int, typer.Option(help="Print a Kamailio dispatcher.list with this set ID.", show_default=False)
     ] = -1,
     as_json: Json = False,
 ) -> None:
@@ -161,16 +163,22 @@ def pops(
 @energy_app.command()
 def conference(
     participants: Annotated[int, typer.Option(min=2, max=65_535, help="Number of participants.")],
-    duration: Annotated[int, typer.Option("--duration", min=1, max=DURATION_S_MAX, help="Length in seconds.")] = 3_600,
+    duration: Annotated[
+        int, typer.Option("--duration", min=1, max=DURATION_S_MAX, help="Conference duration in seconds.")
+    ] = 3_600,
     codec: Annotated[str, typer.Option(help="RTP name of the codec.")] = CODEC_DEFAULT,
     kbps: Annotated[
         int, typer.Option(min=0, max=1_000_000, help="Bit rate of each stream in kbit/s. [default: the codec's]")
     ] = 0,
     mcu_mw: Annotated[
-        int, typer.Option(min=0, max=SERVER_MW_MAX, help="Power of a mixing server per participant, in milliwatts.")
+        int,
+        typer.Option(min=0, max=SERVER_MW_MAX, help="Power that a mixing server uses per participant, in milliwatts."),
     ] = 0,
     sfu_mw: Annotated[
-        int, typer.Option(min=0, max=SERVER_MW_MAX, help="Power of a forwarding server per participant, in milliwatts.")
+        int,
+        typer.Option(
+            min=0, max=SERVER_MW_MAX, help="Power that a forwarding server uses per participant, in milliwatts."
+        ),
     ] = 0,
     as_json: Json = False,
 ) -> None:

@@ -20,7 +20,7 @@ def erasures(
 ) -> None:
     """Show which private fields members have erased: record counts, months and reasons.
 
-    Lists a hundred at a time, newest first. Members report their own erasures, on chains of version 2 or later.
+    Lists 100 erasures at a time, newest first. Members report their own erasures, on chains of version 2 or later.
     """
     answer = node.get(erasures_path(member, before))
     rows = [row for found in answer["erasures"] for row in _erasure_rows(found)]
@@ -48,7 +48,7 @@ def _erasure_rows(transaction: dict[str, Any]) -> list[dict[str, Any]]:
             "member": transaction["member_id"],
             "erased on": f"{datetime.fromtimestamp(one['day_ms'] / 1000, UTC):%Y-%m-%d}",
             "rule": one["rule"],
-            "calls of": " to ".join(dict.fromkeys((one["first_month"], one["last_month"]))),
+            "call months": " to ".join(dict.fromkeys((one["first_month"], one["last_month"]))),
             "records": f"up to {one['records']:,}",
             "height": transaction["height"],
             "transaction": transaction["tx_id"],

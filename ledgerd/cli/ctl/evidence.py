@@ -29,9 +29,9 @@ def evidence(
     node: NodeQueryOptions,
     member: Annotated[str | None, typer.Argument(help="Show the evidence against this member only.")] = None,
 ) -> None:
-    """Show which members were ejected for double signing, or soon will be, with the two signed messages that prove it.
+    """Show members that have been or will be ejected for double signing, with the two signed messages that prove it.
 
-    Both signatures are checked here. The exit status is 1 if one is wrong.
+    Both signatures are verified locally. The exit status is 1 if either is invalid.
     """
     answer = node.client().get("/v1/evidence" + (f"?member={escape_path_part(member)}" if member else ""))
     if node.as_json:
@@ -66,14 +66,14 @@ def _print_evidence(case: dict[str, Any], chain_id: bytes, *, is_silent: bool) -
 
 
 def _describe_accuser(case: dict[str, Any]) -> str:
-    standing = ", out of the schedule" if case["is_out"] else ""
+    standing = ", removed from the schedule" if case["is_out"] else ""
     return (f", submitted by {case['accuser']} in transaction {case['tx_id']}" if case["tx_id"] else "") + standing
 
 
 def _message_columns(evidence: Evidence) -> dict[str, dict[str, Any]]:
     """Return the two signed messages as table columns."""
     columns: dict[str, dict[str, Any]] = {}
-    for title, vote in zip(("one vote", "other vote"), evidence.votes, strict=False):
+    for title, vote in zip(("first vote", "second vote"), evidence.votes, strict=False):
         columns[title] = {
             "from height": vote.s_height,
             "from block": vote.s_id.hex(),
@@ -81,7 +81,7 @@ def _message_columns(evidence: Evidence) -> dict[str, dict[str, Any]]:
             "to block": vote.t_id.hex(),
             "signature": _shorten_signature(vote.signature),
         }
-    for title, signed in zip(("one block", "other block"), evidence.headers, strict=False):
+    for title, signed in zip(("first block", "second block"), evidence.headers, strict=False):
         header = signed.header
         columns[title] = {
             "slot": header.slot,
@@ -103,7 +103,10 @@ def _shorten_signature(signature: bytes) -> str:
 def explain_evidence(evidence: Evidence, member_id: str) -> str:
     """Return a sentence that explains what the two signed messages prove."""
     if evidence.headers:
-        return f"{member_id} sealed two blocks in slot {evidence.headers[0].header.slot}; an honest producer seals one."
+        return (
+            f"{member_id} sealed two blocks in slot {evidence.headers[0].header.slot}; an honest producer "
+            "seals only one."
+        )
     low, high = sorted(evidence.votes, key=lambda vote: vote.t_height)
     if low.t_height == high.t_height:
         return (

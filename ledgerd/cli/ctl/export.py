@@ -34,14 +34,16 @@ def export(
             help="Format of the files in a directory: parquet, csv or jsonl. [default: parquet]",
         ),
     ] = "",
-    force: Annotated[bool, typer.Option("--force", help="Replace existing files, and start again.")] = False,
+    force: Annotated[
+        bool, typer.Option("--force", help="Replace existing files and start from the beginning.")
+    ] = False,
     url: Url = LOCAL_URL,
 ) -> None:
-    """Write final records to a file, with a row for each record.
+    """Export final records to a file, one row per record.
 
     Example: ledgerctl export calls.parquet --from 2026-11-01 --sip 4xx
 
-    If it is interrupted, run the same command again: it continues from TARGET.part.
+    If the export is interrupted, run the same command again to resume from TARGET.part.
     """
     query = filters.query()
     place = _parse_target(target, form)
@@ -77,7 +79,7 @@ class _LocalTarget:
         self._kind = "" if target.endswith("/") or path.is_dir() else _parse_ending(path.name)
         self._is_folder = not self._kind
         if self._kind and form not in {"", self._kind}:
-            warn_unused_options(f"the file name implies {self._kind}", {"--format": form})
+            warn_unused_options(f"the file extension already selects {self._kind}", {"--format": form})
         self._kind = self._kind or form or "parquet"
         self._path = path
         self.work = path.absolute().with_name(f"{path.absolute().name}.part")
@@ -85,7 +87,7 @@ class _LocalTarget:
     def check(self, *, force: bool) -> None:
         """Raise ConfigError if the target cannot be written. Called before any records are fetched."""
         if not self._path.absolute().parent.is_dir():
-            raise ConfigError("there is no such directory", where=str(self._path.absolute().parent))
+            raise ConfigError("no such directory", where=str(self._path.absolute().parent))
         if self._is_folder and self._path.exists() and not self._path.is_dir():
             raise ConfigError("is not a directory", where=str(self._path))
         if not self._is_folder and self._path.exists() and not force:
@@ -117,7 +119,7 @@ class _RemoteTarget(_LocalTarget):
         try:
             import fsspec
         except ImportError:
-            hint = "Run pip install fsspec, plus the package for your store: s3fs, gcsfs or adlfs"
+            hint = "Run pip install fsspec, and install the package for your store: s3fs, gcsfs or adlfs"
             raise ConfigError("object stores require fsspec", where=target, hint=hint) from None
         with _convert_store_errors(target):
             self._store, at = fsspec.core.url_to_fs(target)
@@ -160,7 +162,10 @@ def write_export_files(
 
 def _parse_target(target: str, form: str) -> _LocalTarget:
     if target == "-":
-        hint = "For a pipe: curl http://127.0.0.1:8080/v1/records/calls.csv, or calls.jsonl, with the same filters"
+        hint = (
+            "To write to a pipe, use curl http://127.0.0.1:8080/v1/records/calls.csv (or calls.jsonl) with "
+            "the same filters"
+        )
         raise ConfigError(
             "an export must be written to a file", where="TARGET", expected="calls.csv", actual=target, hint=hint
         )
@@ -192,7 +197,9 @@ def _convert_store_errors(target: str) -> Iterator[None]:
     try:
         yield
     except ImportError as error:
-        raise ConfigError("this kind of store requires an additional package", where=target, hint=str(error)) from None
+        raise ConfigError(
+            "this type of object store requires an additional package", where=target, hint=str(error)
+        ) from None
     except Exception as error:  # noqa: BLE001 - each kind of store has errors of its own
         reason = str(error).partition("\n")[0] or type(error).__name__
         hint = "Check the address and permissions, then repeat the command to resume"

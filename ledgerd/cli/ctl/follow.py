@@ -41,17 +41,21 @@ def follow(
     urls: Annotated[
         list[str] | None,
         typer.Argument(
-            help="Nodes' APIs; several are compared with each other. [default: LEDGERCTL_URL, else http://127.0.0.1:8080]"
+            help=(
+                "API addresses of the nodes to follow and compare. [default: LEDGERCTL_URL, else http://127.0.0.1:8080]"
+            )
         ),
     ] = None,
     url: Urls = None,
     genesis: Annotated[
         Path | None, typer.Option(help="Trusted genesis file. [default: genesis.json in the current directory]")
     ] = None,
-    checkpoint: Annotated[Path | None, typer.Option(help="File to resume from and update; created if missing.")] = None,
+    checkpoint: Annotated[
+        Path | None, typer.Option(help="Checkpoint file to resume from and update; created if missing.")
+    ] = None,
     once: Annotated[bool, typer.Option("--once", help="Verify all blocks up to now, then exit.")] = False,
     headers: Annotated[
-        bool, typer.Option("--headers", help="Check every header, instead of skipping ahead by proofs.")
+        bool, typer.Option("--headers", help="Check every header instead of using proofs to skip ahead.")
     ] = False,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object per line.")] = False,
 ) -> None:
@@ -90,14 +94,14 @@ def follow(
 
 @expand_option_classes
 def prove(
-    entry: Annotated[str, typer.Argument(help="member, key, candidate, delegation, proposal, struck, voting, ...")],
+    entry: Annotated[
+        str, typer.Argument(help="Entry type, e.g. member, key, candidate, delegation, proposal, struck or voting.")
+    ],
     node: NodeQueryOptions,
-    names: Annotated[
-        list[str] | None, typer.Argument(help="The entry's key: a name, an id in hex, or two names.")
-    ] = None,
+    names: Annotated[list[str] | None, typer.Argument(help="The entry's key: a name, a hex ID, or two names.")] = None,
     genesis: TrustedGenesis = None,
 ) -> None:
-    """Show an entry of the chain's final state, or that there is none, proven without trusting a node.
+    """Show an entry in the chain's final state, or prove that it does not exist, without trusting a node.
 
     Example: ledgerctl prove member alpha --genesis genesis.json
     """
@@ -118,12 +122,12 @@ def prove(
         {"key": key, "value": value, "height": header.height, "state_root": header.state_root.hex()}
     )
     if value is None:
-        typer.echo(f"There is no {key}.")
+        typer.echo(f"{key} does not exist.")
     else:
         print_facts(value if isinstance(value, dict) else {key: value})
     typer.echo(
-        f"\nProved under the state root of block {header.height}, which is final. Changes of the voting set since "
-        f"genesis, each signed by quorums of both sets: {proved.set_changes}."
+        f"\nProven against the state root of block {header.height}, which is final. Voting set changes "
+        f"since genesis, each signed by quorums of both sets: {proved.set_changes}."
     )
 
 
@@ -223,8 +227,8 @@ class NodeComparison:
             self._shown_set = news.new.set_id
             old, new = ([p.member_id for p in one.producers] for one in (news.old, news.new))
             changes = [f"+{name}" for name in new if name not in old] + [f"-{name}" for name in old if name not in new]
-            what = " ".join(changes) or "other keys"
-            text = f"voters set {news.new.set_id} follows at height {news.height}: {what}; {len(new)} vote"
+            what = " ".join(changes) or "keys changed"
+            text = f"voters set {news.new.set_id} takes over at height {news.height}: {what}; {len(new)} voting"
             producers = to_readable(list(news.new.producers))
             event = {"event": "voters", "height": news.height, "set_id": news.new.set_id, "producers": producers}
             self._print_event(text, event)
@@ -243,7 +247,7 @@ class NodeComparison:
         client = self.highest_follower.client
         behind = [each.source.name for each in self._followers if each.is_behind]
         for name in behind:
-            typer.echo(f"{name}: behind height {client.point.height}, so nothing of it was verified", err=True)
+            typer.echo(f"{name}: behind height {client.point.height}, so this node was not verified", err=True)
         agree = len(self._followers) - len(self.silent) - len(behind)
         if not agree:
             return NO_ANSWER

@@ -52,16 +52,17 @@ def new(
         list[str] | None, typer.Option(help="ID=ZONE: a member's electricity grid zone, e.g. GB or US-CA.")
     ] = None,
     observer: Annotated[
-        list[str] | None, typer.Option(help="ID of a member that records calls but runs no producer.")
+        list[str] | None, typer.Option(help="ID of a member that records calls but does not produce blocks.")
     ] = None,
     start: Annotated[str, typer.Option(help="Start of slot 0 in UTC, e.g. 2027-01-01T00:00:00, or now.")] = "now",
-    slot_ms: Annotated[int, typer.Option(help="Length of a slot in milliseconds.")] = 1_000,
+    slot_ms: Annotated[int, typer.Option(help="Slot duration in milliseconds.")] = 1_000,
     epoch_slots: Annotated[int, typer.Option(help="Slots between elections.")] = 3_600,
     producers: Annotated[
-        int, typer.Option(help="Maximum number of seats, up to 21; with 4 or more, one may fail.")
+        int,
+        typer.Option(help="Maximum number of producer seats, up to 21. At least 4 are needed to tolerate a failure."),
     ] = 21,
     max_unfinal: Annotated[int, typer.Option(help="Pause empty blocks after this many blocks without finality.")] = 100,
-    heartbeat_slots: Annotated[int, typer.Option(help="Slots between the empty blocks of an idle chain.")] = 60,
+    heartbeat_slots: Annotated[int, typer.Option(help="Slots between empty blocks when the chain is idle.")] = 60,
     record_window_days: Annotated[int, typer.Option(help="Days after which a call can no longer be recorded.")] = 35,
     block_records: Annotated[int, typer.Option(help="Maximum number of records in a block.")] = 200_000,
     block_mib: Annotated[int, typer.Option(help="Maximum size of a block in MiB.")] = 64,
@@ -69,11 +70,12 @@ def new(
         int, typer.Option(help="Share of a block that one member may fill, in thousandths.")
     ] = 1_000,
     carbon_basis: Annotated[
-        Literal["lifecycle", "direct"], typer.Option(help="lifecycle | direct: which emissions CO2 figures include.")
+        Literal["lifecycle", "direct"],
+        typer.Option(help="lifecycle | direct: which emissions are included in CO2 figures."),
     ] = "lifecycle",
     force: Annotated[bool, typer.Option(help="Replace an existing file.")] = False,
 ) -> None:
-    """Write the genesis file of a new chain, from the public keys of its founding members.
+    """Create the genesis file for a new chain from the public keys of its founding members.
 
     Example: ledgerctl genesis new --name settlement-1 --member alpha:100:alpha.pub --member beta:100:beta.pub
     """
@@ -98,9 +100,9 @@ def new(
 @genesis_app.command("show")
 def show(
     file: Annotated[Path, typer.Argument(help="A genesis file.")] = Path("genesis.json"),
-    as_json: Annotated[bool, typer.Option("--json", help="Print the validated file itself.")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="Print the validated genesis file as JSON.")] = False,
 ) -> None:
-    """Check a genesis file and show its chain: id, members, seats, rules, and how many producers may fail."""
+    """Validate a genesis file and show the chain's ID, members, seats, rules and fault tolerance."""
     genesis = genesis_from_json(read_file(str(file), bytes_max=GENESIS_BYTES_MAX), where=str(file))
     if as_json:
         print_line(genesis_to_json(genesis).decode().rstrip())
@@ -110,15 +112,16 @@ def show(
 
 @network_app.command("new")
 def new_network(
-    directory: Annotated[Path, typer.Argument(help="A new directory.")],
-    members: Annotated[str, typer.Option(help="Names, separated by commas.")] = "alpha,beta,gamma,delta",
-    slot_ms: Annotated[int, typer.Option(help="Length of a slot in milliseconds.")] = 500,
+    directory: Annotated[Path, typer.Argument(help="Directory to create.")],
+    members: Annotated[str, typer.Option(help="Member names, separated by commas.")] = "alpha,beta,gamma,delta",
+    slot_ms: Annotated[int, typer.Option(help="Slot duration in milliseconds.")] = 500,
     epoch_slots: Annotated[int, typer.Option(help="Slots between elections.")] = 3_600,
     producers: Annotated[
-        int, typer.Option(help="Maximum number of seats, up to 21; with 4 or more, one may fail.")
+        int,
+        typer.Option(help="Maximum number of producer seats, up to 21. At least 4 are needed to tolerate a failure."),
     ] = 21,
     base_port: Annotated[
-        int | None, typer.Option(help="First port; each node takes two. [default: free ports]")
+        int | None, typer.Option(help="First port to use; each node needs two. [default: free ports]")
     ] = None,
     as_json: Json = False,
 ) -> None:
@@ -163,7 +166,7 @@ def parse_founders(members: list[str], endpoints: list[str], zones: list[str], o
         where = f"--member {member_id}"
         keys = [parse_public_key(key, where=where) if key else None for key in (*rest[1:], "", "")]
         if keys[0] is None:
-            raise ConfigError("a member needs a node key", where=where)
+            raise ConfigError("a node key is required for each member", where=where)
         founders.append(
             Founder(
                 member_id,

@@ -32,33 +32,35 @@ from ledgerd.remote.quorum import member_weights, missing_approval_lines
 from ledgerd.runtime.count_format import format_count
 from ledgerd.setup.founding import member_keys, parse_public_key
 
-candidate_app = command_group("Stand for a seat, or withdraw.")
+candidate_app = command_group("Stand for election as a block producer, or withdraw.")
 propose_app = command_group("Propose a new member, a weight, or another change.")
 
 MemberArgument = Annotated[str, typer.Argument(help="The member's name.")]
-Days = Annotated[int, typer.Option("--days", min=1, max=30, help="Days during which others may approve it.")]
+Days = Annotated[int, typer.Option("--days", min=1, max=30, help="Days that the proposal stays open for approval.")]
 
 
 @candidate_app.command()
 @signing_command
 def stand(
-    node_key: Annotated[str, typer.Option(help="The node key: its file, or its id in hex.")],
-    endpoint: Annotated[str, typer.Option(help="ws://HOST:PORT or wss://HOST:PORT where peers reach it.")] = "",
+    node_key: Annotated[str, typer.Option(help="The node key: a key file or a hex key ID.")],
+    endpoint: Annotated[
+        str, typer.Option(help="Address that peers connect to: ws://HOST:PORT or wss://HOST:PORT.")
+    ] = "",
     zone: Annotated[str, typer.Option(help="Electricity grid zone, e.g. GB or US-CA.")] = "",
 ) -> Change:
-    """Stand for a seat, or change the key, endpoint or zone of a candidacy."""
+    """Stand for election as a block producer, or change your candidate key, endpoint or zone."""
     candidate = validate_payload(Candidate(parse_key_id(node_key), endpoint, zone))
-    return Change(Kind.CANDIDATE, CandidateChange(candidate), _describe_effect_at_election("stands for a seat"))
+    return Change(Kind.CANDIDATE, CandidateChange(candidate), _describe_effect_at_election("is a candidate for a seat"))
 
 
 @candidate_app.command()
 @signing_command
 def withdraw() -> Change:
-    """Withdraw the candidacy."""
+    """Withdraw your candidacy."""
     return Change(
         Kind.CANDIDATE,
         CandidateChange(None),
-        _describe_effect_at_election("is no longer a candidate; it keeps any seat until then"),
+        _describe_effect_at_election("is no longer a candidate, but keeps any seat that it holds for now"),
         lambda signer: EffectOnElection([signer.member_id]),
     )
 
@@ -66,7 +68,7 @@ def withdraw() -> Change:
 @signing_command
 def delegate(
     parts: Annotated[list[str] | None, typer.Argument(help="CANDIDATE=WEIGHT for each candidate.")] = None,
-    none: Annotated[bool, typer.Option("--none", help="End all delegations.")] = False,
+    none: Annotated[bool, typer.Option("--none", help="Remove all delegations.")] = False,
 ) -> Change:
     """Split this member's weight among candidates. This replaces earlier delegations."""
     if bool(parts) == none:
@@ -78,7 +80,7 @@ def delegate(
             raise ConfigError("invalid delegation", where="PARTS", expected="CANDIDATE=WEIGHT, each once", actual=text)
         weights[name] = int(weight)
     payload = validate_payload(Delegations([DelegationPart(name, weights[name]) for name in sorted(weights)]))
-    said = ", ".join(f"{name} {weight}" for name, weight in sorted(weights.items())) or "nobody"
+    said = ", ".join(f"{name} {weight}" for name, weight in sorted(weights.items())) or "no candidate"
     effect = _describe_effect_at_election(f"delegates to {said}")
     return Change(Kind.DELEGATE, payload, effect, lambda signer: effect_of_delegation(signer, weights))
 
@@ -93,7 +95,10 @@ def effect_of_delegation(signer: TransactionSubmitter, weights: Mapping[str, int
 def _describe_effect_at_election(action: str) -> Any:
     def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
         return [
-            (f"From height {height} on {signer.member_id} {action}: effective at the election {next_election(signer)}")
+            (
+                f"As of height {height}, {signer.member_id} {action}. This takes effect at the election "
+                f"{next_election(signer)}"
+            )
         ]
 
     return effect
@@ -104,9 +109,9 @@ def _describe_effect_at_election(action: str) -> Any:
 def admit(
     member: MemberArgument,
     weight: Annotated[int, typer.Option(min=1, max=10**9, help="Voting weight.")],
-    node_key: Annotated[str, typer.Option(help="Its node key: a .pub or PEM file, or hex.")],
-    submit_key: Annotated[str, typer.Option(help="Its submit key. [default: the node key]")] = "",
-    govern_key: Annotated[str, typer.Option(help="Its governance key. [default: the node key]")] = "",
+    node_key: Annotated[str, typer.Option(help="The new member's node key: a .pub or PEM file, or hex.")],
+    submit_key: Annotated[str, typer.Option(help="The new member's submit key. [default: the node key]")] = "",
+    govern_key: Annotated[str, typer.Option(help="The new member's governance key. [default: the node key]")] = "",
     days: Days = 7,
 ) -> Change:
     """Propose a new member."""
@@ -123,7 +128,7 @@ def admit(
 @signing_command
 def weight(
     member: MemberArgument,
-    weight: Annotated[int, typer.Argument(min=1, max=10**9, help="Its new voting weight.")],
+    weight: Annotated[int, typer.Argument(min=1, max=10**9, help="The member's new voting weight.")],
     days: Days = 7,
 ) -> Change:
     """Propose a new voting weight for a member."""
@@ -153,7 +158,7 @@ def seats(
 ) -> Change:
     """Propose a new number of seats. With fewer than four, one failure stops finality."""
     tolerated = faults_tolerated(count)
-    bears = format_count(tolerated, "failure") if tolerated else "no failure"
+    bears = format_count(tolerated, "failure") if tolerated else "no failures"
     typer.echo(f"With {format_count(count, 'seat')} the chain tolerates {bears}", err=True)
     return replace(
         _propose(ProposalAction.SEATS, days, seats=count), at_election=lambda _: EffectOnElection(seats=count)
@@ -164,17 +169,15 @@ def seats(
 @signing_command
 def allowance(
     megabytes: Annotated[int, typer.Argument(min=10, max=10**9, help="Megabytes per day.")],
-    member: Annotated[
-        str, typer.Argument(help="Name of the member. [default: all without an allowance of their own]")
-    ] = "",
+    member: Annotated[str, typer.Argument(help="Member name. [default: all members without their own allowance]")] = "",
     days: Days = 7,
 ) -> Change:
-    """Propose how much a member may add to the chain in a day."""
+    """Propose a daily limit on how much data a member may add to the chain."""
     return _propose(ProposalAction.ALLOWANCE, days, member=member or None, weight=megabytes)
 
 
 @signing_command
-def approve(proposal: Annotated[str, typer.Argument(help="Id of the proposal, or its first characters.")]) -> Change:
+def approve(proposal: Annotated[str, typer.Argument(help="Proposal ID, or a unique prefix of it.")]) -> Change:
     """Approve a proposal. It takes effect once members with two thirds of the weight approve."""
     found_ids: list[bytes] = []
 
@@ -217,14 +220,14 @@ def proposal_status_lines(signer: TransactionSubmitter, proposal_id: str, height
     if entry is None:
         return [
             f"Applied at height {height}",
-            f"A change of weights or seats takes effect at the next election, {next_election(signer)}",
+            f"Changes to weights or seats take effect at the next election, {next_election(signer)}",
         ]
     weight = f"weight {entry['weight']} of the {entry['weight_needed']} needed"
     expires = format_time(entry["proposal"]["expires_ms"])
     return [
         f"Open until {expires}: approved by {', '.join(entry['approvals'])}, {weight}",
         *missing_approval_lines(member_weights(signer.get("/v1/members")), entry["approvals"]),
-        f"Others approve it with: ledgerctl approve {proposal_id}",
+        f"Other members can approve it with: ledgerctl approve {proposal_id}",
     ]
 
 
@@ -249,7 +252,7 @@ def next_election(signer: TransactionSubmitter) -> str:
     view = signer.get("/v1/producers")
     seconds = max(0, view["next_epoch_ms"] // 1000 - time.time_ns() // 1_000_000_000)
     begin = format_time(view["next_epoch_ms"])
-    return f"in the first block from slot {view['next_epoch_slot']} on ({begin}, in {seconds} s)"
+    return f"in the first block from slot {view['next_epoch_slot']} onwards ({begin}, in {seconds} s)"
 
 
 def parse_key_id(text: str) -> bytes:
@@ -295,4 +298,4 @@ def submit_transaction(
         print_json({"tx_id": tx_id, "state": state, "height": height})
     else:
         where = f"final at height {height}" if height is not None else f"stored by {client.url}"
-        typer.echo(f"{envelope.kind.name.lower()} {tx_id} of {envelope.member_id}: {where}")
+        typer.echo(f"{envelope.kind.name.lower()} {tx_id} from {envelope.member_id}: {where}")

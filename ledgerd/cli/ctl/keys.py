@@ -25,27 +25,28 @@ from ledgerd.remote.governance import TransactionSubmitter
 from ledgerd.runtime.keyfile import new_secret, write_key, write_private
 from ledgerd.setup.founding import parse_public_key
 
-key_app = command_group("Show keys, and add, rotate or revoke those of a member.")
+key_app = command_group("Show, add, rotate or revoke member keys.")
 ROLE_NAMES: Final = ("node", "submit", "govern")
 NewKey = Annotated[str, typer.Argument(help="The new public key: a .pub or PEM file, or hex.")]
-OldKey = Annotated[str, typer.Argument(help="The old key: its file, or its id or public key in hex.")]
+OldKey = Annotated[str, typer.Argument(help="The old key: a key file, or its ID or public key in hex.")]
 
 
 def keygen(
-    file: Annotated[Path, typer.Argument(help="New file.")],
+    file: Annotated[Path, typer.Argument(help="File to create.")],
     secret: Annotated[bool, typer.Option("--secret", help="Generate a member secret instead of a key pair.")] = False,
     log: Annotated[
         bool, typer.Option("--log", help="Generate an Ed25519 key for the node's checkpoint_key option.")
     ] = False,
     genesis: Annotated[
-        Path | None, typer.Option(help="With --log: the chain's genesis file, to print what its witnesses need.")
+        Path | None,
+        typer.Option(help="With --log: the chain's genesis file, used to print the details that witnesses need."),
     ] = None,
     as_json: Json = False,
 ) -> None:
     """Generate a key pair, a member secret or a log key, in a file that only its owner can read.
 
-    Example: ledgerctl keygen node.pem writes the private key to node.pem, and the public key for other members to
-    node.pub.
+    Example: ledgerctl keygen node.pem writes the private key to node.pem and the public key to node.pub, which you
+    can share with other members.
     """
     if secret:
         warn_unused_options("--secret generates a different kind of key", {"--log": log, "--genesis": genesis})
@@ -87,9 +88,9 @@ def _create_transparency_log_key(file: Path, genesis: Path | None) -> dict[str, 
 
 @key_app.command("show")
 def show_key(
-    file: Annotated[str, typer.Argument(help="A key file: PEM, or hex as in a .pub.")], as_json: Json = False
+    file: Annotated[str, typer.Argument(help="Key file: PEM, or hex as in a .pub file.")], as_json: Json = False
 ) -> None:
-    """Show the public key in a file, and its id."""
+    """Show a key file's public key and key ID."""
     public_key = parse_public_key(file, where=file)
     facts = {"key_id": key_id_of(public_key).hex(), "public_key": public_key.hex()}
     print_facts(facts, as_json=as_json)
@@ -103,13 +104,13 @@ key_app.command("list")(list_keys)
 def key_add(
     new: NewKey, role: Annotated[list[str], typer.Option(help="node, submit or govern; may be repeated.")]
 ) -> Change:
-    """Add a key of this member. It is valid from the next block on."""
+    """Add a key for this member. It is valid from the next block."""
     roles = parse_roles(role)
     public_key = parse_public_key(new, where="NEW")
 
     def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
         return [
-            f"{key_id_of(public_key).hex()} is a key of {signer.member_id}: it may sign from height {height + 1} on"
+            (f"{key_id_of(public_key).hex()} is now a key of {signer.member_id} and may sign from height {height + 1}")
         ]
 
     return Change(Kind.KEY, KeyChanges([KeyChange(KeyOperation.ADD, public_key, roles, None)]), effect)
@@ -124,7 +125,7 @@ def key_rotate(old: OldKey, new: NewKey) -> Change:
     def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
         new_id = key_id_of(public_key).hex()
         return [
-            f"{new_id} replaces {old_id.hex()}: it may sign from height {height + 1} on",
+            f"{new_id} replaces {old_id.hex()} and may sign from height {height + 1}",
             *old_key_status_lines(signer, old_id),
         ]
 
@@ -134,7 +135,7 @@ def key_rotate(old: OldKey, new: NewKey) -> Change:
 @key_app.command("revoke")
 @signing_command
 def key_revoke(old: OldKey) -> Change:
-    """Revoke a key. If it is a candidate for producer, that candidacy ends as well."""
+    """Revoke a key. If it is used for a producer candidacy, the candidacy is withdrawn too."""
     old_id = parse_key_id(old)
 
     def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
@@ -163,7 +164,10 @@ def old_key_status_lines(signer: TransactionSubmitter, key_id: bytes) -> list[st
     return [
         f"The old key is still in use: it seals blocks until the next election, {next_election(signer)},",
         "and votes until the new one has sealed a block and a change of the voting set is final.",
-        ("Run the node with both until then: ledgerd --key OLD --next-key NEW; ledgerctl producers shows the progress"),
+        (
+            "Until then, run the node with both keys: ledgerd --key OLD --next-key NEW. Check the progress "
+            "with ledgerctl producers"
+        ),
     ]
 
 

@@ -14,6 +14,7 @@ from ledgerd.cli.common.formatting import format_time
 from ledgerd.cli.common.options import NodeQueryOptions, escape_path_part, expand_option_classes
 from ledgerd.cli.common.output import print_facts, print_rows
 from ledgerd.remote.quorum import describe_missing_approvals, member_weights
+from ledgerd.runtime.count_format import format_count
 
 SILENT_BLOCKS = 3
 """If a producer's last vote is more than this many blocks behind the newest vote of all, it is shown as silent."""
@@ -35,7 +36,7 @@ def members(
     else:
         total = answer["weight"]
         print_rows([_member_row(one) for one in answer["members"]], empty="no members")
-        typer.echo(f"\nWeight {total}; a proposal needs {-(-2 * total // 3)} of it.")
+        typer.echo(f"\nTotal weight is {total}; a proposal needs {-(-2 * total // 3)} to pass.")
 
 
 @expand_option_classes
@@ -49,7 +50,7 @@ def candidates(node: NodeQueryOptions) -> None:
             "from": ", ".join(f"{name} {weight}" for name, weight in one["delegated_by"].items()) or None,
             "endpoint": one["endpoint"] or None,
             "zone": one["grid_zone"] or None,
-            "struck": "struck" if one["is_struck"] else None,
+            "status": "ejected" if one["is_struck"] else None,
         }
         for one in answer["candidates"]
     ]
@@ -58,7 +59,7 @@ def candidates(node: NodeQueryOptions) -> None:
 
 @expand_option_classes
 def proposals(node: NodeQueryOptions) -> None:
-    """Show open proposals: what they change, who approved, and whose approval is missing."""
+    """Show open proposals, who has approved them, and whose approval is missing."""
     answer = node.get("/v1/proposals")
     weights = member_weights(node.client().get("/v1/members"))
     rows = [
@@ -80,19 +81,19 @@ def describe_proposal(proposal: dict[str, Any]) -> str:
     """Return a sentence on the effect of a proposal."""
     action, member = proposal["action"], proposal["member_id"]
     if action == "admit":
-        return f"admit {member} with weight {proposal['weight']} by {len(proposal['keys'])} key(s)"
+        return f"admit {member} with weight {proposal['weight']} and {format_count(len(proposal['keys']), 'key')}"
     if action == "reweigh":
-        return f"give {member} weight {proposal['weight']}"
+        return f"set the weight of {member} to {proposal['weight']}"
     if action == "allowance":
-        return f"let {member or 'every member'} add {proposal['weight']:,} MB a day"
+        return f"allow {member or 'every member'} to add {proposal['weight']:,} MB a day"
     if action == "seats":
-        return f"have {proposal['seats']} seats"
+        return f"set the number of seats to {proposal['seats']}"
     return f"{action} {member}"
 
 
 @expand_option_classes
 def producers(node: NodeQueryOptions) -> None:
-    """Show who produces blocks and votes, how the voting set changes, and who was ejected."""
+    """Show block producers and their votes, pending voting set changes, and ejected members."""
     answer = node.get("/v1/producers")
     last_votes = {one["key_id"]: one["last_vote_height"] for one in answer["voting"]["producers"]}
     rows = [
@@ -111,7 +112,7 @@ def producers(node: NodeQueryOptions) -> None:
     print_rows(rows, empty="no producers")
     voting = answer["voting"]
     typer.echo(f"\nVoting set {voting['set_id']}: {_list_members(voting['producers'])}.")
-    typer.echo(f"A quorum is {answer['quorum']} of {len(voting['producers'])}, {answer['faults_tolerated']} may fail.")
+    typer.echo(f"A quorum is {answer['quorum']} of {len(voting['producers'])}; {answer['faults_tolerated']} may fail.")
     pending = answer["pending"]
     if pending is not None:
         typer.echo(f"Changing to set {pending['set_id']}: {_list_members(pending['producers'])}; both must sign")
@@ -119,10 +120,10 @@ def producers(node: NodeQueryOptions) -> None:
     typer.echo(
         f"Epoch {answer['epoch']}; the next election is in the first block from slot {answer['next_epoch_slot']}"
     )
-    typer.echo(f"on, {format_time(answer['next_epoch_ms'])}, for {answer['producer_count']} seats at most.")
+    typer.echo(f"onwards ({format_time(answer['next_epoch_ms'])}), for up to {answer['producer_count']} seats.")
     for one in answer["struck"]:
-        out = "out" if one["is_out"] else "out from the next election on"
-        typer.echo(f"{one['member_id']} was ejected at height {one['height']}: {out}, until it is readmitted.")
+        out = "excluded" if one["is_out"] else "excluded from the next election onwards"
+        typer.echo(f"{one['member_id']} was ejected at height {one['height']} and is {out} until it is readmitted.")
 
 
 @expand_option_classes
@@ -133,7 +134,9 @@ def list_keys(
     answer = node.client().get("/v1/keys" + (f"?member_id={escape_path_part(member)}" if member else ""))
     if member and not answer["keys"]:
         # Every member has keys, if only revoked ones.
-        raise ConfigError("no such member", where="MEMBER", actual=member, hint="See ledgerctl members")
+        raise ConfigError(
+            "no such member", where="MEMBER", actual=member, hint="List the members with ledgerctl members"
+        )
     keys = node.return_or_print_json(answer)["keys"]
     print_rows([{"member": key["member_id"], **_key_row(key)} for key in keys], empty="no keys")
 
@@ -144,12 +147,12 @@ def _member_row(member: dict[str, Any]) -> dict[str, Any]:
         "member": member["member_id"],
         "weight": member["weight"],
         "delegated": member["delegated"],
-        "stands": member["candidate"] is not None,
-        "with weight": member["candidate_weight"] if member["candidate"] else None,
+        "candidate": member["candidate"] is not None,
+        "candidate weight": member["candidate_weight"] if member["candidate"] else None,
         "seat": member["seat"],
         "voter": member["votes"],
-        "struck": f"at height {struck['height']}" if struck else None,
-        "of today's allowance": _allowance_used(member.get("allowance")),
+        "ejected": f"at height {struck['height']}" if struck else None,
+        "allowance used today": _allowance_used(member.get("allowance")),
     }
 
 

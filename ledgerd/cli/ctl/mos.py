@@ -53,30 +53,38 @@ PTIME_MS_DEFAULT: Final = 20
 
 
 def mos(
-    codec: Annotated[str, typer.Option("--codec", help="Name of the codec, such as G.711; --list shows all.")] = "",
-    rtt: Annotated[str, typer.Option("--rtt", help="Round trip in ms.")] = "0",
+    codec: Annotated[str, typer.Option("--codec", help="Codec name, e.g. G.711; see --list.")] = "",
+    rtt: Annotated[str, typer.Option("--rtt", help="Round-trip time in ms.")] = "0",
     jitter: Annotated[str, typer.Option("--jitter", help="Jitter in ms.")] = "0",
-    loss: Annotated[str, typer.Option("--loss", help="Packets lost, in percent.")] = "0",
+    loss: Annotated[str, typer.Option("--loss", help="Packet loss in percent.")] = "0",
     method: Annotated[
         str,
-        typer.Option("--method", help="How to calculate it, such as g107. [default: the E-model of the codec's band]"),
+        typer.Option(
+            "--method", help="Calculation method, e.g. g107. [default: the E-model for the codec's bandwidth]"
+        ),
     ] = "",
     burst_ratio: Annotated[
-        str, typer.Option("--burst-ratio", help="1 for random losses, more for losses in bursts.")
+        str, typer.Option("--burst-ratio", help="Burst ratio: 1 for random loss, higher for bursty loss.")
     ] = "1",
     buffer: Annotated[
-        str, typer.Option("--jitter-buffer", help="Delay of the jitter buffer in ms. [default: twice the jitter]")
+        str, typer.Option("--jitter-buffer", help="Jitter buffer delay in ms. [default: twice the jitter]")
     ] = "",
     ptime: Annotated[
         int, typer.Option("--ptime", help="Packet time in ms. [default: 20, or the codec's]", show_default=False)
     ] = 0,
-    plc: Annotated[bool, typer.Option("--plc", help="The receiver conceals lost packets.")] = False,
-    ie: Annotated[str, typer.Option("--ie", help="Your own Ie for the codec, with --bpl.")] = "",
-    bpl: Annotated[str, typer.Option("--bpl", help="Your own Bpl for the codec, with --ie.")] = "",
-    list_codecs: Annotated[bool, typer.Option("--list", help="List the codecs, and the methods for each.")] = False,
+    plc: Annotated[bool, typer.Option("--plc", help="Assume that the receiver uses packet loss concealment.")] = False,
+    ie: Annotated[
+        str, typer.Option("--ie", help="Override the codec's equipment impairment factor (Ie); requires --bpl.")
+    ] = "",
+    bpl: Annotated[
+        str, typer.Option("--bpl", help="Override the codec's packet loss robustness factor (Bpl); requires --ie.")
+    ] = "",
+    list_codecs: Annotated[
+        bool, typer.Option("--list", help="List the codecs and the methods available for each.")
+    ] = False,
     as_json: Json = False,
 ) -> None:
-    """Calculate the MOS of a call from delay, jitter and loss, and show what reduces it. Needs no node.
+    """Calculate the MOS of a call from delay, jitter and loss, and show what reduces it. Does not require a node.
 
     Example: ledgerctl mos --codec G.711 --rtt 120 --jitter 12 --loss 0.8
     """
@@ -117,7 +125,10 @@ def find_codec(name: str, ptime_ms: int = 0, *, plc: bool = False) -> Codec:
     voices = [codec for codec in CODECS.values() if codec.band]
     names = list(dict.fromkeys(codec.name for codec in voices))
     if not name:
-        hint = "ledgerctl mos --codec G.711 --rtt 120 --jitter 12 --loss 0.8; ledgerctl mos --list shows the codecs"
+        hint = (
+            "Example: ledgerctl mos --codec G.711 --rtt 120 --jitter 12 --loss 0.8. List the codecs with "
+            "ledgerctl mos --list"
+        )
         raise ConfigError("a codec is required", where="--codec", hint=hint)
     wanted = _normalize_codec_name(CODEC_ALIASES.get(_normalize_codec_name(name), name))
     rows = [codec for codec in voices if _normalize_codec_name(codec.name) == wanted]
@@ -126,7 +137,7 @@ def find_codec(name: str, ptime_ms: int = 0, *, plc: bool = False) -> Codec:
     if len({codec.concealment for codec in rows}) > 1:
         rows = [codec for codec in rows if (codec.concealment == "plc") == plc]
     elif plc and rows[0].concealment != "plc":
-        raise ConfigError(f"the registry has no {rows[0].name} with loss concealment", where="--plc")
+        raise ConfigError(f"no data is available for {rows[0].name} with loss concealment", where="--plc")
     if not ptime_ms:
         return next((codec for codec in rows if codec.packet_us == 1000 * PTIME_MS_DEFAULT), rows[0])
     for codec in rows:
@@ -258,18 +269,18 @@ def _print_rating(rating: QualityRating, codec: Codec, network: Network) -> None
     print_line(f"{method_name(rating.method)}{known} ({name}, {band}; at best {best})")
     print_line("")
     rows: list[dict[str, Any]] = [
-        {"where the points went": "start", "ms one way": None, "R": _format_thousandths(rating.start_milli, 2)},
+        {"component": "start", "one-way ms": None, "R": _format_thousandths(rating.start_milli, 2)},
         *(
-            {"where the points went": f"  {part.name}", "ms one way": _format_thousandths(part.us, 1), "R": None}
+            {"component": f"  {part.name}", "one-way ms": _format_thousandths(part.us, 1), "R": None}
             for part in rating.budget
         ),
         {
-            "where the points went": "delay",
-            "ms one way": _format_thousandths(rating.one_way_us, 1) if rating.budget else None,
+            "component": "delay",
+            "one-way ms": _format_thousandths(rating.one_way_us, 1) if rating.budget else None,
             "R": _format_thousandths(-rating.delay_milli, 2),
         },
-        {"where the points went": "codec", "ms one way": None, "R": _format_thousandths(-rating.codec_milli, 2)},
-        {"where the points went": "loss", "ms one way": None, "R": _format_thousandths(-rating.loss_milli, 2)},
+        {"component": "codec", "one-way ms": None, "R": _format_thousandths(-rating.codec_milli, 2)},
+        {"component": "loss", "one-way ms": None, "R": _format_thousandths(-rating.loss_milli, 2)},
     ]
     print_rows(rows)
     print_line("")

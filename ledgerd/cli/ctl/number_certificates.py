@@ -49,7 +49,10 @@ def certificate(
         str,
         typer.Option(
             metavar="URL",
-            help=("Also generate the key, and print a link to the Phone page at this address that contains both."),
+            help=(
+                "Generate the key as well, and print a link that contains the key and the certificate. The "
+                "value is the address of your Phone page."
+            ),
         ),
     ] = "",
     days: Annotated[
@@ -70,7 +73,7 @@ def certificate(
     if not digits:
         raise ConfigError("invalid international number", where="NUMBER", expected="as +442071838750", actual=number)
     if bool(public_key) == bool(link):
-        expected = "the customer's public key, or --link with the address of your page for customers"
+        expected = "the customer's public key, or --link with the address of your customer page"
         raise ConfigError("either a key or --link is required", where="PUBLIC-KEY", expected=expected)
     page = _parse_page_address(link) if link else ""
     user = PrivateKey.generate() if link else None
@@ -88,20 +91,23 @@ def certificate(
     print_line(page + LINK_PATH + encode_phone_link(digits, user, made))
     print_line(
         f"\nAnyone with this link can use +{digits} until {format_time(until_ms)}. Give it only to this "
-        "customer:\nas a QR code in person or in an encrypted message, not by SMS or email.\nPublic key, "
-        f"for revoking the link: {point.hex()}"
+        "customer,\nas a QR code in person or in an encrypted message. Do not send it by SMS or "
+        f"email.\nPublic key (needed to revoke the link): {point.hex()}"
     )
 
 
 def revoke_certificate(
     target: Annotated[str, typer.Argument(metavar="LINK|NUMBER", help="The link to revoke, or the customer's number.")],
-    file: Annotated[Path, typer.Option(help="The file named by the node's revoked_certificates option.")],
+    file: Annotated[Path, typer.Option(help="The file specified by the node's revoked_certificates option.")],
     public_key: Annotated[
         str, typer.Argument(metavar="[PUBLIC-KEY]", help="With a number: the key of the link or certificate to revoke.")
     ] = "",
-    is_all: Annotated[bool, typer.Option("--all", help="Revoke all of the number's links, even future ones.")] = False,
+    is_all: Annotated[
+        bool, typer.Option("--all", help="Revoke all links for the number, including future ones.")
+    ] = False,
     keep: Annotated[
-        list[str] | None, typer.Option(metavar="PUBLIC-KEY", help="With --all: a key that stays valid. Repeatable.")
+        list[str] | None,
+        typer.Option(metavar="PUBLIC-KEY", help="With --all: a key that stays valid; may be repeated."),
     ] = None,
 ) -> None:
     """Revoke a phone link or number certificate before it expires.
@@ -129,7 +135,9 @@ def revoke_certificate(
             before = stream.read()
             line = (b"\n" if before[-1:] not in b"\n" else b"") + revocation.line().encode() + b"\n"
             if len(before) + len(line) > FILE_BYTES_MAX:
-                raise ConfigError("the file is full", where=str(file), hint="Remove lines for expired certificates")
+                raise ConfigError(
+                    "the revocation file is full", where=str(file), hint="Remove lines for expired certificates"
+                )
             stream.write(line)
             stream.flush()
             os.fsync(stream.fileno())
@@ -183,9 +191,15 @@ def _parse_public_key(text: str) -> bytes:
 def _check_served(answer: dict[str, object], member_id: str, number: str) -> None:
     """Raise ConfigError if a certificate would not be valid, because the member does not serve the number."""
     held = answer["range"]
-    actual = held["member_id"] if isinstance(held, dict) else "nobody"
+    actual = held["member_id"] if isinstance(held, dict) else "no member"
     if actual != member_id:
-        hint = "Check who serves it with ledgerctl numbers lookup; change that with ledgerctl numbers grant"
+        hint = (
+            "Check which member serves it with ledgerctl numbers lookup, and change that with ledgerctl numbers grant"
+        )
         raise ConfigError(
-            f"{number} is not served by this key's member", where="NUMBER", expected=member_id, actual=actual, hint=hint
+            f"{number} is not served by the member that owns this key",
+            where="NUMBER",
+            expected=member_id,
+            actual=actual,
+            hint=hint,
         )

@@ -19,7 +19,7 @@ from ledgerd.remote import Client
 
 REASONS: Final = {
     "forged": "these numbers are used as spoofed caller IDs",
-    "one-ring": "these numbers call and hang up at once, so that people call back",
+    "one-ring": "these numbers ring once and hang up, to trick people into calling back",
     "pumped": "calls to these numbers are made only to generate fees",
     "test-calls": "these numbers are used to test which calls get through",
     "nuisance": "many unwanted calls come from these numbers",
@@ -32,10 +32,10 @@ def list_numbers(
     node: NodeQueryOptions,
     member: Annotated[str, typer.Option("--member", metavar="NAME", help="Show only entries for this member.")] = "",
     prefix: Annotated[
-        str, typer.Option("--prefix", metavar="PREFIX", help="Only numbers that begin with these digits.")
+        str, typer.Option("--prefix", metavar="PREFIX", help="Show only numbers that begin with these digits.")
     ] = "",
 ) -> None:
-    """Show who serves which numbers, pending grants, points of interconnection and warnings."""
+    """Show number ranges and the members that serve them, pending grants, points of interconnection and warnings."""
     client = node.client()
     begin = parse_digits(prefix, where="--prefix") if prefix else ""
     found = {
@@ -72,7 +72,7 @@ def _print_numbers(numbers: dict[str, Any]) -> None:
             "numbers": format_prefix(one["prefix"]),
             "served by": one["member_id"],
             "announces all calls": bool(one["announces_all"]),
-            "granted by": one["granted_by"] or "the members together",
+            "granted by": one["granted_by"] or "member vote",
         }
         for one in numbers["ranges"]
     ]
@@ -80,8 +80,8 @@ def _print_numbers(numbers: dict[str, Any]) -> None:
     wishes = [
         {
             "numbers": format_prefix(one["prefix"]),
-            "to be served by": one["member_id"] or "nobody",
-            "wanted by": ", ".join(one["wanted_by"]),
+            "to be served by": one["member_id"] or "no member",
+            "approved by": ", ".join(one["wanted_by"]),
             "weight": f"{one['weight']} of {one['weight_needed']}",
             "until": format_time(one["until_ms"]),
         }
@@ -100,7 +100,7 @@ def _print_numbers(numbers: dict[str, Any]) -> None:
 def interconnection_row(point: dict[str, Any]) -> dict[str, Any]:
     """Return a point of interconnection as a table row."""
     return {
-        "takes calls at": point["address"],
+        "interconnection address": point["address"],
         "name": point["name"],
         "zone": point["grid_zone"] or None,
         "concurrent calls": point["capacity"].replace("_", " "),
@@ -111,17 +111,17 @@ def warning_row(warning: dict[str, Any]) -> dict[str, Any]:
     """Return a warning as a table row."""
     return {
         "reported by": warning["member_id"],
-        "because": REASONS[warning["reason"].replace("_", "-")],
+        "reason": REASONS[warning["reason"].replace("_", "-")],
         "until": format_time(warning["until_ms"]),
     }
 
 
 @expand_option_classes
 def lookup(
-    number: Annotated[str, typer.Argument(help="With its country code, such as +44 20 7183 8750.")],
+    number: Annotated[str, typer.Argument(help="Phone number with its country code, e.g. +44 20 7183 8750.")],
     node: NodeQueryOptions,
 ) -> None:
-    """Show who serves a number, where that member takes calls, and any warnings about it."""
+    """Show which member serves a number, its points of interconnection, and any warnings about the number."""
     # The node needs only these digits, and must not learn the whole number.
     digits = parse_digits(number, where="NUMBER")[:PREFIX_DIGITS_MAX]
     answer = node.get(f"/v1/numbers/{digits}")
@@ -129,10 +129,17 @@ def lookup(
     if held is None:
         typer.echo("No member serves this number")
     else:
-        announces = "announces every call from there" if held["announces_all"] else "does not announce all its calls"
-        by = held["granted_by"] or "the members together"
-        typer.echo(f"{held['member_id']} serves this number, by the range {format_prefix(held['prefix'])} from {by}")
-        typer.echo(f"It {announces}")
+        announces = (
+            "announces every call from this range"
+            if held["announces_all"]
+            else "does not announce all calls from this range"
+        )
+        by = held["granted_by"] or "member vote"
+        typer.echo(
+            f"{held['member_id']} serves this number as part of the range {format_prefix(held['prefix'])}, "
+            f"granted by {by}"
+        )
+        typer.echo(f"{held['member_id']} {announces}")
     for rows in (
         [interconnection_row(one) for one in answer["points"]],
         [warning_row(one) for one in answer["warnings"]],

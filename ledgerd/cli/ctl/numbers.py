@@ -25,7 +25,7 @@ from ledgerd.cli.ctl.number_lists import REASONS, list_numbers, lookup
 from ledgerd.cli.ctl.signing import Change, SubmitKeyOptions, signing_command
 from ledgerd.remote.governance import TransactionSubmitter
 
-numbers_app = command_group("Show and change who serves which telephone numbers.")
+numbers_app = command_group("Show and change which member serves which phone numbers.")
 
 PrefixesArgument = Annotated[
     list[str],
@@ -47,7 +47,7 @@ def grant(member: MemberArgument, prefixes: PrefixesArgument) -> Change:
 @numbers_app.command()
 @signing_command
 def release(prefixes: PrefixesArgument) -> Change:
-    """Give up a range, or take back one that you granted.
+    """Release a range that you serve, or revoke one that you granted.
 
     Its numbers return to the enclosing range.
     """
@@ -71,43 +71,48 @@ def grant_status_lines(signer: TransactionSubmitter, prefixes: list[str], member
     done = [prefix for prefix in prefixes if prefix not in waiting]
     lines = []
     if done and member is not None:
-        lines.append(f"From height {height} on {member} serves {format_prefixes(done)}")
+        lines.append(f"As of height {height}, {member} serves {format_prefixes(done)}")
     elif done:
-        lines.append(f"From height {height} on there is no range {format_prefixes(done)}: the enclosing range applies")
+        lines.append(
+            f"As of height {height}, the range {format_prefixes(done)} is released and the enclosing range applies"
+        )
     if not waiting:
         return lines
     count = len(signer.get("/v1/members")["members"])
     for by in dict.fromkeys(tuple(one["wanted_by"]) for one in waiting.values()):
         these = [one for one in waiting.values() if tuple(one["wanted_by"]) == by]
         numbers, until_ms = format_prefixes([one["prefix"] for one in these]), min(one["until_ms"] for one in these)
-        who = f"{len(by)} of {count} members want{'s' if len(by) == 1 else ''}"
+        change = f"granting {numbers} to {member}" if member is not None else f"releasing {numbers}"
         weight = f"weight {these[0]['weight']} of the {these[0]['weight_needed']} needed"
-        lines.append(f"{who} {member or 'nobody'} to serve {numbers}: {', '.join(by)}, {weight}")
+        lines.append(f"{len(by)} of {count} members approved {change}: {', '.join(by)}, {weight}")
         lines.append(f"The request expires at {format_time(until_ms)}")
     command = f"grant {member}" if member is not None else "release"
     spelled = " ".join(f"+{prefix}" if prefix else "all" for prefix in waiting)
-    return [*lines, f"Others approve it with: ledgerctl numbers {command} {spelled}"]
+    return [*lines, f"Other members can approve it with: ledgerctl numbers {command} {spelled}"]
 
 
 @numbers_app.command()
 @signing_command
 def announce(
-    prefixes: PrefixesArgument, stop: Annotated[bool, typer.Option("--stop", help="Withdraw this promise.")] = False
+    prefixes: PrefixesArgument, stop: Annotated[bool, typer.Option("--stop", help="Withdraw the declaration.")] = False
 ) -> Change:
-    """Promise that your proxies announce every call from these numbers.
+    """Declare that your proxies announce every call from these numbers.
 
-    Other carriers may then refuse calls from these numbers that were not announced. See docs/connect/calls.md.
+    Other carriers may then refuse unannounced calls from these numbers. See docs/connect/calls.md.
     """
     wanted = parse_prefixes(prefixes)
 
     def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
         if stop:
             return [
-                f"From height {height} on {signer.member_id} need not announce calls from {format_prefixes(wanted)}"
+                (
+                    f"As of height {height}, {signer.member_id} no longer has to announce calls from "
+                    f"{format_prefixes(wanted)}"
+                )
             ]
         return [
-            f"From height {height} on {signer.member_id} announces every call from {format_prefixes(wanted)}",
-            "Calls that your proxies do not announce count as forged: other carriers may refuse them",
+            (f"As of height {height}, {signer.member_id} announces every call from {format_prefixes(wanted)}"),
+            ("Calls that your proxies do not announce are treated as forged, and other carriers may refuse them"),
         ]
 
     return Change(Kind.ANNOUNCING, validate_payload(AnnouncingChange(wanted, 0 if stop else 1)), effect)
@@ -117,12 +122,12 @@ def announce(
 @signing_command
 def points(
     name: Annotated[str, typer.Argument(help="Your name for the point of interconnection, such as lon-1.")],
-    address: Annotated[str, typer.Argument(help="Where it takes calls, such as sip:gw1.example.net:5060.")] = "",
+    address: Annotated[str, typer.Argument(help="SIP address that accepts calls, e.g. sip:gw1.example.net:5060.")] = "",
     zone: Annotated[str, typer.Option(help="Electricity grid zone, such as GB or US-CA.")] = "",
     calls: Annotated[int, typer.Option(min=1, help="Approximate capacity in concurrent calls.")] = 100,
-    remove: Annotated[bool, typer.Option("--remove", help="Remove this point.")] = False,
+    remove: Annotated[bool, typer.Option("--remove", help="Remove this point of interconnection.")] = False,
 ) -> Change:
-    """Add, change or remove a point of interconnection, where you take calls. Your other points stay."""
+    """Add, change or remove a point of interconnection at which you accept calls. Other points are not affected."""
     if remove == bool(address):
         raise ConfigError("an address or --remove is required", where="ADDRESS", expected="sip:HOST[:PORT]")
     if address and not address.lower().startswith(("sip:", "sips:")):
@@ -135,7 +140,7 @@ def points(
             raise ConfigError(
                 "no such point of interconnection",
                 where="NAME",
-                expected=", ".join(left) or "none is known",
+                expected=", ".join(left) or "an existing point, but you have none",
                 actual=name,
             )
         left.pop(name, None)
@@ -145,8 +150,8 @@ def points(
         return made
 
     def effect(signer: TransactionSubmitter, _tx_id: str, height: int) -> list[str]:
-        what = f"takes calls at {address}" if address else f"takes no calls at {name}"
-        return [f"From height {height} on {signer.member_id} {what}; all points: ledgerctl numbers list"]
+        what = f"accepts calls at {address}" if address else f"no longer accepts calls at {name}"
+        return [f"As of height {height}, {signer.member_id} {what}. To see all points, run ledgerctl numbers list"]
 
     return Change(Kind.POINTS, payload, effect)
 
@@ -162,7 +167,7 @@ def _warn(
     days: Annotated[int, typer.Option(min=1, max=30, help="Days until the warning expires.")] = 7,
     withdraw: Annotated[bool, typer.Option("--withdraw", help="Withdraw the warning.")] = False,
 ) -> Change:
-    """Warn other members about numbers. Their proxies get the warning with each call from such a number."""
+    """Warn other members about a number range. Their proxies receive the warning with every call from that range."""
     spelled = reason.lower().replace("_", "-")
     if spelled not in REASONS:
         raise ConfigError("unknown reason", where="REASON", expected=" | ".join(REASONS), actual=reason)

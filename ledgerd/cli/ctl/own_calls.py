@@ -63,11 +63,12 @@ def print_own_calls(
         print_json(answer)
     else:
         print_rows(
-            [_table_row(record) for record in records], empty="no matching call of this carrier is on the ledger"
+            [_table_row(record) for record in records], empty="no matching calls by this carrier are on the ledger"
         )
         if answer["has_more"]:
             typer.echo(
-                f"There are {'older calls: use --until' if order == 'newest' else 'more: use --limit'}", err=True
+                (f"There are {'older calls: use --until' if order == 'newest' else 'more calls: raise --limit'}"),
+                err=True,
             )
     if not receipt:
         return
@@ -78,7 +79,7 @@ def print_own_calls(
         )
     place = f"{records[0]['tx_id']}/{records[0]['index']}"
     write_new_file(receipt, client.get_bytes(f"/v1/records/{place}/receipt"), force=False)
-    typer.echo(f"{receipt}: check it with: ledger-verify receipt {receipt} --genesis genesis.json", err=True)
+    typer.echo(f"Wrote {receipt}. Verify it with: ledger-verify receipt {receipt} --genesis genesis.json", err=True)
 
 
 def sort_records(records: list[dict[str, Any]], order: str) -> list[dict[str, Any]]:
@@ -103,7 +104,7 @@ def _search_node(client: Client, search: dict[str, str]) -> dict[str, Any]:
         back_to_ms = answer["looked_back_to_ms"]
         if answer["records"] or back_to_ms is None:
             return answer
-        typer.echo(f"none since {format_time(back_to_ms)}; looking further back ...", err=True)
+        typer.echo(f"no matches since {format_time(back_to_ms)}; searching further back ...", err=True)
         search = {**search, "until": str(back_to_ms)}
 
 
@@ -129,7 +130,7 @@ def _search_agent(client: Client, agent: Client, search: dict[str, str]) -> dict
         if not answer["has_more"] or len(records) >= RECORDS_MAX:
             return {"records": records, "has_more": answer["has_more"]}
         if not records and "after" not in search:
-            typer.echo("not among the newest calls; looking further back ...", err=True)
+            typer.echo("no matches among the newest calls; searching further back ...", err=True)
         search = {**search, "after": answer["after"]}
 
 
@@ -140,7 +141,7 @@ def _table_row(document: dict[str, Any]) -> dict[str, Any]:
     rating = mos_of_record(record)
     return {
         "set up": format_time(record["setup_ms"]),
-        **{name: private.get(name, {}).get("value", "forgotten") for name in SHOWN_FIELDS},
+        **{name: private.get(name, {}).get("value", "erased") for name in SHOWN_FIELDS},
         "sip": record["sip_code"],
         "talk_s": f"{talk_ms / 1000:.1f}",
         "mos": f"{rating[1] / 1000:.2f}" if rating else None,

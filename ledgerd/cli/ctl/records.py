@@ -24,31 +24,45 @@ class Filters:
     """The options that filter records."""
 
     from_: Annotated[
-        str, typer.Option("--from", metavar="TIME", help="Calls since this time: 2026-11-21 or 2026-11-21T18:30Z.")
+        str,
+        typer.Option(
+            "--from", metavar="TIME", help="Only calls from this time onwards, e.g. 2026-11-21 or 2026-11-21T18:30Z."
+        ),
     ] = ""
-    until: Annotated[str, typer.Option(metavar="TIME", help="Calls before this time.")] = ""
+    until: Annotated[str, typer.Option(metavar="TIME", help="Only calls before this time.")] = ""
     carrier: Annotated[str, typer.Option(metavar="NAME", help="Carrier that recorded the call.")] = ""
     service: Annotated[
-        str, typer.Option(metavar="KIND", help="voice, video, conference, webrtc, emergency, streaming.")
+        str,
+        typer.Option(metavar="KIND", help="Service type: voice, video, conference, webrtc, emergency or streaming."),
     ] = ""
-    leg: Annotated[str, typer.Option(metavar="LEG", help="originating, terminating or transit.")] = ""
-    sip: Annotated[str, typer.Option(metavar="CODE", help="Final SIP response: 486, or 4xx for a class.")] = ""
-    zone: Annotated[str, typer.Option(metavar="ZONE", help="Grid zone: GB, US-CA.")] = ""
-    codec: Annotated[str, typer.Option(metavar="NAME", help="Codec: PCMA, opus.")] = ""
+    leg: Annotated[str, typer.Option(metavar="LEG", help="Call leg: originating, terminating or transit.")] = ""
+    sip: Annotated[
+        str, typer.Option(metavar="CODE", help="Final SIP response code, e.g. 486, or a class such as 4xx.")
+    ] = ""
+    zone: Annotated[str, typer.Option(metavar="ZONE", help="Electricity grid zone, e.g. GB or US-CA.")] = ""
+    codec: Annotated[str, typer.Option(metavar="NAME", help="Codec, e.g. PCMA or opus.")] = ""
     mos_method: Annotated[
         str,
-        typer.Option(metavar="METHOD", help="How the MOS was calculated: g107, rtpengine_10; none: calls without MOS."),
+        typer.Option(metavar="METHOD", help="MOS method, e.g. g107 or rtpengine_10; none selects calls without a MOS."),
     ] = ""
-    mos_above: Annotated[str, typer.Option(metavar="MOS", help="Calls with a higher MOS.")] = ""
-    mos_below: Annotated[str, typer.Option(metavar="MOS", help="Calls with a lower MOS.")] = ""
-    talk_above: Annotated[str, typer.Option(metavar="SECONDS", help="Calls with a longer talk time.")] = ""
-    talk_below: Annotated[str, typer.Option(metavar="SECONDS", help="Calls with a shorter talk time.")] = ""
-    energy_above: Annotated[str, typer.Option(metavar="WH", help="Calls that used more energy, in watt-hours.")] = ""
-    energy_below: Annotated[str, typer.Option(metavar="WH", help="Calls that used less energy, in watt-hours.")] = ""
+    mos_above: Annotated[str, typer.Option(metavar="MOS", help="Only calls with a MOS above this value.")] = ""
+    mos_below: Annotated[str, typer.Option(metavar="MOS", help="Only calls with a MOS below this value.")] = ""
+    talk_above: Annotated[
+        str, typer.Option(metavar="SECONDS", help="Only calls with a talk time longer than this.")
+    ] = ""
+    talk_below: Annotated[
+        str, typer.Option(metavar="SECONDS", help="Only calls with a talk time shorter than this.")
+    ] = ""
+    energy_above: Annotated[
+        str, typer.Option(metavar="WH", help="Only calls that used more than this many watt-hours.")
+    ] = ""
+    energy_below: Annotated[
+        str, typer.Option(metavar="WH", help="Only calls that used less than this many watt-hours.")
+    ] = ""
     counts: Annotated[
         str,
         typer.Option(
-            metavar="WHICH", help="yes | no | any: whether a record counts; duplicates do not. [default: yes]"
+            metavar="WHICH", help="yes | no | any: select counted records, duplicates, or both. [default: yes]"
         ),
     ] = ""
 
@@ -76,18 +90,20 @@ def records(
         str,
         typer.Option(metavar="FILE", help="With --number or --call-id: also write the call's receipt to this file."),
     ] = "",
-    order: Annotated[str, typer.Option(metavar="ORDER", help="newest, oldest, or worst (MOS) first.")] = "newest",
+    order: Annotated[
+        str, typer.Option(metavar="ORDER", help="Sort order: newest, oldest, or worst (lowest MOS first).")
+    ] = "newest",
     limit: Annotated[int, typer.Option(min=1, help="Maximum number of records.")] = 100,
     page: Annotated[
-        str, typer.Option(metavar="PAGE", help="Continue a search from the page value that it printed.")
+        str, typer.Option(metavar="PAGE", help="Continue a previous search, using the page value that it printed.")
     ] = "",
 ) -> None:
     """Search final records by time, carrier, SIP response, quality, energy and more.
 
     Example: ledgerctl records --from 2026-11-21 --sip 4xx --order worst
 
-    A record is shown if all filters match. --number and --call-id find calls that this node received itself, and need a
-    token of role private.
+    A record is shown if all filters match. --number and --call-id only find calls that were submitted to this node, and
+    require a token with the private role.
     """
     query = filters.query(page=page, number=number, call_id=call_id)
     if number or call_id:
@@ -105,7 +121,7 @@ def records(
     answer = node.return_or_print_json(fetch_records(Client(node.url), query, limit))
     print_rows([_table_row(record) for record in answer["records"]], empty="no records match these filters")
     if answer["next_page"]:
-        typer.echo(f"There are more: repeat with --page {answer['next_page']}, or raise --limit", err=True)
+        typer.echo(f"There are more records: repeat with --page {answer['next_page']}, or raise --limit", err=True)
     if not page:
         warn_if_incomplete(answer)
 

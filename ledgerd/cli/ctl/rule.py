@@ -27,10 +27,12 @@ from ledgerd.remote.rule_trial import WrittenRuleCheck, try_rules
 rule_app = command_group("Write, test and propose rules for calls.")
 
 RuleText = Annotated[
-    str, typer.Argument(metavar="RULE", help="Condition for the calls to refuse, such as 'sip_code == 200'.")
+    str, typer.Argument(metavar="RULE", help="Condition that selects the calls to refuse, e.g. 'sip_code == 200'.")
 ]
 Flag = Annotated[bool, typer.Option("--flag", help="Flag these calls instead of refusing them.")]
-RuleName = Annotated[str, typer.Argument(metavar="NAME", help="Name of the rule: a-z, 0-9, dot, _ and -.")]
+RuleName = Annotated[
+    str, typer.Argument(metavar="NAME", help="Rule name. Allowed characters: a-z, 0-9, dot, underscore and hyphen.")
+]
 ARGUMENTS: Final = {"name": "NAME", "text": "RULE"}
 WORDS: Final = ("and", "or", "not")
 WRONG_OPERATORS: Final = {"=": "==", "&&": "and", "||": "or", "!": "not", "/": "//", "'": '"'}
@@ -78,7 +80,7 @@ def _lacks_answer_check(root: RuleNode) -> bool:
 
 @rule_app.command("check")
 def check(rule: RuleText, is_flag: Flag = False) -> None:
-    """Explain the meaning of a rule in words. Needs no node."""
+    """Explain a rule in plain English. Does not require a node."""
     found = _parse_rule("rule", rule, is_flag=is_flag)
     typer.echo(f"A call is {DEEDS[found.verdict.name.lower()]} if {rule_text(parse_rule(found.text))}")
 
@@ -105,11 +107,11 @@ def propose(
     rule: RuleText,
     key: KeyFile,
     is_flag: Flag = False,
-    after_days: Annotated[int, typer.Option(min=0, max=365, help="Days until it may take effect.")] = 7,
+    after_days: Annotated[int, typer.Option(min=0, max=365, help="Days before the rule can take effect.")] = 7,
     *,
     at: GovernanceOptions,
 ) -> None:
-    """Propose a rule. It replaces one of the same name.
+    """Propose a rule. It replaces any existing rule with the same name.
 
     Example: ledgerctl rule propose long-calls "end_ms - setup_ms > 14_400_000" --flag --key govern.pem
     """
@@ -125,7 +127,7 @@ def propose(
 def drop(
     name: RuleName,
     key: KeyFile,
-    after_days: Annotated[int, typer.Option(min=0, max=365, help="Days until it may end.")] = 7,
+    after_days: Annotated[int, typer.Option(min=0, max=365, help="Days before the removal can take effect.")] = 7,
     *,
     at: GovernanceOptions,
 ) -> None:

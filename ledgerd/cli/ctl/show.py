@@ -46,7 +46,9 @@ show_app = command_group("Show blocks, transactions, records and peers.")
 def status(
     urls: Annotated[
         list[str] | None,
-        typer.Argument(help=f"Nodes' APIs. [default: LEDGERCTL_URL, else {LOCAL_URL}]", show_default=False),
+        typer.Argument(
+            help=f"API addresses of the nodes. [default: LEDGERCTL_URL, else {LOCAL_URL}]", show_default=False
+        ),
     ] = None,
     url: Urls = None,
     as_json: Json = False,
@@ -74,14 +76,16 @@ def status(
 @show_app.command()
 @expand_option_classes
 def head(node: NodeQueryOptions) -> None:
-    """Show the newest block, and the newest final one."""
+    """Show the latest block and the latest final block."""
     print_facts(add_readable_times(node.get("/v1/head")))
 
 
 @show_app.command()
 @expand_option_classes
-def block(block: Annotated[str, typer.Argument(help="Height, or id in hex.")], node: NodeQueryOptions) -> None:
-    """Show a block: header, totals, and the transactions in it."""
+def block(
+    block: Annotated[str, typer.Argument(help="Block height, or block ID in hex.")], node: NodeQueryOptions
+) -> None:
+    """Show a block's header, totals and transactions."""
     answer = node.get(f"/v1/blocks/{escape_path_part(block)}")
     transactions, totals = answer.pop("transactions"), answer["header"].pop("totals")
     for bulky in ("certificate", "signature"):
@@ -93,8 +97,8 @@ def block(block: Annotated[str, typer.Argument(help="Height, or id in hex.")], n
 
 @show_app.command()
 @expand_option_classes
-def tx(tx_id: Annotated[str, typer.Argument(help="Id in hex.")], node: NodeQueryOptions) -> None:
-    """Show a transaction: who signed it, its status, and its records or what it changes."""
+def tx(tx_id: Annotated[str, typer.Argument(help="Transaction ID in hex.")], node: NodeQueryOptions) -> None:
+    """Show a transaction's signer, status, and records or state changes."""
     answer = node.get(f"/v1/transactions/{escape_path_part(tx_id)}")
     records, void, payload = answer.pop("records"), answer.pop("void"), answer.pop("payload")
     print_facts(add_readable_times(answer))
@@ -112,10 +116,11 @@ def record(
     place: Annotated[str, typer.Argument(metavar="TXID/INDEX", help="The record's position on the chain.")],
     node: PrivateQueryOptions,
     distance_km: Annotated[
-        int | None, typer.Option(min=0, help="Distance between the two ends, to flag delays that are too short for it.")
+        int | None,
+        typer.Option(min=0, help="Distance between caller and callee, used to flag implausibly short delays."),
     ] = None,
 ) -> None:
-    """Show a record, its status and any anomalies. With a token of the private role, also show its private fields.
+    """Show a record, its status and any anomalies. Private fields are shown if the token has the private role.
 
     A flagged record is still valid. Its flags suggest where to look first when two carriers' figures differ.
     """
@@ -140,7 +145,7 @@ show_app.command()(members.producers)
 @show_app.command()
 @expand_option_classes
 def peers(node: NodeQueryOptions) -> None:
-    """Show which nodes are connected."""
+    """Show connected peers."""
     print_rows(node.get("/v1/peers")["peers"], empty="no peers")
 
 
@@ -168,12 +173,12 @@ def receipt(
     out: Annotated[str, typer.Option(help="File to write; - for standard output.")] = "-",
     force: Annotated[bool, typer.Option(help="Replace an existing file.")] = False,
     reveal: Annotated[
-        str, typer.Option("--reveal", metavar="FIELDS", help="Private fields to reveal: caller,call_id ... or all.")
+        str, typer.Option("--reveal", metavar="FIELDS", help="Private fields to reveal, e.g. caller,call_id, or all.")
     ] = "",
 ) -> None:
-    """Fetch the proof that a record is on the chain, for ledger-verify to check without a node.
+    """Fetch a proof that a record is on the chain, which ledger-verify can check offline.
 
-    --reveal adds private fields, each with its own proof, and needs a token of role private.
+    --reveal adds private fields, each with its own proof, and requires a token with the private role.
     """
     from ledgerd.audit.receipts.revealed_fields import parse_private_fields
 
@@ -187,8 +192,8 @@ def receipt(
         return
     write_new_file(out, body, force=force, is_private=bool(reveal))
     if reveal:
-        typer.echo(f"{out} contains personal data, so only its owner can read it", err=True)
-    typer.echo(f"{out}: check it with: ledger-verify receipt {out} --genesis genesis.json", err=True)
+        typer.echo(f"{out} contains personal data, so it is readable only by its owner", err=True)
+    typer.echo(f"Wrote {out}. Verify it with: ledger-verify receipt {out} --genesis genesis.json", err=True)
 
 
 @expand_option_classes

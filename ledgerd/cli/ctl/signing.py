@@ -64,12 +64,14 @@ MemberName = Annotated[
 ]
 GenesisFile = Annotated[
     Path | None,
-    typer.Option(
-        "--genesis", metavar="FILE", help="Genesis file of the chain, to sign without a node.", readable=False
-    ),
+    typer.Option("--genesis", metavar="FILE", help="The chain's genesis file, for signing offline.", readable=False),
 ]
-Out = Annotated[str, typer.Option(metavar="FILE", help="Write the signed transaction here instead of submitting it.")]
-DryRun = Annotated[bool, typer.Option("--dry-run", help="Show what would be signed; sign and send nothing.")]
+Out = Annotated[
+    str, typer.Option(metavar="FILE", help="Write the signed transaction to this file instead of submitting it.")
+]
+DryRun = Annotated[
+    bool, typer.Option("--dry-run", help="Show what would be signed, without signing or sending anything.")
+]
 ValidMinutes = Annotated[
     int | None,
     typer.Option(
@@ -78,7 +80,7 @@ ValidMinutes = Annotated[
         help="Minutes until the transaction expires. [default: 10; with --out, the maximum of 1440]",
     ),
 ]
-Wait = Annotated[str, typer.Option(help="Wait until the transaction is: final | stored.")]
+Wait = Annotated[str, typer.Option(help="final | stored: wait until the transaction reaches this status.")]
 Timeout = Annotated[int, typer.Option(help="Seconds to wait.", min=1)]
 
 
@@ -178,7 +180,7 @@ def open_signer(options: SigningOptions) -> TransactionSubmitter:
     if options.wait not in WAITS:
         raise ConfigError("invalid status", where="--wait", expected=" | ".join(WAITS), actual=options.wait)
     if options.is_dry_run:
-        warn_unused_options("--dry-run signs nothing", {"--out": options.out})
+        warn_unused_options("nothing is signed with --dry-run", {"--out": options.out})
     chain_id = None
     if options.genesis is not None:
         data = read_file(str(options.genesis), bytes_max=GENESIS_BYTES_MAX)
@@ -292,7 +294,7 @@ def confirm_weaker_chain(signer: TransactionSubmitter, change: EffectOnElection)
         return
     lost = ", ".join(one["member_id"] for one in candidates if one not in left)
     cause = f"without {lost} as a producer" if lost else f"with {format_count(change.seats, 'seat')}"
-    bears = format_count(after, "failure") if after else "no failure: one producer that is down stops finality for all"
+    bears = format_count(after, "failure") if after else "no failures, so finality stops if any producer is down"
     typer.echo(f"Warning: {cause}, the chain tolerates {bears}. It currently tolerates {before}", err=True)
     if sys.stdin.isatty():
         typer.confirm("Continue?", abort=True, err=True)

@@ -23,7 +23,7 @@ WAIT_STATES: Final = ("stored", "accepted", "included", "final")
 @expand_option_classes
 def submit(
     file: Annotated[
-        str, typer.Argument(help="JSON: a record, an array, or one record per line; - for standard input.")
+        str, typer.Argument(help="JSON file with one record, an array, or one record per line; - for standard input.")
     ],
     node: PrivateQueryOptions,
     kamailio: Annotated[
@@ -146,8 +146,8 @@ def print_summary(outcomes: Mapping[str, int], states: dict[str, str], wanted_st
         text += "; transactions: " + ", ".join(f"{count} {state}" for state, count in counts.items())
     if late:
         text += (
-            f"; not all {wanted_status} in time: submit them again to check their status; duplicates are not "
-            "counted twice"
+            f"; some transactions were not {wanted_status} in time. Submit them again to check their "
+            "status; duplicates are not counted twice"
         )
     typer.echo(text, err=True)
     return not outcomes.get("refused") and not late

@@ -18,7 +18,9 @@ DIRECTORY: Final = Path(__file__).parents[2] / "templates"
 
 
 def template(
-    name: Annotated[str, typer.Argument(help="The file to print. [default: list the names]", show_default=False)] = "",
+    name: Annotated[
+        str, typer.Argument(help="Template to print. [default: list all templates]", show_default=False)
+    ] = "",
 ) -> None:
     """Print a systemd unit, or a configuration for Kamailio, OpenSIPS, Asterisk, Prometheus or Grafana.
 

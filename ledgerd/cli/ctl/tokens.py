@@ -24,14 +24,15 @@ from ledgerd.runtime.clock import now_ms, parse_time_ms
 from ledgerd.runtime.keyfile import EDITED_BYTES_MAX, ROLES, Token, edit_tokens, new_token, read_tokens
 from ledgerd.runtime.spelling import suggest_name
 
-token_app = command_group("Manage access tokens of a node or an agent.")
+token_app = command_group("Manage the access tokens of a node or agent.")
 File = Annotated[
-    Path | None, typer.Option("--file", help="The tokens file of a node or agent. [default: the carrier's]")
+    Path | None,
+    typer.Option("--file", help="Tokens file of a node or agent. [default: the one in the carrier's directory]"),
 ]
 Name = Annotated[str, typer.Argument(help="Name of the token, as shown by token list.")]
-WHEN = "2027-03-31 (its beginning, UTC), or 2027-03-31T18:00:00"
+WHEN = "2027-03-31 (00:00 UTC), or 2027-03-31T18:00:00"
 _ROLES = "\n".join(f"  {role:14} {allows}" for role, allows in ROLES.items())
-NEW_HELP = f"""Create a token and print it once; the file stores only its SHA-256. It works within a second.
+NEW_HELP = f"""Create a token and print it once; the file stores only its SHA-256 hash. It takes effect within a second.
 
 Example: ledgerctl token new kamailio-1 --role cdr --file tokens.json
 
@@ -44,10 +45,12 @@ Give each system its own token, with the narrowest role that it needs:
 
 @token_app.command("new", help=NEW_HELP)
 def new(
-    name: Annotated[str, typer.Argument(help="Name of the system that gets it, such as kamailio-1.")],
+    name: Annotated[str, typer.Argument(help="Name of the system that will use the token, e.g. kamailio-1.")],
     file: File = None,
-    role: Annotated[list[str] | None, typer.Option(help="Role, see above; may be repeated. [default: submit]")] = None,
-    until: Annotated[str, typer.Option(help=f"When it expires: {WHEN}. [default: never]")] = "",
+    role: Annotated[
+        list[str] | None, typer.Option(help="One of the roles above; may be repeated. [default: submit]")
+    ] = None,
+    until: Annotated[str, typer.Option(help=f"Expiry time: {WHEN}. [default: never]")] = "",
     home: Home = None,
 ) -> None:
     """Create a token and print it."""
@@ -92,7 +95,7 @@ def list_tokens(file: File = None, as_json: Json = False, home: Home = None) -> 
 @token_app.command("until", hidden=True)
 def expire(
     name: Name,
-    when: Annotated[str, typer.Argument(metavar="WHEN", help=f"{WHEN}, or never.")],
+    when: Annotated[str, typer.Argument(metavar="WHEN", help=f"Expiry time: {WHEN}, or never.")],
     file: File = None,
     home: Home = None,
 ) -> None:
@@ -107,7 +110,7 @@ def expire(
 
 @token_app.command("revoke")
 def revoke(name: Name, file: File = None, home: Home = None) -> None:
-    """Delete a token from the file. It is refused within a second, and cannot be restored."""
+    """Revoke a token. This takes effect within a second and cannot be undone."""
     file = _tokens_file(file, home)
     with edit_tokens(file) as tokens:
         del tokens[_find_token(tokens, name, file)]
@@ -119,7 +122,7 @@ def _tokens_file(file: Path | None, home: Path | None) -> Path:
     if file is not None:
         return file
     if not is_in_use(home):
-        raise typer.BadParameter("required without a carrier's directory", param_hint="'--file'")
+        raise typer.BadParameter("this option is required when no carrier's directory is in use", param_hint="'--file'")
     from ledgerd.carrier.directory import Carrier
 
     return Carrier.open(home).tokens

@@ -22,7 +22,9 @@ from ledgerd.cli.common.output import escape_unprintable, print_json, print_line
 trunks_app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Show and assign the trunks of your partners.")
 
 SHOWN = 30
-Partner = Annotated[str, typer.Argument(help="The partner's name; your own for a trunk that is not a partner's.")]
+Partner = Annotated[
+    str, typer.Argument(help="Partner name. Use your own name for trunks that do not belong to a partner.")
+]
 _TRUNKS_HELP = "An address or network, FIELD=PATTERN, incoming:FIELD=PATTERN or outgoing:FIELD=PATTERN."
 
 
@@ -41,7 +43,7 @@ def list_trunks(home: Home = None, as_json: Json = False) -> None:
         for partner, trunks in found["assigned"].items()
         for trunk in trunks
     ]
-    print_rows(assigned, empty="no trunk is assigned")
+    print_rows(assigned, empty="no trunks are assigned")
     print_line("")
     seen = [
         {
@@ -52,9 +54,9 @@ def list_trunks(home: Home = None, as_json: Json = False) -> None:
         }
         for trunk in found["seen"]
     ]
-    print_rows(seen[:SHOWN], empty="no call with an address or a trunk has arrived yet")
+    print_rows(seen[:SHOWN], empty="no calls with an address or trunk have arrived yet")
     if len(seen) > SHOWN:
-        print_line(f"and {len(seen) - SHOWN} more, which --json shows")
+        print_line(f"and {len(seen) - SHOWN} more; use --json to see all")
 
 
 @trunks_app.command()
@@ -75,7 +77,7 @@ def assign(
     if partner != carrier.name and not any(
         chain.name == partner or chain.read_settings().shared for chain in carrier.chains()
     ):
-        typer.echo(f"There is no chain with {partner} yet; its calls wait until there is one", err=True)
+        typer.echo(f"There is no chain with {partner} yet; its calls are queued until there is one", err=True)
 
 
 @trunks_app.command()
@@ -88,7 +90,7 @@ def remove(
     carrier = Carrier.open(home)
     assigned = read_trunks(carrier)
     if partner not in assigned:
-        raise ConfigError("no trunk is assigned to this partner", where="PARTNER", actual=partner)
+        raise ConfigError("no trunks are assigned to this partner", where="PARTNER", actual=partner)
     present = assigned[partner]
     named = [parse_trunk(text) for text in trunks] if trunks else present
     # A trunk that was written into the file may lack the direction that the command adds.
@@ -96,7 +98,10 @@ def remove(
     if missing := [trunk for trunk in unwanted if trunk not in present]:
         expected = " | ".join(map(format_trunk, present))
         raise ConfigError(
-            f"not a trunk of {partner}", where="TRUNKS", expected=expected, actual=format_trunk(missing[0])
+            f"this trunk is not assigned to {partner}",
+            where="TRUNKS",
+            expected=expected,
+            actual=format_trunk(missing[0]),
         )
     with keep_owner(carrier.path):
         write_trunks(carrier, partner, [trunk for trunk in present if trunk not in unwanted])

@@ -27,7 +27,7 @@ upgrade_app = command_group("Change the chain's protocol version, rules and para
 
 LATEST_MS: Final = 253_402_300_799_000
 """The last second of the year 9999. It is shown instead of any later time, for which Python has no date."""
-DecisionId = Annotated[str, typer.Argument(metavar="ID", help="The decision's id, or its first characters.")]
+DecisionId = Annotated[str, typer.Argument(metavar="ID", help="Decision ID, or a unique prefix of it.")]
 
 
 @upgrade_app.command("propose")
@@ -36,17 +36,21 @@ def propose(
     key: KeyFile,
     version: Annotated[
         int,
-        typer.Option(
-            help="Version of the protocol. [default: the newest that this program supports]", show_default=False
-        ),
+        typer.Option(help="Protocol version. [default: the newest that this release supports]", show_default=False),
     ] = 0,
-    rules: Annotated[str, typer.Option(help="keep | newest: all rules and tables of this release.")] = "keep",
+    rules: Annotated[
+        str, typer.Option(help="keep | newest: keep the current rules and tables, or switch to those of this release.")
+    ] = "keep",
     change: Annotated[
         list[str] | None,
-        typer.Option("--set", metavar="NAME=VALUE", help="A parameter, e.g. record_window_days=60; may be repeated."),
+        typer.Option(
+            "--set", metavar="NAME=VALUE", help="Parameter to change, e.g. record_window_days=60; may be repeated."
+        ),
     ] = None,
-    after_days: Annotated[int, typer.Option(min=0, max=365, help="Days until it may take effect.")] = 7,
-    open_days: Annotated[int, typer.Option(min=1, max=365, help="Days during which it may then take effect.")] = 30,
+    after_days: Annotated[int, typer.Option(min=0, max=365, help="Days before the change can take effect.")] = 7,
+    open_days: Annotated[
+        int, typer.Option(min=1, max=365, help="Length in days of the window in which the change can take effect.")
+    ] = 30,
     *,
     at: GovernanceOptions,
 ) -> None:
@@ -70,14 +74,14 @@ def approve(decision: DecisionId, key: KeyFile, *, at: GovernanceOptions) -> Non
     if left_behind:
         typer.echo(
             (
-                f"Warning: these members' nodes may not support this decision: {', '.join(left_behind)}. They "
-                "run an earlier release, or are not connected. A node without support stops or forks when "
-                "the decision takes effect, so have it upgraded first"
+                f"Warning: these members' nodes may not support this decision: {', '.join(left_behind)}. "
+                "They run an earlier release or are not connected. A node that does not support the "
+                "decision stops or forks when it takes effect, so have these nodes upgraded first"
             ),
             err=True,
         )
         if sys.stdin.isatty():
-            typer.confirm("Approve it now?", abort=True, err=True)
+            typer.confirm("Approve anyway?", abort=True, err=True)
     approve_decision(signer, wanted, as_json=at.as_json)
 
 
@@ -102,18 +106,18 @@ def approve_decision(
     if as_json:
         print_json({"decision_id": decision_id, "member_id": member_id, "is_withdrawal": is_withdrawal})
         return
-    typer.echo(f"{member_id} {'no longer wants' if is_withdrawal else 'wants'} decision {decision_id}")
+    typer.echo(f"{member_id} {'no longer approves' if is_withdrawal else 'approves'} decision {decision_id}")
     for entry in signer.get("/v1/decisions")["decisions"]:
         if entry["decision_id"] == decision_id and not is_withdrawal:
             for line in missing_approval_lines(member_weights(signer.get("/v1/members")), entry["wanted_by"]):
                 typer.echo(line)
-    typer.echo("ledgerctl upgrade status shows who else approves, and whose nodes support it")
+    typer.echo("Run ledgerctl upgrade status to see who else has approved it and whose nodes support it")
 
 
 @upgrade_app.command("status")
 @expand_option_classes
 def status(at: GovernanceOptions) -> None:
-    """Show the version in force and open decisions: who approved them, and whose programs support them."""
+    """Show the current protocol version and open decisions, with their approvals and node support."""
     found = at.client().get("/v1/decisions")
     if at.as_json:
         print_json(found)
@@ -126,21 +130,23 @@ def status(at: GovernanceOptions) -> None:
     if not found["decisions"]:
         typer.echo("No open decisions")
     elif len(found["decisions"]) > 1:
-        typer.echo("\nOnce one of these takes effect, the others lapse and must be proposed again if still needed")
+        typer.echo(
+            "\nOnce one of these decisions takes effect, the others lapse and must be proposed again if still needed"
+        )
 
 
 def _version_lines(state: dict[str, Any]) -> list[str]:
     protocol = state["protocol"]
     since = f" since height {protocol['height']}" if protocol["height"] else ""
     return [
-        f"version {protocol['version']} of the protocol{since}; decisions carried out: {protocol['decisions']}",
+        f"protocol version {protocol['version']}{since}; decisions applied: {protocol['decisions']}",
         *(rule_sentence(rule) for rule in state["written"]),
     ]
 
 
 def _decision_lines(entry: dict[str, Any], state: dict[str, Any], weights: dict[str, int]) -> list[str]:
     decision, parameters, at = entry["decision"], state["parameters"], state["at"]
-    weight = f"{entry['weight']} of {state['weight']}, {-(-2 * state['weight'] // 3)} are needed"
+    weight = f"weight {entry['weight']} of {state['weight']}, {-(-2 * state['weight'] // 3)} needed"
     begin, end = (
         format_time(
             min(at["time_ms"] + (epoch * parameters["epoch_slots"] - at["slot"]) * parameters["slot_ms"], LATEST_MS)
@@ -151,11 +157,11 @@ def _decision_lines(entry: dict[str, Any], state: dict[str, Any], weights: dict[
         "",
         f"decision {entry['decision_id']}",
         *(f"  changes       {change}" for change in describe_changes(decision, state)),
-        f"  takes effect  between {begin} and {end}; waits for {entry['waits_for']}",
-        f"  wanted by     {', '.join(entry['wanted_by'])}: {weight}",
+        f"  takes effect  between {begin} and {end}; waiting for {entry['waits_for']}",
+        f"  approved by   {', '.join(entry['wanted_by'])}: {weight}",
         f"  waiting for   {describe_missing_approvals(weights, entry['wanted_by']) or 'no further approval'}",
-        f"  can follow    {', '.join(entry['able']) or 'nobody'}",
-        f"  cannot yet    {', '.join(entry['not_able']) or 'nobody'}",
+        f"  ready         {', '.join(entry['able']) or 'none'}",
+        f"  not ready     {', '.join(entry['not_able']) or 'none'}",
     ]
 
 

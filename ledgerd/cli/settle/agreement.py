@@ -29,11 +29,11 @@ if TYPE_CHECKING:
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with other carriers on how calls are settled.")
 
-Partner = Annotated[str, typer.Argument(help="The other carrier, by its name on the chain.")]
+Partner = Annotated[str, typer.Argument(help="The other carrier's name on the chain.")]
 _STATES = {
     "open": "",
-    "void": ": void, because another was accepted",
-    "earlier": ": before the last agreement",
+    "void": ": void, because another offer was accepted",
+    "earlier": ": predates the latest agreement",
 }
 """What ``show`` prints after an offer, where it is not the name of the state."""
 
@@ -43,16 +43,18 @@ class SettlementOptions:
     """Options for the member's keys, the folder of ledger-settle, and the node."""
 
     submit_key: Annotated[
-        Path, typer.Option(envvar="LEDGER_SETTLE_SUBMIT_KEY", help="PEM file of your submit key: signs messages.")
+        Path, typer.Option(envvar="LEDGER_SETTLE_SUBMIT_KEY", help="Your submit key file (PEM), used to sign messages.")
     ]
     member_secret: Annotated[
-        Path, typer.Option(envvar="LEDGER_SETTLE_MEMBER_SECRET", help="File with your member's secret.")
+        Path, typer.Option(envvar="LEDGER_SETTLE_MEMBER_SECRET", help="File containing your member secret.")
     ]
     key: Annotated[
-        Path | None, typer.Option(envvar="LEDGER_SETTLE_KEY", help="PEM file of your governance key: signs agreements.")
+        Path | None,
+        typer.Option(envvar="LEDGER_SETTLE_KEY", help="Your governance key file (PEM), used to sign agreements."),
     ] = None
     folder: Annotated[
-        Path, typer.Option(envvar="LEDGER_SETTLE_FOLDER", help="Where keys, links and messages are stored.")
+        Path,
+        typer.Option(envvar="LEDGER_SETTLE_FOLDER", help="Directory in which keys, links and messages are stored."),
     ] = Path("ledger-settle")
     node: Nodes = None
     token: Token = ""
@@ -67,13 +69,15 @@ class SettlementOptions:
         from ledgerd.settlement.ledger.settlement_client import SettlementClient
 
         if signs and self.key is None:
-            raise ConfigError("this command needs the governance key", where="--key", hint="Pass its PEM file")
+            raise ConfigError(
+                "this command requires the governance key", where="--key", hint="Specify the key's PEM file"
+            )
         submit = read_key(self.submit_key, is_dev=True)
         clients = make_clients(self.node, self.token, self.token_file)
         known = clients[0].get("/v1/keys")["keys"]
         member_id = next((each["member_id"] for each in known if each["key_id"] == submit.key_id.hex()), None)
         if member_id is None:
-            raise ConfigError("the chain does not know this key", where="--submit-key", actual=submit.key_id)
+            raise ConfigError("this key is not registered on the chain", where="--submit-key", actual=submit.key_id)
         # The govern key is usually offline.
         govern = read_key(self.key, is_dev=True) if signs and self.key is not None else submit
         submit_signer = TransactionSubmitter(clients, submit, member_id=member_id)
@@ -123,29 +127,37 @@ def propose(
     member: Partner,
     at: SettlementOptionsWithJson,
     billing: BillingOptions,
-    prices: Annotated[Path | None, typer.Option(help="Rate deck of what you charge: CSV or Excel.")] = None,
-    their_prices: Annotated[Path | None, typer.Option(help="Rate deck of what the partner charges you.")] = None,
+    prices: Annotated[
+        Path | None, typer.Option(help="Rate deck with the rates that you charge (CSV or Excel).")
+    ] = None,
+    their_prices: Annotated[
+        Path | None, typer.Option(help="Rate deck with the rates that the partner charges you.")
+    ] = None,
     currency: Annotated[str, typer.Option(help="Currency, e.g. EUR, if the rate decks do not state it.")] = "",
-    first: Annotated[str, typer.Option("--from", metavar="DATE", help="First day. [default: tomorrow, UTC]")] = "",
+    first: Annotated[
+        str, typer.Option("--from", metavar="DATE", help="First day of the agreement. [default: tomorrow, UTC]")
+    ] = "",
     talk_tolerance: Annotated[int, typer.Option(help="Tolerance for call durations, in seconds.", min=0, max=60)] = 2,
     clock_tolerance: Annotated[
         int, typer.Option(help="Tolerance for clock differences, in seconds.", min=0, max=3600)
     ] = 300,
-    dispute_days: Annotated[int, typer.Option(help="Days to object to a statement.", min=1, max=365)] = 30,
-    answer_days: Annotated[int, typer.Option(help="Days for each answer in a dispute.", min=1, max=366)] = 30,
+    dispute_days: Annotated[int, typer.Option(help="Days allowed for objecting to a statement.", min=1, max=365)] = 30,
+    answer_days: Annotated[int, typer.Option(help="Days allowed for each response in a dispute.", min=1, max=366)] = 30,
     unanswered: Annotated[
         Literal["accepted", "dropped"], typer.Option(help="What happens to a claim that is not answered in time.")
     ] = "dropped",
-    arbiter: Annotated[str, typer.Option(metavar="KEY", help="Public key of the person who may decide disputes.")] = "",
-    valid_days: Annotated[int, typer.Option(help="Days in which the offer can be accepted.", min=1, max=365)] = 14,
+    arbiter: Annotated[
+        str, typer.Option(metavar="KEY", help="Public key of the arbiter who may decide disputes.")
+    ] = "",
+    valid_days: Annotated[int, typer.Option(help="Days until the offer expires.", min=1, max=365)] = 14,
     timezone: Annotated[
-        str, typer.Option(help="Time zone of time-of-day rates. [default: that of the currency's country]")
+        str, typer.Option(help="Time zone for time-of-day rates. [default: derived from the currency]")
     ] = "",
     holiday: Annotated[
         list[str] | None, typer.Option(metavar="YYYY-MM-DD", help="A day billed at weekend rates.")
     ] = None,
 ) -> None:
-    """Offer another carrier terms and prices, in messages that only the two of you can read."""
+    """Offer terms and rates to another carrier. Only the two of you can read the offer."""
     from dataclasses import asdict
 
     from ledger.readable_json import to_readable
@@ -176,7 +188,7 @@ def propose(
     _print_result(
         at,
         {"member_id": settlement.member_id, "with": member, "offer": to_readable(offer)},
-        f"Offered to {member}: agreement {offer.number} from {format_day(offer.first_day)} on, terms {name}.",
+        (f"Offered to {member}: agreement {offer.number} starting {format_day(offer.first_day)}, terms {name}."),
         f"The offer is valid for {valid_days} days. {member} can accept it in the browser, or with:",
         f"  ledger-settle agreement accept {settlement.member_id} {name}",
     )
@@ -185,7 +197,7 @@ def propose(
 @_add_command
 def accept(
     member: Partner,
-    terms: Annotated[str, typer.Argument(help="The offer's terms id, as listed by show: the first 8 digits or more.")],
+    terms: Annotated[str, typer.Argument(help="The offer's terms ID, as listed by show; at least the first 8 digits.")],
     at: SettlementOptionsWithJson,
 ) -> None:
     """Accept another carrier's offer. This records the agreement on the chain."""
@@ -202,7 +214,7 @@ def accept(
 @_add_command
 def decline(
     member: Partner,
-    terms: Annotated[str, typer.Argument(help="The offer's terms id, as listed by show: the first 8 digits or more.")],
+    terms: Annotated[str, typer.Argument(help="The offer's terms ID, as listed by show; at least the first 8 digits.")],
     at: SettlementOptionsWithJson,
     words: Annotated[str, typer.Option(help="Comment for the partner.")] = "",
 ) -> None:
@@ -217,13 +229,13 @@ def decline(
 
 @_add_command
 def end(member: Partner, at: SettlementOptionsWithJson) -> None:
-    """End an agreement today. It still applies to calls up to then."""
+    """End an agreement today. It still applies to calls up to the end date."""
     settlement = at.open(signs=True)
     entry = settlement.end_agreement(member)
     _print_result(
         at,
         _entry_to_json(settlement.member_id, member, entry),
-        f"Agreement {entry.number} with {member} ended: {format_day(entry.last_day or 0)} is its last day.",
+        f"Agreement {entry.number} with {member} ended; its last day is {format_day(entry.last_day or 0)}.",
     )
 
 
@@ -255,26 +267,32 @@ def show(
             typer.echo(line)
     if said := _reference_key_deletion_days(settlement.member_id, member, mail):
         asked, confirmed = said["asked_before"], said["confirmed_before"]
-        has_done = f"{member} has deleted those before {confirmed}" if confirmed else f"{member} has not confirmed it"
+        has_done = (
+            f"{member} has deleted the link keys for days before {confirmed}"
+            if confirmed
+            else f"{member} has not confirmed the deletion"
+        )
         typer.echo(
-            f"You asked {member} to forget links of days before {asked}: {has_done}." if asked else f"{has_done}."
+            f"You asked {member} to delete the link keys for days before {asked}; {has_done}."
+            if asked
+            else f"{has_done}."
         )
     for found in mail.offers:
         _print_offer(settlement.member_id, member, found, mail, entry)
     if mail.unread:
         unread = format_count(mail.unread, "message")
         typer.echo(
-            f"Cannot be read here: {unread}. The mailbox key is not in {at.folder}, or the messages are damaged."
+            f"{unread} could not be read. Either the mailbox key is not in {at.folder}, or the messages are damaged."
         )
 
 
 @_add_command
 def forget(
-    before: Annotated[str, typer.Option(metavar="DATE", help="Delete the keys of days before this one.")],
+    before: Annotated[str, typer.Option(metavar="DATE", help="Delete the keys for days before this date.")],
     at: SettlementOptionsWithJson,
-    is_dry: Annotated[bool, typer.Option("--dry-run", help="Change nothing; show the consequences.")] = False,
+    is_dry: Annotated[bool, typer.Option("--dry-run", help="Show the consequences without changing anything.")] = False,
 ) -> None:
-    """Delete the link keys of earlier days, and ask partners to do the same. This cannot be undone."""
+    """Delete the link keys for past days, and ask partners to do the same. This cannot be undone."""
     import sys
 
     from ledgerd.runtime.keyfile import read_secret
@@ -288,21 +306,24 @@ def forget(
     _check_keys_are_unused(links, day, before)
     partners = sorted({link.member_id for link in links})
     costs = _describe_deletion_consequences(at, partners, day)
-    for line in costs or (["All calls of these days are settled."] if is_dry else []):
+    for line in costs or (["All calls on these days are settled."] if is_dry else []):
         typer.echo(line, err=True)
     if is_dry:
         return
     if costs and sys.stdin.isatty():
-        typer.confirm("Forget these links?", abort=True, err=True)
+        typer.confirm("Delete these link keys?", abort=True, err=True)
     delete_reference_keys(key_store, day)
     asked, problems = _request_reference_key_deletion(at, partners, day)
     _print_result(
         at,
         {"before": format_day(day), "links": str(key_store.links), "asked": asked, "not_asked": problems},
-        f"Links of days before {format_day(day)} cannot be opened with {key_store.links} any more.",
-        "Copy it to your agents, and delete its backups.",
+        f"Deleted the link keys for days before {format_day(day)} from {key_store.links}.",
+        "Copy this file to your agents, and delete its backups.",
         *(f"{partner} was asked to do the same; check with agreement show {partner}." for partner in asked),
-        *(f"{partner} was not asked, run this again: {why}" for partner, why in problems.items()),
+        *(
+            f"Could not ask {partner} to do the same, so run this command again: {why}"
+            for partner, why in problems.items()
+        ),
     )
 
 
@@ -314,11 +335,11 @@ def _check_keys_are_unused(links: list[ReferenceSecret], day: int, before: str) 
     going_on = sorted(link.member_id for link in latest.values() if link.last_day is None)
     if day > _today() and going_on:
         raise ConfigError(
-            "calls from today on need these keys",
+            "these keys are still needed for current and future calls",
             where="--before",
-            expected=f"at most {format_day(_today())}, while there is an agreement with {', '.join(going_on)}",
+            expected=f"{format_day(_today())} or earlier, while there is an agreement with {', '.join(going_on)}",
             actual=before,
-            hint="ledger-settle agreement end ends an agreement",
+            hint="To end an agreement, run ledger-settle agreement end",
         )
 
 
@@ -339,13 +360,14 @@ def _describe_deletion_consequences(at: SettlementOptionsWithJson, partners: lis
             assert settlement is not None
             for one in find_unsettled_calls(settlement, partner, day, read, today=_today()):
                 days = " to ".join(dict.fromkeys(map(format_day, (one.first_day, one.last_day))))
-                lines.append(f"Not settled with {partner}: {one.calls:,} calls of {days}.")
+                lines.append(f"Not settled with {partner}: {one.calls:,} calls ({days}).")
     except LedgerError as error:
-        lines.append(f"It is not known whether all calls of these days are settled: {error.sentence()}")
+        lines.append(f"Could not check whether all calls on these days are settled: {error.sentence()}")
     if lines:
         lines.append(
-            "You can still agree on their balance. But records that arrive late cannot be matched, you cannot prove to "
-            "an arbiter with whom the calls were, and a new database will lack them."
+            "You can still agree on the balance for these calls. However, late records cannot be "
+            "matched, you cannot prove to an arbiter which partner the calls were with, and a rebuilt "
+            "database will not contain them."
         )
     return lines
 
@@ -410,8 +432,8 @@ def _describe_agreement(member: str, entry: AgreementEntry | None) -> str:
         return f"You have no agreement with {member}."
     until = "" if entry.last_day is None else f", ended on {format_day(entry.last_day)}"
     return (
-        f"Agreement {entry.number} with {member} from {format_day(entry.first_day)} on{until}, "
-        f"terms {entry.terms.hex()[:16]}."
+        f"Agreement {entry.number} with {member} from {format_day(entry.first_day)}{until}, terms "
+        f"{entry.terms.hex()[:16]}."
     )
 
 
@@ -447,9 +469,9 @@ def _print_offer(
                 **({} if billing is None else describe_billing(billing)),
                 "duration tolerance": f"{terms.talk_tolerance_ms / 1000:g} s",
                 "clock tolerance": f"{terms.clock_tolerance_ms / 1000:g} s",
-                "decimals of a call, a total": f"{terms.call_places}, {terms.total_places}, {rounding}",
-                "to object to a statement": f"{terms.dispute_days} days",
-                "to answer in a dispute": f"{rules.answer_days} days, else the claim is {rules.silence.name.lower()}",
+                "decimals (call, total)": f"{terms.call_places}, {terms.total_places}, {rounding}",
+                "time to object to a statement": f"{terms.dispute_days} days",
+                "time to answer a dispute": f"{rules.answer_days} days, then the claim is {rules.silence.name.lower()}",
                 "arbiter": rules.arbiter.hex() if rules.arbiter is not None else "none",
                 **({"declined because": reasons[0]} if reasons and reasons[0] else {}),
             }
@@ -462,10 +484,10 @@ def _describe_price_list(pin: PriceListDigest, mail: Correspondence) -> str:
     from ledgerd.settlement.prices.price_conditions import describe_conditions
 
     if pin.digest not in mail.prices:
-        return f"by {pin.rows:,} prices, which have not all arrived yet"
+        return f"{pin.rows:,} rates (not all received yet)"
     given = mail.conditions.get(pin.digest)
     how = "" if given is None else describe_conditions(conditions_from_terms(given, mail.prices[pin.digest]))
-    return f"by {pin.rows:,} prices" + (f"; {how}" if how else "")
+    return f"{pin.rows:,} rates" + (f"; {how}" if how else "")
 
 
 def _agreement_to_json(own: str, member: str, entry: AgreementEntry | None, mail: Correspondence) -> dict[str, Any]:

@@ -30,15 +30,18 @@ def arbiter(
         typer.Option(metavar="FILE", help="The chain's genesis file. [default: genesis.json in the current directory]"),
     ] = None,
     award: Annotated[
-        str, typer.Option(metavar="AMOUNT", help="Decide: credit this amount to the carrier that opened the dispute.")
+        str,
+        typer.Option(
+            metavar="AMOUNT", help="Decide the dispute by crediting this amount to the carrier that opened it."
+        ),
     ] = "",
-    key: Annotated[Path | None, typer.Option(metavar="FILE", help="With --award: PEM file of your key.")] = None,
+    key: Annotated[Path | None, typer.Option(metavar="FILE", help="With --award: your private key file (PEM).")] = None,
     words: Annotated[str, typer.Option(help="Your reasons, which both carriers can read.")] = "",
     out: Annotated[
         Path | None, typer.Option(metavar="FILE", help="File to write the award to. [default: award.json]")
     ] = None,
 ) -> None:
-    """Check the evidence of a dispute and show it. With --award, decide the dispute."""
+    """Verify and show the evidence in a dispute. With --award, decide the dispute."""
     from ledger.errors import ConfigError
     from ledgerd.cli.common.options import warn_unused_options
     from ledgerd.cli.common.output import escape_unprintable, print_line, read_file, write_new_file
@@ -64,7 +67,7 @@ def arbiter(
     place = out or Path("award.json")
     write_new_file(str(place), encode_award(signed), force=False)
     name = verified.dispute.dispute_id.hex()[:8]
-    typer.echo(f"{place}: your award. Give it to both carriers; either can submit it with:")
+    typer.echo(f"Wrote your award to {place}. Send it to both carriers; either can submit it with:")
     typer.echo(f"  ledger-settle dispute decide {name} {place.name}")
 
 
@@ -79,7 +82,7 @@ def describe_dispute(verified: VerifiedEvidence) -> Iterator[str]:
     dispute, claim = verified.dispute, verified.claim
     opener, other = verified.pair[dispute.opened_by], verified.pair[1 - dispute.opened_by]
     currency = "" if verified.terms is None else f" {verified.terms.currency}"
-    yield f"The evidence is valid. Dispute {dispute.dispute_id.hex()[:8]} of {opener} with {other}"
+    yield f"The evidence is valid. Dispute {dispute.dispute_id.hex()[:8]}, opened by {opener} against {other}"
     yield f"Reason: {reason_name(dispute.reason)}, {REASONS[dispute.reason]}"
     if verified.statement is not None:
         period = verified.statement.period
@@ -87,10 +90,10 @@ def describe_dispute(verified: VerifiedEvidence) -> Iterator[str]:
     yield f"{opener} claims {format_amount(claim.amount)}{currency}{_quote(claim.words)}"
     if verified.offer is not None:
         by = verified.pair[dispute.said_by]
-        yield f"{by} offered {format_amount(verified.offer.amount)}{currency} last{_quote(verified.offer.words)}"
+        yield f"{by} last offered {format_amount(verified.offer.amount)}{currency}{_quote(verified.offer.words)}"
     for member, said in verified.said:
         yield f"{member} {STEP_WORDS[said.step.name.lower()]}{_quote(said.words)}"
-    yield f"At stage: {dispute.stage.name.lower()}"
+    yield f"Stage: {dispute.stage.name.lower()}"
     if claim.count:
         yield f"{format_count(claim.count, 'call')}, of which {len(verified.calls):,} are proven here:"
     for call in verified.calls[:SHOWN_MAX]:
@@ -102,14 +105,14 @@ def describe_dispute(verified: VerifiedEvidence) -> Iterator[str]:
 def _describe_call(verified: VerifiedEvidence, proved: ProvedCall, currency: str) -> Iterator[str]:
     call, pair = proved.call, verified.pair
     who = f"{pair[call.charged_by]} charges {pair[1 - call.charged_by]}"
-    yield f"  a call to {call.destination or 'a destination without a name'}, for which {who}"
+    yield f"  a call to {call.destination or 'an unnamed destination'}, for which {who}"
     for member, side, receipt in zip(pair, call.sides, proved.receipts, strict=True):
         yield f"    {member}: {_describe_record(side, receipt, currency)}"
     if all(proved.receipts) and not proved.is_one_call:
         yield "    these two records are not proven to be the same call: Call-ID and minute differ"
     if proved.in_total:
         stated_by = 0 if verified.statement is None else verified.statement.period.made_by
-        yield f"    its amount is in the total that {pair[stated_by]} stated"
+        yield f"    this amount is included in the total that {pair[stated_by]} stated"
 
 
 def _describe_record(side: CallSide | None, receipt: ReceiptFacts | None, currency: str) -> str:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from ledgerd.settlement.ledger.settlement_client import SettlementClient
     from ledgerd.settlement.live.call_database import DatabaseReader
 
-app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with a partner on what one of you pays.")
+app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with a partner on the balance for a period.")
 
 PERIODS_SHOWN: Final = 40
 PastPeriod = Annotated[
@@ -60,7 +60,7 @@ def account(partner: Partner, at: SettlementOptionsWithJson) -> None:
     ]
     print_rows(rows, empty="no calls")
     if len(found.periods) > PERIODS_SHOWN:
-        typer.echo(f"{len(found.periods) - PERIODS_SHOWN:,} earlier periods are only in the output of --json.")
+        typer.echo(f"{len(found.periods) - PERIODS_SHOWN:,} earlier periods are not shown; use --json to see all.")
     if found.adjustments:
         typer.echo("The next statement will include:")
         _print_lines(found.adjustments)
@@ -81,7 +81,7 @@ def _warn_if_stalled(settlement: SettlementClient) -> None:
 
 
 def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) -> None:
-    """Show the statement of a period with its lines, its gaps, and anything that stops you from signing it."""
+    """Show the statement for a period, including its lines, any gaps, and anything that prevents signing it."""
     import msgspec
 
     from ledgerd.cli.common.output import print_json
@@ -95,18 +95,20 @@ def review(partner: Partner, period: PastPeriod, at: SettlementOptionsWithJson) 
         print_json(msgspec.to_builtins(found))
         return
     typer.echo(
-        f"Statement of {found.period} ({found.time_zone}) by {found.made_by}: {found.state}, {found.digest[:16]}"
+        f"Statement for {found.period} ({found.time_zone}) from {found.made_by}: {found.state}, {found.digest[:16]}"
     )
     typer.echo(describe_payments(found.payments))
     _print_review(found)
     if found.our_payments:
-        typer.echo(f"By your records: {describe_payments(found.our_payments)}")
+        typer.echo(f"According to your records: {describe_payments(found.our_payments)}")
     _print_differences(found)
 
 
 def _print_differences(review: StatementReview) -> None:
     for one in review.differences:
-        typer.echo(f"Recorded differently: {one.calls:,} of the calls, by {one.amount} {one.currency} in total.")
+        typer.echo(
+            f"Recorded differently: {one.calls:,} of the calls, with a total difference of {one.amount} {one.currency}."
+        )
 
 
 def send(
@@ -117,7 +119,7 @@ def send(
     accept_unpriced: AcceptUnpriced = 0,
     accept_unexplained: AcceptUnexplained = "",
 ) -> None:
-    """Send a partner your statement of a period, and record its digest on the chain."""
+    """Send a partner your statement for a period, and record its digest on the chain."""
     from ledgerd.settlement.accounts.views import Approval
     from ledgerd.settlement.documents.balance import describe_balance, statement_gaps, statement_lines
     from ledgerd.settlement.ledger.account_views import review_statement
@@ -135,7 +137,7 @@ def send(
     for gap in gaps:
         typer.echo(f"{gap.text}.")
     _print_differences(found)
-    typer.echo(f"{partner} agrees with:\n  ledger-settle balance agree {settlement.member_id} {period}")
+    typer.echo(f"{partner} can agree to it with:\n  ledger-settle balance agree {settlement.member_id} {period}")
 
 
 def agree(
@@ -145,12 +147,13 @@ def agree(
     accept_difference: AcceptDifference = "",
     accept_unpriced: AcceptUnpriced = 0,
     accept_unexplained: AcceptUnexplained = "",
-    digest: Annotated[str, typer.Option(help="Agree only to the statement whose digest begins with this.")] = "",
+    digest: Annotated[str, typer.Option(help="Agree only if the statement's digest begins with this value.")] = "",
     force: Annotated[
-        bool, typer.Option("--force", help="Like --accept-difference, for any amount. All other checks still apply.")
+        bool,
+        typer.Option("--force", help="Like --accept-difference, but for any amount. All other checks still apply."),
     ] = False,
 ) -> None:
-    """Agree to the statement that a partner has sent, if it matches the records. This closes its period."""
+    """Agree to a partner's statement if it matches the records. This closes the period."""
     from ledgerd.settlement.accounts.views import Approval
     from ledgerd.settlement.documents.balance import describe_balance, statement_gaps, statement_lines
     from ledgerd.settlement.ledger.statements import agree_to_statement
@@ -175,10 +178,13 @@ def show(
     pdf: Annotated[Path | None, typer.Option(metavar="FILE", help="Write the balance to this file, as PDF.")] = None,
     name: Annotated[
         list[str] | None,
-        typer.Option(metavar="MEMBER=TEXT", help="With --pdf: name, address and account of a carrier, in any script."),
+        typer.Option(
+            metavar="MEMBER=TEXT", help="With --pdf: a carrier's name, address and account details, in any language."
+        ),
     ] = None,
     font: Annotated[
-        list[Path] | None, typer.Option(metavar="FILE", help="With --pdf: a font for these names. [default: one found]")
+        list[Path] | None,
+        typer.Option(metavar="FILE", help="With --pdf: font file for the --name text. [default: an installed font]"),
     ] = None,
 ) -> None:
     """Show the balance that you and a partner have agreed on. The exit status is 1 if there is none."""
@@ -201,7 +207,7 @@ def show(
         with open_tables(at.folder) as tables:
             found = find_agreed(settlement, partner, days, tables)
     if found is None:
-        raise ConfigError("no balance is agreed", where=f"{partner}, {period}")
+        raise ConfigError("no balance has been agreed", where=f"{partner}, {period}")
     if pdf is not None:
         from ledgerd.settlement.service.statement_files import render_statement_pdf
 
@@ -268,7 +274,9 @@ def _parse_names(texts: list[str], members: list[str]) -> dict[str, str]:
         member, equals, lines = text.partition("=")
         if not equals or member.strip() not in members:
             expected = f"MEMBER=TEXT, e.g. {members[0]}='Name, address, account'"
-            raise ConfigError("not a party to this balance", where="--name", expected=expected, actual=text)
+            raise ConfigError(
+                "the member is not a party to this balance", where="--name", expected=expected, actual=text
+            )
         # A shell passes a line break as two characters.
         found[member.strip()] = normalize_name_and_address(lines.replace("\\n", "\n"))
     return found

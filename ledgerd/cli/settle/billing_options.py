@@ -26,7 +26,11 @@ class BillingOptions:
         str, typer.Option(metavar="ZONE", help="Time zone in which billing periods begin. [default: UTC]")
     ] = ""
     call_rounding: Annotated[
-        str, typer.Option(metavar="N[-up]", help="Decimals of each call's charge, e.g. 2 or 2-up. [default: 4]")
+        str,
+        typer.Option(
+            metavar="N[-up]",
+            help="Decimal places for each call's charge, e.g. 2, or 2-up to always round up. [default: 4]",
+        ),
     ] = ""
     dispute_threshold: Annotated[
         str, typer.Option(metavar="AMOUNT", help="Only a difference above this amount can be disputed.")
@@ -35,7 +39,7 @@ class BillingOptions:
         str, typer.Option(metavar="PERCENT", help="Only a difference above this share of the charges can be disputed.")
     ] = ""
     their_currency: Annotated[
-        str, typer.Option(help="Currency of --their-prices, if it is not that of your own prices.")
+        str, typer.Option(help="Currency of --their-prices, if it differs from that of your own rates.")
     ] = ""
     notice_days: Annotated[
         int | None,
@@ -56,5 +60,5 @@ def describe_billing(billing: BillingTerms) -> dict[str, str]:
         else "none",
         "rate notices": "not allowed"
         if billing.notice_days is None
-        else f"{billing.notice_days} days before an increase",
+        else f"{billing.notice_days} days' notice for increases",
     }

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Change how your own records are settled.")
 
-Period = Annotated[str, typer.Argument(help="The period of the calls, such as 2027-01. It may be closed.")]
+Period = Annotated[str, typer.Argument(help="Period that contains the calls, e.g. 2027-01. It may already be closed.")]
 
 
 def withdraw(
@@ -34,7 +34,7 @@ def withdraw(
     at: SettlementOptionsWithJson,
     reason: Reason,
 ) -> None:
-    """Withdraw calls: your records of them count as unanswered."""
+    """Withdraw calls, so that your records of them are treated as unanswered."""
     _send(at, partner, period, file, "withdraw", reason)
 
 
@@ -59,14 +59,17 @@ def reassign(
     agent: Agents = None,
     agent_token_file: AgentTokenFile = "",
     file: Annotated[
-        Path | None, typer.Option(help="Use the calls in this file's record column. [default: ask the agents]")
+        Path | None, typer.Option(help="Use the calls listed in this file's record column. [default: query the agents]")
     ] = None,
     previous: Annotated[
-        str, typer.Option("--from", metavar="MEMBER", help="The partner that the records name. [default: none]")
+        str,
+        typer.Option(
+            "--from", metavar="MEMBER", help="Partner to which the records are currently assigned. [default: none]"
+        ),
     ] = "",
     is_dry: Annotated[bool, typer.Option("--dry-run", help="Count the calls, but send nothing.")] = False,
 ) -> None:
-    """Settle calls with a partner that your agents did not recognise as its calls at the time."""
+    """Assign calls to a partner that your agents did not recognise when they recorded them."""
     from ledger.errors import ConfigError
     from ledgerd.cli.common.options import read_token
     from ledgerd.cli.common.output import print_json
@@ -93,11 +96,13 @@ def reassign(
     elif at.as_json:
         print_json({"records": [record.place for record in found.records], "seconds": found.seconds})
     else:
-        typer.echo(f"Records that would be reassigned to {partner}: {len(found.records):,}, {found.seconds:,} seconds.")
+        typer.echo(
+            f"Records that would be reassigned to {partner}: {len(found.records):,} ({found.seconds:,} seconds)."
+        )
 
 
 def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
-    """Show your corrections and those of a partner. With --json, each has its records."""
+    """List your corrections and those of a partner. With --json, the affected records are included."""
     from ledgerd.settlement.ledger.correction_history import list_corrections
 
     settlement = at.open()

@@ -22,14 +22,14 @@ if TYPE_CHECKING:
     from ledgerd.settlement.ledger.disputes import Dispute
 
 app = typer.Typer(
-    cls=CommandGroup, no_args_is_help=True, help="Claim an amount from a partner, and answer the partner's claims."
+    cls=CommandGroup, no_args_is_help=True, help="Claim an amount from a partner, and respond to the partner's claims."
 )
 
 AWARD_BYTES_MAX: Final = 100_000
 ID_DIGITS_SHOWN: Final = 8
 """Number of digits of an id that are shown."""
-DisputeId = Annotated[str, typer.Argument(metavar="ID", help="ID of the dispute, from dispute list.")]
-WordsOption = Annotated[str, typer.Option("--words", help="Your comment, without telephone numbers.")]
+DisputeId = Annotated[str, typer.Argument(metavar="ID", help="Dispute ID, as shown by dispute list.")]
+WordsOption = Annotated[str, typer.Option("--words", help="Your comment. Do not include phone numbers.")]
 
 
 def open_(
@@ -39,24 +39,27 @@ def open_(
     reason: Annotated[
         str,
         typer.Option(
-            help="duration: calls with different talk times; volume: calls that only one side recorded; destination: "
-            "calls with different called numbers; midnight: calls that run past midnight, UTC; rate: calls whose "
-            "price differs because of the caller's origin. With --amount alone also rate, shortfall, time-zone, "
-            "declaration, double-count, commitment, reverse-charge."
+            help=(
+                "duration: calls with different talk times; volume: calls that only one side recorded; "
+                "destination: calls with different called numbers; midnight: calls that run past midnight "
+                "UTC; rate: calls whose price differs because of the caller's origin. To claim an --amount "
+                "without selecting calls, use rate, shortfall, time-zone, declaration, double-count, "
+                "commitment or reverse-charge."
+            )
         ),
     ],
     outcome: Annotated[
         Literal["", "differs", "only-ours", "only-theirs"],
-        typer.Option(help="Calls with this outcome, instead of those that the reason selects.", show_default=False),
+        typer.Option(help="Select calls by this outcome instead of by the reason.", show_default=False),
     ] = "",
     destination: Annotated[str, typer.Option(help="Only calls to this destination.")] = "",
     direction: Annotated[
-        Literal["", "outgoing", "incoming"], typer.Option(help="Only calls of this direction.", show_default=False)
+        Literal["", "outgoing", "incoming"], typer.Option(help="Only calls in this direction.", show_default=False)
     ] = "",
     amount: Annotated[str, typer.Option(help="Amount to claim. [default: the value of the calls]")] = "",
     words: WordsOption = "",
 ) -> None:
-    """Claim that calls are billed by your records, not the partner's. The reason selects the calls."""
+    """Open a dispute to have calls billed from your records instead of the partner's. --reason selects the calls."""
     from ledgerd.settlement.ledger.disputes import open_dispute
     from ledgerd.settlement.live.disputed_calls import CallFilter
     from ledgerd.settlement.periods import parse_period_days
@@ -72,7 +75,7 @@ def open_(
 def list_(
     at: SettlementOptionsWithJson, partner: Annotated[str, typer.Argument(help="Only disputes with this carrier.")] = ""
 ) -> None:
-    """Show all disputes, with the steps that you may take in each."""
+    """List all disputes and the actions available to you in each."""
     import msgspec
 
     from ledgerd.cli.common.output import print_json, print_rows
@@ -91,9 +94,11 @@ def list_(
 def show(
     dispute_id: DisputeId,
     at: SettlementOptionsWithJson,
-    calls: Annotated[bool, typer.Option("--calls", help="Also show the calls, compared with your own tables.")] = False,
+    calls: Annotated[
+        bool, typer.Option("--calls", help="Also show the disputed calls, compared with your own records.")
+    ] = False,
 ) -> None:
-    """Show a dispute with the steps and comments of both carriers."""
+    """Show a dispute, including both carriers' actions and comments."""
     import msgspec
 
     from ledgerd.cli.common.output import print_json, print_rows
@@ -126,7 +131,7 @@ def accept(
 
 
 def reject(dispute_id: DisputeId, at: SettlementOptionsWithJson, words: WordsOption = "") -> None:
-    """Reject a claim. The partner may then make another offer, withdraw, or ask the arbiter."""
+    """Reject a claim. The partner may then make another offer, withdraw the claim, or refer it to the arbiter."""
     _answer(dispute_id, at, "reject", words)
 
 
@@ -143,24 +148,26 @@ def counter(
 
 
 def withdraw(dispute_id: DisputeId, at: SettlementOptionsWithJson, words: WordsOption = "") -> None:
-    """Withdraw a claim of yours."""
+    """Withdraw one of your claims."""
     _answer(dispute_id, at, "withdraw", words)
 
 
 def refer(dispute_id: DisputeId, at: SettlementOptionsWithJson, words: WordsOption = "") -> None:
-    """Have the arbiter of your agreement decide on a claim that was rejected."""
+    """Refer a rejected claim to the arbiter named in your agreement."""
     _answer(dispute_id, at, "refer", words)
 
 
 def evidence(
     dispute_id: DisputeId,
     at: SettlementOptionsWithJson,
-    file: Annotated[Path, typer.Option("--for-arbiter", metavar="FILE", help="File to write, for the arbiter.")],
+    file: Annotated[
+        Path, typer.Option("--for-arbiter", metavar="FILE", help="Evidence file to write for the arbiter.")
+    ],
     most: Annotated[
-        int, typer.Option("--calls", help="Maximum number of calls, the most expensive first.", min=1, max=1000)
+        int, typer.Option("--calls", help="Maximum number of calls to include, most expensive first.", min=1, max=1000)
     ] = 100,
 ) -> None:
-    """Write the evidence for the arbiter to a file, without phone numbers, other calls or other messages."""
+    """Write an evidence file for the arbiter. It contains no phone numbers, unrelated calls or unrelated messages."""
     from ledgerd.cli.common.output import print_json, write_new_file
     from ledgerd.runtime.count_format import format_count
     from ledgerd.settlement.ledger.dispute_history import find_dispute
@@ -174,15 +181,15 @@ def evidence(
     if at.as_json:
         print_json({"file": str(file), "receipts": len(found.receipts), "days": days})
         return
-    links = f"the link keys for {', '.join(days) or 'no day'}"
+    links = f"the link keys for {', '.join(days) or 'no days'}"
     typer.echo(f"{file}: {format_count(len(found.receipts))} with receipts, and {links}.")
-    typer.echo("The arbiter reads it with:")
+    typer.echo("The arbiter can read it with:")
     typer.echo(f"  ledger-settle arbiter {file.name} --genesis genesis.json")
 
 
 def decide(
     dispute_id: DisputeId,
-    award: Annotated[Path, typer.Argument(help="The file that the arbiter has signed.")],
+    award: Annotated[Path, typer.Argument(help="Award file signed by the arbiter.")],
     at: SettlementOptionsWithJson,
 ) -> None:
     """Submit the arbiter's award. This ends the dispute."""
@@ -229,11 +236,11 @@ def describe_dispute(dispute: Dispute) -> Sequence[str]:
         dispute.first_day if dispute.first_day == dispute.last_day else f"{dispute.first_day} to {dispute.last_day}"
     )
     reason = f"{dispute.reason}, {REASONS[parse_reason(dispute.reason)]}"
-    found = [f"Dispute {dispute.id[:ID_DIGITS_SHOWN]} with {dispute.partner} about {period}: {reason}"]
+    found = [f"Dispute {dispute.id[:ID_DIGITS_SHOWN]} with {dispute.partner} for {period}: {reason}"]
     if dispute.claimed is None:
-        found.append("The claim cannot be read here: its message is missing or invalid.")
+        found.append("The claim cannot be read because its message is missing or invalid.")
     elif dispute.calls:
-        found.append(f"It is about {format_count(dispute.calls, 'call')}.")
+        found.append(f"The dispute covers {format_count(dispute.calls, 'call')}.")
     for remark in dispute.course:
         amount = "" if remark.amount is None else f" {remark.amount} {dispute.currency}"
         words = f': "{remark.words}"' if remark.words else ""
@@ -259,7 +266,7 @@ def _describe_next_step(dispute: Dispute) -> str:
     from ledgerd.cli.common.formatting import format_time
 
     if dispute.stage in {"accepted", "dropped", "withdrawn", "decided"}:
-        result = f"{dispute.result} {dispute.currency}" if dispute.result is not None else "an amount not known here"
+        result = f"{dispute.result} {dispute.currency}" if dispute.result is not None else "an unknown amount"
         return f"Closed ({dispute.stage}): {dispute.opened_by} is credited {result}."
     turn = " or ".join(filter(None, [", ".join(dispute.turn[:-1]), *dispute.turn[-1:]]))
     who = f"You may {turn}" if turn else f"Waiting for {dispute.partner} to respond"
@@ -296,10 +303,10 @@ def _dispute_row(dispute: Dispute) -> dict[str, Any]:
         "about": dispute.first_day if dispute.first_day == dispute.last_day else dispute.first_day[:7],
         "reason": dispute.reason,
         "claimed": f"{dispute.claimed or '?'} {dispute.currency}",
-        "offered last": dispute.standing or "?",
+        "latest offer": dispute.standing or "?",
         "stage": dispute.stage,
         "until": "" if dispute.due_ms is None else format_time(dispute.due_ms),
-        "you may": ", ".join(dispute.turn),
+        "your options": ", ".join(dispute.turn),
     }
 
 

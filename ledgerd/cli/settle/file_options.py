@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 def column_names_option(file: str) -> Any:
     """Return the option that names the columns of a file. ``file``: the file, as the help text calls it."""
-    return typer.Option(metavar="FACT=COLUMN", help=f"Name a column of {file} that is not recognised.")
+    return typer.Option(metavar="FACT=COLUMN", help=f"Specify a column in {file} that is not detected automatically.")
 
 
 @dataclass(frozen=True)
@@ -30,59 +30,76 @@ class FileOptions:
     """Options that say how to read files of calls, and how much two records of the same call may differ."""
 
     profile: Annotated[
-        Path | None, typer.Option(help="Read the choices for this supplier from a TOML file. Options override them.")
+        Path | None,
+        typer.Option(help="Read the settings for this supplier from a TOML file. Command-line options override them."),
     ] = None
     save_profile: Annotated[
-        Path | None, typer.Option(help="After a successful check, save the choices to this file for --profile.")
+        Path | None,
+        typer.Option(help="After a successful check, save the settings to this file for use with --profile."),
     ] = None
     talk_tolerance: Annotated[
         float | None,
         typer.Option(
-            metavar="SECONDS", help="Durations that differ by no more than this match. [default: 2]", show_default=False
+            metavar="SECONDS",
+            help="Maximum difference between two durations that still match. [default: 2]",
+            show_default=False,
         ),
     ] = None
     time_tolerance: Annotated[
         float | None,
         typer.Option(
             metavar="SECONDS",
-            help="How far apart the two times of a call may be. [default: chosen from the calls]",
+            help="Maximum difference between the two start times of a call. [default: derived from the calls]",
             show_default=False,
         ),
     ] = None
-    columns: Annotated[list[str] | None, column_names_option("both files of calls")] = None
+    columns: Annotated[list[str] | None, column_names_option("both call files")] = None
     ours_columns: Annotated[list[str] | None, column_names_option("our file")] = None
     theirs_columns: Annotated[list[str] | None, column_names_option("their file")] = None
-    price_columns: Annotated[list[str] | None, column_names_option("the price lists")] = None
-    timezone: Annotated[str, typer.Option(help="Time zone for timestamps that have none, such as Europe/Vienna.")] = ""
+    price_columns: Annotated[list[str] | None, column_names_option("the rate decks")] = None
+    timezone: Annotated[str, typer.Option(help="Time zone for timestamps without one, e.g. Europe/Vienna.")] = ""
     theirs_timezone: Annotated[str, typer.Option(help="Time zone of their file, if different.")] = ""
-    dates: Annotated[str, typer.Option(help="Order of dates such as 10/12/26: day-first, month-first, year-first.")] = (
+    dates: Annotated[
+        str, typer.Option(help="How to read dates such as 10/12/26: day-first, month-first or year-first.")
+    ] = ""
+    duration_unit: Annotated[
+        str, typer.Option(help="Unit of our durations, e.g. seconds, minutes or milliseconds.")
+    ] = ""
+    theirs_duration_unit: Annotated[str, typer.Option(help="Unit of their durations.")] = ""
+    country: Annotated[str, typer.Option(help="Country in which the numbers were dialled, e.g. 44 or GB, or none.")] = (
         ""
     )
-    duration_unit: Annotated[str, typer.Option(help="Unit of our durations, e.g. seconds, minutes, milliseconds.")] = ""
-    theirs_duration_unit: Annotated[str, typer.Option(help="Unit of their durations.")] = ""
-    country: Annotated[str, typer.Option(help="Country in which numbers were dialled, e.g. 44 or GB; or none.")] = ""
     strip_prefix: Annotated[
-        list[str] | None, typer.Option(metavar="DIGITS", help="Tech prefix to remove from called numbers; or none.")
+        list[str] | None, typer.Option(metavar="DIGITS", help="Tech prefix to remove from called numbers, or none.")
     ] = None
     rate_by: Annotated[str, typer.Option(help="Rate ported numbers by lrn or by the dialled number.")] = ""
     where: Annotated[
         list[str] | None,
-        typer.Option(metavar="COLUMN=VALUE", help="Count only these calls, e.g. trunk=alpha. Accepts * and !=."),
+        typer.Option(
+            metavar="COLUMN=VALUE",
+            help="Include only calls that match this filter, e.g. trunk=alpha. Supports * and !=.",
+        ),
     ] = None
     direction: Annotated[
-        str, typer.Option(help="Which of our calls to count: outbound, inbound or all. [default: outbound]")
+        str, typer.Option(help="Which of our calls to include: outbound, inbound or all. [default: outbound]")
     ] = ""
     currency: Annotated[
-        str, typer.Option(help="Which prices to use, if the list has several currencies or names none.")
+        str, typer.Option(help="Currency to use, if the rate deck has several or does not specify one.")
     ] = ""
     increment: Annotated[
-        str, typer.Option(metavar="FIRST/NEXT", help="Billing increment if the rate deck states none, e.g. 60/60.")
+        str,
+        typer.Option(metavar="FIRST/NEXT", help="Billing increment if the rate deck does not specify one, e.g. 60/60."),
     ] = ""
     rate_unit: Annotated[
-        str, typer.Option(help="Unit of the deck's rates: minute, second or increment, or in cents, e.g. cents/minute.")
+        str,
+        typer.Option(help="Unit of the rates: minute, second or increment. For rates in cents, use e.g. cents/minute."),
     ] = ""
     call_rounding: Annotated[
-        str, typer.Option(metavar="DECIMALS", help="Round each call's charge, e.g. 2, or 2-up to always round up.")
+        str,
+        typer.Option(
+            metavar="DECIMALS",
+            help="Round each call's charge to this many decimal places, e.g. 2, or 2-up to always round up.",
+        ),
     ] = ""
     holiday: Annotated[list[str] | None, typer.Option(metavar="YYYY-MM-DD", help="A day billed at weekend rates.")] = (
         None
@@ -90,7 +107,7 @@ class FileOptions:
     memory_mib: Annotated[
         int,
         typer.Option(
-            help="Memory to use; the rest goes to disk. [default: 3000, at most half of the machine's]",
+            help=("Memory limit; excess data is spilled to disk. [default: 3000, up to half of the machine's memory]"),
             show_default=False,
         ),
     ] = 0
@@ -191,7 +208,7 @@ class ReportOptions:
 
     json: Annotated[Path | None, typer.Option(help="Write all figures to this file, as JSON.")] = None
     differences: Annotated[Path | None, typer.Option(help="Write all differences to this file, as CSV.")] = None
-    html: Annotated[Path | None, typer.Option(help="Write a printable page to this file.")] = None
+    html: Annotated[Path | None, typer.Option(help="Write a printable report to this file.")] = None
     xlsx: Annotated[Path | None, typer.Option(help="Write an Excel workbook to this file.")] = None
 
     def write(

@@ -24,31 +24,35 @@ from ledgerd.cli.settle.file_options import (
 def invoice(
     *,
     invoice: Annotated[list[Path], typer.Option(help="The supplier's invoice: PDF, CSV or Excel.")],
-    ours: Annotated[list[Path], typer.Option(help="Our calls in that period: CSV or Excel. Several are joined.")],
+    ours: Annotated[
+        list[Path], typer.Option(help="Our calls in the invoice period (CSV or Excel). Multiple files are combined.")
+    ],
     prices: Annotated[list[Path], typer.Option(help="The supplier's rate deck. Additional decks amend it.")],
     theirs: Annotated[
-        list[Path] | None, typer.Option(help="The supplier's calls, to find the calls behind a difference.")
+        list[Path] | None,
+        typer.Option(help="The supplier's call records, used to find the calls that cause a difference."),
     ] = None,
     period: Annotated[
         str,
         typer.Option(
-            help="Billing period, e.g. 2026-12 or 2026-11-15..2026-12-14. [default: as the invoice says]",
+            help="Billing period, e.g. 2026-12 or 2026-11-15..2026-12-14. [default: read from the invoice]",
             show_default=False,
         ),
     ] = "",
     invoice_columns: Annotated[list[str] | None, column_names_option("the invoice")] = None,
-    invoice_timezone: Annotated[str, typer.Option(help="Time zone of the invoice's days, e.g. Europe/London.")] = "",
+    invoice_timezone: Annotated[str, typer.Option(help="Time zone of the invoice's dates, e.g. Europe/London.")] = "",
     include_lines: Annotated[
-        list[str] | None, typer.Option(metavar="TEXT", help="Count invoice lines that contain this text as calls.")
+        list[str] | None,
+        typer.Option(metavar="TEXT", help="Treat invoice lines that contain this text as call charges."),
     ] = None,
     exclude_lines: Annotated[
         list[str] | None,
-        typer.Option(metavar="TEXT", help="Count invoice lines that contain this text as other charges."),
+        typer.Option(metavar="TEXT", help="Treat invoice lines that contain this text as other charges."),
     ] = None,
     at: FileOptions,
     reports: ReportOptions,
 ) -> None:
-    """Check a supplier's invoice against our calls: which lines are too high, by how much, and why. Needs no node."""
+    """Check a supplier's invoice against our calls, and explain each overcharge. Does not require a node."""
     from ledgerd.settlement.comparison.report import PAGE_ROWS
     from ledgerd.settlement.reading.report import render_report_html
     from ledgerd.settlement.supplier_invoices.invoice_check import check_invoice

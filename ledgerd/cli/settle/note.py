@@ -21,11 +21,11 @@ if TYPE_CHECKING:
 
 app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Agree with a partner on a credit or debit note.")
 
-Period = Annotated[str, typer.Argument(help="The period that the note is about, such as 2027-01. It may be closed.")]
+Period = Annotated[str, typer.Argument(help="Period that the note applies to, e.g. 2027-01. It may already be closed.")]
 Amount = Annotated[str, typer.Argument(help="The amount, such as 12.50.")]
-Reason = Annotated[str, typer.Option(help="The reason, without telephone numbers. The partner sees it.")]
+Reason = Annotated[str, typer.Option(help="Reason shown to the partner. Do not include phone numbers.")]
 Currency = Annotated[str, typer.Option(help="One of the agreement's currencies. [default: the one that you charge in]")]
-NoteId = Annotated[str, typer.Argument(metavar="ID", help="ID of the note, from note list.")]
+NoteId = Annotated[str, typer.Argument(metavar="ID", help="Note ID, as shown by note list.")]
 
 
 def credit(
@@ -63,12 +63,12 @@ def reject(partner: Partner, note_id: NoteId, at: SettlementOptionsWithJson) -> 
 
 
 def withdraw(partner: Partner, note_id: NoteId, at: SettlementOptionsWithJson) -> None:
-    """Withdraw a note of yours that the partner has not answered."""
+    """Withdraw one of your notes before the partner has responded to it."""
     _answer(at, partner, note_id, "withdraw")
 
 
 def list_(partner: Partner, at: SettlementOptionsWithJson) -> None:
-    """Show the notes with a partner."""
+    """List the credit and debit notes exchanged with a partner."""
     import msgspec
 
     from ledgerd.cli.common.output import print_json
@@ -101,7 +101,7 @@ def _propose(
     )
     _print_note(note, at)
     if not at.as_json:
-        typer.echo(f"{partner} accepts with:\n  ledger-settle note accept {note.proposed_by} {note.id[:8]}")
+        typer.echo(f"{partner} can accept it with:\n  ledger-settle note accept {note.proposed_by} {note.id[:8]}")
 
 
 def _answer(
@@ -128,7 +128,7 @@ def _print_notes(notes: Sequence[NoteView]) -> None:
     from ledgerd.settlement.accounts.lines import describe_payments
 
     for note in notes:
-        heading = f"Note {note.id[:8]} about {note.period}, by {note.proposed_by}, {note.state}"
+        heading = f"Note {note.id[:8]} for {note.period} from {note.proposed_by}, {note.state}"
         print_line(escape_unprintable(f'{heading}: {describe_payments([note.payment])} "{note.words}"'))
     if not notes:
         typer.echo("no notes")

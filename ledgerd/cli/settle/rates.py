@@ -18,7 +18,9 @@ from ledgerd.cli.settle.balance import current_user, open_tables
 if TYPE_CHECKING:
     from ledgerd.settlement.ledger.rates import NoticeDetails, RateView
 
-app = typer.Typer(cls=CommandGroup, no_args_is_help=True, help="Change your rates, and see your partners' changes.")
+app = typer.Typer(
+    cls=CommandGroup, no_args_is_help=True, help="Change your rates, and view your partners' rate changes."
+)
 
 CHANGES_SHOWN: Final = 50
 
@@ -30,12 +32,15 @@ def send(
     at: SettlementOptionsWithJson,
     prices: Annotated[Path, typer.Option(help="Your new rates: CSV or Excel.")],
     effective: Annotated[
-        str, typer.Option(metavar="DATE", help="First day, UTC. [default: the first day that allows increases]")
+        str,
+        typer.Option(
+            metavar="DATE", help="Effective date (UTC). [default: the earliest date on which increases are allowed]"
+        ),
     ] = "",
     is_complete: Annotated[bool, typer.Option("--complete", help="Remove prefixes that are not in the file.")] = False,
     is_dry: Annotated[bool, typer.Option("--dry-run", help="Show the changes, but send nothing.")] = False,
 ) -> None:
-    """Send a partner a rate notice. It is signed with your submit key, and needs no acceptance."""
+    """Send a partner a rate notice. It is signed with your submit key and does not have to be accepted."""
     from ledgerd.settlement.ledger.rates import describe_notice, draft_notice, send_notice
 
     settlement = at.open()
@@ -53,7 +58,7 @@ def list_(
     at: SettlementOptionsWithJson,
     partner: Annotated[str, typer.Argument(help="Only notices to and from this partner.")] = "",
 ) -> None:
-    """List the rate notices that you have sent and received, the latest first."""
+    """List the rate notices that you have sent and received, newest first."""
     import msgspec
 
     from ledgerd.cli.common.output import print_json, print_rows
@@ -75,10 +80,10 @@ def list_(
 @app.command("show")
 @add_settlement_options
 def show(
-    notice_id: Annotated[str, typer.Argument(metavar="ID", help="The first digits of the notice's id.")],
+    notice_id: Annotated[str, typer.Argument(metavar="ID", help="Notice ID, or a unique prefix of it.")],
     at: SettlementOptionsWithJson,
 ) -> None:
-    """Show what a rate notice changes, and what that would have cost in the month before it."""
+    """Show the changes in a rate notice, and their cost impact based on the previous month's calls."""
     from ledger.errors import ConfigError
     from ledgerd.settlement.ledger.rates import describe_notice, list_notices, read_agreements
 
@@ -111,12 +116,12 @@ def _print_details(details: NoticeDetails, *, as_json: bool) -> None:
     ]
     print_rows(rows, empty="no changes")
     if len(details.changes) > CHANGES_SHOWN:
-        typer.echo(f"{format_count(len(details.changes) - CHANGES_SHOWN, 'more change')}; --json lists all.")
+        typer.echo(f"{format_count(len(details.changes) - CHANGES_SHOWN, 'more change')}; use --json to see all.")
     if impact.calls:
         calls, after = format_count(impact.calls, "call"), f"{impact.after} {notice.currency}"
-        typer.echo(f"At these rates, the {calls} of {impact.month} would have cost {after} instead of {impact.before}.")
+        typer.echo(f"At these rates, the {calls} in {impact.month} would have cost {after} instead of {impact.before}.")
     if impact.unpriced:
-        typer.echo(f"Without a price at these rates: {format_count(impact.unpriced, 'call')}.")
+        typer.echo(f"{format_count(impact.unpriced, 'call')} would have no price at these rates.")
     for note in details.notes:
         typer.echo(f"Note: {note}.")
     if notice.problem:

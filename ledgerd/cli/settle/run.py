@@ -34,7 +34,7 @@ Tolerance = Annotated[
     typer.Option(
         envvar=["LEDGER_SETTLE_TOLERANCE", "LEDGER_SETTLE_LET_GO"],
         metavar="AMOUNT",
-        help="With --balances: agree if the differing calls total no more than this amount.",
+        help="With --balances: agree automatically if the differences total no more than this amount.",
     ),
 ]
 Agents = Annotated[
@@ -42,15 +42,23 @@ Agents = Annotated[
 ]
 AgentTokenFile = Annotated[
     str,
-    typer.Option(envvar="LEDGER_SETTLE_AGENT_TOKEN_FILE", help="File with an agent token that has the private role."),
+    typer.Option(envvar="LEDGER_SETTLE_AGENT_TOKEN_FILE", help="File containing an agent token with the private role."),
 ]
-Folder = Annotated[Path, typer.Option(envvar="LEDGER_SETTLE_FOLDER", help="Where ledger-settle run keeps its tables.")]
+Folder = Annotated[Path, typer.Option(envvar="LEDGER_SETTLE_FOLDER", help="Data directory of ledger-settle run.")]
 AgreementKey = Annotated[
     Path | None,
     typer.Option(
         envvar="LEDGER_SETTLE_AGREEMENT_KEY",
         metavar="FILE",
-        help="PEM file of your governance key. Lets every token with the settle role make and end agreements.",
+        help=("Your governance key file (PEM). Allows any token with the settle role to create and end agreements."),
+    ),
+]
+AlertOver = Annotated[
+    str,
+    typer.Option(
+        envvar="LEDGER_SETTLE_ALERT_OVER",
+        metavar="AMOUNT",
+        help="Alert when one day's calls with a partner differ by more than this amount.",
     ),
 ]
 WaitSeconds = Annotated[
@@ -64,34 +72,30 @@ def run(
     agent_token_file: AgentTokenFile = "",
     agreement_key: AgreementKey = None,
     wait: WaitSeconds = 300,
-    alert_over: Annotated[
-        str,
-        typer.Option(
-            envvar="LEDGER_SETTLE_ALERT_OVER",
-            metavar="AMOUNT",
-            help="Alert when the calls of a day with one partner differ by more than this.",
-        ),
-    ] = "",
+    alert_over: AlertOver = "",
     webhook_file: Annotated[
         Path | None,
-        typer.Option(envvar="LEDGER_SETTLE_WEBHOOK_FILE", help="File with the address that alerts are posted to."),
+        typer.Option(envvar="LEDGER_SETTLE_WEBHOOK_FILE", help="File containing the webhook URL for alerts."),
     ] = None,
     webhook_format: Annotated[
         Literal["auto", "json", "slack", "teams", "google-chat", "mattermost"],
-        typer.Option(envvar="LEDGER_SETTLE_WEBHOOK_FORMAT", help="Alert format; auto detects it from the address."),
+        typer.Option(envvar="LEDGER_SETTLE_WEBHOOK_FORMAT", help="Alert format; auto detects it from the webhook URL."),
     ] = "auto",
     balances: AutomaticBalances = "",
     tolerance: Tolerance = TOLERANCE_DEFAULT,
     metrics: Annotated[
         str,
-        typer.Option(envvar="LEDGER_SETTLE_METRICS", help="Serve metrics for Prometheus at HOST:PORT. [default: none]"),
+        typer.Option(envvar="LEDGER_SETTLE_METRICS", help="Serve Prometheus metrics at HOST:PORT. [default: none]"),
     ] = "",
     log_level: Annotated[
-        Literal["debug", "info", "warning", "error"], typer.Option(case_sensitive=False, help="Lowest level to log.")
+        Literal["debug", "info", "warning", "error"], typer.Option(case_sensitive=False, help="Minimum log level.")
     ] = "info",
-    log_format: Annotated[Literal["auto", "text", "json"], typer.Option(help="auto: text on a terminal.")] = "auto",
+    log_format: Annotated[
+        Literal["auto", "text", "json"],
+        typer.Option(help="Log format; auto uses text on a terminal and JSON otherwise."),
+    ] = "auto",
 ) -> None:
-    """Find the calls that you and your partners recorded differently, seconds after each call."""
+    """Run the settlement service, which compares your records with your partners' within seconds of each call."""
     import_structlog()
     from ledgerd.cli.common.options import read_token, warn_unused_options
     from ledgerd.config.options import parse_address
@@ -132,11 +136,11 @@ def run(
 def differences(
     folder: Folder = Path("ledger-settle"),
     partner: Annotated[str, typer.Option(metavar="MEMBER", help="Only differences with this carrier.")] = "",
-    last: Annotated[int, typer.Option(help="Number of differences to show, the latest ones; 0: all.", min=0)] = SHOWN,
+    last: Annotated[int, typer.Option(help="Number of most recent differences to show; 0 shows all.", min=0)] = SHOWN,
     follow: Annotated[
-        bool, typer.Option("--follow", "-f", help="Continue with new differences as they are found.")
+        bool, typer.Option("--follow", "-f", help="Keep printing new differences as they are found.")
     ] = False,
-    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object for each call.")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object per call.")] = False,
 ) -> None:
     """Show the calls that you and your partners recorded differently, oldest first."""
     import time
@@ -159,9 +163,9 @@ def differences(
 
 
 def copy(
-    file: Annotated[Path, typer.Argument(help="A new file, for DuckDB.")], folder: Folder = Path("ledger-settle")
+    file: Annotated[Path, typer.Argument(help="DuckDB file to create.")], folder: Folder = Path("ledger-settle")
 ) -> None:
-    """Copy the tables to a file that you can open while the service runs."""
+    """Copy the settlement database to a file that you can query while the service is running."""
     import shutil
 
     from ledger.errors import ConfigError
@@ -175,7 +179,7 @@ def copy(
     except OSError as error:
         (folder / found.copy).unlink(missing_ok=True)
         raise ConfigError(f"cannot be written: {error.strerror}", where=str(file)) from None
-    typer.echo(f"{file}: open it with duckdb, or duckdb.connect")
+    typer.echo(f"Wrote {file}. Open it with the duckdb command, or with duckdb.connect in Python")
 
 
 def _print_differences(rows: Sequence[dict[str, Any]], *, as_json: bool, is_first: bool) -> None:
@@ -205,7 +209,7 @@ def _table_row(row: dict[str, Any]) -> dict[str, Any]:
         "destination": row["destination"] or row["prefix"] or "",
         "ours": seconds("ours"),
         "theirs": seconds("theirs"),
-        "worth": "" if row["worth"] is None else f"{row['worth']} {row['currency']}",
+        "amount": "" if row["worth"] is None else f"{row['worth']} {row['currency']}",
     }
 
 

@@ -45,7 +45,7 @@ app = typer.Typer(
             "let_go": "tolerance",
         }
     ),
-    help="Settle with other carriers: find calls that the two recorded differently, and the difference in money.",
+    help=("Settle with other carriers: find the calls that were recorded differently, and what the differences cost."),
 )
 
 
@@ -76,10 +76,13 @@ def files(
     ours: Annotated[
         list[str],
         typer.Option(
-            metavar="FILE", help="Our calls: CSV or Excel, compressed or not, or a database. Several are joined."
+            metavar="FILE",
+            help=(
+                "Our calls: a CSV or Excel file (optionally compressed), or a database. Multiple sources are combined."
+            ),
         ),
     ],
-    theirs: Annotated[list[str], typer.Option(metavar="FILE", help="Their calls.")],
+    theirs: Annotated[list[str], typer.Option(metavar="FILE", help="The other carrier's calls.")],
     prices: Annotated[
         list[Path] | None,
         typer.Option(help="Rate deck with prefixes, rates, increments and dates. Additional decks amend it."),
@@ -88,7 +91,7 @@ def files(
     at: FileOptions,
     reports: ReportOptions,
 ) -> None:
-    """Compare two files of calls: what matches, what differs and by how much, in money. Needs no node."""
+    """Compare two call files, and show which calls differ and what the differences cost. Does not require a node."""
     from contextlib import closing
     from tempfile import TemporaryDirectory
 

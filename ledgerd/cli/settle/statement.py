@@ -25,7 +25,7 @@ def statement(
     folder: Folder = Path("ledger-settle"),
     as_json: Annotated[bool, typer.Option("--json", help="Print JSON.")] = False,
 ) -> None:
-    """Show the calls with a partner by destination, as both sides recorded them, before disputes and adjustments."""
+    """Show a partner's calls by destination, as each side recorded them, before disputes and adjustments."""
     import msgspec
 
     from ledgerd.cli.common.output import print_json, print_rows
@@ -53,8 +53,8 @@ def statement(
     amounts = zip(lines, line_amounts(lines, "ours"), line_amounts(lines, "theirs"), strict=True)
     print_rows([_table_row(*each) for each in amounts], empty="no answered calls")
     for ours, theirs in zip(by_side["ours"], by_side["theirs"], strict=True):
-        typer.echo(f"By our records, {_describe_debt(partner, ours.owed_to_us, ours.currency)}.")
-        typer.echo(f"By theirs, {_describe_debt(partner, theirs.owed_to_us, theirs.currency)}.")
+        typer.echo(f"According to our records, {_describe_debt(partner, ours.owed_to_us, ours.currency)}.")
+        typer.echo(f"According to theirs, {_describe_debt(partner, theirs.owed_to_us, theirs.currency)}.")
     for gap in found.gaps:
         typer.echo(f"{gap.text}.")
 

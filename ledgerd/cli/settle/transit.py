@@ -24,7 +24,7 @@ def transit(
     folder: Folder = Path("ledger-settle"),
     as_json: Json = False,
 ) -> None:
-    """Show revenue, cost and margin of the calls that went from one partner to another."""
+    """Show the revenue, cost and margin of transit calls from one partner to another."""
     import msgspec
 
     from ledgerd.cli.common.output import print_json, print_rows
@@ -54,4 +54,4 @@ def transit(
         typer.echo(f"Margin in {period}: {margin} {currency}.")
     if unpriced := sum(route.unpriced for route in routes):
         minutes = minutes_of(sum(route.unpriced_seconds for route in routes))
-        typer.echo(f"Left out, without a price on one side: {format_count(unpriced, 'call')}, {minutes:,} minutes.")
+        typer.echo(f"Excluded because one side has no price: {format_count(unpriced, 'call')}, {minutes:,} minutes.")

@@ -30,16 +30,22 @@ def web(
     token_file: Annotated[
         Path | None,
         typer.Option(
-            help="File with the token that users sign in with. [default: none on loopback, otherwise a new one]",
+            help=(
+                "File containing the token that users sign in with. [default: none on loopback, otherwise generated]"
+            ),
             show_default=False,
         ),
     ] = None,
-    tls_certificate: Annotated[Path | None, typer.Option(help="PEM certificate, to serve HTTPS.")] = None,
-    tls_key: Annotated[Path | None, typer.Option(help="PEM key of that certificate.")] = None,
-    upload_mib: Annotated[int, typer.Option(min=1, help="Limit for all files of one check.")] = 1024,
-    memory_mib: Annotated[int, typer.Option(min=64, help="Memory for each check; the rest goes to disk.")] = 1000,
+    tls_certificate: Annotated[Path | None, typer.Option(help="TLS certificate file (PEM), for serving HTTPS.")] = None,
+    tls_key: Annotated[Path | None, typer.Option(help="Private key file (PEM) for the TLS certificate.")] = None,
+    upload_mib: Annotated[
+        int, typer.Option(min=1, help="Maximum total size of the files uploaded for one check.")
+    ] = 1024,
+    memory_mib: Annotated[
+        int, typer.Option(min=64, help="Memory limit for each check; excess data is spilled to disk.")
+    ] = 1000,
 ) -> None:
-    """Serve a web page that checks an invoice or compares two call files. Needs no node, and keeps no files."""
+    """Serve a web page that checks an invoice or compares two call files. Requires no node, and stores no files."""
     import asyncio
 
     import_structlog()
@@ -57,7 +63,7 @@ def web(
         token, _ = new_token("team", [])
         notices.append(f"Access token, valid until this program stops: {token}")
     if not (tls or address.is_loopback):
-        notices.append("Warning: files and the token cross the network unencrypted. Use --tls-certificate.")
+        notices.append("Warning: files and the token are sent over the network unencrypted. Use --tls-certificate.")
     app = create_app(token=token, bytes_max=upload_mib << 20, memory_mib=memory_mib)
     asyncio.run(_serve(app, address, tls, notices))
 

@@ -131,7 +131,7 @@ def read_earlier_states(texts: Sequence[str], genesis: Genesis) -> list[SeenStat
             seen.append(parse_seen_state(text, where="--since"))
         else:
             raise ConfigError(
-                "not a file or a block reference",
+                "invalid block reference, and no such file",
                 where="--since",
                 expected="HEIGHT:ID or FILE",
                 actual=text,

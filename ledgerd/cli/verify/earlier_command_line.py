@@ -52,35 +52,38 @@ def verify(
     of_chains: dict[str, object] = {"--save-checkpoint": save_checkpoint, "--resume": resume, "--dask": dask}
     of_blocks = of_chains | {"--archive": archive}
     if compare:
-        refuse_unused_options("--compare begins at genesis", {"--since": since, "--key": keys, **of_chains})
+        refuse_unused_options("--compare always starts from genesis", {"--since": since, "--key": keys, **of_chains})
         refuse_unused_options(
-            "--compare asks nodes for proofs", {"--reference": reference, "--full": full, "--archive": archive}
+            "--compare only requests proofs from the nodes",
+            {"--reference": reference, "--full": full, "--archive": archive},
         )
         subcommands.compare(targets, genesis, json_file)
     if len(targets) != 1:
         raise ConfigError("only one target is allowed", where="TARGET", hint="Use --compare to compare several nodes")
     target = targets[0]
     if reference:
-        refuse_unused_options("the second implementation cannot resume", {"--resume": resume, "--dask": dask})
-        refuse_unused_options("the second implementation does not read notes", {"--key": keys})
+        refuse_unused_options(
+            "the reference implementation cannot resume an audit", {"--resume": resume, "--dask": dask}
+        )
+        refuse_unused_options("the reference implementation does not support signed notes", {"--key": keys})
         if since or save_checkpoint:
-            raise ConfigError("the second implementation does not use checkpoints", where="--reference")
+            raise ConfigError("the reference implementation does not support checkpoints", where="--reference")
         subcommands.reference(target, genesis, json_file, archive)
     if is_receipt(target):
-        refuse_unused_options("a receipt has no chain", {"--since": since, "--key": keys, **of_blocks})
+        refuse_unused_options("the target is a receipt, not a chain", {"--since": since, "--key": keys, **of_blocks})
         subcommands.receipt(target, genesis, json_file)
     if is_archive(target):
         refuse_unused_options("an archive is verified on its own", {"--since": since, "--key": keys, **of_blocks})
         subcommands.archive(target, genesis, json_file)
     if is_note(target):
-        refuse_unused_options("a note has no chain", of_blocks)
+        refuse_unused_options("the target is a signed note, not a chain", of_blocks)
         subcommands.note(target, genesis, since, keys, json_file)
-    refuse_unused_options("a chain has no log signature", {"--key": keys})
+    refuse_unused_options("the target is a chain, not a signed note", {"--key": keys})
     if is_url(target) and since and not full:
         refuse_unused_options(
             "only proofs are requested; use --full to audit blocks", {"--resume": resume, "--dask": dask}
         )
-        refuse_unused_options("a node serves its own old blocks", {"--archive": archive})
+        refuse_unused_options("old blocks are fetched from the node", {"--archive": archive})
         subcommands.consistency(target, since, genesis, save_checkpoint, json_file)
     subcommands.chain(target, genesis, since, save_checkpoint, json_file, jobs, dask, resume, archive)
 

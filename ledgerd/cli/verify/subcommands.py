@@ -43,7 +43,10 @@ Since = Annotated[
     typer.Option(
         "--since",
         metavar="SEEN",
-        help="What the chain must contain: HEIGHT:ID of a block, or a checkpoint, report, receipt or note; repeatable.",
+        help=(
+            "A block that the chain must contain: HEIGHT:ID, or a checkpoint, report, receipt or note file; "
+            "may be repeated."
+        ),
     ),
 ]
 SaveCheckpoint = Annotated[
@@ -52,14 +55,17 @@ SaveCheckpoint = Annotated[
 ]
 Jobs = Annotated[
     int | None,
-    typer.Option("--jobs", metavar="N", min=1, max=256, help="Cores to use. [default: all, for a long chain]"),
+    typer.Option(
+        "--jobs", metavar="N", min=1, max=256, help="Number of CPU cores to use. [default: all for long chains]"
+    ),
 ]
 Dask = Annotated[
-    str | None, typer.Option("--dask", metavar="ADDRESS", help="Use the workers of a Dask cluster: tcp://HOST:8786.")
+    str | None,
+    typer.Option("--dask", metavar="ADDRESS", help="Run on the Dask cluster at this address, e.g. tcp://HOST:8786."),
 ]
 Resume = Annotated[
     Path | None,
-    typer.Option("--resume", metavar="FILE", readable=False, help="Save the progress here, and continue from it."),
+    typer.Option("--resume", metavar="FILE", readable=False, help="Save progress to this file, and resume from it."),
 ]
 ArchivePlace = Annotated[
     str,
@@ -67,13 +73,16 @@ ArchivePlace = Annotated[
         "--archive",
         metavar="PLACE",
         help=(
-            "Directory or store with the blocks that a data directory has dropped. [default: its archive subdirectory]"
+            "Directory or object store containing the blocks archived from a data directory. [default: "
+            "its archive subdirectory]"
         ),
     ),
 ]
 Keys = Annotated[
     list[str] | None,
-    typer.Option("--key", metavar="VKEY", help="Verifier key of a log or witness that must have signed; repeatable."),
+    typer.Option(
+        "--key", metavar="VKEY", help="Verifier key of a log or witness whose signature is required; may be repeated."
+    ),
 ]
 
 
@@ -81,7 +90,8 @@ def chain(
     path_or_url: Annotated[
         str,
         typer.Argument(
-            metavar="TARGET", help="A stopped node's data directory, an exported file, or http://HOST:PORT of a node."
+            metavar="TARGET",
+            help="A stopped node's data directory, an exported file, or a node URL (http://HOST:PORT).",
         ),
     ],
     genesis: GenesisFile = None,
@@ -95,7 +105,7 @@ def chain(
 ) -> None:
     """Check every block of a chain.
 
-    The target is not changed.
+    The target is not modified.
 
     Example: ledger-verify chain node-1/data --genesis genesis.json
     """
@@ -104,7 +114,7 @@ def chain(
     from ledgerd.cli.verify.auditor_files import read_earlier_states, write_checkpoint
 
     if dask is not None:
-        refuse_unused_options("a cluster determines its own number of workers", {"--jobs": jobs})
+        refuse_unused_options("the number of workers is set by the Dask cluster", {"--jobs": jobs})
     with closing(open_source(path_or_url, archive)) as source:
         trusted = load_genesis(source, path_or_url, genesis)
         known = [
@@ -124,9 +134,9 @@ def consistency(
     save_checkpoint: SaveCheckpoint = None,
     json_file: JsonFile = None,
 ) -> None:
-    """Check that a node's chain extends what you saw earlier.
+    """Check that a node's chain extends an earlier checkpoint.
 
-    This takes a second: the node is asked for proofs, not for its blocks.
+    This takes about a second, because it fetches proofs rather than blocks.
 
     Example: ledger-verify consistency http://127.0.0.1:8080 --since checkpoint.json --genesis genesis.json
     """
@@ -138,13 +148,13 @@ def consistency(
 
 
 def compare(
-    urls: Annotated[list[str], typer.Argument(help="Addresses of two nodes or more: http://HOST:PORT.")],
+    urls: Annotated[list[str], typer.Argument(help="Addresses of two or more nodes: http://HOST:PORT.")],
     genesis: GenesisFile = None,
     json_file: JsonFile = None,
 ) -> None:
     """Check that several nodes have the same history.
 
-    If not, it reports where the histories diverge and who signed both.
+    If they do not, report where the histories diverge and who signed both.
 
     Example: ledger-verify compare http://a:8080 http://b:8080 --genesis genesis.json
     """
@@ -154,7 +164,7 @@ def compare(
 
 
 def receipt(
-    file: Annotated[str, typer.Argument(help="The receipt.")], genesis: GenesisFile = None, json_file: JsonFile = None
+    file: Annotated[str, typer.Argument(help="Receipt file.")], genesis: GenesisFile = None, json_file: JsonFile = None
 ) -> None:
     """Check the receipt of a single record.
 
@@ -165,11 +175,11 @@ def receipt(
 
 
 def archive(
-    file: Annotated[str, typer.Argument(help="The archive file, or its address in a store: s3://...")],
+    file: Annotated[str, typer.Argument(help="Archive file, or its URL in an object store (s3://...).")],
     genesis: GenesisFile = None,
     json_file: JsonFile = None,
 ) -> None:
-    """Check a file of archived blocks, or the closing archive of a chain of two.
+    """Check a file of archived blocks, or the closing archive of a two-member chain.
 
     Example: ledger-verify archive 000000000001-000000001023.archive --genesis genesis.json
     """
@@ -190,10 +200,10 @@ def export(
     json_file: JsonFile = None,
     archive: ArchivePlace = "",
 ) -> None:
-    """Check that exported records are those of a chain.
+    """Check exported records against a chain.
 
-    All blocks of the chain are checked, too. Parquet files say which records they should have, so that missing ones
-    are found.
+    Every block of the chain is checked too. Parquet files describe which records they should contain, so missing
+    records are also detected.
 
     Example: ledger-verify export calls.parquet http://127.0.0.1:8080 --genesis genesis.json
     """
@@ -208,19 +218,19 @@ def export(
 
 
 def note(
-    file: Annotated[str, typer.Argument(help="The signed note, as a node serves it at /checkpoint.")],
+    file: Annotated[str, typer.Argument(help="Signed note file, as served by a node at /checkpoint.")],
     genesis: GenesisFile = None,
     since: Since = None,
     keys: Keys = None,
     json_file: JsonFile = None,
 ) -> None:
-    """Check a signed note of a node's transparency log.
+    """Check a signed note from a node's transparency log.
 
     Example: ledger-verify note checkpoint.note --genesis genesis.json --key witness.example/w1+89ab9c9a+BD...
     """
     from ledgerd.cli.verify.verify_light import verify_note
 
-    check_kind(file, is_note, "a note of a ledgerd log")
+    check_kind(file, is_note, "a signed note from a ledgerd log")
     data = read_file(file, bytes_max=NOTE_BYTES_MAX)
     trusted = load_genesis(None, file, genesis)
     raise typer.Exit(
@@ -236,9 +246,9 @@ def reference(
     json_file: JsonFile = None,
     archive: ArchivePlace = "",
 ) -> None:
-    """Check a chain or a receipt with the second implementation.
+    """Check a chain or a receipt with the independent reference implementation.
 
-    It shares no code with the first and is slower.
+    It shares no code with the main implementation, and is slower.
 
     Example: ledger-verify reference chain.export --genesis genesis.json
     """

@@ -24,7 +24,7 @@ OK, NOT_OK, UNREADABLE = 0, 1, 2
 _CHAIN_ID_PATTERN = re.compile(rb'(?:^ledgerd/|"chain_id"\s*:\s*")([0-9a-f]{64})')
 """Matches the chain id in a note or a receipt."""
 _CLOSING_MAGIC = b"ledgerd closing\n"
-COMPARE_CHAIN_HINT = "  compare the chain id with one that you trust, or give --genesis FILE"
+COMPARE_CHAIN_HINT = "  compare the chain id with one that you trust, or specify --genesis FILE"
 
 
 def is_url(target: str) -> bool:
@@ -97,7 +97,9 @@ def open_source(target: str, archive: str = "") -> ChainSource:
     if path.is_dir() and not is_url(target):
         if any(path.glob(f"*{ARCHIVE_SUFFIX}")):
             raise ConfigError(
-                "these are archive files", where=target, hint="Specify one file; each is verified separately"
+                "this directory contains archive files",
+                where=target,
+                hint="Specify one file; each is verified separately",
             )
         return DirectorySource(path, with_archive=_archive_opener(archive))
     if archive:
@@ -112,14 +114,14 @@ def open_source(target: str, archive: str = "") -> ChainSource:
         file = path.open("rb")
         begin = file.peek(len(MAGIC))
     except OSError as error:
-        hint = "The address of a node begins with http:// or https://" if ":" in target else ""
+        hint = "A node address must begin with http:// or https://" if ":" in target else ""
         raise ConfigError(f"cannot be read: {error.strerror}", where=target, hint=hint) from None
     if not begin.startswith(MAGIC[:8]) or begin.startswith(_CLOSING_MAGIC):
         file.close()
         raise ConfigError(
             "unrecognised audit target",
             where=target,
-            expected="a data directory, an export, an archive, the address of a node, or a receipt",
+            expected="a data directory, an export, an archive, a node address, or a receipt",
             hint=_hint_for(begin),
         )
     return ExportSource(file, name=target)
@@ -137,7 +139,7 @@ def check_kind(target: str, is_kind: Callable[[str], bool], name: str) -> None:
             begin = file.read(64)
     except OSError as error:
         raise ConfigError(f"cannot be read: {error.strerror}", where=target) from None
-    raise ConfigError(f"not {name}", where=target, hint=_hint_for(begin))
+    raise ConfigError(f"the file is not {name}", where=target, hint=_hint_for(begin))
 
 
 def _hint_for(begin: bytes) -> str:
@@ -150,9 +152,9 @@ def _hint_for(begin: bytes) -> str:
         if begin.removeprefix(BOM_UTF8).lstrip().startswith(magic):
             return f"Use ledger-verify {subcommand}"
     if begin.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):
-        return "The file is UTF-16 text: save it as UTF-8"
+        return "The file is encoded as UTF-16. Save it as UTF-8"
     if begin.startswith(INFO_NAME.encode()):
-        return "This is a backup: restore it to a new directory with ledgerctl restore, and audit that"
+        return "This is a backup file. Restore it to a new directory with ledgerctl restore, and audit that directory"
     return ""
 
 
@@ -176,8 +178,8 @@ def load_genesis(source: ChainSource | None, target: str, genesis_file: Path | N
             genesis = decode(carried, Genesis)
             check_genesis(genesis)
         except LedgerError as error:
-            raise StoreDamaged(f"its embedded genesis is invalid: {error}", where=target) from None
-        print_message(f"genesis: carried by {target}; chain {chain_id_of(genesis).hex()}")
+            raise StoreDamaged(f"the embedded genesis is invalid: {error}", where=target) from None
+        print_message(f"genesis: embedded in {target}; chain {chain_id_of(genesis).hex()}")
         print_message(COMPARE_CHAIN_HINT)
         return genesis
     if path is None:

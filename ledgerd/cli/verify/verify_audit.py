@@ -61,7 +61,7 @@ def run_audit(
     ):
         if pool is not None:
             jobs = pool.count + 1
-            print_message(f"using {pool.count} threads of a Dask cluster")
+            print_message(f"using {pool.count} threads on a Dask cluster")
         speed = AuditSpeed()
         if file is not None and file.saved is not None:
             speed = AuditSpeed(file.saved.point.height, file.saved.sums.records)

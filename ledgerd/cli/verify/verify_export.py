@@ -58,7 +58,7 @@ class ExportComparison:
         self._kind = path.suffix.removeprefix(".").lower()
         if self._kind not in FORMATS:
             raise ConfigError(
-                "not a file of exported records", where=self.name, expected=" or ".join(f"*.{kind}" for kind in FORMATS)
+                "unsupported export file type", where=self.name, expected=" or ".join(f"*.{kind}" for kind in FORMATS)
             )
         self._given = READERS[self._kind].format(quote_path_for_sql(path))
         self._folder = Path(tempfile.mkdtemp(prefix="ledger-verify-"))
@@ -74,9 +74,9 @@ class ExportComparison:
             raise self._unreadable_error(error) from None
         if columns != list(EXPORTED_COLUMNS):
             self.close()
-            odd = next((name for name in columns if name not in EXPORTED_COLUMNS), "") or "some are missing"
+            odd = next((name for name in columns if name not in EXPORTED_COLUMNS), "") or "missing columns"
             raise ConfigError(
-                "the columns differ from those of an export",
+                "the columns do not match the export format",
                 where=self.name,
                 expected="all columns, in their original order",
                 actual=odd,
@@ -140,7 +140,10 @@ class ExportComparison:
         if info is not None and not (first_height <= info.from_height and info.to_height <= chain.height):
             expected, actual = f"{info.from_height} to {info.to_height}", f"{first_height} to {chain.height}"
             raise ConfigError(
-                "the chain does not have all blocks of the export", where=self.name, expected=expected, actual=actual
+                "the chain does not contain all blocks covered by the export",
+                where=self.name,
+                expected=expected,
+                actual=actual,
             )
         self._create_comparison_views(info)
         ((records,),) = db.execute("SELECT count(*) FROM given").fetchall()

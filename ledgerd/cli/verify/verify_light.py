@@ -75,7 +75,7 @@ def compare_urls(urls: Sequence[str], genesis_file: Path | None) -> CheckResult:
     from ledgerd.remote.light_source import ApiSource
 
     if len(urls) < 2:
-        raise ConfigError("nothing to compare", where="--compare", expected="the addresses of two nodes or more")
+        raise ConfigError("nothing to compare", where="--compare", expected="the addresses of two or more nodes")
     return compare([ApiSource(url) for url in urls], trusted_genesis(genesis_file, urls))
 
 
@@ -162,11 +162,14 @@ def describe_accused(error: ConflictingHistories) -> str:
     conflict = error.conflict
     names = [each.producer.member_id for each in conflict.accused]
     if not names:
-        return "No conflicting votes from one producer were found: ask both nodes for their headers."
-    who = f"Proven to have voted for both: {', '.join(names)}."
+        return "No producer was found to have cast conflicting votes. Ask both nodes for their headers."
+    who = f"Producers proven to have voted for both histories: {', '.join(names)}."
     if len(names) > conflict.tolerated:
-        return f"{who} The chain tolerates {conflict.tolerated} faulty, but there are {len(names)}."
-    return f"{who} More than {conflict.tolerated} must have done so; the others' votes are not available."
+        return (
+            f"{who} The number of faulty producers ({len(names)}) exceeds what the chain tolerates "
+            f"({conflict.tolerated})."
+        )
+    return f"{who} More than {conflict.tolerated} producers must have done so, but the other votes are not available."
 
 
 def _error_to_json(error: InvalidProof) -> dict[str, Any]:
@@ -199,11 +202,12 @@ def verify_note(
     checkpoints = [one.checkpoint for one in seen if one.checkpoint is not None]
     if len(checkpoints) < len(seen):
         raise ConfigError(
-            "a note does not show what came before its block",
+            "a signed note cannot prove the history before its block",
             where="--since",
-            expected="a checkpoint, for the voting set that it names",
+            expected="a checkpoint, which provides the voting set",
             hint=(
-                "Check a node against an earlier observation: ledger-verify consistency http://HOST:PORT --since SEEN"
+                "To check a node against an earlier observation, run: ledger-verify consistency "
+                "http://HOST:PORT --since SEEN"
             ),
         )
     report: dict[str, Any] = {"ok": False, "source": name, "chain_id": chain_id_of(genesis).hex()}
@@ -222,7 +226,7 @@ def verify_note(
         raise ConfigError(
             "nothing in the note can be verified" + (f": {found.unproven}" if found.unproven else ""),
             where=name,
-            hint="Give --key with the log's verifier key, or --since with a checkpoint of its voting set",
+            hint="Specify the log's verifier key with --key, or a checkpoint of its voting set with --since",
         )
     line = f"OK: block {found.head.size:,}, history root {found.head.root.hex()}; {'; '.join(by)}"
     if found.unproven:

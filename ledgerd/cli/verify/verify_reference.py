@@ -80,7 +80,9 @@ def verify_by_reference(target: str, genesis_file: Path | None, archive: str = "
     LedgerError if there is no verdict.
     """
     if is_note(target):
-        raise ConfigError("the second implementation reads chains and receipts, but not notes", where=target)
+        raise ConfigError(
+            "the reference implementation supports chains and receipts, but not signed notes", where=target
+        )
     if is_receipt(target):
         verdict = verify_receipt_by_reference(Path(target), genesis_file)
     else:
@@ -120,7 +122,7 @@ def verify_chain_by_reference(target: str, genesis_file: Path | None, archive: s
             with export_to_temporary_file(source, genesis) as file:
                 return verify_export(file, trusted, name=target, on_block=show_height)
         except Unusable as error:
-            raise ConfigError(f"the second implementation reached no verdict: {error}", where=target) from None
+            raise ConfigError(f"the reference implementation reached no verdict: {error}", where=target) from None
 
 
 def verify_receipt_by_reference(path: Path, genesis_file: Path | None) -> Verdict:

@@ -675,8 +675,8 @@ async def test_dead_letters_are_listed_shown_repaired_and_dropped(tmp_path: Path
         assert await agent.end(signal.SIGTERM) == 0
     listed = command("dead", "list", *spool, "--json")
     assert [json.loads(line)["document"]["call_id"] for line in listed.stdout.splitlines()] == ["call-2"]
-    assert command("dead", "retry", "--all", *spool).stdout == "1 to be sent again\n"
-    assert "(to be sent again)" in command("dead", "list", *spool).stdout
+    assert command("dead", "retry", "--all", *spool).stdout == "1 queued for retry\n"
+    assert "(queued for retry)" in command("dead", "list", *spool).stdout
 
 
 def test_the_command_line_explains_itself(tmp_path: Path) -> None:

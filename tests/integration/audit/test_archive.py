@@ -65,7 +65,7 @@ def verified(*arguments: object) -> Result:
 async def test_files_are_made_once_and_prove_themselves(served, tmp_path):
     done = await served.archive("calls")
     assert (done.exit_code, done.stdout) == (0, "")
-    assert "a file is written once 1,024 blocks are final" in done.stderr
+    assert "each file holds 1,024 blocks" in done.stderr
     while served.node.engine.final.height < 1_030:
         await served.node.tick(HEARTBEAT_SLOTS)
         # Whoever listens to the node reads what it tells.

@@ -127,7 +127,10 @@ def test_two_histories_are_found_and_blamed(twins: Twins) -> None:
     parting = report["conflict"]["first_difference"]
     assert parting["height"] > 1
     assert lines[1].startswith(f"The histories diverge at height {parting['height']}: ")
-    assert lines[2] == "Proven to have voted for both: solo. The chain tolerates 0 faulty, but there are 1."
+    assert (
+        lines[2] == "Producers proven to have voted for both histories: solo. "
+        "The number of faulty producers (1) exceeds what the chain tolerates (0)."
+    )
     height = parting["height"]
     there, below = ([block_id(node, at) for node in twins.nodes] for at in (height, height - 1))
     assert [side["block_id"] for side in parting["sides"]] == there

@@ -53,7 +53,7 @@ def test_it_is_said_who_checks_and_what_does_not_go_together(
             line.remove("chain")
         return subprocess.run(line, capture_output=True, text=True, timeout=WAIT_S, check=False).stderr
 
-    assert "2 threads of a Dask cluster" in said()
+    assert "2 threads on a Dask cluster" in said()
     assert "--jobs" in said("--jobs", 2)
     assert "--dask" in said("--reference", is_released_form=True)
 

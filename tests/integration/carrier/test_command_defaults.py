@@ -91,7 +91,7 @@ def test_with_several_chains_the_partner_or_the_option_chooses(alpha, server, tm
 def test_commands_that_need_the_governance_key_say_so(alpha, server, tmp_path):
     offline = alpha.govern_key.rename(tmp_path / "offline.pem")
     for app, command in [(ledgerctl, "propose seats 4"), (ledger_settle, "agreement mailbox")]:
-        assert "needs the governance key" in str(run(app, command).exception)
+        assert "requires the governance key" in str(run(app, command).exception)
         assert server.requests == []
         run(app, f"{command} --key {offline}")
         assert server.requests.pop()[0].startswith("/chains/beta/")

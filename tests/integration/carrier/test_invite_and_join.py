@@ -162,7 +162,7 @@ async def test_both_commands_continue_after_an_interruption_at_each_wait(alpha, 
         joining.result()
         assert alpha.chains() == beta.chains() == []
         inviting.answer(True)
-        assert "needs the governance key" in inviting.result()
+        assert "requires the governance key" in inviting.result()
         assert "shared" not in type_on(beta, join).result() + joining.text
         assert "already have the chain beta" in type_on(alpha, invite).result()
 

@@ -154,7 +154,7 @@ def pair(alpha, beta, invite, join):
 
 def wait_until_compared(machine, partner, day):
     """Wait as the page says, until the calls of both sides are there."""
-    agreed = re.compile(r"By our records, .* 1\.03 EUR\.\nBy theirs, .* 1\.03 EUR")
+    agreed = re.compile(r"According to our records, .* 1\.03 EUR\.\nAccording to theirs, .* 1\.03 EUR")
     wait_for(lambda: agreed.search(machine.run(f"ledger-settle statement {partner} {day}")), machine.everything)
 
 

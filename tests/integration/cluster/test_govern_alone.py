@@ -94,13 +94,13 @@ def walked(chain: Chain) -> list[str]:
 
 def test_what_the_guide_says_to_try(walked: list[str]) -> None:
     members, _, added, revoked, shown, proposed, delegated, proved, producers = walked
-    assert "Weight 1; a proposal needs 1 of it." in members
-    assert "it may sign from height" in added
+    assert "Total weight is 1; a proposal needs 1 to pass." in members
+    assert "and may sign from height" in added
     assert "cannot sign after height" in revoked
     assert '"candidate_id": "dev"' in shown
     assert "Applied at height" in proposed
-    assert "From height" in delegated
-    assert "which is final. Changes of the voting set since genesis, each signed by quorums of both sets: 0." in proved
+    assert "As of height" in delegated
+    assert "which is final. Voting set changes since genesis, each signed by quorums of both sets: 0." in proved
     assert proved.split()[:2] == ["weight", "5"]
     assert "Voting set 0: dev." in producers
 
@@ -186,7 +186,7 @@ def test_keys_of_nobody(chain: Chain) -> None:
 def test_what_is_proved_and_what_is_proved_absent(chain: Chain, walked: list[str]) -> None:
     assert walked
     genesis = ["--genesis", chain.data / "dev" / "genesis.json"]
-    assert chain.run("prove", "struck", "dev", *genesis).stdout.startswith("There is no struck/dev.")
+    assert chain.run("prove", "struck", "dev", *genesis).stdout.startswith("struck/dev does not exist.")
     delegates = chain.ctl("members", "dev")["delegates"]
     assert chain.ctl("prove", "delegation", "dev", "dev", *genesis)["value"] == delegates["dev"]
     other = ROOT / "genesis.json"

@@ -139,10 +139,10 @@ def test_upgraded_node_by_node_and_switched(
             running[place] = node
             time.sleep(2)
         said = ledgerctl(nodes[0], "propose", "--key", str(nodes[0].place.home / "govern.pem"), "--after-days", "0")
-        decision = said.split("wants decision ")[1].split()[0]
+        decision = said.split("approves decision ")[1].split()[0]
         wait_until("told", lambda: bool((get(nodes[1], "/v1/decisions") or {}).get("decisions")))
         ledgerctl(nodes[1], "approve", decision[:12], "--key", str(nodes[1].place.home / "govern.pem"))
-        assert "waits for consents" in ledgerctl(nodes[3], "status")
+        assert "waiting for consents" in ledgerctl(nodes[3], "status")
         ledgerctl(nodes[2], "approve", decision, "--key", str(nodes[2].place.home / "govern.pem"))
         wait_until("switched everywhere", lambda: {version_of(node) for node in nodes} == {VERSION_NEWEST}, 120)
         time.sleep(3)

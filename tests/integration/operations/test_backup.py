@@ -59,7 +59,7 @@ def test_all_of_it_is_copied_while_it_is_written_to(node, tmp_path):
         for number in range(3):
             path = tmp_path / f"{number}.backup"
             done = CliRunner().invoke(ledgerctl.app, ["backup", str(node.directory), str(path)])
-            assert "read back" in done.output, done
+            assert "MB, verified" in done.output, done
             assert path.stat().st_mode & 0o777 == 0o600
     finally:
         is_over.set()

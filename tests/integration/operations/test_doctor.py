@@ -49,13 +49,13 @@ FULL = {
 }  # fmt: skip
 STRANGERS: dict[str, tuple[Answer, str]] = {
     "page": ((200, "text/html", b"<!doctype html><title>It works"), "a web page (HTTP 200), not a ledgerd"),
-    "login": ((401, "text/html", b"<html>"), "it requires authentication (HTTP 401)"),
-    "elsewhere": ((302, "text/plain", b""), "it redirects (HTTP 302)"),
-    "other": ((200, "application/json", b'{"status": "UP"}'), "its status does not match this release"),
+    "login": ((401, "text/html", b"<html>"), "the server requires authentication (HTTP 401)"),
+    "elsewhere": ((302, "text/plain", b""), "the server returned a redirect (HTTP 302)"),
+    "other": ((200, "application/json", b'{"status": "UP"}'), "the status response does not match this release"),
     "list": ((200, "application/json", b"[]"), "HTTP 200 with 2 bytes, not a ledgerd response"),
     "bytes": ((200, "application/json", b"\xff\x00"), "HTTP 200 with 2 bytes, not a ledgerd response"),
     "deep": ((200, "application/json", b"[" * 100_000), "HTTP 200 with 100000 bytes, not a ledgerd response"),
-    "name": ((421, "application/problem+json", PROBLEM), "it returned 421: not that name"),
+    "name": ((421, "application/problem+json", PROBLEM), "the server returned 421: not that name"),
 }
 
 
@@ -128,7 +128,7 @@ def test_one_that_answers_a_byte_at_a_time_is_given_up() -> None:
         stop.set()
         thread.join()
     assert (status, len(findings)) == (1, 1)
-    assert findings[0]["what"] == "it responds, but did not finish within 1200 ms"
+    assert findings[0]["what"] == "the server responds, but the checks did not finish within 1200 ms"
 
 
 def test_invalid_address_is_refused() -> None:
@@ -149,9 +149,9 @@ def test_an_agent_that_is_full_is_one(tmp_path: Path) -> None:
         status, findings = examine(url)
     assert status == 1
     assert [(each["level"], each["what"]) for each in findings if each["check"] == "agent"] == [
-        ("bad", "it is refusing CDRs: its disk is nearly full"),
-        ("bad", "nothing can be read from watch.cdrs"),
-        ("bad", "3 documents not final, the oldest for 6 min 40 s"),
+        ("bad", "the agent is refusing CDRs because its disk is nearly full"),
+        ("bad", "cannot read from watch.cdrs"),
+        ("bad", "3 documents not final, the oldest waiting for 6 min 40 s"),
         ("warn", "2 dead letters"),
     ]
 
@@ -169,7 +169,7 @@ def test_an_agent_without_readable_metrics_is_not_called_well(answer: Answer, wh
     with serving(answer_to) as url:
         _, findings = examine(url)
     warned = [each["what"] for each in findings if each["check"] == "agent" and each["level"] == "warn"]
-    assert warned == [f"its metrics cannot be read ({why}), so vault and file problems are not shown here"]
+    assert warned == [f"the agent's metrics cannot be read ({why}), so vault and file problems are not shown here"]
 
 
 # -- real nodes ------------------------------------------------------------------------------------------------------
@@ -225,7 +225,7 @@ def test_a_network_that_is_well_and_one_node_that_stops(tmp_path: Path) -> None:
             }  # fmt: skip
             (votes,) = [each["what"] for each in findings if each["check"] == "votes"]
             assert votes.startswith("has not voted since block ")
-            assert votes.endswith("; the chain tolerates no further failure")
+            assert votes.endswith("; the chain tolerates no further failures")
         finally:
             agent.terminate()
             agent.wait_stopped()

@@ -100,7 +100,7 @@ async def test_calls_that_the_node_has_not_seen_are_reported(monkeypatch, tmp_pa
         await node.tick(3)
         result = await served.export("calls.parquet")
     assert "calls.parquet: 10 records" in result.stderr
-    assert f"The node has no records up to block {joined} (snapshot or retention)" in result.stderr
+    assert f"The node has no records up to block {joined}, because it started from a snapshot" in result.stderr
 
 
 async def test_csv_and_json_lines_say_the_same(served, tmp_path):
@@ -157,13 +157,14 @@ async def test_impossible_export_is_refused_before_any_download(served, tmp_path
     assert await served.refusal("calls.parquet") == (
         "calls.parquet: already exists. Choose another name, or use --force"
     )
-    assert await served.refusal("nowhere/calls.csv") == f"{tmp_path}/nowhere: there is no such directory"
+    assert await served.refusal("nowhere/calls.csv") == f"{tmp_path}/nowhere: no such directory"
     assert "ends in .parquet, .csv, .jsonl" in await served.refusal("calls.xlsx")
     assert "--format: unknown format" in await served.refusal("calls", "--format", "xls")
     assert "no_such_kind" in await served.refusal("no_such_kind://bucket/calls.parquet")
     monkeypatch.setitem(sys.modules, "fsspec", None)
     assert await served.refusal("memory://calls.parquet") == (
-        "memory://calls.parquet: object stores require fsspec. Run pip install fsspec, plus the package for your "
+        "memory://calls.parquet: object stores require fsspec. Run pip install fsspec, "
+        "and install the package for your "
         "store: s3fs, gcsfs or adlfs"
     )
 
@@ -275,8 +276,8 @@ async def test_invalid_export_is_refused(served, tmp_path):
     (tmp_path / "bill.xlsx").write_text("")
     (tmp_path / "bill.parquet").write_text("")
     for name, expected in (
-        ("bill.csv", "the columns differ"),
-        ("bill.xlsx", "not a file of exported"),
+        ("bill.csv", "the columns do not match"),
+        ("bill.xlsx", "unsupported export file type"),
         ("bill.parquet", "cannot be"),
     ):
         result = await asyncio.to_thread(CliRunner().invoke, verify_app, ["export", name, served.url])

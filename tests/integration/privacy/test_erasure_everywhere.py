@@ -189,7 +189,7 @@ async def test_no_file_has_an_erased_number(tmp_path, database, monkeypatch):
         assert files_with(ANNA, services) == ["spool/dead/letters.jsonl"]
 
         _, said = carrier.vault(spool, "shred", "--reason", "request 1")
-        assert f"{records} records of this subject forgotten\n1 dead letter forgotten" in said
+        assert f"{records} records of this subject erased\n1 dead letter deleted" in said
         assert "1 mirrored call still in progress" in said
         meanwhile = carrier.backup(spool, services / "meanwhile")
         assert files_with(ANNA, services) == []

@@ -369,7 +369,7 @@ def forget_the_rest(folder: Path, vault: Vault) -> None:
         "undecided": {},
     }
     assert CALLEE.encode() in (home / "spool" / "dead" / "letters.jsonl").read_bytes()
-    assert f"dead letter {held} forgotten" in vault.said("release", "1", "--by", "legal")
+    assert f"dead letter {held} deleted" in vault.said("release", "1", "--by", "legal")
     files = files_in(home)
     assert home / "spool" / "dead" / "letters.jsonl" in files
     told = {str(path): told_in(data) for path, data in files.items()}
@@ -381,7 +381,7 @@ def forget_and_verify(folder: Path, cluster: Cluster, vault: Vault, record: tupl
     (key, month), disclosed = record, folder / "callee.json"
     assert json.loads(vault.said("show", key, "--json"))["caller"] == CALLER
     said = vault.said("shred", "--subject", "-", "--reason", "letter of 21 November", stdin=f"sip:{CALLER}@any.test\n")
-    assert said.startswith(f"{CALLS + len(ODD) + 1} records of this subject forgotten\n")
+    assert said.startswith(f"{CALLS + len(ODD) + 1} records of this subject erased\n")
     shown = json.loads(vault.said("show", key, "--json"))
     # Nor has whoever has the secret anything on the disk to compare the number with.
     hashed = KeyedHashes(vault.secret()).party_hash(CALLER.encode())
@@ -396,7 +396,7 @@ def forget_and_verify(folder: Path, cluster: Cluster, vault: Vault, record: tupl
     refused = vault.run("disclose", key, "--field", "caller")
     assert (refused.returncode, "this field was erased" in refused.stderr) == (1, True)
     forget_the_rest(folder, vault)
-    assert f"of period {month} forgotten" in vault.said("shred", "--period", month, "--reason", "audit over")
+    assert f"of period {month} erased" in vault.said("shred", "--period", month, "--reason", "audit over")
     shown = json.loads(vault.said("show", key, "--json"))
     assert shown["caller"] == shown["callee"] == "(shredded: a caller or callee asked for it)"
     for place in cluster.nodes:

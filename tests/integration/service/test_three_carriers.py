@@ -200,7 +200,7 @@ async def test_the_port_for_partners_shows_no_chain_and_no_api(carriers):
                 await ws.send_bytes(frame)
                 answer = decode_message(await ws.receive_bytes())
                 assert isinstance(answer, Close)
-                assert answer.reason == "this chain is not running here"
+                assert answer.reason == "this chain is not running on this server"
 
 
 def test_the_services_responses_fit_its_openapi_document(carriers):

@@ -97,7 +97,7 @@ def test_from_the_first_offer_to_the_end(carriers: list[Carrier], tmp_path: Path
 
     shown = theirs.said("show", ours.name, "--save", tmp_path / "prices")
     assert f"Offered by {ours.name} to you, terms {command[-1]}" in shown
-    assert "by 3,000 prices" in shown
+    assert "3,000 rates" in shown
     (saved,) = (tmp_path / "prices").iterdir()
     assert "1000,Destination,0.00420000,0.00000000,30,6" in saved.read_text()
 
@@ -112,7 +112,7 @@ def test_from_the_first_offer_to_the_end(carriers: list[Carrier], tmp_path: Path
     assert "ended" in ours.said("end", theirs.name)
     assert "ended on" in theirs.said("show", ours.name)
     assert "there is no agreement with this member" in theirs.agree("end", ours.name).stderr
-    assert "cannot be opened" in ours.said("forget", "--before", "2098-01-01")
+    assert "Deleted the link keys" in ours.said("forget", "--before", "2098-01-01")
     assert read_reference_secrets(ours.folder / "links", read_secret(ours.home / "secret")) == []
 
 
@@ -121,10 +121,10 @@ def _check_forgetting(ours: Carrier, theirs: Carrier) -> None:
     day = datetime.now(UTC).date().isoformat()
     said = ours.said("forget", "--before", day)
     assert f"{theirs.name} was asked to do the same" in said
-    assert f"{theirs.name} has not confirmed it" in ours.said("show", theirs.name)
+    assert f"{theirs.name} has not confirmed the deletion" in ours.said("show", theirs.name)
     service = theirs.start("run")
     try:
-        confirmed = f"{theirs.name} has deleted those before {day}"
+        confirmed = f"{theirs.name} has deleted the link keys for days before {day}"
         wait_until("the partner's service to confirm", lambda: confirmed in ours.said("show", theirs.name))
     finally:
         service.terminate()

@@ -160,7 +160,7 @@ def test_a_caller_from_elsewhere_for_one_side_only(tmp_path: Path) -> None:
     ]
     with two_carriers(tmp_path / "network") as (ours, theirs), settling(ours, theirs, deck) as sides:
         shown = ours.said("show", theirs.name, "--save", tmp_path / "prices")
-        assert "by 2 prices; prices depend on whether the caller's number is from the EEA" in shown
+        assert "2 rates; prices depend on whether the caller's number is from the EEA" in shown
         assert {file.read_text().splitlines()[2] for file in (tmp_path / "prices").iterdir()} == {
             "4477,UK Mobile,0.25000000,0.00000000,1,1,,,EUR,0.25000000,0.00000000,for callers from elsewhere"
         }
@@ -220,7 +220,7 @@ def _check_balance(ours: Carrier, theirs: Carrier, day: str) -> None:
     """One sends what it owes; the other agrees once a person has looked at what differs."""
     sent = ours.settle("balance", "send", theirs.name, day)
     assert f"Sent to {theirs.name}: {ours.name} pays {theirs.name}" in sent.stdout, sent.stderr
-    assert "no balance is agreed" in ours.settle("balance", "show", theirs.name, day).stderr
+    assert "no balance has been agreed" in ours.settle("balance", "show", theirs.name, day).stderr
     assert "calls of this period differ" in theirs.settle("balance", "agree", ours.name, day).stderr
     agreed = theirs.settle("balance", "agree", ours.name, day, "--force")
     assert agreed.returncode == 0, agreed.stderr

@@ -103,7 +103,7 @@ def test_only_an_open_chain_can_be_left_out(home, tmp_path, is_closed):
 
 def test_nothing_is_overwritten(home, tmp_path):
     before = contents(home)
-    with pytest.raises(LedgerError, match="inside a directory that is backed up"):
+    with pytest.raises(LedgerError, match="inside a directory that is being backed up"):
         backup(str(home / "file"), home=home)
     backup(str(tmp_path / "file"), home=home)
     with pytest.raises(LedgerError, match="is not empty"):

@@ -15,7 +15,11 @@ def chain_with(folder, **settings):
 
 @pytest.mark.parametrize(
     ("node", "problem"),
-    [({"data": "/srv"}, "sets this option itself"), ({"retenshun": "1d"}, "unknown"), ({"retention": 7}, "retention")],
+    [
+        ({"data": "/srv"}, "is managed by the service"),
+        ({"retenshun": "1d"}, "unknown"),
+        ({"retention": 7}, "retention"),
+    ],
 )
 def test_invalid_node_options(tmp_path, node, problem):
     with pytest.raises(ConfigError, match=problem) as raised:

@@ -243,7 +243,7 @@ def test_genesis_new_takes_keys_for_each_role(ctl, tmp_path: Path) -> None:
         (["--record-window-days", "9" * 30], "Expected int <=", "parameters.record_window_ms"),
         (["--member", "b:1"], "invalid member", "--member"),
         (["--member", "b:x:02"], "invalid member", "--member"),
-        (["--member", "b:1:"], "a member needs a node key", "--member b"),
+        (["--member", "b:1:"], "a node key is required for each member", "--member b"),
         (["--member", "b:1:/no/such/file"], "cannot read the public key", "--member b"),
         (["--member", "B:1:{a}"], "invalid format", "members[0].member_id"),
         (["--member", "b:1:{a}"], "each key must be listed once, under one member", "members.b.keys[0]"),
@@ -388,7 +388,7 @@ def test_a_port_that_somebody_listens_on_is_not_free(monkeypatch: pytest.MonkeyP
         assert free_ports(1) == [free]
         monkeypatch.setattr(clusters, "_PORTS", cycle([taken]))
         monkeypatch.setattr(clusters, "FREE_PORTS", range(taken, taken + 1))
-        with pytest.raises(ConfigError, match="too few free ports"):
+        with pytest.raises(ConfigError, match="not enough free ports"):
             free_ports(1)
 
 
@@ -485,7 +485,7 @@ def test_a_cdr_of_kamailio_is_no_record() -> None:
 @pytest.mark.parametrize(("state", "is_late"), [("accepted", True), ("final", False), ("void", False)])
 def test_what_is_not_as_far_as_asked_is_said(capsys: pytest.CaptureFixture[str], state: str, *, is_late: bool) -> None:
     assert print_summary({"stored": 1}, {"aa": state}, "final") is not is_late
-    assert ("not all final in time" in capsys.readouterr().err) is is_late
+    assert ("were not final in time" in capsys.readouterr().err) is is_late
 
 
 @pytest.mark.parametrize("form", ["[%s]", "%s"])

@@ -178,7 +178,10 @@ def test_nothing_is_wrong_with_four_that_are_well() -> None:
 
 
 def test_which_blocks_are_archived() -> None:
-    for height, words in ((1, "none is old enough to be archived"), (2_048, "from 2048 on; earlier ones are archived")):
+    for height, words in (
+        (1, "none is old enough to be archived"),
+        (2_048, "from 2048 onwards; earlier ones are archived"),
+    ):
         findings = examine(Answers(four(status={"archive": ArchiveStatus(height, "")})))
         assert [each.what for each in findings if each.check == "archive" and words not in each.what] == []
         assert "archive" in {each.check for each in findings}
@@ -353,7 +356,7 @@ def test_a_chain_that_has_not_begun_is_not_well_and_not_late() -> None:
 def test_non_voting_member_is_named_with_the_height() -> None:
     (found,) = told(Answers(everywhere(votes_of(delta=HEIGHT - 4))))
     assert (found.level, found.check, found.about) == (Level.BAD, "votes", "delta")
-    assert found.what == "has not voted since block 997; the chain tolerates no further failure"
+    assert found.what == "has not voted since block 997; the chain tolerates no further failures"
 
 
 @pytest.mark.parametrize(("age_ms", "is_silent"), [(2_100, False), (28_000, True)])
@@ -364,7 +367,7 @@ def test_on_an_idle_chain_a_producer_that_is_down_is_silent(age_ms: int, *, is_s
     }
     nodes = [node(name, peers=peers[name], status={"final_age_ms": age_ms}) for name in NAMES[:3]]
     found = [(each.about, each.what) for each in told(Answers(nodes)) if each.check == "votes"]
-    what = "its node is unreachable and cannot vote for the next block; the chain tolerates no further failure"
+    what = "its node is unreachable and cannot vote for the next block; the chain tolerates no further failures"
     assert found == ([("delta", what)] if is_silent else [])
 
 
@@ -380,7 +383,7 @@ def test_while_nothing_becomes_final_the_newest_block_tells_who_votes() -> None:
         ("votes", "gamma"),
         ("votes", "delta"),
     ]
-    assert found[1].what == "has not voted since block 1,002; too many are silent for blocks to become final"
+    assert found[1].what == "has not voted since block 1,002; too few producers are voting for blocks to become final"
 
 
 def test_chain_without_fault_tolerance_is_reported_while_healthy() -> None:
@@ -388,7 +391,7 @@ def test_chain_without_fault_tolerance_is_reported_while_healthy() -> None:
         faults_tolerated=0, voting=answer_of(CurrentVotingSet, set_id=2, producers=PRODUCERS.voting.producers[:3])
     )
     (found,) = told(Answers([node(name, producers=three) for name in NAMES[:3]]))
-    assert (found.level, found.what) == (Level.WARN, "all 3 producers vote, but the chain tolerates no failure")
+    assert (found.level, found.what) == (Level.WARN, "all 3 producers are voting, but the chain tolerates no failures")
 
 
 def test_too_few_producers_after_the_next_election_is_reported_in_advance() -> None:
@@ -398,16 +401,18 @@ def test_too_few_producers_after_the_next_election_is_reported_in_advance() -> N
         answer_of(Key, key_id="cd" * 20, member_id="delta", standing="active", roles=["submit"]),
     ]
     votes, key = told(Answers([node(name, candidates=CANDIDATES[:3], keys=keys) for name in NAMES]))
-    assert votes.what == "3 producers will be left after the next election, and the chain then tolerates no failure"
+    assert (
+        votes.what == "3 producers will be left after the next election, and the chain will then tolerate no failures"
+    )
     assert (key.about, key.what.endswith("no other node key"), "both keys" in key.todo) == ("delta", True, False)
 
 
 @pytest.mark.parametrize(
     ("state", "cause", "advice"),
     [
-        ("syncing", {"is_disk_full": True}, "Free some space on its disk"),
-        ("syncing", {"clock_skew_ms": 3_600_000}, "Correct its clock"),
-        ("stalled", {"clock_skew_ms": -3_600_000}, "Correct its clock"),
+        ("syncing", {"is_disk_full": True}, "Free up disk space on the node"),
+        ("syncing", {"clock_skew_ms": 3_600_000}, "Correct the node's clock"),
+        ("stalled", {"clock_skew_ms": -3_600_000}, "Correct the node's clock"),
     ],
 )
 def test_a_node_that_lags_for_a_known_reason_is_not_told_to_wait(
@@ -428,7 +433,7 @@ def test_advice_is_about_the_cause() -> None:
     removed = told(Answers(four(status=gone, peers=[])))[0]
     new = told(Answers([*map(node, NAMES[:3]), node(None, status=gone, peers=[])]))[0]  # type: ignore[arg-type]
     assert ("key is no longer valid" in removed.what, "ledgerctl key list" in removed.todo) == (True, True)
-    assert new.todo == "Have its key admitted: docs/start/join.md, Join a chain"
+    assert new.todo == "Ask the members to admit the node's key. See docs/start/join.md, Join a chain"
 
 
 def test_three_blocks_late_is_voting() -> None:
@@ -464,7 +469,7 @@ def test_with_seven_voters_one_silent_can_wait_and_three_stop_the_chain() -> Non
         each for each in told(Answers([node("alpha", producers=three, candidates=seven)])) if each.check == "votes"
     ]
     assert {(each.level, each.what) for each in stopped} == {
-        (Level.BAD, "has not voted since block 6; too many are silent for blocks to become final")
+        (Level.BAD, "has not voted since block 6; too few producers are voting for blocks to become final")
     }
 
 
@@ -524,7 +529,7 @@ def test_too_few_peers_are_bad_and_one_that_is_not_there_is_a_warning() -> None:
     assert said(Answers([with_peers("alpha", "beta", "gamma")])) == [(Level.WARN, "peers", "alpha")]
     assert said(Answers([with_peers("alpha", "beta", "a-guest")])) == [(Level.BAD, "peers", "alpha")]
     (found,) = told(Answers([with_peers("alpha", "beta", "gamma")]))
-    assert found.what == "2 peers, with 3 of 4 voters in reach; not connected: delta"
+    assert found.what == "2 peers, with 3 of 4 voters reachable; not connected: delta"
 
 
 def test_one_sided_connection_is_reported() -> None:
@@ -565,15 +570,15 @@ def test_expiring_proposal_is_reported_a_day_before() -> None:
     assert told(Answers(proposals(86_400_000))) == []
     (found,) = told(Answers(proposals(86_399_999)))
     assert (found.level, found.about) == (Level.WARN, "proposal 3f21c000")
-    assert found.what == "by alpha, lacks weight 67, expires in 23 h 59 min"
+    assert found.what == "proposed by alpha, needs 67 more weight, expires in 23 h 59 min"
 
 
 @pytest.mark.parametrize(
     ("weight", "not_able", "level", "what"),
     [
-        (266, ["delta"], Level.OK, "on the rules, lacks weight 1"),
-        (267, [], Level.OK, "on the rules, is approved, and all voters support it"),
-        (267, ["delta"], Level.WARN, "on the rules, is approved; may not be supported by: delta"),
+        (266, ["delta"], Level.OK, "the rule change needs 1 more weight"),
+        (267, [], Level.OK, "the rule change is approved, and all voters support it"),
+        (267, ["delta"], Level.WARN, "the rule change is approved, but may not be supported by: delta"),
     ],
 )
 def test_node_that_would_stop_is_reported_before_the_rules_change(
@@ -617,7 +622,7 @@ def test_member_near_its_daily_allowance_is_named(used: int, level: Level) -> No
     assert (found.level, found.about) == (level, "chain" if level is Level.OK else "beta")
     if level is Level.WARN:
         # As ledgerctl propose allowance 10 says it.
-        assert found.what == f"it has used {used / 100:.1f} MB of 10.0 MB for records today"
+        assert found.what == f"the member has used {used / 100:.1f} MB of 10.0 MB for records today"
 
 
 # -- agents ----------------------------------------------------------------------------------------------------------
@@ -649,7 +654,7 @@ def test_what_is_said_of_an_agent(name: str) -> None:
 
 def test_a_watch_that_fails_is_named() -> None:
     (found,) = told(Answers([], agents=[AgentAnswers("http://agent:8090", HEALTH, ("cdrs", "log"))]))
-    assert (found.level, found.what) == (Level.BAD, "nothing can be read from watch.cdrs, watch.log")
+    assert (found.level, found.what) == (Level.BAD, "cannot read from watch.cdrs, watch.log")
 
 
 def test_port_problems_are_reported_with_the_losses() -> None:
@@ -660,7 +665,7 @@ def test_port_problems_are_reported_with_the_losses() -> None:
     assert [(each.level, each.what) for each in found if each.what.startswith("port")] == [
         (Level.WARN, "port a: 1 packet lost"),
         (Level.OK, "port a: 70 packets read"),
-        (Level.WARN, "port b: 3 packets from others refused"),
+        (Level.WARN, "port b: 3 packets refused from unauthorised senders"),
         (Level.WARN, "port b: no packets received yet"),
     ]
 
@@ -681,8 +686,8 @@ def test_doubts_about_mirrored_calls_are_reported(messages: int, level: Level) -
     assert [(finding.level, finding.what) for finding in findings if finding.what.startswith("port")] == [
         (level, "port a: 5 SIP messages matched no call"),
         (Level.WARN, "port a: 3 records marked as uncertain"),
-        (Level.WARN, "port a: 2 calls ended by a guess"),
-        (Level.WARN, "port a: 1 BYE arrived after the record"),
+        (Level.WARN, "port a: 2 calls with an estimated end time"),
+        (Level.WARN, "port a: 1 BYE arrived after the call was recorded"),
         (Level.WARN, "port a: 1 record may duplicate another leg"),
     ]
 
@@ -696,9 +701,9 @@ def test_topic_problems_are_reported() -> None:
     }
     agent = AgentAnswers("http://agent:8090", changed(HEALTH, watches=watches), ("c",))
     found = {each.what: (each.level, each.todo) for each in findings_of_agent(agent)}
-    assert found["nothing can be read from watch.c"] == (Level.BAD, "kafka://b/c: cannot connect to any broker")
+    assert found["cannot read from watch.c"] == (Level.BAD, "kafka://b/c: cannot connect to any broker")
     assert found["topic a: 3 partitions, 12 messages to be read"] == (Level.OK, "")
-    assert found["topic b: no partition is left for this agent"][0] is Level.WARN
+    assert found["topic b: no partition is assigned to this agent"][0] is Level.WARN
     assert len([what for what in found if what.startswith("topic ")]) == 2
 
 
@@ -719,7 +724,7 @@ def test_a_topic_that_lacks_most_final_records_is_not_well() -> None:
 
 def test_damaged_vault_is_reported() -> None:
     (found,) = told(Answers([], agents=[AgentAnswers("http://agent:8090", HEALTH, vault_damaged=2)]))
-    assert (found.level, found.what) == (Level.WARN, "2 places in its vault cannot be read")
+    assert (found.level, found.what) == (Level.WARN, "the vault is damaged in 2 places")
 
 
 # -- whatever nodes say ----------------------------------------------------------------------------------------------
@@ -833,7 +838,7 @@ def test_the_status_of_the_command_says_how_bad_it_is(doctor: Doctor) -> None:
 def test_lines_are_for_people(doctor: Doctor) -> None:
     _, out = doctor(Answers(everywhere(votes_of(delta=HEIGHT - 4))), "--quiet")
     assert out.splitlines() == [
-        "BAD   votes       delta: has not voted since block 997; the chain tolerates no further failure",
+        "BAD   votes       delta: has not voted since block 997; the chain tolerates no further failures",
         (
             "      -> Ask the member to check that its node is up, connected and able to sign. Meanwhile, do not stop "
             "any other producer"

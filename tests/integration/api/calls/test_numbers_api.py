@@ -73,28 +73,33 @@ def say(api: Api, tmp_path: Path) -> Say:
 async def test_two_members_settle_who_serves_what(api: Api, say: Say) -> None:
     assert await say("list") == "no numbers have been granted"
     said = await say("grant", MEMBER, "+44", "0049", by=MEMBER)
-    assert f"1 of 2 members wants {MEMBER} to serve +44 (GB), +49 (DE): {MEMBER}, weight 1 of the 2 needed" in said
-    assert f"Others approve it with: ledgerctl numbers grant {MEMBER} +44 +49" in said
+    assert (
+        f"1 of 2 members approved granting +44 (GB), +49 (DE) to {MEMBER}: {MEMBER}, weight 1 of the 2 needed" in said
+    )
+    assert f"Other members can approve it with: ledgerctl numbers grant {MEMBER} +44 +49" in said
     assert "+49 (DE) carrier-a carrier-a 1 of 2" in await say("list")
     said = await say("grant", MEMBER, "+44", by="carrier-b")
-    assert f"on {MEMBER} serves +44 (GB)" in said
+    assert f", {MEMBER} serves +44 (GB)" in said
     # From here on it needs nobody for numbers below.
-    assert "on carrier-b serves +4420 (GB)" in await say("grant", "carrier-b", "44-20", by=MEMBER)
-    assert "count as forged" in await say("announce", "+44 (0)20", by="carrier-b")
-    assert "takes calls at sip:gw.b.example" in await say(
+    assert ", carrier-b serves +4420 (GB)" in await say("grant", "carrier-b", "44-20", by=MEMBER)
+    assert "treated as forged" in await say("announce", "+44 (0)20", by="carrier-b")
+    assert "accepts calls at sip:gw.b.example" in await say(
         "points", "lon-1", "gw.b.example", "--zone", "GB", by="carrier-b"
     )
     assert "hang up" in await say("warn", "+44 207", "one_ring", by=MEMBER)
     said = await say("who", "+44 20 7183 8750")
-    assert "carrier-b serves this number, by the range +4420 (GB) from carrier-a It announces every call" in said
+    assert (
+        "carrier-b serves this number as part of the range +4420 (GB), granted by carrier-a "
+        "carrier-b announces every call" in said
+    )
     assert "sip:gw.b.example lon-1 GB hundreds" in said
-    assert "carrier-a these numbers call and hang up at once" in said
+    assert "carrier-a these numbers ring once and hang up" in said
     assert "carrier-a serves this number" in await say("who", "+44 161 496 0000")
     assert await say("who", "+33 1 99 00 12 34") == "No member serves this number"
     assert "the enclosing range applies" in await say("release", "+4420", by=MEMBER)
     assert "carrier-a serves this number" in await say("who", "+44 20 7183 8750")
     assert "no longer warns" in await say("warn", "+44207", "one-ring", "--withdraw", by=MEMBER)
-    assert "takes no calls at lon-1" in await say("points", "lon-1", "--remove", by="carrier-b")
+    assert "no longer accepts calls at lon-1" in await say("points", "lon-1", "--remove", by="carrier-b")
     listed = json.loads(await say("list", "--json"))
     assert [one["prefix"] for one in listed["ranges"]] == ["44"]
     assert (listed["points"], listed["warnings"], [one["prefix"] for one in listed["wishes"]]) == ({}, [], ["49"])

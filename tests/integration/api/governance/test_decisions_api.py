@@ -56,7 +56,7 @@ async def test_proposed_shown_and_withdrawn(api: Api, tmp_path: Path) -> None:
     assert one["decision"]["parameters"]["heartbeat_slots"] == 60
     assert (one["able"], one["not_able"]) == ([MEMBER], [])
     status, said = await member.run("upgrade", "status")
-    assert f"wanted by     {MEMBER}: 1 of 2, 2 are needed" in said
+    assert f"approved by   {MEMBER}: weight 1 of 2, 2 needed" in said
     assert (await member.run("upgrade", "withdraw", decision_id[:8], is_signing=True))[0] == 0
     _, found = await api.get("/v1/decisions")
     assert [one["wanted_by"] for one in found["decisions"]] == [[]]

@@ -108,9 +108,9 @@ async def test_evidence_from_a_vote_to_a_final_block(api: Api) -> None:
 @pytest.mark.parametrize(
     ("fault", "columns", "sentence"),
     [
-        ("double-vote", ("one vote", "other vote"), "voted twice for height 9"),
-        ("surrounding-vote", ("one vote", "other vote"), "voted from 0 to 9, surrounding its own vote from 5 to 6"),
-        ("double-block", ("one block", "other block"), "sealed two blocks in slot"),
+        ("double-vote", ("first vote", "second vote"), "voted twice for height 9"),
+        ("surrounding-vote", ("first vote", "second vote"), "voted from 0 to 9, surrounding its own vote from 5 to 6"),
+        ("double-block", ("first block", "second block"), "sealed two blocks in slot"),
     ],
 )
 async def test_the_two_messages_stand_side_by_side(

@@ -54,12 +54,12 @@ async def test_a_running_agent_finds_its_calls(tmp_path, monkeypatch):
             done = await run("--number", NUMBER, "--call-id", "call-3", "--receipt", str(receipt))
             assert (done.exit_code, len(done.stdout.splitlines()), receipt.exists()) == (0, 2, True)
             later = await run("--number", NUMBER, "--from", str(now_ms() + 60_000))
-            assert later.stdout == "no matching call of this carrier is on the ledger\n"
+            assert later.stdout == "no matching calls by this carrier are on the ledger\n"
             for call_id in ("call-7", "call-0"):
                 (one,) = json.loads((await run("--call-id", call_id, "--json")).stdout)["records"]
                 assert one["private"]["call_id"]["value"] == call_id
             none = await run("--call-id", "call-9")
-            assert none.stdout == "no matching call of this carrier is on the ledger\n"
+            assert none.stdout == "no matching calls by this carrier are on the ledger\n"
             for arguments, token, said in (
                 (["--number", NUMBER], TOKEN, "the token does not have the required role"),
                 (["--number", NUMBER], "lt_unknown", "invalid token"),

@@ -82,7 +82,7 @@ async def test_erased_data_stays_erased(api):
     _, record = await api.get(f"/v1/records/{before['tx_id']}/{before['index']}", **OWNER)
     assert record["private"]["caller"]["reason"] == "a caller or callee asked for it"
     assert OTHER not in json.dumps(record)
-    assert own_calls._table_row(record)["caller"] == "forgotten"
+    assert own_calls._table_row(record)["caller"] == "erased"
 
 
 async def test_remaining_data_is_compared_with_the_chain(api):
@@ -94,9 +94,9 @@ async def test_remaining_data_is_compared_with_the_chain(api):
         return found
 
     api.vault.erasure.erase_party(CALLER, reason="letter 5", now_ms=NOW_MS)
-    assert await ask() == vault_verify.VerificationResult(good=["chain: it matches the remaining fields of 6 records"])
+    assert await ask() == vault_verify.VerificationResult(good=["chain: the remaining fields of 6 records match"])
     api.vault._db.execute("UPDATE record SET leaves = zeroblob(224) WHERE number = 2")
-    wrong = ["chain: it does not match the remaining fields of 1 record"]
+    wrong = ["chain: the remaining fields of 1 record do not match"]
     assert await ask() == vault_verify.VerificationResult(wrong=wrong)
 
 

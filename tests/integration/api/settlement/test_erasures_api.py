@@ -127,11 +127,11 @@ async def test_an_agent_tells_a_node(api: Api, tmp_path: Path) -> None:
     while await telling.report_next():
         await node.tick()
     await asking.close()
-    assert await verify() == VerificationResult(good=["chain: it has 1 receipt for this vault's erasures"])
+    assert await verify() == VerificationResult(good=["chain: found 1 receipt for this vault's erasures"])
     (told,) = (await api.get("/v1/erasures"))[1]["erasures"]
     assert told["erased"] == [to_readable(make_erasure_note(REQUEST, ("2026-11", "2026-11"), 1, NOW_MS))]
     forged = ErasureTransaction(bytes(32), keeper.vault.erasure_reports.final_reports()[0].raw, 0)
     with keeper.vault.transaction() as db:
         db.execute("INSERT INTO erasure_receipt (tx_id, raw, expires_ms, is_final) VALUES (?, ?, ?, 1)", forged)
-    assert "1 receipt of erasures" in (await verify()).wrong[0]
+    assert "1 erasure receipt missing" in (await verify()).wrong[0]
     keeper.vault.close()

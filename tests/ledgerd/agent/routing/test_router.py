@@ -311,7 +311,7 @@ async def test_shredding_deletes_the_held_calls_of_a_person_but_none_that_wait_f
     result = CliRunner().invoke(
         agent.app, ["vault", "shred", *vault, "--subject", "+442071838750", "--reason", "asked"]
     )
-    assert "1 held call forgotten\n1 call waiting for a partner" in result.stdout, result.output
+    assert "1 held call deleted\n1 call waiting for a partner" in result.stdout, result.output
     async with alpha:
         alpha.assign("gamma")
         alpha.connect("beta", "gamma")

@@ -42,7 +42,7 @@ def test_every_single_typing_error_is_detected():
 
 @pytest.mark.parametrize("text", ["", "beta", "lt_abc", TEXT[1:]], ids=["empty", "name", "token", "headless"])
 def test_other_text_is_not_a_code(text):
-    with pytest.raises(ConfigError, match="not an invitation code"):
+    with pytest.raises(ConfigError, match="invalid invitation code"):
         parse_code(text)
 
 

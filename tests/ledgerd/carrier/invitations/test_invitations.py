@@ -183,7 +183,7 @@ def test_a_guest_can_finish_an_agreed_invitation_after_it_would_have_expired(wor
 def test_a_wrong_secret_or_name_does_not_use_up_the_code(world):
     _, code = world.invite("beta")
     beta = world.carrier("beta")
-    with pytest.raises(ConfigError, match="does not know this invitation"):
+    with pytest.raises(ConfigError, match="does not recognise this invitation"):
         world.present(beta, Code(code.endpoint, code.pin, bytes(16)))
     with pytest.raises(ConfigError, match="is for beta, but you are gamma"):
         world.present(world.carrier("gamma"), code)
@@ -325,7 +325,7 @@ def test_a_shared_chain_is_founded_when_all_have_confirmed_and_can_admit_another
 
 
 def test_a_carrier_that_only_dials_out_cannot_invite(world):
-    with pytest.raises(ConfigError, match="can only dial out cannot invite"):
+    with pytest.raises(ConfigError, match="without an endpoint cannot send invitations"):
         Inviter(world.carrier("beta", dial_out=True)).invite_to_new_chain(
             ["alpha"], expires_ms=EXPIRES_MS, parameters=DEFAULT_PARAMETERS
         )

@@ -83,7 +83,7 @@ def test_what_becomes_of_each_row(run, table):
                 "(expected ISO 8601, found xxxxxxxxx)"
             ),
             "left out: line 8: a totals row, not a call",
-            "again: line 7: duplicate of an earlier call: the ledger counts it once",
+            "again: line 7: duplicate of an earlier call; the ledger counts it only once",
             "MOS: line 3, 7: reported by the platform, method measured",
             "",
             "6 rows: 2 calls, 2 refused, 1 left out, 1 again",
@@ -108,8 +108,8 @@ def test_where_each_mos_comes_from_or_why_there_is_none(run, table):
     assert [line.split()[-1] for line in output.splitlines()[3:7]] == ["4.20", "3.96", "-", "-"]
     reasons = [
         "reported by the platform, method measured",
-        "calculated by G.107 from round trip, jitter and loss",
-        "none: the platform reported no MOS, and round-trip time, jitter or loss is missing",
+        "calculated by G.107 from round-trip time, jitter and loss",
+        "none: the platform reported no MOS, and it cannot be calculated without round-trip time, jitter and loss",
         "none: no MOS was reported, and codec opus has no confirmed parameters for computing one",
     ]
     assert [line for line in output.splitlines() if line.startswith("MOS: ")] == [
@@ -171,7 +171,7 @@ def test_parts_of_calls_are_put_together(run):
     _, output, _ = run(FIXTURES / "kamailio-5.6.3-acc_json-transactions.jsonl", "--rows", 0)
     assert " calls, 0 refused" in output.splitlines()[-1]
     _, output, _ = run(FIXTURES / "cucm/cmr_StandAloneCluster_01_202611211506_18")
-    assert "a quality report, which is added to its call" in output
+    assert "a quality report, which will be attached to its call" in output
 
 
 def test_sessions_show_their_mos(run, tmp_path):

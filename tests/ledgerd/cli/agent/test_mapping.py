@@ -66,12 +66,12 @@ def test_refused_rows_and_calls_that_count_once(run, tmp_path):
     lines = output.splitlines()
     assert status == 1
     assert f'refused: line 3: answered (disposition): unknown value "LOST" (expected {known}, unknown)' in lines
-    assert "again: line 2: duplicate of an earlier call: the ledger counts it once" in lines
+    assert "again: line 2: duplicate of an earlier call; the ledger counts it only once" in lines
     assert lines[-1] == "3 rows: 1 calls, 1 refused, 1 again"
 
 
 def test_mapping_alone(run, tmp_path):
-    assert run("3cx")[:2] == (0, "the mapping is valid; add a CDR file to the command to test it\n")
+    assert run("3cx")[:2] == (0, "the mapping is valid; pass a CDR file to test it\n")
     (tmp_path / "m.toml").write_text("[call]\nwho = 1\n")
     status, _, error = run(tmp_path / "m.toml")
     assert (status, "m.toml: call.who" in error, "unknown key" in error) == (1, True, True)

@@ -25,7 +25,7 @@ TIMES = "2026-11-24 10:00:00,2026-11-24 10:00:06,2026-11-24 10:01:06"
     ],
 )
 def test_a_plain_table_is_not_taken_for_a_pbx(text: str) -> None:
-    with pytest.raises(ConfigError, match="cannot be recognised"):
+    with pytest.raises(ConfigError, match="cannot detect the platform"):
         choose_adapter("", OPTIONS, text.encode())
 
 

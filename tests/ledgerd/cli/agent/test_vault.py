@@ -171,11 +171,11 @@ def test_a_subject_is_found_and_forgotten_however_it_is_written(commands: Comman
     assert "their country with --region" in str(
         commands.refused("shred", "--subject", "020 7183 8750", "--reason", "letter 9")
     )
-    assert commands.said("log") == "nothing was shredded\n"
+    assert commands.said("log") == "nothing has been shredded\n"
     found = json.loads(commands.said("show", key(1).hex(), "--json"))
     assert (found["caller"], found["call_id"], found["held"]) == (ANNA, "call-1", False)
     said = commands.said("shred", "--subject", "-", "--region", "GB", "--reason", "letter 9", stdin="020 7183 8750\n")
-    assert said.startswith("2 records of this subject forgotten\n")
+    assert said.startswith("2 records of this subject erased\n")
     found = json.loads(commands.said("show", key(1).hex(), "--json"))
     # Neither letter nor day: whoever knows of the letter would learn whose call this was.
     assert found["caller"] == "(shredded: a caller or callee asked for it)"
@@ -187,7 +187,7 @@ def test_a_subject_is_found_and_forgotten_however_it_is_written(commands: Comman
     assert isinstance(commands.refused("disclose", key(1).hex(), "--field", "caller"), FieldError)
     assert commands.said("find", "--subject", ANNA).startswith("no records found for this subject")
     again = commands.refused("shred", "--subject", ANNA, "--reason", "letter 9")
-    assert "data was deleted earlier" in str(again.hint)
+    assert "data may have been deleted already" in str(again.hint)
 
 
 def test_a_number_stored_in_national_form_is_found_and_forgotten(commands: Commands) -> None:
@@ -205,7 +205,7 @@ def test_a_number_stored_in_national_form_is_found_and_forgotten(commands: Comma
     # In Germany that is somebody else's.
     assert key(5).hex() not in commands.said("find", "--subject", ANNA, "--region", "DE")
     said = commands.said("shred", "--subject", ANNA, "--region", "GB", "--reason", "letter 9")
-    assert said.startswith("4 records of this subject forgotten\n")
+    assert said.startswith("4 records of this subject erased\n")
     assert json.loads(commands.said("show", key(6).hex(), "--json"))["caller"] == national[6]
     assert commands.said("find", "--subject", ANNA, "--region", "GB").startswith("no records found for this subject")
 
@@ -215,12 +215,12 @@ def test_holds_and_retention(commands: Commands) -> None:
     commands.said("hold", "--record", key(1).hex(), "--subject", ANNA, "--reason", "dispute 17", "--by", "billing")
     assert json.loads(commands.said("show", key(2).hex(), "--json"))["held"] is True
     assert "in force" in commands.said("holds")
-    assert commands.said("retention") == "private parts are kept for ever\nnothing is due\n"
+    assert commands.said("retention") == "private fields are kept forever\nnothing is due for deletion\n"
     assert "30 days after their month" in commands.said("retention", "--days", "30")
     said = commands.said("shred", "--period", "2026-11", "--reason", "audit over")
     assert said == (
-        "1 record of period 2026-11 forgotten; 2 records kept by a hold until it is released\n"
-        "dead letters were not checked: there is no spool next to this vault; specify it with --spool\n"
+        "1 record of period 2026-11 erased; 2 records kept by a hold until it is released\n"
+        "dead letters were not checked because there is no spool next to this vault; specify one with --spool\n"
     )
     assert json.loads(commands.said("show", key(1).hex(), "--json"))["caller"] == ANNA
     assert commands.said("release", "1", "--by", "legal") == "hold 1 is released\n"
@@ -231,17 +231,19 @@ def test_holds_and_retention(commands: Commands) -> None:
 
 def test_expired_data_is_shredded(commands: Commands, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.cli.agent.vault.now_ms", lambda: NOVEMBER_MS + 400 * 86_400_000)
-    assert "due: 2026-11" in commands.said("retention", "--days", "365")
-    assert "3 records of period 2026-11 forgotten" in commands.said("retention", "--apply")
+    assert "due for deletion: 2026-11" in commands.said("retention", "--days", "365")
+    assert "3 records of period 2026-11 erased" in commands.said("retention", "--apply")
     assert "nothing is due" in commands.said("retention")
 
 
 def test_a_month_is_kept_until_its_bill_stands(commands: Commands, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledgerd.cli.agent.vault.now_ms", lambda: NOVEMBER_MS + 400 * 86_400_000)
-    kept = "private parts are kept for 6 months after their month and until the bill of their month is final\n"
-    assert commands.said("retention", "--keep", "6 months, bill") == f"{kept}nothing is due\n"
-    assert commands.said("retention", "--billed", "2026-10..2026-11") == f"{kept}due: 2026-11\n"
-    assert commands.said("retention", "--keep", "2 years").endswith("for 2 years after their month\nnothing is due\n")
+    kept = "private fields are kept for 6 months after their month and until the bill of their month is final\n"
+    assert commands.said("retention", "--keep", "6 months, bill") == f"{kept}nothing is due for deletion\n"
+    assert commands.said("retention", "--billed", "2026-10..2026-11") == f"{kept}due for deletion: 2026-11\n"
+    assert commands.said("retention", "--keep", "2 years").endswith(
+        "for 2 years after their month\nnothing is due for deletion\n"
+    )
     assert isinstance(commands.refused("retention", "--keep", "soon"), ConfigError)
     assert isinstance(commands.refused("retention", "--keep", "2 years", "--days", "3"), ConfigError)
     assert "for ever" in commands.said("retention", "--keep", "forever")
@@ -288,7 +290,7 @@ def test_nothing_of_a_forgotten_subject_is_left_in_the_agents_directory(agents: 
     assert (planned["dry_run"], planned["records"], planned["held"]) == (True, 2, 0)
     assert {one.id for one in DeadLetterQueue(tmp_path)} == {read, cut, no_text, other}
     assert json.loads(agents.said("show", key(1).hex(), "--json"))["caller"] == ANNA
-    assert "2 dead letters to be forgotten" in agents.said(*ask, "--dry-run")
+    assert "2 dead letters to be deleted" in agents.said(*ask, "--dry-run")
     done = json.loads(agents.said(*ask, "--json"))
     assert {name: planned[name] for name in ("records", "held", "what", "dead_letters", "spool")} == {
         name: done[name] for name in ("records", "held", "what", "dead_letters", "spool")
@@ -307,7 +309,7 @@ def test_nothing_of_a_forgotten_subject_is_left_in_the_agents_directory(agents: 
         assert written not in left
     assert b"+12025550123" in left
     again = agents.said(*ask)
-    assert "0 dead letters forgotten\n1 dead letter left for you" in again
+    assert "0 dead letters deleted\n1 dead letter left for you" in again
     assert f"  {no_text}  {PERHAPS_NO_TEXT}\n" in again
 
 
@@ -320,15 +322,15 @@ def test_records_waiting_in_the_spool_are_reported(agents: Commands, tmp_path: P
     spool.close()
     said = agents.said("shred", "--subject", ANNA, "--region", "GB", "--reason", "letter 9")
     # With the one before it in its segment, of which a record was made.
-    assert said.splitlines()[-1].startswith("3 in the spool, not yet built into records: start the agent")
+    assert said.splitlines()[-1].startswith("3 CDRs in the spool, not yet processed: run the agent")
 
 
 def test_a_subject_of_dead_letters_alone_can_be_forgotten(agents: Commands, tmp_path: Path) -> None:
     DeadLetterQueue(tmp_path).add([dead_letter_event(b"x +49301234567", stage="intake", reason="x", time_ms=1, kind=1)])
     ask = ("shred", "--reason", "letter 10", "--subject")
     said = agents.said(*ask, "+49301234567").splitlines()
-    assert said[0] == "0 records of this subject forgotten"
-    assert said[1] == "1 dead letter forgotten"
+    assert said[0] == "0 records of this subject erased"
+    assert said[1] == "1 dead letter deleted"
     DeadLetterQueue(tmp_path).add([QueueEvent("dropped", SPOILT[2].id, 1)])
     assert "Nothing was deleted" in str(agents.refused(*ask, "+49301234568").hint)
 
@@ -341,10 +343,10 @@ def test_holds_and_retention_are_for_dead_letters_too(
     assert "2 dead letters kept by a hold until it is released" in said
     assert len(DeadLetterQueue(tmp_path)) == 4
     released = agents.said("release", "1", "--by", "legal", "--region", "GB").splitlines()
-    assert released == ["hold 1 is released", *(f"dead letter {one.id} forgotten" for one in SPOILT[:2])]
+    assert released == ["hold 1 is released", *(f"dead letter {one.id} deleted" for one in SPOILT[:2])]
     monkeypatch.setattr("ledgerd.cli.agent.vault.now_ms", lambda: NOVEMBER_MS + 400 * 86_400_000)
-    assert "2 dead letters to be forgotten" in agents.said("retention", "--days", "365")
-    assert "2 dead letters forgotten" in agents.said("retention", "--apply")
+    assert "2 dead letters to be deleted" in agents.said("retention", "--days", "365")
+    assert "2 dead letters deleted" in agents.said("retention", "--apply")
     assert len(DeadLetterQueue(tmp_path)) == 0
     assert b"+12025550123" not in bytes_in(tmp_path)
 
@@ -425,16 +427,19 @@ def test_erasure_is_verified(agents: Commands, tmp_path: Path) -> None:
     ask = ("verify", "--config", str(config))
     assert agents.said(*ask).splitlines() == [
         "ok   vault: fields and keys of 1 subject and 0 months are gone",
-        "ok   parts of calls: no erased data found",
+        "ok   incomplete calls: no erased data found",
         "ok   spool: no erased data found",
         "ok   dead letters: no erased data found",
         "?    subjects: erased subjects are not recorded; to search for one, specify it with --subject",
         "?    backups: not checked; specify each with --backup",
-        "?    chain: remaining fields not checked against it; specify a node with --url",
+        "?    chain: remaining fields not checked; specify a node with --url",
     ]
     said = agents.said(*ask, "--subject", "-", stdin="020 7183 8750\n").splitlines()
     assert "ok   vault: no trace of this subject" in said
-    assert f"?    dead letters: unreadable; inspect (ledger-agent dead show ID) and drop these: {SPOILT[2].id}" in said
+    assert (
+        f"?    dead letters: some are unreadable; "
+        f"inspect them with ledger-agent dead show ID, then drop them: {SPOILT[2].id}" in said
+    )
     result = agents.run(*ask, "--backup", str(backup), "--json")
     assert result.exit_code == 1
     found = json.loads(result.stdout)
@@ -513,7 +518,7 @@ def test_documents_of_what_was_forgotten_are_found(agents: Commands, tmp_path: P
         assert (
             wrong
             == [
-                "parts of calls: 1 document with erased data",
+                "incomplete calls: 1 document with erased data",
                 "spool: 1 document with erased data",
                 "dead letters: 1 letter with erased data",
             ][:lines]

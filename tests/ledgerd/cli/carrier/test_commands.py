@@ -43,10 +43,10 @@ def test_init_with_an_invalid_value_creates_nothing(tmp_path, options):
 @pytest.mark.parametrize(
     ("command", "error"),
     [
-        ("invite alpha", "not by your own name"),
+        ("invite alpha", "must differ from your own"),
         ("invite Gamma", "invalid carrier name"),
         ("invite gamma delta", "exactly one partner"),
-        ("invite gamma --shared beta", "a private chain cannot be opened"),
+        ("invite gamma --shared beta", "cannot be added to a private chain"),
         ("invite gamma --shared ../x", "invalid chain name"),
         ("invite gamma --trunk 203.0.113", "invalid trunk"),
         ("invite gamma --weight 5", "same weight"),
@@ -77,7 +77,7 @@ def test_an_assumed_direction_is_stated_with_the_command_that_changes_it(tmp_pat
 
     finish(chain, "beta", [parse_trunk("trunk=beta *")], tmp_path / "offline.pem", "ledgerctl join")
     warning = capsys.readouterr().err
-    assert "counts as outgoing and you pay beta" in warning
+    assert "treated as outgoing unless the CDR marks them as incoming, so you pay beta" in warning
     assert run("trunks assign beta 'trunk=beta *'", chain.carrier.path).stderr == warning
     assert not is_incoming()
     assert run(warning.partition("ledgerctl ")[2], chain.carrier.path).stderr == ""

@@ -51,7 +51,7 @@ def test_a_service_can_read_what_is_left_of_its_files(tmp_path: Path) -> None:
     give_all(spool)
     place = ["--vault", str(spool / "vault"), "--member-secret", str(secret)]
     done = CliRunner().invoke(app, ["vault", "shred", "--subject", NUMBER, "--reason", "a letter", *place])
-    assert "1 dead letter forgotten" in done.stdout
+    assert "1 dead letter deleted" in done.stdout
     assert of_others(spool) == []
     with keep_owner(spool):
         opened = Spool(spool, reserve_bytes=0)

@@ -57,7 +57,7 @@ def test_an_output_that_is_an_input_is_refused(program, line):
 
 
 def test_two_outputs_may_not_share_a_file():
-    with pytest.raises(ConfigError, match="two outputs name the same file"):
+    with pytest.raises(ConfigError, match="two outputs refer to the same file"):
         CliRunner().invoke(settle.app, f"{FILES} --json out --html ./out".split(), catch_exceptions=False)
 
 

@@ -58,9 +58,9 @@ def no_answer(_question: str, _answer: Any) -> Any:
 def test_once(run: Run, cluster: Cluster) -> None:
     status, lines, err = run("http://a", "--once")
     assert (status, len(lines)) == (0, 4 + 59 + 1)
-    assert lines[0] == "voters set 1 follows at height 17: +echo -delta; 4 vote"
-    assert lines[1] == "voters set 2 follows at height 33: other keys; 4 vote"
-    assert lines[2] == "voters set 3 follows at height 41: -charlie; 3 vote"
+    assert lines[0] == "voters set 1 takes over at height 17: +echo -delta; 4 voting"
+    assert lines[1] == "voters set 2 takes over at height 33: keys changed; 4 voting"
+    assert lines[2] == "voters set 3 takes over at height 41: -charlie; 3 voting"
     assert lines[4].startswith("final        1 slot 0 ")
     assert lines[4].endswith(("by alfa", "by bravo", "by charlie", "by delta"))
     final = cluster.peers[0].engine.final.block_id.hex()
@@ -139,8 +139,8 @@ def test_two_histories_are_reported_with_their_proof(
     assert lines[at].startswith(
         "NOT OK: http://b and http://a: height 15: two different blocks are final at the same height (expected "
     )
-    assert lines[at + 1].startswith("Proven to have voted for both: ")
-    assert "The chain tolerates 1 faulty, but there are " in lines[at + 1]
+    assert lines[at + 1].startswith("Producers proven to have voted for both histories: ")
+    assert "exceeds what the chain tolerates (1)." in lines[at + 1]
     document = json.loads("\n".join(lines[at + 2 :]))
     assert document["headers"][1] == to_readable(sources["http://a"].headers(15, 1)[0].header)
     assert [sorted(part) for part in document["proofs"]] == [["certificate", "header", "siblings", "voting"]] * 2
@@ -161,7 +161,7 @@ def test_a_node_behind_the_checkpoint(
     sources["http://a"] = PeerSource(young.peers[0], genesis, name="http://a")
     status, lines, err = run("http://a", "--once", "--checkpoint", file)
     assert (status, lines) == (3, [])
-    assert "http://a: behind height 59, so nothing of it was verified" in err
+    assert "http://a: behind height 59, so this node was not verified" in err
 
 
 def test_it_follows_until_interrupted(

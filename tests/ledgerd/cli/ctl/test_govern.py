@@ -179,9 +179,9 @@ def test_what_is_proposed(ctl: Ctl, tmp_path: Path, name: str) -> None:
 @pytest.mark.parametrize(
     ("count", "said"),
     [
-        (1, "With 1 seat the chain tolerates no failure\n"),
-        (2, "With 2 seats the chain tolerates no failure\n"),
-        (3, "With 3 seats the chain tolerates no failure\n"),
+        (1, "With 1 seat the chain tolerates no failures\n"),
+        (2, "With 2 seats the chain tolerates no failures\n"),
+        (3, "With 3 seats the chain tolerates no failures\n"),
         (4, "With 4 seats the chain tolerates 1 failure\n"),
         (7, "With 7 seats the chain tolerates 2 failures\n"),
         (21, "With 21 seats the chain tolerates 6 failures\n"),
@@ -312,11 +312,11 @@ def test_a_proposal_is_found_by_its_beginning() -> None:
         (
             "alpha beta gamma delta",
             "delta",
-            "without delta as a producer, the chain tolerates no failure: one producer",
+            "without delta as a producer, the chain tolerates no failures, so finality stops",
         ),
         ("alpha beta gamma delta", "3", "without delta as a producer, the chain tolerates no failure"),
         ("a b c d e f g", "g", "without g as a producer, the chain tolerates 1 failure. It currently tolerates 2"),
-        ("alpha beta gamma delta", "", "with 3 seats, the chain tolerates no failure: one producer"),
+        ("alpha beta gamma delta", "", "with 3 seats, the chain tolerates no failures, so finality stops"),
         ("alpha beta gamma", "", ""),
         # Somebody else gets the seat, or nothing changes.
         ("alpha beta gamma delta more", "delta", ""),
@@ -375,7 +375,7 @@ def test_what_is_said_of_a_proposal_that_was_carried_out() -> None:
         TransactionSubmitter([FakeClient(answers)], PrivateKey.from_seed(b"x")), "ab" * 32, 7
     )
     assert first == "Applied at height 7"
-    assert second.startswith("A change of weights or seats takes effect at the next election, in the first block from")
+    assert second.startswith("Changes to weights or seats take effect at the next election, in the first block from")
 
 
 def test_what_is_said_of_a_transaction_that_was_not_final() -> None:

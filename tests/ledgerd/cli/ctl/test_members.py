@@ -56,4 +56,4 @@ def test_allowance_usage_is_shown(
     done = CliRunner().invoke(ledgerctl.app, ["members"])
     assert done.exit_code == 0
     head, row = (re.split(r"\s{2,}", line.strip()) for line in done.output.splitlines()[:2])
-    assert dict(zip(head, row, strict=True))["of today's allowance"] == said
+    assert dict(zip(head, row, strict=True))["allowance used today"] == said

@@ -188,7 +188,7 @@ def test_what_people_see_of_what_is_in_force() -> None:
     ]
     state = {**state_of(version=2, decisions=3), "written": [to_readable(rule) for rule in written]}
     assert _version_lines(state) == [
-        "version 2 of the protocol; decisions carried out: 3",
+        "protocol version 2; decisions applied: 3",
         "rule long: a call is refused if end_ms > 9",
         "rule short: a call is marked if end_ms < 9",
     ]
@@ -212,10 +212,10 @@ def test_what_people_see() -> None:
         "  changes       protocol version 2 instead of 1",
         f"  changes       heartbeat_slots 77 instead of {WORLD.genesis.parameters.heartbeat_slots}",
         "  takes effect  between 2026-11-24 10:00:05 UTC and 2026-11-24 10:01:45 UTC; waits for consents",
-        "  wanted by     alpha, beta: 200 of 400, 267 are needed",
+        "  approved by   alpha, beta: weight 200 of 400, 267 needed",
         "  waiting for   gamma",
-        "  can follow    alpha",
-        "  cannot yet    beta, gamma",
+        "  ready         alpha",
+        "  not ready     beta, gamma",
     ]
     one["decision"] = to_readable(Decision(1, 2, None, None, 41, INT_MAX))
     assert " and 9999-12-31 23:59:59 UTC; waits" in _decision_lines(one, state, weights)[3]

@@ -34,7 +34,7 @@ def test_a_program_is_told_what_was_done(monkeypatch: pytest.MonkeyPatch) -> Non
     assert json.loads(run("mailbox", "--json")) == {"member_id": "alfa", "is_new": True}
     told = json.loads(run("end", "bravo", "--json"))
     assert (told["with"], told["agreement"]["last_day"]) == ("bravo", 20_100)
-    assert run("end", "bravo") == "Agreement 2 with bravo ended: 2025-01-12 is its last day.\n"
+    assert run("end", "bravo") == "Agreement 2 with bravo ended; its last day is 2025-01-12.\n"
 
 
 def test_keys_of_coming_days_stay_while_an_agreement_goes_on(tmp_path: Path) -> None:
@@ -51,6 +51,6 @@ def test_keys_of_coming_days_stay_while_an_agreement_goes_on(tmp_path: Path) -> 
     assert book.read_reference_keys() == [going_on]
 
     book.write_reference_keys([going_on, replace(going_on, number=2, day=20_001, last_day=20_002)])
-    assert "It is not known whether" in CliRunner().invoke(app, [*forget, "--dry-run"]).output
+    assert "Could not check whether" in CliRunner().invoke(app, [*forget, "--dry-run"]).output
     book.write_reference_keys([])
-    assert "All calls of these days are settled" in CliRunner().invoke(app, [*forget, "--dry-run"]).output
+    assert "All calls on these days are settled" in CliRunner().invoke(app, [*forget, "--dry-run"]).output

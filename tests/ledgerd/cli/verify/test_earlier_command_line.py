@@ -45,16 +45,22 @@ def test_the_subcommand_is_recognised(
     [
         ("EXPORT EXPORT", "only one target is allowed"),
         ("EXPORT --compare", "nothing to compare"),
-        ("EXPORT --key x", "--key: this option has no effect: a chain has no log signature"),
+        ("EXPORT --key x", "--key: this option has no effect: the target is a chain, not a signed note"),
         (
             "EXPORT --reference --resume state",
-            "--resume: this option has no effect: the second implementation cannot resume",
+            "--resume: this option has no effect: the reference implementation cannot resume an audit",
         ),
-        ("EXPORT --reference --since 1:00", "does not use checkpoints"),
-        ("EXPORT --reference --save-checkpoint far.json", "does not use checkpoints"),
-        ("RECEIPT --since 1:00", "--since: this option has no effect: a receipt has no chain"),
-        ("RECEIPT --save-checkpoint far", "--save-checkpoint: this option has no effect: a receipt has no chain"),
-        ("http://a http://b --compare --since 1:00", "--since: this option has no effect: --compare begins at genesis"),
+        ("EXPORT --reference --since 1:00", "does not support checkpoints"),
+        ("EXPORT --reference --save-checkpoint far.json", "does not support checkpoints"),
+        ("RECEIPT --since 1:00", "--since: this option has no effect: the target is a receipt, not a chain"),
+        (
+            "RECEIPT --save-checkpoint far",
+            "--save-checkpoint: this option has no effect: the target is a receipt, not a chain",
+        ),
+        (
+            "http://a http://b --compare --since 1:00",
+            "--since: this option has no effect: --compare always starts from genesis",
+        ),
         ("http://127.0.0.1:1 --since 1:00 --resume state", "--resume: this option has no effect: only proofs"),
     ],
 )

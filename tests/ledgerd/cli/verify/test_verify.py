@@ -88,7 +88,7 @@ def test_an_export(run: Run, export: Path, genesis_file: Path, genesis: Genesis,
     assert run("chain", export, "--genesis", genesis_file)[:2] == (0, ok)
     status, out, err = run("chain", export)
     assert (status, out) == (0, ok)
-    assert f"carried by {export}; chain {chain_id_of(genesis).hex()}" in err
+    assert f"embedded in {export}; chain {chain_id_of(genesis).hex()}" in err
 
 
 def test_a_receipt(run: Run, receipt: Path, genesis_file: Path, tmp_path: Path) -> None:
@@ -122,7 +122,7 @@ def test_a_receipt_that_another_program_saved(run: Run, receipt: Path, genesis_f
     assert read_seen_state(receipt.read_bytes(), genesis_from_json(genesis_file.read_bytes()), where="").height == H
     receipt.write_bytes(text.encode("utf-16"))
     status, _, err = run("receipt", receipt, "--genesis", genesis_file)
-    assert (status, err.endswith(". The file is UTF-16 text: save it as UTF-8\n")) == (2, True)
+    assert (status, err.endswith(". The file is encoded as UTF-16. Save it as UTF-8\n")) == (2, True)
 
 
 def test_a_forged_receipt(run: Run, receipt: Path, genesis_file: Path, tmp_path: Path) -> None:
@@ -247,25 +247,25 @@ def test_the_genesis_file_beside_the_target_is_found(
     status, out, err = run("chain", copy)
     assert (status, out, f"genesis: {tmp_path / 'node' / 'genesis.json'}" in err) == (0, ok, True)
     # It may be of whoever sent the directory.
-    assert "compare the chain id with one that you trust, or give --genesis FILE" in err
+    assert "compare the chain id with one that you trust, or specify --genesis FILE" in err
 
 
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
         (["chain", "missing"], "cannot be read: No such file"),
-        (["chain", "127.0.0.1:8080"], "The address of a node begins with http://"),
+        (["chain", "127.0.0.1:8080"], "A node address must begin with http://"),
         (["chain", "EMPTY"], "no store found"),
-        (["chain", "ARCHIVED"], "these are archive files. Specify one"),
+        (["chain", "ARCHIVED"], "this directory contains archive files. Specify one"),
         (["chain", "TEXT"], "unrecognised audit target"),
         (["chain", "RECEIPT"], "Use ledger-verify receipt"),
-        (["chain", "BACKUP"], "This is a backup: restore it to a new directory with ledgerctl restore"),
+        (["chain", "BACKUP"], "This is a backup file. Restore it to a new directory with ledgerctl restore"),
         (["chain", "DATA"], "a genesis file is required"),
         (["chain", "DATA", "--genesis", "missing.json"], "missing.json: cannot be read"),
         (["chain", "DATA", "--genesis", "TEXT"], "invalid JSON"),
         (
             ["chain", "EXPORT", "--since", "12"],
-            "--since: not a file or a block reference (expected HEIGHT:ID or FILE, found 12). Create one with",
+            "--since: invalid block reference, and no such file (expected HEIGHT:ID or FILE, found 12). Create one",
         ),
         (["chain", "EXPORT", "--since", "12:zz"], "--since: invalid block reference"),
         (["chain", "EXPORT", "--since", f"-1:{'00' * 32}"], "--since: invalid block reference"),
@@ -280,7 +280,7 @@ def test_the_genesis_file_beside_the_target_is_found(
         (["receipt", "missing"], "cannot be read: No such file"),
         (["receipt", "EXPORT"], "not a receipt. Use ledger-verify chain"),
         (["archive", "RECEIPT"], "not an archive file. Use ledger-verify receipt"),
-        (["note", "TEXT"], "not a note of a ledgerd log"),
+        (["note", "TEXT"], "not a signed note from a ledgerd log"),
         (["compare", "http://a"], "nothing to compare"),
         (["compare", "EXPORT", "EXPORT"], "invalid API URL"),
         (["compare", "http://127.0.0.1:1", "http://127.0.0.1:2", "--genesis", "GENESIS"], "the node does not answer"),

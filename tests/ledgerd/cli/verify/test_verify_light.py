@@ -212,7 +212,11 @@ def test_two_histories_of_one_voting_set_are_blamed(run: Run, sources: dict[str,
     assert run("consistency", B, "--since", f"0:{chain_id_of(genesis).hex()}", "--save-checkpoint", "far")[0] == 0
     status, out, _ = run("consistency", A, "--since", "far", "--json", "verdict")
     # Of the history seen there is one certificate left: that of the checkpoint.
-    assert (status, "Proven to have voted for both: alfa, bravo. The chain tolerates 1 faulty" in out) == (1, True)
+    assert (
+        status,
+        "Producers proven to have voted for both histories: alfa, bravo. "
+        "The number of faulty producers (2) exceeds what the chain tolerates (1)" in out,
+    ) == (1, True)
     assert accused(json.loads(Path("verdict").read_bytes())) == ["alfa", "bravo"]
 
 
@@ -295,7 +299,8 @@ def test_where_two_histories_part(run: Run, sources: dict[str, PeerSource], fork
     assert lines[1] == f"The histories diverge at height 21: {c} and {a}."
     # The voters of height 21, though on one side bravo has another key since, and charlie was struck.
     assert lines[2].startswith(
-        "Proven to have voted for both: alfa, bravo, charlie, echo. The chain tolerates 1 faulty"
+        "Producers proven to have voted for both histories: alfa, bravo, charlie, echo. "
+        "The number of faulty producers (4) exceeds what the chain tolerates (1)"
     )
     report = json.loads(Path("report").read_bytes())
     parting = report["conflict"]["first_difference"]
@@ -457,7 +462,7 @@ def test_a_note_is_held_against_checkpoints_alone(run: Run, sources: dict[str, P
     Path("note").write_bytes(make_note(sources[A].set_changes(0)[0], LogKey.generate()).to_bytes())
     assert run("note", "note")[0] == 0
     status, out, err = run("note", "note", "--since", f"5:{'00' * 32}")
-    assert (status, out, "--since: a note does not show what came before" in err) == (2, "", True)
+    assert (status, out, "--since: a signed note cannot prove the history before" in err) == (2, "", True)
 
 
 def test_a_note_whose_certificate_was_changed(run: Run, young: Cluster, genesis: Genesis) -> None:

@@ -124,7 +124,10 @@ def test_an_analyst_reads_it_with_what_is_left_out(tmp_path: Path) -> None:
     assert "left out because they are streaming sessions: 2 calls, 0.2 minutes.\n" in output
     assert "left out because they name no partner: 1,400 calls, 140.0 minutes.\n" in output
     (balance,) = balances_by_currency(read_destination_lines(ours.tables, "bravo", TODAY - 9, TODAY + 9), "ours")
-    assert f"By our records, you owe bravo {balance.they_charge} EUR." in CliRunner().invoke(app, arguments).stdout
+    assert (
+        f"According to our records, you owe bravo {balance.they_charge} EUR."
+        in CliRunner().invoke(app, arguments).stdout
+    )
     told = json.loads(CliRunner().invoke(app, [*arguments, "--json"]).stdout)
     assert told["left_out"] == {"streaming": 2, "no-partner": 1_400}
     # A service that runs has the tables for itself, and is asked.
