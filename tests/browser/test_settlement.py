@@ -102,7 +102,7 @@ async def test_an_analyst_goes_from_the_day_to_a_call_by_keyboard(
         await (
             table.get_by_role("row").filter(has_text="duration differs").first.get_by_role("link").first.press("Enter")
         )
-        await expect(page.get_by_role("heading", level=1)).to_have_text("A call with bravo")
+        await expect(page.get_by_role("heading", level=1)).to_have_text("Call with bravo")
         await expect(page.get_by_role("region", name="Billed amounts")).to_contain_text("EUR")
         await expect(page.get_by_role("main")).to_contain_text("Calling numbererasedCalled number+33123456789")
         await expect(page.get_by_role("link", name="bravo's").last).to_have_attribute("download", "receipt-bravo.json")
@@ -209,7 +209,7 @@ async def test_new_results_appear_without_a_reload(page: Page, settled: Settled,
         settled.ours.tables.db.execute("UPDATE book.settled SET destination = 'Atlantis' WHERE outcome = 'differs'")
         await expect(table).to_contain_text("Atlantis")
     # The service is gone: what was seen stays, and the view says why it is old.
-    await expect(page.get_by_text("does not answer")).to_be_visible()
+    await expect(page.get_by_text("settlement service is not responding")).to_be_visible()
     await expect(table).to_contain_text("Atlantis")
     faults.clear()
 

@@ -20,7 +20,8 @@ import pytest
 import typer.main
 
 from ledgerd.cli.ledgerctl import app as ledgerctl
-from ledgerd.setup.cluster import Cluster, add_agent, free_ports
+from ledgerd.setup.cluster import Cluster, add_agent
+from ledgerd.setup.free_ports import free_ports
 from ledgerd.setup.local_processes import LocalAgent
 from tests.integration.cluster_kit import Feeder, WarmAgent, running_cluster
 from tests.manual import read_page
@@ -237,7 +238,7 @@ class TestWithPromtool:
 
 
 PROMETHEUS = shutil.which("prometheus")
-WITHOUT_EVENTS = {"Suspicious records", "Invalid messages and reorganisations", "Watched files"}
+WITHOUT_EVENTS = {"Flagged records", "Invalid messages and reorganisations", "Watched files"}
 """Panels of which something must have happened, or been set up, to be seen."""
 
 
