@@ -125,7 +125,7 @@ def test_every_message_has_its_type_byte() -> None:
 
 
 def test_every_call_message_has_its_type_byte_documented() -> None:
-    table = PROTOCOL.partition("**What is said.**")[2].partition("\n\n**")[0]
+    table = PROTOCOL.partition("**Call messages.**")[2].partition("\n\n**")[0]
     listed = dict(re.findall(r"^\| (\w+) \| (\d+) \|", table, flags=re.MULTILINE))
     assert listed == {kind.__name__: str(number) for kind, number in CALL_TYPES.items()}
 
@@ -152,9 +152,10 @@ def test_bounds_that_are_written_as_numbers() -> None:
 
 
 def test_bounds_of_what_governs() -> None:
-    assert f"at most {state_entries.PAYLOADS_PER_BLOCK_MAX} transactions of these kinds together" in PROTOCOL
-    assert f"and {transition.PAYLOADS_PER_MEMBER_MAX} of one member" in PROTOCOL
-    assert f"fewer than {governance.PROPOSALS_PER_MEMBER_MAX}\n  proposals open" in PROTOCOL
+    text = " ".join(PROTOCOL.split())
+    assert f"at most {state_entries.PAYLOADS_PER_BLOCK_MAX} transactions of these kinds in total" in text
+    assert f"and at most {transition.PAYLOADS_PER_MEMBER_MAX} from one member" in text
+    assert f"fewer than {governance.PROPOSALS_PER_MEMBER_MAX} open proposals" in text
 
 
 def test_every_entry_of_the_state_has_its_line() -> None:
