@@ -32,15 +32,15 @@ class Alarm(msgspec.Struct, frozen=True, omit_defaults=True):
     member_id: str = ""
     """The other carrier."""
     route: str = ""
-    """The trunk or carrier by which the proxy sent the call."""
+    """The trunk or carrier through which the proxy sent the call."""
     id: str = ""
-    """The id under which the call was announced in advance to the other carrier, in hex."""
+    """The id with which the call was announced to the other carrier, in hex."""
     why: str = ""
     caller: str = ""
     callee: str = ""
     call_id: str = ""
     calls: tuple[str, ...] = ()
-    """Call-IDs of example calls, the latest last."""
+    """Call-IDs of example calls, oldest first."""
 
     def public_event(self) -> dict[str, str | int]:
         """Return the alarm as an event for the live stream, without personal data."""

@@ -98,7 +98,7 @@ class RankedPop(NamedTuple):
     """A point of presence with the energy and carbon of a call there."""
 
     rank: int
-    """0 is the best."""
+    """Rank, where 0 is the best."""
     name: str
     grid_zone: str
     pue_milli: int

@@ -33,7 +33,7 @@ _ORDER: Final = "ORDER BY calls DESC, last_ms DESC"
 
 
 class SeenTrunk(msgspec.Struct, frozen=True):
-    """A trunk with the number of its calls, and when the first and the last of them arrived."""
+    """A trunk, its number of calls, and the times of its first and last call."""
 
     field: str
     value: str
@@ -58,7 +58,7 @@ class Assignment(PartnerTrunks, frozen=True):
 
 
 class TrunkList(msgspec.Struct, frozen=True):
-    """The trunks of each partner, and those of recent calls, the busiest first."""
+    """The trunks of each partner and the trunks seen in recent calls, busiest first."""
 
     assigned: dict[str, list[Trunk]]
     seen: list[SeenTrunk]

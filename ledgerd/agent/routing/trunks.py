@@ -33,7 +33,7 @@ _CHANNEL_NUMBER: Final = re.compile(r"-[0-9a-f]{1,8}(?:;[12])?\Z")
 
 
 class Trunk(msgspec.Struct, frozen=True, forbid_unknown_fields=True, order=True):
-    """An address, or a value of a CDR's field, that identifies one end of a call."""
+    """An address or a CDR field value that identifies one end of a call."""
 
     field: Annotated[str, Meta(min_length=1, max_length=200)]
     """``address``, or the name of a field; a dot separates the names of nested fields."""

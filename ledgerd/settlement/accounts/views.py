@@ -31,7 +31,7 @@ class Approval(msgspec.Struct, frozen=True):
 
 
 class Payment(msgspec.Struct, frozen=True):
-    """Who pays how much to whom, in one currency."""
+    """A payment in one currency: the payer, the payee and the amount."""
 
     pays: str
     to: str
@@ -43,13 +43,13 @@ class Line(msgspec.Struct, frozen=True):
     """A line of a statement, or an open item. The lines of a statement add up to its payments."""
 
     period: str
-    """The period that the line belongs to; for an adjustment, an earlier one than the statement's."""
+    """The period that the line belongs to. For an adjustment, this is earlier than the statement period."""
     causes: list[str]
-    """``calls``, ``dispute`` or ``note``; or some of ``late``, ``correction``, ``rate`` and ``recount``."""
+    """``calls``, ``dispute`` or ``note``; or one or more of ``late``, ``correction``, ``rate`` and ``recount``."""
     reference: str
     """Id of the dispute or note; otherwise empty."""
     text: str
-    """The line in words, such as ``Late calls of 2027-01``."""
+    """A description of the line, such as ``Late calls for 2027-01``."""
     charged_by: str
     """The carrier that receives the amount, or pays it if it is negative."""
     currency: str
@@ -59,33 +59,33 @@ class Line(msgspec.Struct, frozen=True):
 
 
 class Gap(msgspec.Struct, frozen=True):
-    """Calls that are not in an amount."""
+    """Calls that are not included in an amount."""
 
     kind: GapKind
-    """``waiting``: for the other carrier's record. ``no-partner``, ``streaming``: records that were left out.
+    """``waiting``: calls waiting for the other carrier's record. ``no-partner``, ``streaming``: excluded records.
 
-    ``frozen``: billed calls that a backdated agreement cannot price again.
+    ``frozen``: billed calls that a backdated agreement cannot reprice.
     """
     calls: int
-    """0 for ``unread``: the number is unknown."""
+    """Number of calls; 0 for ``unread``, where the number is unknown."""
     seconds: int
     text: str
-    """The gap in words, with count and minutes."""
+    """A description of the gap, with the number of calls and minutes."""
 
 
 class KnownDifference(msgspec.Struct, frozen=True):
-    """The calls of a statement that the two carriers recorded differently, and that no dispute has decided."""
+    """The calls in a statement that the two carriers recorded differently and that no dispute has resolved."""
 
     currency: str
     calls: int
     amount: str
     """Sum of the absolute differences in price."""
     threshold: str
-    """The agreement's dispute threshold for this statement: a difference up to it needs no approval."""
+    """The agreed dispute threshold for this statement. A difference up to this amount needs no approval."""
 
 
 class Obstacle(msgspec.Struct, frozen=True):
-    """A reason why a statement cannot be signed as it is."""
+    """A reason why a statement cannot be signed in its current state."""
 
     code: Literal[
         "not-over",
@@ -103,20 +103,20 @@ class Obstacle(msgspec.Struct, frozen=True):
     text: str
     hint: str = ""
     accept: Literal["", "difference", "unpriced", "unexplained"] = ""
-    """The field of ``Approval`` that lifts the obstacle; empty if none does."""
+    """The ``Approval`` field that overrides the obstacle; empty if it cannot be overridden."""
     value: str = ""
-    """The smallest value of that field that lifts it."""
+    """The smallest value of that field that overrides the obstacle."""
 
 
 class Signature(msgspec.Struct, frozen=True):
-    """A signed step: who took it and when."""
+    """A signed step, with its signer and time."""
 
     member: str
     step: str
     actor: str
     """Name of the token or user; empty if the carrier's release does not record it."""
     time_ms: int | None
-    """By the signer's clock; null if it is not recorded."""
+    """Time according to the signer's clock; null if it was not recorded."""
     overrides: list[str] = []
 
 
@@ -129,15 +129,15 @@ class StatementReview(msgspec.Struct, frozen=True):
     last_day: str
     time_zone: str
     state: Literal["draft", "sent", "received", "agreed"]
-    """``draft``: what we would send. ``sent``, ``received``: only one carrier has signed it."""
+    """``draft``: the statement that you would send. ``sent``, ``received``: only one carrier has signed it."""
     made_by: str
     digest: str
     """Digest of the statement; for a draft, a fingerprint of its lines."""
     lines: list[Line]
     payments: list[Payment]
-    """One for each currency."""
+    """One payment for each currency."""
     our_lines: list[Line]
-    """For a received statement, the lines by our own records; otherwise empty."""
+    """For a received statement, the lines according to your own records; otherwise empty."""
     our_payments: list[Payment]
     differences: list[KnownDifference]
     gaps: list[Gap]
@@ -152,11 +152,11 @@ class AccountPeriod(msgspec.Struct, frozen=True):
     first_day: str
     last_day: str
     state: Literal["running", "due", "sent", "received", "agreed", "superseded"]
-    """``due``: it is over, and nobody has sent a statement. ``superseded``: another agreed statement replaces it."""
+    """``due``: the period has ended without a statement. ``superseded``: replaced by another agreed statement."""
     digest: str
-    """Of the agreed, received or sent statement; empty if there is none."""
+    """Digest of the agreed, received or sent statement; empty if there is none."""
     payments: list[Payment]
-    """By this statement; without one, by our records and without adjustments."""
+    """The payments in this statement or, if there is none, according to your records without adjustments."""
 
 
 class NoteView(msgspec.Struct, frozen=True):
@@ -170,7 +170,7 @@ class NoteView(msgspec.Struct, frozen=True):
     words: str
     state: Literal["proposed", "accepted", "rejected", "withdrawn"]
     turn: list[str]
-    """The steps that this member may take now."""
+    """The actions currently available to this member."""
     signatures: list[Signature]
 
 
@@ -188,7 +188,7 @@ class CorrectionView(msgspec.Struct, frozen=True):
     height: int
     records: list[str]
     time_ms: int = 0
-    """Time of its block; 0 if the node does not say."""
+    """Time of the block that contains the correction; 0 if the node does not report it."""
 
 
 class Account(msgspec.Struct, frozen=True):
@@ -198,11 +198,11 @@ class Account(msgspec.Struct, frozen=True):
     cycle: str
     time_zone: str
     periods: list[AccountPeriod]
-    """The latest first."""
+    """Sorted with the latest first."""
     adjustments: list[Line]
-    """What the next statement will add for closed periods and notes, by our records."""
+    """Adjustments for closed periods and notes that the next statement will include, according to your records."""
     gaps: list[Gap]
-    """Of all periods, also closed ones."""
+    """Covers all periods, including closed ones."""
     notes: list[NoteView]
     corrections: list[CorrectionView]
 

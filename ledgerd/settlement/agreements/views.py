@@ -48,7 +48,7 @@ _ADVICE_ON_OPTIONS: Final = re.compile(r"[,:;] [^,:;]* --[a-z][^;]*")
 
 
 class OfferStepView(msgspec.Struct, frozen=True):
-    """Who proposed, accepted or declined an offer."""
+    """The user who proposed, accepted or declined an offer."""
 
     step: Literal["propose", "accept", "decline"]
     member: str
@@ -58,7 +58,7 @@ class OfferStepView(msgspec.Struct, frozen=True):
 
 
 class OfferSummary(msgspec.Struct, frozen=True):
-    """An offer of an agreement. Its id is the digest of its terms, and empty in a preview."""
+    """An agreement offer. Its id is the digest of its terms, and is empty in a preview."""
 
     id: str
     partner: str
@@ -71,7 +71,7 @@ class OfferSummary(msgspec.Struct, frozen=True):
 
 
 class AgreementSummary(msgspec.Struct, frozen=True):
-    """The latest agreement with a partner. Its id is that of the accepted offer."""
+    """The latest agreement with a partner. Its id is the id of the accepted offer."""
 
     id: str
     number: int
@@ -80,7 +80,7 @@ class AgreementSummary(msgspec.Struct, frozen=True):
 
 
 class PartnerAgreements(msgspec.Struct, frozen=True):
-    """The latest agreement with another member of the chain, and all offers, the latest first."""
+    """The latest agreement with another member of the chain, and all offers, latest first."""
 
     partner: str
     has_mailbox: bool
@@ -118,7 +118,7 @@ class DeckRate(msgspec.Struct, frozen=True):
 
 
 class DeckView(msgspec.Struct, frozen=True):
-    """What one carrier charges: the number of rates, and the highest ones."""
+    """A summary of one carrier's rate deck: the number of rates, and the highest rates."""
 
     charged_by: str
     currency: str
@@ -128,7 +128,7 @@ class DeckView(msgspec.Struct, frozen=True):
 
 
 class OfferDetails(msgspec.Struct, frozen=True):
-    """An offer with its terms and rate decks. ``problem`` says why it cannot be accepted."""
+    """An offer with its terms and rate decks. If it cannot be accepted, ``problem`` gives the reason."""
 
     offer: OfferSummary
     terms: TermsView

@@ -73,7 +73,7 @@ class AppliedNotice(NamedTuple):
     """The deck as the notice wants it, even if the notice is void."""
     changes: list[RateChange]
     problem: str
-    """Why the notice is void; empty if it is valid."""
+    """The reason why the notice is void; empty if it is valid."""
 
 
 class SentNotice(NamedTuple):

@@ -25,10 +25,10 @@ PREVIEW_CALLS: Final = 1_000
 
 
 class ComparedCall(msgspec.Struct, frozen=True):
-    """A call of a claim, compared with our database. Fields are null for a missing record."""
+    """A call in a claim, compared with your database. Fields are null if a record is missing."""
 
     start: str
-    """Start of the call in our database, as ``2027-01-04T09:12:41Z``; empty if the database lacks the call."""
+    """Start of the call in your database, e.g. ``2027-01-04T09:12:41Z``; empty if the call is not found."""
     direction: Annotated[str, choices("incoming", "outgoing")]
     destination: str
     seconds_ours: int | None
@@ -36,15 +36,15 @@ class ComparedCall(msgspec.Struct, frozen=True):
     price_ours: str | None
     price_theirs: str | None
     gain: str
-    """What the carrier that opens the dispute gains if its record is right."""
+    """The amount owed to the carrier that opens the dispute if its record is correct."""
     record_ours: str | None
     record_theirs: str | None
     doubt: str
-    """How our database differs from the claim; empty if it does not."""
+    """How your database differs from the claim; empty if they match."""
 
 
 class ClaimPreview(msgspec.Struct, frozen=True):
-    """The calls that a claim would contain, the largest amounts first."""
+    """The calls that a claim would contain, largest amount first."""
 
     calls: list[ComparedCall]
     """At most 1,000 calls."""
@@ -52,7 +52,7 @@ class ClaimPreview(msgspec.Struct, frozen=True):
     unpriced: int
     """Further calls that cannot be claimed yet, because a price is unknown."""
     amount: str
-    """What we gain by all these calls if our records are right."""
+    """The total amount owed to you for these calls if your records are correct."""
 
 
 def compare_claimed_calls(

@@ -101,13 +101,13 @@ class Dispute(msgspec.Struct, frozen=True):
     stage: Annotated[str, choices("waiting", "rejected", "referred", "accepted", "dropped", "withdrawn", "decided")]
     """``waiting``, ``rejected``, ``referred``; ended: ``accepted``, ``dropped``, ``withdrawn``, ``decided``."""
     turn: list[str]
-    """Steps that this member may take now."""
+    """The actions currently available to this member."""
     due_ms: int | None
-    """When the dispute ends if nobody acts; None if it has no deadline."""
+    """When the dispute ends if neither carrier acts; null if there is no deadline."""
     unanswered: str
-    """How it then ends: ``accepted`` or ``dropped``; empty if it has no deadline."""
+    """The outcome if the deadline passes: ``accepted`` or ``dropped``; empty if there is no deadline."""
     claimed: str | None
-    """None if the message with the claim cannot be read."""
+    """Null if the message containing the claim cannot be read."""
     standing: str | None
     """The last claim or offer."""
     result: str | None

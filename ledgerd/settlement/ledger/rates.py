@@ -63,18 +63,18 @@ class NoticeSummary(msgspec.Struct, frozen=True):
     added: int
     removed: int
     problem: str
-    """Why the notice is void; empty if it is valid."""
+    """The reason why the notice is void; empty if it is valid."""
 
 
 class RateView(msgspec.Struct, frozen=True):
-    """A rate per minute, with its billing increments and fees in words."""
+    """A rate per minute, with a description of its billing increments and fees."""
 
     rate: str
     terms: str
 
 
 class ChangeView(msgspec.Struct, frozen=True):
-    """The change of one rate, with the traffic and the effect that it would have had in the month of ``RateImpact``."""
+    """A rate change, with its traffic and estimated effect in the month given by ``RateImpact``."""
 
     prefix: str
     destination: str
@@ -88,7 +88,7 @@ class ChangeView(msgspec.Struct, frozen=True):
 
 
 class NoticeDetails(msgspec.Struct, frozen=True):
-    """A rate notice with its changes, the largest effects first."""
+    """A rate notice with its changes, largest effect first."""
 
     notice: NoticeSummary
     changes: list[ChangeView]

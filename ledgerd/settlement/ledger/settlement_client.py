@@ -91,7 +91,7 @@ class ReceivedMessage(NamedTuple):
     height: int
     contents: MessageContents
     time_ms: int = 0
-    """Time of its block; 0 if the node does not say."""
+    """Time of the block that contains the message; 0 if the node does not report it."""
 
 
 @dataclass(frozen=True, slots=True)

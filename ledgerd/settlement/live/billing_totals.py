@@ -41,13 +41,13 @@ class DestinationLine(msgspec.Struct, frozen=True):
 
 
 class Balance(msgspec.Struct, frozen=True):
-    """The balance in one currency, by one carrier's records."""
+    """The balance in one currency, according to one carrier's records."""
 
     currency: str
     we_charge: str
     they_charge: str
     owed_to_us: str
-    """Negative: we owe it."""
+    """Negative if you owe the amount."""
 
 
 def read_destination_lines(

@@ -27,18 +27,18 @@ GAIN_SQL: Final = f"CASE direction WHEN '{INCOMING}' THEN -worth ELSE worth END"
 
 
 class ReasonTotal(msgspec.Struct, frozen=True):
-    """The part of the difference between two balances that is due to calls with one reason."""
+    """The part of the difference between two balances that is attributed to one reason."""
 
     reason: str
     calls: int
     unpriced: int
-    """Number of calls that count as zero, because the price of a record is not known yet."""
+    """Number of calls counted as zero because the price of a record is not known yet."""
     amount: str
-    """How much more is owed to us by our records than by the partner's; negative: less."""
+    """The amount owed to you according to your records, minus the amount according to the partner's."""
 
 
 class PeriodBalance(msgspec.Struct, frozen=True):
-    """The balances of a period by our records and by the partner's, and the reasons why they differ."""
+    """The balance for a period according to each carrier's records, and the reasons for the difference."""
 
     partner: str
     currency: str
@@ -46,7 +46,7 @@ class PeriodBalance(msgspec.Struct, frozen=True):
     ours: Balance
     theirs: Balance
     difference: str
-    """``owed_to_us`` by our records less that by the partner's: the sum of the reasons."""
+    """``owed_to_us`` in your records minus that in the partner's records. Equals the sum of the reasons."""
     reasons: list[ReasonTotal]
 
 

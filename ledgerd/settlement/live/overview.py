@@ -33,7 +33,7 @@ _NAME: Final = "coalesce(nullif(destination, ''), prefix)"
 
 
 class MonthBalance(msgspec.Struct, frozen=True):
-    """The balance with a partner for a month, in one currency: once by our records, and once by the partner's."""
+    """The balance with a partner for one month and currency, according to each carrier's records."""
 
     partner: str
     month: str
@@ -50,7 +50,7 @@ class MonthBalance(msgspec.Struct, frozen=True):
 
 
 class TopDifference(msgspec.Struct, frozen=True):
-    """The calls over one trunk or to one destination, and by how much money the two carriers' records differ."""
+    """The calls on one trunk or to one destination, and the price difference between the two carriers' records."""
 
     partner: str
     name: str
@@ -61,7 +61,7 @@ class TopDifference(msgspec.Struct, frozen=True):
 
 
 class PartnerDifference(msgspec.Struct, frozen=True):
-    """Number and price difference of the differing calls with a partner, in one currency."""
+    """The count and total price difference of the calls that differ, for one partner and currency."""
 
     partner: str
     currency: str
@@ -258,7 +258,7 @@ def read_differences(
 
 
 class UnpricedCalls(msgspec.Struct, frozen=True):
-    """Answered calls without a price, of one month and prefix."""
+    """Answered calls without a price, for one month and prefix."""
 
     month: str
     partner: str

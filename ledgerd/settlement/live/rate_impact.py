@@ -29,7 +29,7 @@ QUARTER_HOUR_MS: Final = 900_000
 
 
 class RateImpact(msgspec.Struct, frozen=True):
-    """The charges for a month's answered calls by our records, at the old and at the new rates."""
+    """The charges for a month's answered calls according to your records, at the old and new rates."""
 
     month: str
     calls: int

@@ -32,7 +32,7 @@ _LEGS: Final = """WITH leg AS (
 
 
 class TransitRoute(msgspec.Struct, frozen=True):
-    """The answered calls from one partner to another for one destination, by our own records."""
+    """The answered calls from one partner to another for one destination, according to your records."""
 
     source: str
     target: str
@@ -48,7 +48,7 @@ class TransitRoute(msgspec.Struct, frozen=True):
     loss_calls: int
     """Calls that cost more than they earned."""
     unpriced: int
-    """Calls without a price on one side. They are in neither revenue nor cost."""
+    """Calls without a price on one side. They are excluded from both revenue and cost."""
     unpriced_seconds: int
 
 

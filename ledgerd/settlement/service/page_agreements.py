@@ -59,9 +59,9 @@ class Agreements(msgspec.Struct, frozen=True):
 
     partners: list[PartnerAgreements]
     has_mailbox: bool
-    """Whether partners can send us offers."""
+    """Whether partners can send you offers."""
     has_key: bool
-    """Whether the service can read the governance key. If not, requests that need it must have ``browser_key``."""
+    """Whether the service can read the governance key. If not, requests that need it must set ``browser_key``."""
 
 
 class AgreementPages:

@@ -33,7 +33,7 @@ SIGNING_WAIT_S = 140.0
 
 
 class ClaimRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Asks to open a dispute, like ``ledger-settle dispute open``."""
+    """A request to open a dispute, like ``ledger-settle dispute open``."""
 
     partner: str
     period: str
@@ -44,17 +44,17 @@ class ClaimRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     amount: str = ""
     words: str = ""
     records: list[str] = []
-    """Claim only the calls of these records; empty: all that are selected."""
+    """Claim only the calls with these records. If empty, all selected calls are claimed."""
 
 
 class BalanceRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Asks to send a statement or to agree to the partner's, like ``ledger-settle balance``."""
+    """A request to send a statement or to approve the partner's, like ``ledger-settle balance``."""
 
     partner: str
     period: str
     step: Literal["send", "agree"]
     digest: str = ""
-    """Digest of the statement that the user has read, so that no other one is agreed to."""
+    """Digest of the statement that the user reviewed. This prevents a different statement from being approved."""
     force: bool = False
     """Accept the known difference between the two carriers' records, whatever its amount."""
     difference: str = ""
@@ -73,14 +73,14 @@ class Upload(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class CorrectedCall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One of our records, and its corrected duration."""
+    """One of your records, and its corrected duration."""
 
     record: str
     seconds: Annotated[int, msgspec.Meta(ge=0, le=10_000_000)] | None = None
 
 
 class CorrectionRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Asks to withdraw or correct our own records, which are listed in ``changes`` or in a file."""
+    """A request to withdraw or correct your own records, which are listed in ``changes`` or in a file."""
 
     partner: str
     period: str
@@ -91,7 +91,7 @@ class CorrectionRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
 
 
 class NoteRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Asks to propose a note. With a credit note we owe the amount; with a debit note the partner does."""
+    """A request to propose a note. With a credit note you owe the amount; with a debit note the partner does."""
 
     partner: str
     period: str
@@ -102,29 +102,29 @@ class NoteRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class NoteStepRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Asks to answer or withdraw a note."""
+    """A request to respond to or withdraw a note."""
 
     step: Literal["accept", "reject", "withdraw"]
     amount: str = ""
 
 
 class RateNoticeRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Asks to send a rate notice, or to show what it would change."""
+    """A request to send a rate notice, or to preview its changes."""
 
     partner: str
     file: Upload
     effective: str = ""
-    """A day; empty: the first day on which increases are allowed."""
+    """The effective date. If empty, the first day on which increases are allowed."""
     is_complete: bool = False
     is_preview: bool = False
 
 
 class DisputeStepRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Asks to take a step in a dispute."""
+    """A request to take an action in a dispute."""
 
     step: Literal["accept", "reject", "counter", "withdraw", "refer"]
     amount: str = ""
-    """For ``counter``, the offer. For ``accept``, the amount that the user saw: no other one is accepted."""
+    """For ``counter``, the amount offered. For ``accept``, the amount that the user reviewed, which must match."""
     words: str = ""
 
 
@@ -133,21 +133,21 @@ SessionId = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{32}$")]
 
 
 class BrowserKey(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Says that the client holds the governance key, and will sign through `/v1/settlement/signatures`."""
+    """Indicates that the client has the governance key and will sign through `/v1/settlement/signatures`."""
 
     session: SessionId
     public_key: Annotated[bytes, msgspec.Meta(min_length=33, max_length=33)]
 
 
 class SignatureRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Asks for the next message to sign, and returns the signature of the previous one."""
+    """A request for the next message to sign, with the signature of the previous message."""
 
     session: SessionId
     signature: Annotated[bytes, msgspec.Meta(max_length=64)] = b""
 
 
 class OfferRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Asks to propose an agreement, or to preview the offer."""
+    """A request to propose an agreement, or to preview the offer."""
 
     partner: str
     prices: Upload | None = None
@@ -158,7 +158,7 @@ class OfferRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class OfferStepRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Asks to accept or decline an offer, or to end the agreement that it became."""
+    """A request to accept or decline an offer, or to end the resulting agreement."""
 
     step: Literal["accept", "decline", "end"]
     words: str = ""
@@ -166,7 +166,7 @@ class OfferStepRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class MailboxRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Asks to publish the key with which partners encrypt their offers."""
+    """A request to publish the key with which partners encrypt their offers."""
 
     browser_key: BrowserKey | None = None
 

@@ -77,7 +77,7 @@ class Differences(Struct, kw_only=True):
 
 
 class SideSums(Struct):
-    """The totals by one carrier's records."""
+    """The totals according to one carrier's records."""
 
     calls: Count
     seconds: Count
@@ -86,7 +86,7 @@ class SideSums(Struct):
 
 
 class DestinationTotals(Struct):
-    """The totals for one direction and destination, by each carrier's records."""
+    """The totals for one direction and destination, according to each carrier's records."""
 
     direction: str
     destination: str
@@ -111,7 +111,7 @@ class Overview(Differences):
     trunks: list[TopDifference]
     destinations: list[TopDifference]
     balances: list[PeriodBalance]
-    """The balance by each carrier's records, and the reasons for any difference."""
+    """The balance according to each carrier's records, and the reasons for any difference."""
     quality: list[CallQuality]
     """Voice quality in your own records, by partner, trunk and destination."""
     lines: list[DestinationTotals]
@@ -133,7 +133,7 @@ class Session(Struct):
 
 
 class AccountProblem(Struct):
-    """Why the account with a partner could not be read."""
+    """The reason why the account with a partner could not be read."""
 
     partner: str
     text: str
@@ -172,11 +172,11 @@ class RateNotices(Struct):
 
     notices: list[NoticeSummary]
     notice_days: dict[str, int]
-    """The notice period with each partner to which you can send notices."""
+    """The notice period for each partner to which you can send rate notices."""
 
 
 class CorrectedCalls(Struct):
-    """The calls of a correction, as they are now."""
+    """The current state of the calls in a correction."""
 
     calls: list[PairedCall]
 
@@ -186,7 +186,7 @@ class Disputes(Struct):
 
     disputes: list[Dispute]
     reasons: dict[str, str]
-    """A description of each reason for a dispute."""
+    """A description of each dispute reason."""
 
 
 class DisputeCalls(Struct):

@@ -28,7 +28,7 @@ class DisputeCredit(msgspec.Struct, frozen=True):
 
 
 class StatedAmount(msgspec.Struct, frozen=True):
-    """The balance of a statement: who pays how much to whom."""
+    """The balance of a statement: the payer, the payee and the amount."""
 
     pays: str
     to: str
@@ -36,25 +36,25 @@ class StatedAmount(msgspec.Struct, frozen=True):
     currency: str
     credited: list[DisputeCredit]
     payments: list[Payment]
-    """The payment in each currency; the fields above are those of the first."""
+    """The payment in each currency. The fields above describe the first payment."""
 
 
 class StatedBalance(msgspec.Struct, frozen=True):
-    """The balances for a period by both carriers' statements; null if a statement is missing or unreadable."""
+    """The balance for a period in each carrier's statement; null if a statement is missing or unreadable."""
 
     partner: str
     period: str
     ours: StatedAmount | None
-    """By the statement that we sent last."""
+    """The balance in the last statement that you sent."""
     theirs: StatedAmount | None
     agreed: StatedAmount | None
     is_agreed: bool
     to_agree: str
-    """Digest of the partner's statement if we have not agreed to it yet, otherwise empty."""
+    """Digest of the partner's statement if you have not approved it yet, otherwise empty."""
 
 
 class FoundStatement(msgspec.Struct, frozen=True):
-    """A statement that was found by its digest. A later one may have replaced it."""
+    """A statement found by its digest. A later statement may have replaced it."""
 
     digest: str
     partner: str
