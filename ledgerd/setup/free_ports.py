@@ -34,7 +34,7 @@ def free_ports(count: int) -> list[int]:
         port = next(candidates, None)
         if port is None:
             expected = f"{count} free ports from {FREE_PORTS.start} to {FREE_PORTS.stop - 1}"
-            raise ConfigError("too few free ports", where=HOST, expected=expected, actual=len(ports))
+            raise ConfigError("not enough free ports", where=HOST, expected=expected, actual=len(ports))
         if reserve_port(port):
             ports.append(port)
     return ports

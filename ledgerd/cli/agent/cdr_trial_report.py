@@ -31,7 +31,7 @@ CARRIER_FIELDS: Final = ("version", "party_commitment", "call_commitment", "ener
 """Fields of a record that do not come from the CDR."""
 DOUBTS: Final = (DISAGREE, "uncertain record", NO_ROUND_TRIP)
 """The beginnings of notes about values that are recorded, but may be wrong."""
-REMARK_KINDS: Final = ("refused", "left out", "waiting", "again", "in doubt", "not recorded", "MOS")
+REMARK_KINDS: Final = ("refused", "left out", "waiting", "repeated", "in doubt", "not recorded", "MOS")
 """The kinds of remarks about CDRs, in the order of the report."""
 
 
@@ -111,7 +111,7 @@ class TrialReport:
         identity = call.record.call_commitment, int(call.record.leg), bool(call.record.answer_ms)
         first = self._seen.setdefault(identity, call.line)
         if first != call.line:
-            self._add_remark("again", call.line, "duplicate of an earlier call; the ledger counts it only once")
+            self._add_remark("repeated", call.line, "duplicate of an earlier call; the ledger counts it only once")
 
     def _add_remark(self, sort: str, line: int, text: str, key: str = "") -> None:
         kind = self._kinds[sort].setdefault(key or text, _RepeatedProblem(text))
@@ -155,8 +155,8 @@ class TrialReport:
         """Return the last line: the number of CDRs with each result."""
         counts = {sort: sum(kind.count for kind in self._kinds[sort].values()) for sort in REMARK_KINDS}
         rows = self._calls + counts["refused"] + counts["left out"] + counts["waiting"]
-        parts = [f"{self._calls - counts['again']:,} calls", f"{counts['refused']:,} refused"]
-        parts += [f"{counts[sort]:,} {sort}" for sort in ("left out", "waiting", "again") if counts[sort]]
+        parts = [f"{self._calls - counts['repeated']:,} calls", f"{counts['refused']:,} refused"]
+        parts += [f"{counts[sort]:,} {sort}" for sort in ("left out", "waiting", "repeated") if counts[sort]]
         return f"{rows:,} rows: {', '.join(parts)}"
 
     def _calls_table(self) -> Table:

@@ -99,7 +99,7 @@ def phone(
     total_mw = phone_power_mw(device_class, feature or [])
     rows = [base] + [{"feature": name, "mW": PHONE_FEATURES[name][0], "for": PHONE_FEATURES[name][1]} for name in names]
     if feature is not None:
-        rows.append({"feature": "-", "mW": total_mw, "for": "all of it"})
+        rows.append({"feature": "-", "mW": total_mw, "for": "total"})
     print_rows(rows, as_json=as_json)
 
 

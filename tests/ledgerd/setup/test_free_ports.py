@@ -27,7 +27,7 @@ def test_a_port_in_use_is_not_free(monkeypatch, kind):
         assert free_ports(1) != [taken]
         monkeypatch.setattr(module, "_PORTS", cycle([taken]))
         monkeypatch.setattr(module, "FREE_PORTS", range(taken, taken + 1))
-        with pytest.raises(ConfigError, match="too few free ports"):
+        with pytest.raises(ConfigError, match="not enough free ports"):
             free_ports(1)
 
 

@@ -83,10 +83,10 @@ def test_what_becomes_of_each_row(run, table):
                 "(expected ISO 8601, found xxxxxxxxx)"
             ),
             "left out: line 8: a totals row, not a call",
-            "again: line 7: duplicate of an earlier call; the ledger counts it only once",
+            "repeated: line 7: duplicate of an earlier call; the ledger counts it only once",
             "MOS: line 3, 7: reported by the platform, method measured",
             "",
-            "6 rows: 2 calls, 2 refused, 1 left out, 1 again",
+            "6 rows: 2 calls, 2 refused, 1 left out, 1 repeated",
         ],
     )
 

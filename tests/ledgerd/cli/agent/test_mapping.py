@@ -66,8 +66,8 @@ def test_refused_rows_and_calls_that_count_once(run, tmp_path):
     lines = output.splitlines()
     assert status == 1
     assert f'refused: line 3: answered (disposition): unknown value "LOST" (expected {known}, unknown)' in lines
-    assert "again: line 2: duplicate of an earlier call; the ledger counts it only once" in lines
-    assert lines[-1] == "3 rows: 1 calls, 1 refused, 1 again"
+    assert "repeated: line 2: duplicate of an earlier call; the ledger counts it only once" in lines
+    assert lines[-1] == "3 rows: 1 calls, 1 refused, 1 repeated"
 
 
 def test_mapping_alone(run, tmp_path):
